@@ -1,9 +1,9 @@
-//! A member's answer to a heartbeat that wants one, on the wire: pure functions from bytes to values and back.
+//! Wire format of a member's reply to a heartbeat that requests one. Pure encoding and decoding.
 //!
-//! Why it exists: from sending alone a node cannot know whether anybody hears it. One under a watchdog has to, for it lives
-//! only while a majority of the members hears it ([`crate::watchdog`]).
-//! What it never does: no socket, no clock. An answer is as long as what it answers, so nobody gets more out of a member
-//! than was put in; it says nothing that the heartbeat did not, but who took it.
+//! A node cannot tell from sending alone whether its heartbeats arrive. A node with a watchdog must know, because it may run only while
+//! a majority of the members receives them ([`crate::watchdog`]).
+//! This module uses no socket and no clock. A reply is as long as its heartbeat, so it cannot amplify traffic. It adds only the id of
+//! the replying member.
 //!
 //! ```text
 //! offset  bytes  what (numbers are little-endian)
@@ -18,8 +18,8 @@
 //!     48     16  BLAKE3 of bytes 0..48 keyed with the answers' key, its first 16 bytes
 //! ```
 //!
-//! The answers' key is derived from the node's (BLAKE3's key derivation), so that no code of a heartbeat is one of an
-//! answer, whatever later versions of either may say.
+//! The reply key is derived from the node's key (BLAKE3 key derivation), so a heartbeat's MAC is never valid for a reply, even in later
+//! versions of either format.
 
 use crate::key::Key;
 use crate::wire::{BEAT_BYTES, Beat, NodeTag, SIGNED_BYTES, mac_of};
@@ -27,62 +27,62 @@ use subtle::ConstantTimeEq;
 use vocabulary::{BootId, MemberId};
 
 const HEAD: [u8; 8] = *b"HAA\x01\0\0\0\0";
-/// Names the answers' key; never changes within a version.
+/// Key derivation context of the reply key. It never changes within a version.
 const CONTEXT: &str = "ha-agent 2026-11-29 answers to heartbeats version 1";
 
-/// That a member took a heartbeat.
+/// A member's acknowledgement of a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// Who took it.
+pub struct HeartbeatReply {
+    /// The member that received the heartbeat.
     pub member: MemberId,
-    /// Whose heartbeat it was.
+    /// The node that sent the heartbeat.
     pub node: NodeTag,
-    /// In which life.
+    /// The boot in which the node sent it.
     pub boot: BootId,
-    /// Which one: it was sent when its sequence was new.
+    /// The heartbeat's sequence, which also gives the time it was sent.
     pub sequence: u64,
 }
 
-impl Answer {
-    /// The answer of `member` to this heartbeat.
+impl HeartbeatReply {
+    /// Builds the reply of `member` to this heartbeat.
     pub fn to(beat: &Beat, member: MemberId) -> Self {
-        Answer { member, node: beat.node, boot: beat.said.boot, sequence: beat.sequence }
+        HeartbeatReply { member, node: beat.node, boot: beat.heartbeat.boot, sequence: beat.sequence }
     }
 }
 
-/// The datagram of an answer, made with the key of the node that it is for.
-pub fn encode(answer: &Answer, key: &Key) -> [u8; BEAT_BYTES] {
+/// Encodes a reply, authenticated with the key of the receiving node.
+pub fn encode(reply: &HeartbeatReply, key: &Key) -> [u8; BEAT_BYTES] {
     let mut out = [0; BEAT_BYTES];
     let fields = [
         &HEAD,
-        &answer.node.0.to_le_bytes(),
-        &answer.boot.0.to_le_bytes(),
-        &answer.sequence.to_le_bytes(),
-        &answer.member.0.to_le_bytes(),
+        &reply.node.0.to_le_bytes(),
+        &reply.boot.0.to_le_bytes(),
+        &reply.sequence.to_le_bytes(),
+        &reply.member.0.to_le_bytes(),
     ];
     let (words, _) = out.as_chunks_mut::<8>();
     for (word, field) in words.iter_mut().zip(fields) {
         *word = *field;
     }
     if let Some((signed, mac)) = out.split_first_chunk_mut::<SIGNED_BYTES>() {
-        mac.copy_from_slice(&mac_of(signed, &answers_key(key)));
+        mac.copy_from_slice(&mac_of(signed, &reply_key(key)));
     }
     out
 }
 
-/// The answer, if the datagram is one that was made with the key of this node. The code is compared in constant time.
-pub fn verify(datagram: &[u8], key: &Key) -> Option<Answer> {
+/// Decodes a reply if it was authenticated with this node's key. The MAC is compared in constant time.
+pub fn verify(datagram: &[u8], key: &Key) -> Option<HeartbeatReply> {
     let whole: &[u8; BEAT_BYTES] = datagram.try_into().ok()?;
     let (signed, mac) = whole.split_first_chunk::<SIGNED_BYTES>()?;
     let ([head, node, boot, sequence, member, zero], []) = signed.as_chunks::<8>() else { return None };
-    if *head != HEAD || !bool::from(mac_of(signed, &answers_key(key)).ct_eq(mac)) || *zero != [0; 8] {
+    if *head != HEAD || !bool::from(mac_of(signed, &reply_key(key)).ct_eq(mac)) || *zero != [0; 8] {
         return None;
     }
     let [node, boot, sequence, member] = [node, boot, sequence, member].map(|word| u64::from_le_bytes(*word));
-    Some(Answer { member: MemberId(member), node: NodeTag(node), boot: BootId(boot), sequence })
+    Some(HeartbeatReply { member: MemberId(member), node: NodeTag(node), boot: BootId(boot), sequence })
 }
 
-fn answers_key(key: &Key) -> Key {
+fn reply_key(key: &Key) -> Key {
     Key::new(blake3::derive_key(CONTEXT, key.bytes()))
 }
 
@@ -97,8 +97,8 @@ mod tests {
         Key::new([7; 32])
     }
 
-    fn answers() -> impl Strategy<Value = Answer> {
-        any::<[u64; 4]>().prop_map(|[member, node, boot, sequence]| Answer {
+    fn replies() -> impl Strategy<Value = HeartbeatReply> {
+        any::<[u64; 4]>().prop_map(|[member, node, boot, sequence]| HeartbeatReply {
             member: MemberId(member),
             node: NodeTag(node),
             boot: BootId(boot),
@@ -108,8 +108,8 @@ mod tests {
 
     #[test]
     fn the_format_is_the_one_in_the_table() {
-        let said = Heartbeat { boot: BootId(0x22), epoch: Epoch(7), write_age: None, last_gasp: None };
-        let beat = Beat { node: NodeTag::of("n1"), path: 3, sequence: 0x0102, asks: true, said };
+        let heartbeat = Heartbeat { boot: BootId(0x22), epoch: Epoch(7), write_age: None, down_report: None };
+        let beat = Beat { node: NodeTag::of("n1"), path: 3, sequence: 0x0102, wants_reply: true, heartbeat };
         let mut expected = b"HAA\x01\0\0\0\0".to_vec();
         expected.extend(&blake3::hash(b"n1").as_bytes()[..8]);
         expected.extend([0x22, 0, 0, 0, 0, 0, 0, 0]);
@@ -118,37 +118,37 @@ mod tests {
         expected.extend([0; 8]);
         let derived = blake3::derive_key("ha-agent 2026-11-29 answers to heartbeats version 1", &[7; 32]);
         expected.extend(&blake3::keyed_hash(&derived, &expected.clone()).as_bytes()[..16]);
-        assert_eq!(encode(&Answer::to(&beat, MemberId(5)), &key()).to_vec(), expected);
+        assert_eq!(encode(&HeartbeatReply::to(&beat, MemberId(5)), &key()).to_vec(), expected);
     }
 
     #[test]
     fn neither_passes_for_the_other() {
-        let said = Heartbeat { boot: BootId(1), epoch: Epoch(0), write_age: None, last_gasp: None };
-        let beat = Beat { node: NodeTag(1), path: 0, sequence: 1, asks: true, said };
+        let heartbeat = Heartbeat { boot: BootId(1), epoch: Epoch(0), write_age: None, down_report: None };
+        let beat = Beat { node: NodeTag(1), path: 0, sequence: 1, wants_reply: true, heartbeat };
         assert_eq!(verify(&wire::encode(&beat, &key()), &key()), None);
-        let mut answer = encode(&Answer::to(&beat, MemberId(1)), &key());
-        assert!(wire::verify(&answer, &key()).is_err());
-        // Not even under the other's name.
-        answer[..3].copy_from_slice(b"HAB");
-        assert_eq!(wire::verify(&answer, &key()), Err(wire::WireError::WrongMac));
+        let mut reply = encode(&HeartbeatReply::to(&beat, MemberId(1)), &key());
+        assert!(wire::verify(&reply, &key()).is_err());
+        // Also rejected with the other message's magic.
+        reply[..3].copy_from_slice(b"HAB");
+        assert_eq!(wire::verify(&reply, &key()), Err(wire::WireError::WrongMac));
     }
 
     proptest! {
         #[test]
-        fn what_was_encoded_is_read_back(answer in answers()) {
-            prop_assert_eq!(verify(&encode(&answer, &key()), &key()), Some(answer));
+        fn what_was_encoded_is_read_back(reply in replies()) {
+            prop_assert_eq!(verify(&encode(&reply, &key()), &key()), Some(reply));
         }
 
         #[test]
-        fn any_flipped_bit_is_refused(answer in answers(), bit in 0..BEAT_BYTES * 8) {
-            let mut bytes = encode(&answer, &key());
+        fn any_flipped_bit_is_refused(reply in replies(), bit in 0..BEAT_BYTES * 8) {
+            let mut bytes = encode(&reply, &key());
             bytes[bit / 8] ^= 1 << (bit % 8);
             prop_assert_eq!(verify(&bytes, &key()), None);
         }
 
         #[test]
-        fn another_key_and_arbitrary_bytes_are_refused(answer in answers(), bytes in any::<Vec<u8>>()) {
-            prop_assert_eq!(verify(&encode(&answer, &Key::new([8; 32])), &key()), None);
+        fn another_key_and_arbitrary_bytes_are_refused(reply in replies(), bytes in any::<Vec<u8>>()) {
+            prop_assert_eq!(verify(&encode(&reply, &Key::new([8; 32])), &key()), None);
             prop_assert_eq!(verify(&bytes, &key()), None);
         }
     }

@@ -1,10 +1,10 @@
-//! What the arguments of the agent's process ask for.
+//! Parses the agent's command line.
 
 use crate::config::HoldConfig;
 use crate::join::{Code, exchange::Join, install::Install};
 use std::path::PathBuf;
 use std::time::Duration;
-use vocabulary::{LastGasp, Millis, NodeId};
+use vocabulary::{DownReport, Millis, NodeId};
 
 pub const HELP: &str = "\
 Sends this node's heartbeats to the failover supervisor.
@@ -36,20 +36,20 @@ Usage:
 ";
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum Invocation {
     Help,
     Version,
     Join(Install),
     Run(PathBuf),
     Hold(PathBuf),
     Spare(PathBuf),
-    Gasp(LastGasp, PathBuf),
+    ReportDown(DownReport, PathBuf),
     Check(PathBuf),
     Inventory,
     Disk(DiskVerb, PathBuf),
 }
 
-/// Only the first three are for people; the hooks and the unit that `Enable` installs use the others.
+/// Only the first three are for operators. The hooks and the unit that `Enable` installs use the others.
 #[derive(Debug, PartialEq, Eq)]
 pub enum DiskVerb {
     Enable {
@@ -66,23 +66,23 @@ pub enum DiskVerb {
     Unguarded,
 }
 
-impl Ask {
+impl Invocation {
     /// # Errors
-    /// What is wrong with them, for whoever wrote them.
-    pub fn parse(arguments: &[String]) -> Result<Ask, String> {
-        let (mut verb, mut file, mut gasp) = (None, None, None);
+    /// A message for the user that says what is wrong with the arguments.
+    pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
+        let (mut verb, mut file, mut down_report) = (None, None, None);
         let mut rest = arguments.iter().map(String::as_str);
         while let Some(argument) = rest.next() {
             match argument {
-                "--help" | "-h" | "help" => return Ok(Ask::Help),
-                "--version" | "-V" => return Ok(Ask::Version),
-                "join" if verb.is_none() && file.is_none() && gasp.is_none() => return join(rest),
-                "disk" if verb.is_none() && file.is_none() && gasp.is_none() => {
+                "--help" | "-h" | "help" => return Ok(Invocation::Help),
+                "--version" | "-V" => return Ok(Invocation::Version),
+                "join" if verb.is_none() && file.is_none() && down_report.is_none() => return join(rest),
+                "disk" if verb.is_none() && file.is_none() && down_report.is_none() => {
                     return disk(&Vec::from_iter(rest));
                 }
                 "--config" => file = Some(PathBuf::from(rest.next().ok_or("--config needs a file")?)),
-                "--panic" => gasp = Some(LastGasp::Panic),
-                "--shutdown" => gasp = Some(LastGasp::Shutdown),
+                "--panic" => down_report = Some(DownReport::Panic),
+                "--shutdown" => down_report = Some(DownReport::Shutdown),
                 "run" | "hold" | "spare" | "gasp" | "check" | "inventory" if verb.is_none() => {
                     verb = Some(argument);
                 }
@@ -91,27 +91,31 @@ impl Ask {
         }
         let verb = verb.ok_or("give a command: join, run, hold, spare, gasp, check, disk or inventory")?;
         if verb == "inventory" {
-            let alone = file.is_none() && gasp.is_none();
-            return if alone { Ok(Ask::Inventory) } else { Err("inventory takes no other arguments".into()) };
+            let alone = file.is_none() && down_report.is_none();
+            return if alone {
+                Ok(Invocation::Inventory)
+            } else {
+                Err("inventory takes no other arguments".into())
+            };
         }
         let file = file.ok_or_else(|| format!("{verb} needs --config FILE"))?;
-        match (verb, gasp) {
-            ("run", None) => Ok(Ask::Run(file)),
-            ("hold", None) => Ok(Ask::Hold(file)),
-            ("spare", None) => Ok(Ask::Spare(file)),
-            ("check", None) => Ok(Ask::Check(file)),
-            ("gasp", Some(why)) => Ok(Ask::Gasp(why, file)),
+        match (verb, down_report) {
+            ("run", None) => Ok(Invocation::Run(file)),
+            ("hold", None) => Ok(Invocation::Hold(file)),
+            ("spare", None) => Ok(Invocation::Spare(file)),
+            ("check", None) => Ok(Invocation::Check(file)),
+            ("gasp", Some(reason)) => Ok(Invocation::ReportDown(reason, file)),
             ("gasp", None) => Err("gasp needs --panic or --shutdown".into()),
             (verb, _) => Err(format!("{verb} takes no --panic or --shutdown")),
         }
     }
 }
 
-fn disk(words: &[&str]) -> Result<Ask, String> {
-    let is_dry_run = words.contains(&"--dry-run");
-    let words = Vec::from_iter(words.iter().copied().filter(|word| *word != "--dry-run"));
-    let (verb, file) = match words.as_slice() {
-        _ if words.contains(&"--help") || words.contains(&"-h") => return Ok(Ask::Help),
+fn disk(args: &[&str]) -> Result<Invocation, String> {
+    let is_dry_run = args.contains(&"--dry-run");
+    let args = Vec::from_iter(args.iter().copied().filter(|word| *word != "--dry-run"));
+    let (verb, file) = match args.as_slice() {
+        _ if args.contains(&"--help") || args.contains(&"-h") => return Ok(Invocation::Help),
         [verb] => (*verb, "/etc/ha-agent/agent.toml"),
         [verb, "--config", file] | ["--config", file, verb] => (*verb, *file),
         _ => ("", ""),
@@ -132,11 +136,11 @@ fn disk(words: &[&str]) -> Result<Ask, String> {
             );
         }
     };
-    Ok(Ask::Disk(verb, file.into()))
+    Ok(Invocation::Disk(verb, file.into()))
 }
 
 /// Its errors quote no argument, because a misplaced one may be the code.
-fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Ask, String> {
+fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Invocation, String> {
     const NEEDS: &str = "join needs NODE, --members and --code; copy the whole command that hactl printed";
     let (mut node, mut members, mut code, mut dir, mut uuid) = (None, None, None, None, None);
     let (mut timeout, mut allowed) = (Millis::secs(30), HoldConfig::default());
@@ -144,7 +148,7 @@ fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Ask, String> {
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().ok_or_else(|| format!("{argument} needs a value"));
         match argument {
-            "--help" | "-h" => return Ok(Ask::Help),
+            "--help" | "-h" => return Ok(Invocation::Help),
             "--members" => members = Some(value()?),
             "--code" => code = Some(value()?),
             "--allow-unit" => allowed.units.push(
@@ -175,7 +179,7 @@ fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Ask, String> {
     let invalid =
         "the code is incomplete, mistyped or for another node; copy the whole command that hactl printed";
     let code = Code::parse(&node, code).ok_or(invalid)?;
-    Ok(Ask::Join(Install {
+    Ok(Invocation::Join(Install {
         join: Join { node, code, members, timeout: Duration::from_millis(timeout.0) },
         dir,
         uuid,
@@ -187,20 +191,26 @@ fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Ask, String> {
 mod tests {
     use super::*;
 
-    fn ask(line: &str) -> Result<Ask, String> {
-        Ask::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    fn parse(line: &str) -> Result<Invocation, String> {
+        Invocation::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]
     fn arguments_are_read_in_any_order() {
-        assert_eq!(ask("run --config /c"), Ok(Ask::Run("/c".into())));
-        assert_eq!(ask("--config /c gasp --panic"), Ok(Ask::Gasp(LastGasp::Panic, "/c".into())));
-        assert_eq!(ask("gasp --shutdown --config /c"), Ok(Ask::Gasp(LastGasp::Shutdown, "/c".into())));
-        assert_eq!(ask("check --config /c"), Ok(Ask::Check("/c".into())));
-        assert_eq!(ask("spare --config /c"), Ok(Ask::Spare("/c".into())));
-        assert_eq!(ask("inventory"), Ok(Ask::Inventory));
-        assert_eq!(ask("run --help"), Ok(Ask::Help));
-        assert_eq!(ask("--version"), Ok(Ask::Version));
+        assert_eq!(parse("run --config /c"), Ok(Invocation::Run("/c".into())));
+        assert_eq!(
+            parse("--config /c gasp --panic"),
+            Ok(Invocation::ReportDown(DownReport::Panic, "/c".into()))
+        );
+        assert_eq!(
+            parse("gasp --shutdown --config /c"),
+            Ok(Invocation::ReportDown(DownReport::Shutdown, "/c".into()))
+        );
+        assert_eq!(parse("check --config /c"), Ok(Invocation::Check("/c".into())));
+        assert_eq!(parse("spare --config /c"), Ok(Invocation::Spare("/c".into())));
+        assert_eq!(parse("inventory"), Ok(Invocation::Inventory));
+        assert_eq!(parse("run --help"), Ok(Invocation::Help));
+        assert_eq!(parse("--version"), Ok(Invocation::Version));
     }
 
     #[test]
@@ -221,7 +231,7 @@ mod tests {
             ("run --panic --config /c", "run takes no --panic"),
             ("inventory --config /c", "inventory takes no other"),
         ] {
-            let error = ask(line).unwrap_err();
+            let error = parse(line).unwrap_err();
             assert!(error.contains(expected), "{line}: {error}");
         }
     }

@@ -1,29 +1,30 @@
-//! The sending half: one heartbeat, or the hardware, over every path to every member; and what members answer.
+//! Sends heartbeats and the hardware inventory to every member over every path, and receives the members' replies.
 //!
-//! Why it exists: so that no path can hold up another. All sockets are non-blocking, a path that cannot be bound is
-//! tried again with the next heartbeat, and nothing here resolves names or waits.
-//! What it never does: it does not pace itself and does not log; it tells its caller what began or ceased to fail.
+//! No path can delay another: all sockets are non-blocking, a failed bind is retried with the next heartbeat, and nothing here resolves
+//! names or waits.
+//! The caller does the pacing and logging; this module only reports which paths started or stopped failing.
 
 use crate::answer;
-use crate::config::{ASK_EVERY, Config, PathConfig};
+use crate::config::{Config, PathConfig, REQUEST_REPLY_EVERY};
 use crate::hardware;
-use crate::inventory::{self, Inventory, NotSent};
-use crate::learner::Learner;
-use crate::mark::Witness;
+use crate::inventory::{self, InventoryEncodeError, InventoryReport};
+use crate::learner::MemberLearner;
+use crate::mark::WatermarkStore;
 use crate::roster::ROSTER_BYTES_MAX;
-use crate::watched::Watched;
+use crate::watched::WatchedFiles;
 use crate::wire::{Beat, NodeTag, encode};
 use nix::time::{ClockId, clock_gettime};
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use vocabulary::{BootId, Capabilities, Heartbeat, LastGasp, MemberId, Mono};
+use vocabulary::{BootId, Capabilities, DownReport, Heartbeat, MemberId, Mono};
 
-/// Datagrams read from one path at once: what members can have answered between two heartbeats, many times over, so that
-/// somebody who floods the port has to be quick. More: a flood holds up the next heartbeat.
-const ANSWERS_AT_ONCE_MAX: usize = 1024;
-/// Marks handed back for each heartbeat: four for each of 16 members. More: a recording with a false sender makes the agent flood it.
+/// Maximum datagrams read from one path at once. Far more than members send between two heartbeats, so only a fast flood displaces
+/// replies. Higher: a flood delays the next heartbeat.
+const REPLIES_AT_ONCE_MAX: usize = 1024;
+/// Maximum watermarks echoed per heartbeat: four for each of 16 members. Higher: a replay with a spoofed sender makes the agent flood
+/// that address.
 const ECHOES_AT_ONCE_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -32,16 +33,16 @@ pub struct Beacon {
     key: crate::key::Key,
     boot: BootId,
     sequence: u64,
-    watched: Arc<Watched>,
-    /// Heartbeats that were sent, if members are to answer.
-    asking: Option<u64>,
-    paths: Vec<Way>,
-    learner: Option<Learner>,
-    witness: Witness,
+    watched: Arc<WatchedFiles>,
+    /// Number of heartbeats sent. `None` if no replies are requested.
+    sent_count: Option<u64>,
+    paths: Vec<PathSender>,
+    learner: Option<MemberLearner>,
+    watermarks: WatermarkStore,
 }
 
 #[derive(Debug)]
-struct Way {
+struct PathSender {
     config: PathConfig,
     socket: Option<UdpSocket>,
     bind_fails: bool,
@@ -49,17 +50,17 @@ struct Way {
     send_fails: Vec<bool>,
 }
 
-/// Something on a path began or ceased to fail. Told once for each change, not for each heartbeat.
+/// A path started or stopped failing. Reported once per change, not per heartbeat.
 #[derive(Debug)]
-pub struct Notice {
+pub struct PathNotice {
     path: String,
-    /// The member that was sent to; `None`: the path's own socket.
+    /// The destination member. `None` if the path's own socket is affected.
     to: Option<SocketAddr>,
     /// `None`: it works again.
     error: Option<io::Error>,
 }
 
-impl fmt::Display for Notice {
+impl fmt::Display for PathNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.to {
             Some(member) => write!(f, "path {}: sending to {member}: ", self.path)?,
@@ -73,18 +74,18 @@ impl fmt::Display for Notice {
 }
 
 impl Beacon {
-    /// A sender as configured. Sends nothing yet.
+    /// Creates the sender from the configuration. Sends nothing yet.
     ///
     /// # Errors
     /// If the threads that watch files cannot be started.
     pub fn new(mut config: Config) -> io::Result<Self> {
-        let learner = Learner::new(&config);
-        for (path, members) in config.paths.iter_mut().zip(learner.iter().flat_map(Learner::members)) {
+        let learner = MemberLearner::new(&config);
+        for (path, members) in config.paths.iter_mut().zip(learner.iter().flat_map(MemberLearner::members)) {
             // The configured members choose the address family.
             (path.bind, path.members) = (Some(path.source()), members);
         }
-        let watched = Arc::new(Watched::start(&config)?);
-        let way = |config: PathConfig| Way {
+        let watched = Arc::new(WatchedFiles::start(&config)?);
+        let sender = |config: PathConfig| PathSender {
             send_fails: vec![false; config.members.len()],
             config,
             socket: None,
@@ -96,118 +97,123 @@ impl Beacon {
             boot: config.boot,
             sequence: 0,
             watched,
-            asking: config.watchdog.map(|_| 0),
-            paths: config.paths.into_iter().map(way).collect(),
+            sent_count: config.watchdog.map(|_| 0),
+            paths: config.paths.into_iter().map(sender).collect(),
             learner,
-            witness: Witness::default(),
+            watermarks: WatermarkStore::default(),
         })
     }
 
-    /// Sends one heartbeat, or farewell, to every member over every path, and tells what changed on the paths.
-    pub fn send(&mut self, last_gasp: Option<LastGasp>) -> Vec<Notice> {
+    /// Sends one heartbeat or down report to every member over every path. Returns the changes in path status.
+    pub fn send(&mut self, down_report: Option<DownReport>) -> Vec<PathNotice> {
         self.sequence = next_sequence(self.sequence, boottime_ns());
-        let (epoch, write_age) = self.watched.said();
-        let said = Heartbeat { boot: self.boot, epoch, write_age, last_gasp };
-        let asked = if last_gasp.is_none() { self.path_to_ask() } else { None };
+        let (epoch, write_age) = self.watched.latest();
+        let heartbeat = Heartbeat { boot: self.boot, epoch, write_age, down_report };
+        let reply_path = if down_report.is_none() { self.next_reply_path() } else { None };
         let mut notices = vec![];
         // `PATHS_MAX` is far below 256: no path is left out.
-        for (path, way) in (0..=u8::MAX).zip(&mut self.paths) {
-            let asks = asked == Some(usize::from(path));
-            let beat = Beat { node: self.node, path, sequence: self.sequence, asks, said };
-            way.send(&encode(&beat, &self.key), &mut notices);
+        for (path, sender) in (0..=u8::MAX).zip(&mut self.paths) {
+            let wants_reply = reply_path == Some(usize::from(path));
+            let beat = Beat { node: self.node, path, sequence: self.sequence, wants_reply, heartbeat };
+            sender.send(&encode(&beat, &self.key), &mut notices);
         }
         notices
     }
 
-    /// The path over which the next heartbeat asks for answers, by its place: one after the other, for one answer is enough,
-    /// and every way back has to be tried.
-    fn path_to_ask(&mut self) -> Option<usize> {
-        let sent = self.asking.as_mut()?;
-        let (turn, rest) = (*sent / ASK_EVERY, *sent % ASK_EVERY);
+    /// The index of the path on which the next heartbeat requests replies. Paths take turns, because one reply is enough and every
+    /// return route must be tried.
+    fn next_reply_path(&mut self) -> Option<usize> {
+        let sent = self.sent_count.as_mut()?;
+        let (turn, rest) = (*sent / REQUEST_REPLY_EVERY, *sent % REQUEST_REPLY_EVERY);
         *sent += 1;
         let place = usize::try_from(turn).unwrap_or(0).checked_rem(self.paths.len())?;
         (rest == 0).then_some(place)
     }
 
-    /// Reads all that members have sent, and hands their earlier marks back. Returns the members that have answered since the last
-    /// time, and when the heartbeats that they answered were sent. What is no answer to this life of the node is left out.
-    pub fn hear(&mut self) -> Vec<(MemberId, Mono)> {
-        let (mut heard, mut echoes_left) = (vec![], ECHOES_AT_ONCE_MAX);
+    /// Reads everything that members have sent, and echoes their earlier watermarks. Returns the members that have replied since the
+    /// last call, each with the send time of the acknowledged heartbeat. Replies that are not for this boot are ignored.
+    pub fn receive(&mut self) -> Vec<(MemberId, Mono)> {
+        let (mut replies, mut echoes_left) = (vec![], ECHOES_AT_ONCE_MAX);
         let mut buffer = [0; ROSTER_BYTES_MAX + 1];
-        for (way, socket) in self.paths.iter().filter_map(|way| Some((way, way.socket.as_ref()?))) {
-            for _ in 0..ANSWERS_AT_ONCE_MAX {
-                // Nothing is left, or the path is broken; sending will tell.
+        for (sender, socket) in self.paths.iter().filter_map(|sender| Some((sender, sender.socket.as_ref()?)))
+        {
+            for _ in 0..REPLIES_AT_ONCE_MAX {
+                // No datagram is left, or the path is broken, which the next send reports.
                 let Ok((length, from)) = socket.recv_from(&mut buffer) else { break };
                 let datagram = buffer.get(..length).unwrap_or_default();
-                if let Some(answer) = answer::verify(datagram, &self.key) {
-                    heard.push(answer);
-                } else if let Some(echoes) = self
-                    .witness
-                    .hear(datagram, &self.key)
-                    .or_else(|| self.witness.answer(datagram).filter(|_| way.config.members.contains(&from)))
-                {
+                if let Some(reply) = answer::verify(datagram, &self.key) {
+                    replies.push(reply);
+                } else if let Some(echoes) = self.watermarks.receive(datagram, &self.key).or_else(|| {
+                    self.watermarks.reply_to_query(datagram).filter(|_| sender.config.members.contains(&from))
+                }) {
                     for echo in echoes.iter().take(echoes_left) {
                         echoes_left -= 1;
-                        // The member's next mark gets it again.
+                        // If this fails, the member's next watermark triggers another echo.
                         socket.send_to(echo, from).ok();
                     }
                 } else if let Some(learner) = &mut self.learner {
-                    learner.hear(datagram);
+                    learner.receive(datagram);
                 }
             }
         }
-        heard.retain(|it| (it.node, it.boot) == (self.node, self.boot) && it.sequence <= self.sequence);
-        heard.into_iter().map(|answer| (answer.member, mono(answer.sequence))).collect()
+        replies.retain(|it| (it.node, it.boot) == (self.node, self.boot) && it.sequence <= self.sequence);
+        replies.into_iter().map(|reply| (reply.member, mono(reply.sequence))).collect()
     }
 
-    /// Sends to the new members that [`Beacon::hear`] was told of from now on. Gives a line for the log if there is news.
-    pub fn learn(&mut self) -> Option<String> {
+    /// Starts sending to the new members that [`Beacon::receive`] has discovered. Returns a log line if there is a change.
+    pub fn update_members(&mut self) -> Option<String> {
         let learner = self.learner.as_mut()?;
         let line = learner.step()?;
-        for (way, members) in self.paths.iter_mut().zip(learner.members()) {
-            (way.send_fails, way.config.members) = (vec![false; members.len()], members);
+        for (sender, members) in self.paths.iter_mut().zip(learner.members()) {
+            (sender.send_fails, sender.config.members) = (vec![false; members.len()], members);
         }
         Some(line)
     }
 
-    pub fn watched(&self) -> Arc<Watched> {
+    pub fn watched(&self) -> Arc<WatchedFiles> {
         self.watched.clone()
     }
 
-    /// Tells every member over every path what hardware this node has. If not all fits into one datagram, the traits that
-    /// are missed least are left out.
+    /// Sends this node's hardware inventory to every member over every path. If it does not fit into one datagram, the least important
+    /// traits are dropped.
     ///
     /// # Errors
-    /// [`NotSent`] if it cannot be told in one datagram; nothing was sent then.
-    pub fn tell(&mut self, found: &Capabilities) -> Result<Vec<Notice>, NotSent> {
+    /// [`InventoryEncodeError`] if it still does not fit into one datagram. Nothing is sent then.
+    pub fn send_inventory(&mut self, found: &Capabilities) -> Result<Vec<PathNotice>, InventoryEncodeError> {
         self.sequence = next_sequence(self.sequence, boottime_ns());
-        let mut told =
-            Inventory { node: self.node, boot: self.boot, sequence: self.sequence, found: found.clone() };
+        let mut inventory = InventoryReport {
+            node: self.node,
+            boot: self.boot,
+            sequence: self.sequence,
+            found: found.clone(),
+        };
         let datagram = loop {
-            match inventory::encode(&told, &self.key) {
-                Err(NotSent::TooLong { found }) => match hardware::least(&told.found.traits) {
-                    Some(least) => drop(told.found.traits.remove(&least)),
-                    None => return Err(NotSent::TooLong { found }),
-                },
-                Err(error @ NotSent::Json(_)) => return Err(error),
+            match inventory::encode(&inventory, &self.key) {
+                Err(InventoryEncodeError::TooLong { found }) => {
+                    match hardware::least_important(&inventory.found.traits) {
+                        Some(least) => drop(inventory.found.traits.remove(&least)),
+                        None => return Err(InventoryEncodeError::TooLong { found }),
+                    }
+                }
+                Err(error @ InventoryEncodeError::Json(_)) => return Err(error),
                 Ok(datagram) => break datagram,
             }
         };
         let mut notices = vec![];
-        for way in &mut self.paths {
-            way.send(&datagram, &mut notices);
+        for sender in &mut self.paths {
+            sender.send(&datagram, &mut notices);
         }
         Ok(notices)
     }
 }
 
-impl Way {
-    fn send(&mut self, datagram: &[u8], notices: &mut Vec<Notice>) {
+impl PathSender {
+    fn send(&mut self, datagram: &[u8], notices: &mut Vec<PathNotice>) {
         let path = &self.config.name;
         let mut note = |fails: &mut bool, to: Option<SocketAddr>, error: Option<io::Error>| {
             if *fails != error.is_some() {
                 *fails = error.is_some();
-                notices.push(Notice { path: path.clone(), to, error });
+                notices.push(PathNotice { path: path.clone(), to, error });
             }
         };
         if self.socket.is_none() {
@@ -231,8 +237,8 @@ fn open(source: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// The clock's reading where it has moved on. CLOCK_BOOTTIME never goes back within one boot, so an agent that is
-/// started again, or a second one that only says farewell, goes on above what the first one sent.
+/// The clock value, or `last + 1` if the clock has not advanced. CLOCK_BOOTTIME is monotonic within a boot, so a restarted agent, or a
+/// second one that only sends a down report, continues above the earlier sequences.
 fn next_sequence(last: u64, boottime_ns: u64) -> u64 {
     boottime_ns.max(last.saturating_add(1))
 }
@@ -242,7 +248,7 @@ fn mono(sequence: u64) -> Mono {
     Mono(sequence / 1_000_000)
 }
 
-/// Now, on the clock from which sequences are made. Without that clock it is later than anything was.
+/// The current time on the clock that sequences come from. The maximum value if that clock is unavailable.
 pub(crate) fn now() -> Mono {
     match boottime_ns() {
         0 => Mono(u64::MAX),
@@ -250,7 +256,7 @@ pub(crate) fn now() -> Mono {
     }
 }
 
-/// Nanoseconds since the boot; 0 if the kernel has no such clock (before 2.6.39), then the sequence merely counts.
+/// Nanoseconds since boot. 0 if the kernel has no such clock (before 2.6.39); the sequence is then a plain counter.
 fn boottime_ns() -> u64 {
     let Ok(time) = clock_gettime(ClockId::CLOCK_BOOTTIME) else { return 0 };
     let (seconds, nanos) = (u64::try_from(time.tv_sec()), u64::try_from(time.tv_nsec()));
@@ -260,8 +266,8 @@ fn boottime_ns() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::answer::Answer;
-    use crate::mark::Mark;
+    use crate::answer::HeartbeatReply;
+    use crate::mark::MemberWatermark;
     use crate::wire::{BEAT_BYTES, verify};
 
     fn key() -> crate::key::Key {
@@ -290,16 +296,17 @@ mod tests {
         let member = UdpSocket::bind("127.0.0.1:0").unwrap();
         for (section, expected) in [("", vec![]), ("[watchdog]", vec![(0, 0), (4, 1), (8, 0)])] {
             let mut beacon = beacon(&member, section);
-            let mut asked = vec![];
+            let mut reply_path = vec![];
             for number in 0..12 {
                 assert!(beacon.send(None).is_empty());
                 let copies = [next(&member).0, next(&member).0];
-                asked.extend(copies.iter().filter(|beat| beat.asks).map(|beat| (number, beat.path)));
+                reply_path
+                    .extend(copies.iter().filter(|beat| beat.wants_reply).map(|beat| (number, beat.path)));
             }
-            assert_eq!(asked, expected);
-            beacon.send(Some(LastGasp::Shutdown));
+            assert_eq!(reply_path, expected);
+            beacon.send(Some(DownReport::Shutdown));
             assert!(
-                ![next(&member).0, next(&member).0].iter().any(|beat| beat.asks),
+                ![next(&member).0, next(&member).0].iter().any(|beat| beat.wants_reply),
                 "nobody waits any more"
             );
         }
@@ -311,21 +318,21 @@ mod tests {
         let mut beacon = beacon(&member, "[watchdog]");
         beacon.send(None);
         let (beat, from) = next(&member);
-        let answer = Answer::to(&beat, MemberId(1));
-        let tell = |answer: Answer, key: &crate::key::Key| {
-            member.send_to(&answer::encode(&answer, key), from).unwrap();
+        let reply = HeartbeatReply::to(&beat, MemberId(1));
+        let send_reply = |reply: HeartbeatReply, key: &crate::key::Key| {
+            member.send_to(&answer::encode(&reply, key), from).unwrap();
         };
-        tell(Answer { node: NodeTag(5), ..answer }, &key());
-        tell(Answer { boot: BootId(5), ..answer }, &key());
-        tell(Answer { sequence: u64::MAX, ..answer }, &key());
-        tell(answer, &crate::key::Key::new([1; 32]));
+        send_reply(HeartbeatReply { node: NodeTag(5), ..reply }, &key());
+        send_reply(HeartbeatReply { boot: BootId(5), ..reply }, &key());
+        send_reply(HeartbeatReply { sequence: u64::MAX, ..reply }, &key());
+        send_reply(reply, &crate::key::Key::new([1; 32]));
         member.send_to(&[0; 2000], from).unwrap();
         member.send_to(&encode(&beat, &key()), from).unwrap();
-        assert!(beacon.hear().is_empty());
-        tell(answer, &key());
-        tell(Answer { member: MemberId(2), sequence: 7_000_000, ..answer }, &key());
+        assert!(beacon.receive().is_empty());
+        send_reply(reply, &key());
+        send_reply(HeartbeatReply { member: MemberId(2), sequence: 7_000_000, ..reply }, &key());
         let sent = Mono(beat.sequence / 1_000_000);
-        assert_eq!(beacon.hear(), [(MemberId(1), sent), (MemberId(2), Mono(7))]);
+        assert_eq!(beacon.receive(), [(MemberId(1), sent), (MemberId(2), Mono(7))]);
         assert!(sent <= now());
     }
 
@@ -336,11 +343,13 @@ mod tests {
             let mut beacon = beacon(&member, section);
             beacon.send(None);
             let [(_, from), _] = [next(&member), next(&member)];
-            let marks = [1, 2].map(|run| Mark { member: MemberId(1), run, step: 1 }.encode(&key(), &key()));
+            let marks = [1, 2].map(|run| {
+                MemberWatermark { member: MemberId(1), incarnation: run, sequence: 1 }.encode(&key(), &key())
+            });
             for mark in marks {
                 member.send_to(&mark, from).unwrap();
             }
-            assert!(beacon.hear().is_empty());
+            assert!(beacon.receive().is_empty());
             let mut echo = [0; BEAT_BYTES];
             member.recv(&mut echo).unwrap();
             assert_eq!(echo, marks[0]);

@@ -1,7 +1,7 @@
 //! The agent's configuration: a TOML file, parsed and checked once at the start.
 //!
-//! Why it exists: everything that can be wrong with the file is said here, with file, line and key.
-//! What it never does: no error repeats a line of the file, for the line may hold the key.
+//! Every mistake in the file is reported here, with file, line and key. No error quotes a line of the file, because the line may
+//! contain the secret key.
 
 mod hold;
 mod watchdog;
@@ -17,16 +17,16 @@ use std::io::Read;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use vocabulary::{BootId, Epoch, HEARTBEAT_PATHS_MAX, HttpUrl, Millis, NodeId};
-pub use watchdog::{ASK_EVERY, WatchdogConfig};
+pub use watchdog::{REQUEST_REPLY_EVERY, WatchdogConfig};
 use zeroize::Zeroizing;
 
-/// Shortest interval. Shorter ones only cost: in a simulation, 20 heartbeats a second judged nodes no better than 4.
+/// Shortest interval. Shorter ones only add load: in a simulation, 20 heartbeats a second gave no better verdicts than 4.
 pub const INTERVAL_MIN: Millis = Millis(10);
-/// Longest interval: a node that is heard less often cannot be judged in any useful time.
+/// Longest interval. With fewer heartbeats, a failure cannot be detected in useful time.
 pub const INTERVAL_MAX: Millis = Millis::secs(60);
-/// Most paths of a node; a heartbeat is one datagram for each path and member.
+/// Maximum number of paths. Each heartbeat takes one datagram per path and member.
 pub const PATHS_MAX: usize = HEARTBEAT_PATHS_MAX as usize;
-/// Most members on one path; a cluster has 3 or 5, and grows by one before it shrinks.
+/// Maximum number of members on one path. A cluster has 3 or 5, and grows by one before it shrinks.
 pub const MEMBERS_MAX: usize = 16;
 /// Longest configuration, key, epoch or boot id file in bytes.
 pub const FILE_MAX: u64 = 65_536;
@@ -39,20 +39,20 @@ const KERNEL_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub struct Config {
     pub node: NodeId,
     pub key: Key,
-    /// The file that the key stands in.
+    /// The file that contains the key.
     pub key_file: PathBuf,
-    /// Where it keeps the members that it has learnt.
+    /// The file that stores the members discovered at run time.
     pub members_file: PathBuf,
-    /// This life of its operating system.
+    /// Identifies the current boot of the operating system.
     pub boot: BootId,
     pub epoch: EpochSource,
     /// Time between heartbeats.
     pub interval: Millis,
-    /// Ways to the members; each heartbeat takes all of them.
+    /// Network paths to the members. Each heartbeat is sent over all of them.
     pub paths: Vec<PathConfig>,
-    /// How it learns the age of the last acknowledged disk write.
+    /// The source for the age of the last acknowledged disk write.
     pub write_probe: Option<WriteProbe>,
-    /// Whether it tells its hardware.
+    /// Whether to report the hardware inventory.
     pub inventory: bool,
     /// The members' boot services, for a hot spare and a disk's guard.
     pub boot_services: Vec<HttpUrl>,
@@ -64,11 +64,11 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EpochSource {
     Fixed(Epoch),
-    /// From a file that the holder or the boot source writes and the agent reads again and again. No file: epoch 0, a spare.
+    /// A file that the holder or the boot source writes and the agent polls. A missing file means epoch 0, a spare.
     File(PathBuf),
 }
 
-/// One way to the members.
+/// One network path to the members.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PathConfig {
@@ -111,7 +111,7 @@ pub enum WriteProbeMode {
 pub enum ConfigError {
     #[error("cannot read {what} {}", file.display())]
     Read {
-        /// What it is for.
+        /// The purpose of the file.
         what: &'static str,
         file: PathBuf,
         source: std::io::Error,
@@ -124,9 +124,9 @@ pub enum ConfigError {
         /// What is wrong; names the key, shows no value that could be secret.
         message: String,
     },
-    /// Each line is right, the whole is not.
+    /// Each line is valid, but the file as a whole is not.
     #[error("{}: {message}", file.display())]
-    Whole {
+    Invalid {
         file: PathBuf,
         /// What is wrong and what to do.
         message: String,
@@ -135,7 +135,7 @@ pub enum ConfigError {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Raw {
+struct RawConfig {
     node: NodeId,
     #[serde(default, deserialize_with = "key_from_hex")]
     key: Option<Key>,
@@ -160,7 +160,7 @@ fn key_from_hex<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Key>, D::Er
 }
 
 impl Config {
-    /// Reads and checks a configuration file, and the key file and kernel boot id where it asks for them.
+    /// Reads and validates a configuration file. Also reads the key file and the kernel's boot id if needed.
     ///
     /// # Errors
     /// [`ConfigError`], which names the file, the line and the key where it can.
@@ -170,7 +170,7 @@ impl Config {
         })
     }
 
-    /// Checks the text of a configuration file; `read` reads the other files that it asks for.
+    /// Validates the text of a configuration file. `read` reads the other files that it refers to.
     ///
     /// # Errors
     /// [`ConfigError`], which names the file, the line and the key where it can.
@@ -179,31 +179,31 @@ impl Config {
         text: &str,
         read: impl Fn(&Path, &'static str) -> Result<Zeroizing<String>, ConfigError>,
     ) -> Result<Self, ConfigError> {
-        let raw: Raw = toml::from_str(text).map_err(|error| ConfigError::Parse {
+        let raw: RawConfig = toml::from_str(text).map_err(|error| ConfigError::Parse {
             file: file.to_owned(),
             line: line_of(text, error.span().map_or(0, |span| span.start)),
             message: error.message().to_owned(),
         })?;
-        let whole = |message: String| ConfigError::Whole { file: file.to_owned(), message };
+        let invalid = |message: String| ConfigError::Invalid { file: file.to_owned(), message };
         let interval = raw.interval.unwrap_or(Millis(250));
-        check(&raw.paths, interval).map_err(whole)?;
+        check(&raw.paths, interval).map_err(invalid)?;
         let no_paths = raw.boot_services.iter().try_for_each(HttpUrl::check_no_path);
-        no_paths.map_err(|why| whole(format!("boot_services: {why}")))?;
+        no_paths.map_err(|reason| invalid(format!("boot_services: {reason}")))?;
         if raw.boot_services.len() > MEMBERS_MAX {
-            return Err(whole(format!("boot_services: more than {MEMBERS_MAX} members; remove some")));
+            return Err(invalid(format!("boot_services: more than {MEMBERS_MAX} members; remove some")));
         }
         let watchdog =
             raw.watchdog.map(|section| section.check(&raw.paths, interval, raw.write_probe.is_some()));
-        let watchdog = watchdog.transpose().map_err(whole)?;
-        raw.disk.iter().try_for_each(DiskConfig::check).map_err(whole)?;
+        let watchdog = watchdog.transpose().map_err(invalid)?;
+        raw.disk.iter().try_for_each(DiskConfig::check).map_err(invalid)?;
         let key_file = raw.key_file.clone().unwrap_or_else(|| file.to_owned());
         let key = match (raw.key, raw.key_file) {
             (Some(key), None) => key,
             (None, Some(path)) => parse_key(&path, &read(&path, "key file")?)?,
-            (None, None) => return Err(whole("no key: set key = \"...\" or key_file = \"...\"".into())),
-            (Some(_), Some(_)) => return Err(whole("both key and key_file are set; remove one".into())),
+            (None, None) => return Err(invalid("no key: set key = \"...\" or key_file = \"...\"".into())),
+            (Some(_), Some(_)) => return Err(invalid("both key and key_file are set; remove one".into())),
         };
-        let epoch = epoch_source(file, raw.epoch, raw.epoch_file, raw.hold.as_ref()).map_err(whole)?;
+        let epoch = epoch_source(file, raw.epoch, raw.epoch_file, raw.hold.as_ref()).map_err(invalid)?;
         let boot = match raw.boot_id {
             Some(text) => boot_id_of(&text),
             None => boot_id_of(&read(Path::new(KERNEL_BOOT_ID), "the kernel's boot id")?),
@@ -254,8 +254,8 @@ fn epoch_source(
     }
 }
 
-/// systemd's copy of the key (`LoadCredential` in the unit), whose original only root may read. So one configuration serves
-/// both the unit and root's `check` and `gasp`.
+/// Returns systemd's copy of the key (`LoadCredential` in the unit); only root may read the original. This lets the unit and root's
+/// `check` and `gasp` commands share one configuration.
 fn credential(file: &Path) -> Option<PathBuf> {
     let copy = PathBuf::from(std::env::var_os("CREDENTIALS_DIRECTORY")?).join("key");
     (file == Path::new("/etc/ha-agent/key") && copy.exists()).then_some(copy)
@@ -274,7 +274,7 @@ pub(crate) fn read_bounded(file: &Path, what: &'static str) -> Result<Zeroizing<
 }
 
 fn parse_key(file: &Path, text: &str) -> Result<Key, ConfigError> {
-    text.trim().parse().map_err(|error: crate::key::BadKey| ConfigError::Whole {
+    text.trim().parse().map_err(|error: crate::key::BadKey| ConfigError::Invalid {
         file: file.to_owned(),
         message: error.to_string(),
     })
@@ -284,7 +284,7 @@ fn line_of(text: &str, offset: usize) -> usize {
     1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
-/// The relations between values that no single line can have wrong.
+/// Validates the constraints that involve several values.
 fn check(paths: &[PathConfig], interval: Millis) -> Result<(), String> {
     if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval) {
         return Err(format!("interval {interval} is not between {INTERVAL_MIN} and {INTERVAL_MAX}"));

@@ -1,4 +1,4 @@
-//! Mirrors the node's local disks onto a volume, so that a spare can go on from it (`docs/local-disks.md`).
+//! Mirrors the node's local disks onto a volume, so that a spare can take over from it (`docs/local-disks.md`).
 //!
 //! The kernel does the mirroring. The guard starts in the initial RAM disk, builds the mirror, and stays in memory. It makes writes
 //! wait for the volume until the leader has committed that they may go on without it. It decides nothing else.
@@ -34,22 +34,22 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// An error that begins with what was being done.
-fn failed(doing: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("cannot {doing}: {error}"))
+/// Returns a function that prefixes an error with the failed operation.
+fn failed(operation: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("cannot {operation}: {error}"))
 }
 
-/// The output of a program that has succeeded.
+/// Runs a program and returns its output if it succeeds.
 fn run(command: &mut Command) -> io::Result<String> {
-    let doing = format!("run {command:?}").replace('"', "");
-    let output = command.stdin(Stdio::null()).output().map_err(failed(&doing))?;
+    let operation = format!("run {command:?}").replace('"', "");
+    let output = command.stdin(Stdio::null()).output().map_err(failed(&operation))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(failed(doing)(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))),
+        false => Err(failed(operation)(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))),
     }
 }
 
-/// A short file, as sysfs has them.
+/// Reads a short text file, such as a sysfs attribute.
 pub(crate) fn text(file: impl AsRef<Path>) -> io::Result<String> {
     let file = file.as_ref();
     Ok(fs::read_to_string(file).map_err(failed(format!("read {}", file.display())))?.trim().to_owned())
@@ -59,30 +59,30 @@ pub(crate) fn number(file: impl AsRef<Path>) -> io::Result<u64> {
     text(file)?.parse().map_err(io::Error::other)
 }
 
-/// Writes a file, and the directories above it.
+/// Writes a file, creating its parent directories.
 fn put(file: impl AsRef<Path>, content: impl AsRef<[u8]>) -> io::Result<()> {
     let file = file.as_ref();
     let written = file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(file, content));
     written.map_err(failed(format!("write {}", file.display())))
 }
 
-/// The entries of a directory by name; none if it is not there.
+/// The sorted entries of a directory. Empty if it does not exist.
 pub(crate) fn entries(directory: impl AsRef<Path>) -> Vec<std::path::PathBuf> {
     let mut all = Vec::from_iter(fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()));
     all.sort();
     all
 }
 
-/// Says each thing once in the kernel's log: no journal runs yet, or its disk stands still.
+/// Writes to the kernel log and suppresses repeats. The journal may not run yet, or its disk may be stalled.
 #[derive(Default)]
-struct Log(String);
+struct KernelLog(String);
 
-impl Log {
-    fn say(&mut self, line: impl std::fmt::Display) {
-        // As an error, or `quiet` would hide why the machine does not start.
+impl KernelLog {
+    fn print(&mut self, line: impl std::fmt::Display) {
+        // Use error priority, or `quiet` would hide why the machine does not start.
         let line = format!("<3>ha-agent: {line}\n");
         if line != self.0 {
-            // Without a log the guard must go on all the same.
+            // The guard must continue even if logging fails.
             fs::File::create("/dev/kmsg").and_then(|mut log| log.write_all(line.as_bytes())).ok();
             self.0 = line;
         }

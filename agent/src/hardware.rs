@@ -1,9 +1,9 @@
-//! What this node's hardware is, as far as the kernel tells it in files, without any tool.
+//! Detects this node's hardware from the kernel's files, without external tools.
 //!
-//! Why it exists: what an operator types by hand is wrong sooner or later, and a memory module may fail. `ha-agent
-//! inventory` prints what is to be pasted into the node's document, and what is declared there is compared with it.
-//! What it never does: it asks no device, runs no program and needs no privilege; what it cannot read it leaves out and
-//! says so. A function of a folder, so that a test can give it a machine made of files.
+//! Hand-written inventories go out of date, and a memory module may fail. `ha-agent inventory` prints a table to paste into the node's
+//! document, and the declared hardware is compared with the detected one.
+//! Detection queries no device, runs no program and needs no privilege. Anything unreadable is omitted with a remark. It reads below a
+//! given root directory, so that tests can supply a fake one.
 //!
 //! The files are those of the kernel's ABI documents (Documentation/ABI): stable/sysfs-block,
 //! stable/sysfs-class-infiniband, testing/sysfs-class-net, testing/sysfs-devices-memory,
@@ -11,7 +11,7 @@
 
 mod qualities;
 
-pub use qualities::least;
+pub use qualities::least_important;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
@@ -22,40 +22,40 @@ use std::time::Duration;
 use vocabulary::{BootMode, Bytes, CAPABILITY_LINES_MAX, CAPABILITY_TEXT_MAX, CPUS_MAX, Capabilities};
 use vocabulary::{DiskKind, Disks, Gpus, Nics, PciId, Rdma, Speed};
 
-/// Between the first look and the second: members that had not heard this life before the first was told have by then.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
-/// Between later looks. Shorter: datagrams that say nothing new. Longer: a failed disk is known later.
-const LOOK_EVERY: Duration = Duration::from_secs(300);
+/// Delay before the second scan. By then, members that ignored the first inventory have received a heartbeat of this boot.
+const SECOND_SCAN_AFTER: Duration = Duration::from_secs(30);
+/// Interval between later scans. Shorter: more redundant datagrams. Longer: a failed disk is reported later.
+const SCAN_EVERY: Duration = Duration::from_secs(300);
 /// Longest file that is read; only `/proc/cpuinfo` is longer, and its first CPU is enough.
 const FILE_MAX: u64 = 16_384;
-/// Most entries of one folder. The largest is that of the memory blocks: 4 TiB in blocks of 128 MiB.
+/// Maximum entries read from one directory. The largest lists the memory blocks: 4 TiB in blocks of 128 MiB.
 const ENTRIES_MAX: usize = 32_768;
 /// Linux counts sectors of 512 bytes, whatever the disk's own are (include/linux/types.h on `sector_t`).
 const SECTOR: u64 = 512;
 const GB: u64 = 1_000_000_000;
 const GIB: u64 = 1 << 30;
-/// Displays of BMCs, which every server has: ASPEED, Matrox. They are no GPUs that anybody would ask for.
+/// PCI vendors of the BMC display that every server has: ASPEED, Matrox. These do not count as GPUs.
 const BMC_DISPLAYS: [u16; 2] = [0x1a03, 0x102b];
-/// Huawei's (Linux's hibmc driver), by vendor and device: the vendor makes accelerators, too.
+/// Huawei's BMC display (Linux's hibmc driver). Matched by vendor and device, because the vendor also makes accelerators.
 const IBMC_DISPLAY: (u16, u16) = (0x19e5, 0x1711);
 /// `ARPHRD_ETHER` (include/uapi/linux/if_arp.h).
 const ETHERNET: &str = "1";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hardware {
-    /// In the words of a node's document.
+    /// The hardware in the format of a node's document.
     pub capabilities: Capabilities,
-    /// What is there and could not be read, for people.
+    /// Notes for the operator about hardware that exists but could not be read.
     pub remarks: Vec<String>,
 }
 
 impl Hardware {
-    /// Looks at the files under `root` (`/`, but for tests). `cpu_arch`: what this program was built for.
-    pub fn look(root: &Path, cpu_arch: &str) -> Self {
+    /// Reads the files under `root` (`/` except in tests). `cpu_arch` is the architecture that this program was built for.
+    pub fn scan(root: &Path, cpu_arch: &str) -> Self {
         let mut remarks = vec![];
         let disks = disks(root);
         let capabilities = Capabilities {
-            traits: qualities::look(root, cpu_arch, &disks),
+            traits: qualities::detect(root, cpu_arch, &disks),
             cpu_arch: tidy(cpu_arch),
             cpu_model: cpu_model(root),
             cpus: text(&root.join("sys/devices/system/cpu/online"))
@@ -72,22 +72,22 @@ impl Hardware {
         Hardware { capabilities, remarks }
     }
 
-    /// Looks again and again, in a thread of its own: a driver may let a reader of its files wait, and heartbeats must not.
+    /// Scans periodically in its own thread: reading a driver's files may block, and heartbeats must not.
     ///
     /// # Errors
     /// If the thread cannot be started.
-    pub fn keep_looking(cpu_arch: &'static str) -> io::Result<Receiver<Hardware>> {
-        let (tell, looks) = sync_channel(1);
+    pub fn spawn_scanner(cpu_arch: &'static str) -> io::Result<Receiver<Hardware>> {
+        let (sender, receiver) = sync_channel(1);
         let work = move || {
-            let mut pause = LOOK_AGAIN;
-            // Ends with whoever listens.
-            while tell.send(Hardware::look(Path::new("/"), cpu_arch)).is_ok() {
+            let mut pause = SECOND_SCAN_AFTER;
+            // Ends when the receiver is dropped.
+            while sender.send(Hardware::scan(Path::new("/"), cpu_arch)).is_ok() {
                 std::thread::sleep(pause);
-                pause = LOOK_EVERY;
+                pause = SCAN_EVERY;
             }
         };
         std::thread::Builder::new().name("hardware".into()).spawn(work)?;
-        Ok(looks)
+        Ok(receiver)
     }
 
     /// The `[node.capabilities]` table, to be pasted below a node's other keys.
@@ -148,7 +148,7 @@ fn cpu_model(root: &Path) -> Option<String> {
     info.lines().find_map(value)
 }
 
-/// How many a list such as `0-63,66` names.
+/// Counts the CPUs in a list such as `0-63,66`.
 fn count_of(list: &str) -> Option<u32> {
     list.split(',').try_fold(0u32, |count, range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -157,7 +157,7 @@ fn count_of(list: &str) -> Option<u32> {
     })
 }
 
-/// The memory blocks are what is built in; `MemTotal` lacks what the kernel took for itself before it counted.
+/// The memory blocks give the installed size; `MemTotal` excludes what the kernel reserves at boot.
 fn memory(root: &Path, remarks: &mut Vec<String>) -> Option<Bytes> {
     let folder = root.join("sys/devices/system/memory");
     let block = text(&folder.join("block_size_bytes"));
@@ -179,7 +179,7 @@ fn disks(root: &Path) -> Vec<Disks> {
     for path in entries(&root.join("sys/block")) {
         if let Some(kind) = disk_kind(&path)
             && let Some(sectors) = text(&path.join("size")).and_then(|size| size.parse::<u64>().ok())
-            // Whole gigabytes: disks of one label differ in the last sectors.
+            // Round to whole gigabytes: disks of the same nominal size differ by a few sectors.
             && let Some(size) = sectors.checked_mul(SECTOR).map(|bytes| bytes / GB * GB).filter(|size| *size > 0)
         {
             *found.entry((kind, Bytes(size))).or_insert(0) += 1;
@@ -189,22 +189,22 @@ fn disks(root: &Path) -> Vec<Disks> {
     disks.take(CAPABILITY_LINES_MAX).collect()
 }
 
-/// The kind of a disk that is built in; `None` for volumes of a SAN, media of the BMC, and what is no disk.
+/// The kind of a built-in disk. `None` for SAN volumes, BMC virtual media and other block devices.
 fn disk_kind(path: &Path) -> Option<DiskKind> {
     let is = |file: &str| text(&path.join(file)).as_deref() == Some("1");
-    let (name, place) = (path.file_name()?.to_str()?, place(path));
+    let (name, sysfs_path) = (path.file_name()?.to_str()?, device_path(path));
     if is("hidden") || is("removable") {
         return None;
     }
     if name.starts_with("nvme") {
-        // Of the controller, or of each path of a subsystem (`transport` in drivers/nvme/host/sysfs.c).
+        // The transport of the controller, or of each path of a subsystem (`transport` in drivers/nvme/host/sysfs.c).
         let controllers = entries(&path.join("device")).into_iter().chain([path.join("device")]);
         let transports: Vec<String> = controllers.filter_map(|path| text(&path.join("transport"))).collect();
         let local = transports.iter().all(|transport| transport == "pcie");
-        return (local && (!transports.is_empty() || place.contains("/pci"))).then_some(DiskKind::Nvme);
+        return (local && (!transports.is_empty() || sysfs_path.contains("/pci"))).then_some(DiskKind::Nvme);
     }
-    // iSCSI disks hang on a session, those of Fibre Channel on a remote port, virtual media of BMCs on USB.
-    let remote = ["/session", "/rport-", "/usb"].iter().any(|part| place.contains(part));
+    // iSCSI disks are below a session, Fibre Channel disks below a remote port, and BMC virtual media below USB.
+    let remote = ["/session", "/rport-", "/usb"].iter().any(|part| sysfs_path.contains(part));
     if !name.starts_with("sd") || remote {
         return None;
     }
@@ -247,7 +247,7 @@ fn is_port(path: &Path) -> bool {
     path.join("device").exists()
         && text(&path.join("type")).as_deref() == Some(ETHERNET)
         && !["device/physfn", "wireless", "phy80211"].iter().any(|file| path.join(file).exists())
-        && !place(path).contains("/usb")
+        && !device_path(path).contains("/usb")
         && !stands_for_another
 }
 
@@ -291,7 +291,7 @@ fn gpus(root: &Path) -> Vec<Gpus> {
     found.into_iter().map(|(pci, count)| Gpus { pci, count }).take(CAPABILITY_LINES_MAX).collect()
 }
 
-/// The kernel makes the folder if it was started by UEFI. Only PCs have a BIOS to be started by else.
+/// The directory exists after a UEFI boot. Otherwise the mode is BIOS, which only x86 machines have.
 fn boot_mode(root: &Path, cpu_arch: &str) -> Option<BootMode> {
     let firmware = root.join("sys/firmware");
     match firmware.join("efi").exists() {
@@ -300,8 +300,8 @@ fn boot_mode(root: &Path, cpu_arch: &str) -> Option<BootMode> {
     }
 }
 
-/// Where in the tree of devices the link of a class leads; a folder that is no link leads nowhere.
-fn place(path: &Path) -> String {
+/// The target of a class link in the sysfs device tree. Empty if the path is not a link.
+fn device_path(path: &Path) -> String {
     fs::read_link(path).map(|target| target.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
@@ -309,7 +309,7 @@ fn name_of(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// What is in a folder, in the order of names; nothing if it is not there.
+/// The sorted entries of a directory. Empty if it does not exist.
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(folder) else { return vec![] };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).take(ENTRIES_MAX).collect();
@@ -317,14 +317,14 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// The beginning of a file, without space around it; `None` if it cannot be read or says nothing.
+/// The trimmed beginning of a file. `None` if it is unreadable or empty.
 fn text(path: &Path) -> Option<String> {
     let mut bytes = vec![];
     File::open(path).and_then(|file| file.take(FILE_MAX).read_to_end(&mut bytes)).ok()?;
     Some(String::from_utf8_lossy(&bytes).trim().to_owned()).filter(|text| !text.is_empty())
 }
 
-/// A text as a capability may have it: one line, single blanks, not too long.
+/// Normalizes a text for use in a capability: one line, single spaces, limited length.
 fn tidy(text: &str) -> Option<String> {
     let words: Vec<&str> =
         text.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty()).collect();

@@ -1,4 +1,4 @@
-//! `ha-agent hold`: makes this node have the instance that the leader orders, and no other.
+//! `ha-agent hold`: runs the instance that the leader assigns to this node, and no other.
 //!
 //! It connects and mounts the volumes, adds the addresses and starts the units, and undoes that in reverse. It never formats, and
 //! starts and mounts only what `[hold]` allows. It may be killed at any moment: the service runs on, and the next holder adopts it.
@@ -28,7 +28,7 @@ mod volumes;
 
 use crate::config::{Config, HoldConfig};
 use nix::time::{ClockId, clock_gettime};
-use reconciler::{Reconciler, TICK};
+use reconciler::{HoldReconciler, TICK};
 use run_dir::RunDir;
 use std::convert::Infallible;
 use std::fmt;
@@ -42,7 +42,7 @@ use vocabulary::{Millis, Service, ServiceCheck, UnitName};
 /// # Errors
 /// It cannot start.
 pub fn run(file: &Path, config: Config) -> Result<Infallible, String> {
-    // A thread that has died would leave the holder reporting a status that nobody updates.
+    // Abort on any panic: a dead thread would leave the holder reporting a stale status.
     let report_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report_panic(panic);
@@ -50,11 +50,12 @@ pub fn run(file: &Path, config: Config) -> Result<Infallible, String> {
     }));
     let config = wait_for_section(file, config)?;
     let run_dir = RunDir::lock(config.hold.clone().unwrap_or_default().run_dir())?;
-    say(format_args!("node {} {}: asking the members what to hold", config.node, config.boot));
-    Reconciler::new(file.to_owned(), config, run_dir)?.run()
+    log_line(format_args!("node {} {}: asking the members what to hold", config.node, config.boot));
+    HoldReconciler::new(file.to_owned(), config, run_dir)?.run()
 }
 
-/// A node without `[hold]` is unknown to the members as a holder. If it had the section before, it must still be able to release.
+/// Waits until the configuration has `[hold]`; without it the members do not know this node as a holder. A node that had the section
+/// before continues at once, so that it can release.
 fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
     let default = HoldConfig::default();
     if config.hold.is_some() || run_dir::has_record(default.run_dir()) {
@@ -65,14 +66,14 @@ fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
         unit_files::set_runtime(run_dir.path(), &unit_files::Files::new())?;
         unit_files::set_guards(run_dir.path(), &[])?;
     }
-    say(format_args!("{} has no section [hold]; waiting for one", file.display()));
+    log_line(format_args!("{} has no section [hold]; waiting for one", file.display()));
     let mut last_error = String::new();
     loop {
         std::thread::sleep(TICK);
         match Config::read(file).map_err(|error| vocabulary::causes(&error)) {
             Ok(config) if config.hold.is_some() => return Ok(config),
             Err(error) if error != last_error => {
-                say(format_args!("{error}"));
+                log_line(format_args!("{error}"));
                 last_error = error;
             }
             Ok(_) | Err(_) => {}
@@ -117,22 +118,24 @@ fn units_and_check(service: &Service) -> impl Iterator<Item = &UnitName> {
     service.units.iter().chain(check)
 }
 
-/// The time since boot, which a restarted holder continues.
+/// The time since boot, which stays comparable across restarts of the holder.
 #[expect(clippy::expect_used, reason = "Linux has had this clock since 2.6.39")]
 fn now() -> Millis {
     let time = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).expect("CLOCK_BOOTTIME is readable"));
     Millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Ends the process if there is no thread to be had; systemd starts it again.
+/// Exits the process if no thread can be started; systemd restarts it.
 fn spawn(name: &str, work: impl FnOnce() + Send + 'static) {
     if let Err(error) = std::thread::Builder::new().name(name.to_owned()).spawn(work) {
-        say(format_args!("cannot start a thread: {error}; check the system's memory and its limit on tasks"));
+        log_line(format_args!(
+            "cannot start a thread: {error}; check the system's memory and its limit on tasks"
+        ));
         std::process::exit(1);
     }
 }
 
-/// A line for the journal. If nobody takes it, the service matters more.
-fn say(line: fmt::Arguments<'_>) {
+/// Writes a line to the journal. Errors are ignored, so that logging cannot affect the service.
+fn log_line(line: fmt::Arguments<'_>) {
     io::stderr().write_all(format!("ha-agent: {line}\n").as_bytes()).ok();
 }

@@ -1,8 +1,8 @@
-//! A node's hardware on the wire: a datagram of its own kind, as pure functions from bytes to values and back.
+//! Wire format of a node's hardware inventory, which has its own datagram type. Pure encoding and decoding.
 //!
-//! Why it exists: sender and receiver share this one definition. It comes with the heartbeats, proved by the same key, so
-//! that nothing else has to be configured; unlike them it is long and rare.
-//! What it never does: no socket, no clock, no memory of what came before; whoever receives checks life and sequence.
+//! Sender and receiver share this definition. The inventory uses the heartbeats' port and key, so it needs no configuration; unlike
+//! them it is long and rare.
+//! This module has no socket, clock or state; the receiver checks the boot id and the sequence.
 //!
 //! ```text
 //! offset  bytes  what (numbers are little-endian)
@@ -21,26 +21,26 @@ use crate::wire::{MAC_BYTES, NodeTag, mac_of};
 use subtle::ConstantTimeEq;
 use vocabulary::{BootId, Capabilities};
 
-/// Longest datagram: what IPv6 carries in one piece everywhere (1280 bytes, RFC 8200 section 5) less both headers.
+/// Maximum datagram size: the minimum IPv6 MTU (1280 bytes, RFC 8200 section 5) minus both headers.
 pub const INVENTORY_BYTES_MAX: usize = 1232;
 
 const HEAD_BYTES: usize = 32;
 const MAGIC: [u8; 3] = *b"HAI";
 const VERSION: u8 = 1;
 
-/// What a node tells of its hardware.
+/// A node's report of its hardware.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Inventory {
+pub struct InventoryReport {
     pub node: NodeTag,
-    /// In which life of its operating system.
+    /// The boot in which it was sent.
     pub boot: BootId,
-    /// Grows strictly within one boot, together with that of the heartbeats.
+    /// Strictly increases within one boot. The counter is shared with the heartbeats.
     pub sequence: u64,
     pub found: Capabilities,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum NotSent {
+pub enum InventoryEncodeError {
     #[error(
         "hardware inventory not sent: {found} bytes exceed the limit of {INVENTORY_BYTES_MAX}; \
          declare the hardware in [node.capabilities]"
@@ -56,25 +56,25 @@ pub enum BadInventory {
     /// Too short or too long, or of another protocol or version.
     #[error("the datagram is not a version {VERSION} inventory")]
     Other,
-    /// Not made with this key, or changed on the way.
+    /// Authenticated with another key, or modified in transit.
     #[error("the authentication code is wrong")]
     WrongMac,
-    /// Made with the right key, but says what version 1 cannot say.
+    /// Authentic, but not valid in version 1.
     #[error("the inventory is authentic, but invalid for version {VERSION}")]
     Content,
 }
 
-/// True if the datagram means to be an inventory.
+/// Whether the datagram starts with the inventory's magic.
 pub fn is_inventory(datagram: &[u8]) -> bool {
     datagram.starts_with(&MAGIC)
 }
 
-/// The datagram of an inventory.
+/// Encodes an inventory as a datagram.
 ///
 /// # Errors
-/// [`NotSent::TooLong`].
-pub fn encode(inventory: &Inventory, key: &Key) -> Result<Vec<u8>, NotSent> {
-    let json = serde_json::to_vec(&inventory.found).map_err(NotSent::Json)?;
+/// [`InventoryEncodeError::TooLong`].
+pub fn encode(inventory: &InventoryReport, key: &Key) -> Result<Vec<u8>, InventoryEncodeError> {
+    let json = serde_json::to_vec(&inventory.found).map_err(InventoryEncodeError::Json)?;
     let [m0, m1, m2] = MAGIC;
     let mut datagram = vec![m0, m1, m2, VERSION, 0, 0, 0, 0];
     for word in [inventory.node.0, inventory.boot.0, inventory.sequence] {
@@ -84,12 +84,12 @@ pub fn encode(inventory: &Inventory, key: &Key) -> Result<Vec<u8>, NotSent> {
     let mac = mac_of(&datagram, key);
     datagram.extend_from_slice(&mac);
     if datagram.len() > INVENTORY_BYTES_MAX {
-        return Err(NotSent::TooLong { found: datagram.len() });
+        return Err(InventoryEncodeError::TooLong { found: datagram.len() });
     }
     Ok(datagram)
 }
 
-/// Who the datagram says it is from. Nothing is proved yet.
+/// Returns the claimed sender, without authenticating the datagram.
 ///
 /// # Errors
 /// [`BadInventory::Other`].
@@ -97,12 +97,12 @@ pub fn peek_tag(datagram: &[u8]) -> Result<NodeTag, BadInventory> {
     split(datagram).map(|parts| parts.node)
 }
 
-/// The inventory, if it was made with `key`. The code is compared in constant time, and before anything is parsed.
+/// Decodes an inventory authenticated with `key`. The MAC is compared in constant time, before anything is parsed.
 ///
 /// # Errors
 /// [`BadInventory`].
-pub fn verify(datagram: &[u8], key: &Key) -> Result<Inventory, BadInventory> {
-    let Parts { node, boot, sequence, zero, json, signed, mac } = split(datagram)?;
+pub fn verify(datagram: &[u8], key: &Key) -> Result<InventoryReport, BadInventory> {
+    let DatagramParts { node, boot, sequence, zero, json, signed, mac } = split(datagram)?;
     if !bool::from(mac_of(signed, key).ct_eq(mac)) {
         return Err(BadInventory::WrongMac);
     }
@@ -111,10 +111,10 @@ pub fn verify(datagram: &[u8], key: &Key) -> Result<Inventory, BadInventory> {
     if zero != 0 || !canonical || found.check().is_err() {
         return Err(BadInventory::Content);
     }
-    Ok(Inventory { node, boot, sequence, found })
+    Ok(InventoryReport { node, boot, sequence, found })
 }
 
-struct Parts<'a> {
+struct DatagramParts<'a> {
     node: NodeTag,
     boot: BootId,
     sequence: u64,
@@ -124,7 +124,7 @@ struct Parts<'a> {
     mac: &'a [u8; MAC_BYTES],
 }
 
-fn split(datagram: &[u8]) -> Result<Parts<'_>, BadInventory> {
+fn split(datagram: &[u8]) -> Result<DatagramParts<'_>, BadInventory> {
     let parts = || {
         let (signed, mac) = datagram.split_last_chunk::<MAC_BYTES>()?;
         let (head, json) = signed.split_first_chunk::<HEAD_BYTES>()?;
@@ -133,7 +133,7 @@ fn split(datagram: &[u8]) -> Result<Parts<'_>, BadInventory> {
         let ours = [m0, m1, m2] == MAGIC && version == VERSION && datagram.len() <= INVENTORY_BYTES_MAX;
         let (node, boot) = (NodeTag(u64::from_le_bytes(*node)), BootId(u64::from_le_bytes(*boot)));
         let (sequence, zero) = (u64::from_le_bytes(*sequence), u32::from_le_bytes(zero));
-        ours.then_some(Parts { node, boot, sequence, zero, json, signed, mac })
+        ours.then_some(DatagramParts { node, boot, sequence, zero, json, signed, mac })
     };
     parts().ok_or(BadInventory::Other)
 }
@@ -150,13 +150,18 @@ mod tests {
         Key::new(KEY)
     }
 
-    fn told() -> Inventory {
+    fn sample() -> InventoryReport {
         let disks = vec![Disks { kind: DiskKind::Nvme, size: Bytes(3_840_000_000_000), count: 4 }];
         let found = Capabilities { cpus: Some(64), disks, ..Capabilities::default() };
-        Inventory { node: NodeTag::of("n1"), boot: BootId(0x2222_2222_2222_2222), sequence: 0x0102, found }
+        InventoryReport {
+            node: NodeTag::of("n1"),
+            boot: BootId(0x2222_2222_2222_2222),
+            sequence: 0x0102,
+            found,
+        }
     }
 
-    /// Signs what `encode` would never make.
+    /// Signs bytes that `encode` would never produce.
     fn signed(mut bytes: Vec<u8>) -> Vec<u8> {
         let mac = mac_of(&bytes, &key());
         bytes.extend_from_slice(&mac);
@@ -171,8 +176,8 @@ mod tests {
         expected.extend([2, 1, 0, 0, 0, 0, 0, 0]);
         expected.extend(br#"{"cpus":64,"disks":[{"type":"nvme","size":"3840GB","count":4}]}"#);
         expected.extend(&blake3::keyed_hash(&KEY, &expected.clone()).as_bytes()[..16]);
-        assert_eq!(encode(&told(), &key()).unwrap(), expected);
-        assert_eq!(verify(&expected, &key()), Ok(told()));
+        assert_eq!(encode(&sample(), &key()).unwrap(), expected);
+        assert_eq!(verify(&expected, &key()), Ok(sample()));
         assert_eq!(peek_tag(&expected), Ok(NodeTag::of("n1")));
         assert_eq!(verify(&expected, &Key::new([1; 32])), Err(BadInventory::WrongMac));
     }
@@ -199,13 +204,16 @@ mod tests {
         }
         let long = Disks { kind: DiskKind::Hdd, size: Bytes(1), count: 1 };
         let found = Capabilities { disks: vec![long; 64], ..Capabilities::default() };
-        assert!(matches!(encode(&Inventory { found, ..told() }, &key()), Err(NotSent::TooLong { .. })));
+        assert!(matches!(
+            encode(&InventoryReport { found, ..sample() }, &key()),
+            Err(InventoryEncodeError::TooLong { .. })
+        ));
     }
 
     proptest! {
         #[test]
         fn any_flipped_bit_is_refused(bit in any::<prop::sample::Index>()) {
-            let mut bytes = encode(&told(), &key()).unwrap();
+            let mut bytes = encode(&sample(), &key()).unwrap();
             let bit = bit.index(bytes.len() * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
             prop_assert!(verify(&bytes, &key()).is_err());

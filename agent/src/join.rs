@@ -31,9 +31,9 @@ const AGENT_KEY: &str = "ha-agent join version 1 agent key";
 
 pub type Nonce = [u8; 16];
 
-/// Sent again and again; only the first copy that reaches the leader changes anything.
+/// A join request. It is sent repeatedly; only the first copy that reaches the leader has an effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
+pub struct JoinRequest {
     pub node: NodeId,
     pub nonce: Nonce,
     /// The machine's SMBIOS UUID.
@@ -43,15 +43,15 @@ pub struct Request {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reply {
+pub struct JoinReply {
     pub nonce: Nonce,
     pub to: SocketAddr,
-    pub outcome: Outcome,
+    pub outcome: JoinOutcome,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum JoinOutcome {
     /// This member is not the leader, or has no quorum.
     Undecided,
     Refused(String),
@@ -60,24 +60,24 @@ pub enum Outcome {
         verified: bool,
         /// The sequence of the node's newest heartbeat, once this member accepts the new key only.
         sequence: Option<u64>,
-        /// The cluster takes holders' reports, and has none under this key yet.
+        /// The cluster accepts holder reports, but has none under this key yet.
         #[serde(default)]
         awaits_holder: bool,
     },
 }
 
-/// The head is authenticated, so a request cannot pass for a reply.
+/// The message type. It is authenticated, so a request cannot pass for a reply.
 #[derive(Clone, Copy, Debug)]
-pub enum Kind {
+pub enum JoinMessageKind {
     Request,
     Reply,
 }
 
-impl Kind {
+impl JoinMessageKind {
     fn head(self) -> &'static [u8] {
         match self {
-            Kind::Request => b"HAJ\x01",
-            Kind::Reply => b"HAK\x01",
+            JoinMessageKind::Request => b"HAJ\x01",
+            JoinMessageKind::Reply => b"HAK\x01",
         }
     }
 }
@@ -91,16 +91,17 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// `key`: the node's present key. Joining changes it, which is what makes a code work once.
+    /// `key` is the node's current key. Joining changes it, which makes the code single-use.
     pub fn new(node: &NodeId, key: Option<&Sealed>, expires: Wall) -> Ticket {
         let expires = u32::try_from(expires.0 / 1000).unwrap_or(u32::MAX);
         Ticket { node: NodeTag::of(node.as_str()), expires, replaces: fingerprint(key) }
     }
 
-    /// What a datagram claims; [`Code::decode`] proves it.
+    /// The unauthenticated ticket of a request; [`Code::decode`] authenticates it.
     pub fn of_request(datagram: &[u8]) -> Option<Ticket> {
-        let rest =
-            datagram.strip_prefix(Kind::Request.head()).filter(|_| datagram.len() == DATAGRAM_BYTES)?;
+        let rest = datagram
+            .strip_prefix(JoinMessageKind::Request.head())
+            .filter(|_| datagram.len() == DATAGRAM_BYTES)?;
         let (tag, rest) = rest.split_first_chunk()?;
         Some(Ticket::split(NodeTag(u64::from_le_bytes(*tag)), rest)?.0)
     }
@@ -175,7 +176,7 @@ impl Code {
     }
 
     /// Fails if the message does not fit.
-    pub fn encode(&self, kind: Kind, message: &impl Serialize) -> std::io::Result<Vec<u8>> {
+    pub fn encode(&self, kind: JoinMessageKind, message: &impl Serialize) -> std::io::Result<Vec<u8>> {
         let mut datagram = [kind.head(), &self.ticket.bytes(), &serde_json::to_vec(message)?].concat();
         if datagram.len() > SIGNED_BYTES {
             return Err(std::io::Error::other("the message is too long for one datagram"));
@@ -187,7 +188,7 @@ impl Code {
     }
 
     /// Nothing is parsed before it is authenticated. `blake3::Hash` compares in constant time.
-    pub fn decode<M: DeserializeOwned>(&self, kind: Kind, datagram: &[u8]) -> Option<M> {
+    pub fn decode<M: DeserializeOwned>(&self, kind: JoinMessageKind, datagram: &[u8]) -> Option<M> {
         let (signed, _) =
             datagram.split_at_checked(SIGNED_BYTES).filter(|(signed, mac)| self.mac(signed) == **mac)?;
         serde_json::from_slice(
@@ -235,27 +236,27 @@ mod tests {
     fn a_member_accepts_only_an_unchanged_request_of_its_own_cluster() {
         let read = |cluster, datagram: &[u8]| {
             Code::new(&Key::new([cluster; 32]), Ticket::of_request(datagram)?)
-                .decode::<u8>(Kind::Request, datagram)
+                .decode::<u8>(JoinMessageKind::Request, datagram)
         };
-        let datagram = code(1).encode(Kind::Request, &7).unwrap();
+        let datagram = code(1).encode(JoinMessageKind::Request, &7).unwrap();
         assert_eq!((read(1, &datagram), read(2, &datagram)), (Some(7), None));
-        assert_eq!(code(1).decode::<u8>(Kind::Reply, &datagram), None);
+        assert_eq!(code(1).decode::<u8>(JoinMessageKind::Reply, &datagram), None);
         assert!(!datagram.windows(16).any(|part| part == *code(1).secret));
         for at in 0..datagram.len() {
             let mut changed = datagram.clone();
             changed[at] ^= 1;
             assert_eq!((read(1, &changed), read(1, &datagram[..at])), (None, None), "{at}");
         }
-        assert!(code(1).encode(Kind::Reply, &"x".repeat(1000)).is_err());
+        assert!(code(1).encode(JoinMessageKind::Reply, &"x".repeat(1000)).is_err());
     }
 
     proptest! {
         #[test]
         fn noise_is_rejected(text in ".{0,70}", bytes in prop::collection::vec(any::<u8>(), 1018..1023)) {
             prop_assert_eq!(Code::parse(&node(), &text), None);
-            let datagram = [Kind::Request.head(), &bytes].concat();
+            let datagram = [JoinMessageKind::Request.head(), &bytes].concat();
             prop_assert_eq!(Ticket::of_request(&datagram).is_some(), datagram.len() == DATAGRAM_BYTES);
-            prop_assert_eq!(code(1).decode::<Request>(Kind::Request, &datagram), None);
+            prop_assert_eq!(code(1).decode::<JoinRequest>(JoinMessageKind::Request, &datagram), None);
         }
     }
 }

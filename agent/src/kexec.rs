@@ -1,7 +1,6 @@
-//! Going on into another Linux kernel without the firmware's help: kexec_file_load(2), then reboot(2).
+//! Boots another Linux kernel without going through the firmware: kexec_file_load(2), then reboot(2).
 //!
-//! Why it exists: a server's firmware takes minutes, its kernel seconds. What it never does: choose a kernel, or start one
-//! before it is told to.
+//! A server's firmware takes minutes to start, its kernel only seconds. The caller chooses the kernel and when to start it.
 
 mod unpack;
 
@@ -24,11 +23,11 @@ pub fn file_in_memory(name: &str) -> io::Result<File> {
     Ok(File::from(memfd_create(name, MFdFlags::MFD_CLOEXEC)?))
 }
 
-/// Loads a kernel, its initial RAM disks one after the other in one file, and its command line. Nothing else changes; what
-/// was loaded before is forgotten. Needs CAP_SYS_BOOT and a kernel with CONFIG_KEXEC_FILE.
+/// Loads a kernel, its concatenated initial RAM disks and its command line. This only replaces a previously loaded kernel. Needs
+/// CAP_SYS_BOOT and a kernel with CONFIG_KEXEC_FILE.
 ///
 /// # Errors
-/// The running kernel refused: the image is none, is not signed where that is wanted, or there is no memory.
+/// The running kernel refused: the image is invalid, lacks a required signature, or does not fit into memory.
 pub fn load(kernel: &File, initrd: Option<&File>, args: &str) -> io::Result<()> {
     let unpacked = unpack::unpack(kernel, unpack::KERNEL_MAX)?;
     let kernel = unpacked.as_ref().unwrap_or(kernel);
@@ -53,8 +52,8 @@ pub fn load(kernel: &File, initrd: Option<&File>, args: &str) -> io::Result<()> 
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Goes on into the kernel that was loaded. Returns only if that failed.
-pub fn go() -> io::Error {
+/// Boots the loaded kernel. Returns only if that failed.
+pub fn execute() -> io::Error {
     nix::unistd::sync();
     end(RebootMode::RB_KEXEC)
 }

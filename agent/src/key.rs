@@ -1,7 +1,6 @@
 //! The key that a node shares with the members.
 //!
-//! Why it exists: one place where the secret is read, kept and wiped.
-//! What it never does: it is not written to a log, an error or a `Debug` output, not even in part.
+//! This is the only place where the secret is parsed, stored and wiped. No part of it is written to a log, an error or `Debug` output.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,11 +9,11 @@ use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 /// Length of a key in bytes: that of BLAKE3's keyed mode.
 pub const KEY_BYTES: usize = 32;
 
-/// The secret of one node: 32 random bytes. Each node has its own, so that a stolen one speaks for no other.
+/// The secret of one node: 32 random bytes. Each node has its own, so a stolen key cannot impersonate another node.
 #[derive(Clone, PartialEq, Eq, Zeroize, ZeroizeOnDrop)]
 pub struct Key([u8; KEY_BYTES]);
 
-/// Why a text is not a key. Says nothing about the text.
+/// The text is not a valid key. The error reveals nothing about the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid key: use 64 hexadecimal digits (32 random bytes)")]
 pub struct BadKey;

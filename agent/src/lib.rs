@@ -1,16 +1,15 @@
-//! The agent on a node, as a library: what the sender and the receiver of heartbeats must agree on, and the sender.
+//! The node agent as a library: the heartbeat sender, and the wire formats that it shares with the members.
 //!
-//! What this is: the wire format ([`wire`], and [`answer`] of the way back), the node's key ([`key`]), the agent's
-//! configuration ([`config`]), its watched files ([`watched`]), its sending half ([`beacon`]), what it sees of its node
-//! ([`hardware`]), and how it tells that ([`inventory`]); when it feeds the node's watchdogs ([`watchdog`]); how a hot spare
-//! waits ([`standby`]) and starts an instance's kernel ([`kexec`]); the mirror of its system disk ([`disk`]).
-//! The supervisor's ingest uses the wire formats and the key. [`mark`] keeps the members' marks of their progress.
-//! [`ask`] reads the arguments of the agent's process.
-//! Why it exists: a node that says every 250 ms that it lives, which life it is and that its disk still takes writes
-//! is judged dead sooner and wrongly less often than one that is only asked from outside.
-//! What it never does: it obeys no datagram but the members' list of themselves ([`roster`]),
-//! decides nothing about any other node, and carries no secret but the node's own
-//! key.
+//! It contains the heartbeat and reply formats ([`wire`], [`answer`]), the node's key ([`key`]), the configuration ([`config`]), the
+//! watched files ([`watched`]), the sender ([`beacon`]), hardware detection and reporting ([`hardware`], [`inventory`]), self-fencing
+//! ([`watchdog`]), the hot spare ([`standby`], [`kexec`]), the system disk's mirror ([`disk`]), the members' watermarks ([`mark`]) and
+//! the command line ([`ask`]). The supervisor's ingest uses the wire formats and the key.
+//!
+//! A node reports every 250 ms that it is alive, its boot id, and whether its disk accepts writes. That detects failures sooner, and
+//! with fewer false positives, than probes alone.
+//!
+//! The agent acts on no datagram except the member list ([`roster`]), decides nothing about other nodes, and holds no secret but the
+//! node's own key.
 
 pub mod answer;
 pub mod ask;

@@ -1,17 +1,16 @@
-//! The agent's process: reads its arguments, paces the heartbeats, says farewell.
+//! The agent's process: parses the arguments, paces the heartbeats, and sends the down report.
 //!
-//! Why it exists: a small static binary that a node can run with nothing else installed.
-//! What it never does: `join`, `hold` and `disk` aside, it does not fork, obey anybody but its signals and its boot service, or write anything but
-//! lines on its standard error, and food for its watchdogs.
+//! It is a small static binary with no dependencies on the node. Apart from `join`, `hold` and `disk`, it does not fork, acts only on
+//! signals and the boot service, and writes only to standard error and its watchdogs.
 
-use ha_agent::ask::{Ask, DiskVerb, HELP};
+use ha_agent::ask::{DiskVerb, HELP, Invocation};
 use ha_agent::beacon::Beacon;
 use ha_agent::config::{Config, EpochSource};
 use ha_agent::disk::{enable, guard::Guard, settings, start};
 use ha_agent::hardware::Hardware;
-use ha_agent::standby::{self, News, Standby};
+use ha_agent::standby::{self, Standby, StandbyEvent};
 use ha_agent::watchdog::{self, Watchdog};
-use ha_agent::watched::Watched;
+use ha_agent::watched::WatchedFiles;
 use ha_agent::wire::NodeTag;
 use ha_agent::{hold, kexec};
 use nix::sys::signal::{SigSet, Signal};
@@ -24,31 +23,31 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
-use vocabulary::{Epoch, LastGasp};
+use vocabulary::{DownReport, Epoch};
 
-/// A farewell is sent this often, for there is no second chance and a datagram may be lost.
-const GASPS: u32 = 3;
-/// Between the farewells: more than the gap of one lost burst frame, less than anyone waits for.
-const GASP_PAUSE: Duration = Duration::from_millis(20);
+/// A down report is sent this many times, because a datagram may be lost and there is no later chance.
+const DOWN_REPORTS: u32 = 3;
+/// Pause between the down reports: long enough to outlast a brief burst of loss, too short to delay anything.
+const DOWN_REPORT_PAUSE: Duration = Duration::from_millis(20);
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let done = match Ask::parse(&arguments) {
-        Ok(Ask::Help) => print(HELP),
-        Ok(Ask::Version) => print(concat!("ha-agent ", env!("CARGO_PKG_VERSION"), "\n")),
-        Ok(Ask::Join(install)) => install.run(&mut io::stdout()).map_err(Into::into),
-        Ok(Ask::Run(file)) => run(&file),
-        Ok(Ask::Hold(file)) => read(&file).and_then(|config| match hold::run(&file, config)? {}),
-        Ok(Ask::Spare(file)) => spare(&file),
-        Ok(Ask::Gasp(why, file)) => read(&file).and_then(|config| {
-            farewell(&mut Beacon::new(config)?, why);
+    let done = match Invocation::parse(&arguments) {
+        Ok(Invocation::Help) => print(HELP),
+        Ok(Invocation::Version) => print(concat!("ha-agent ", env!("CARGO_PKG_VERSION"), "\n")),
+        Ok(Invocation::Join(install)) => install.run(&mut io::stdout()).map_err(Into::into),
+        Ok(Invocation::Run(file)) => run(&file),
+        Ok(Invocation::Hold(file)) => read(&file).and_then(|config| match hold::run(&file, config)? {}),
+        Ok(Invocation::Spare(file)) => spare(&file),
+        Ok(Invocation::ReportDown(reason, file)) => read(&file).and_then(|config| {
+            send_down_report(&mut Beacon::new(config)?, reason);
             Ok(())
         }),
-        Ok(Ask::Check(file)) => check(&file),
-        Ok(Ask::Inventory) => print(&Hardware::look(Path::new("/"), ARCH).to_document()),
-        Ok(Ask::Disk(verb, file)) => disk(&verb, &file),
+        Ok(Invocation::Check(file)) => check(&file),
+        Ok(Invocation::Inventory) => print(&Hardware::scan(Path::new("/"), ARCH).to_document()),
+        Ok(Invocation::Disk(verb, file)) => disk(&verb, &file),
         Err(wrong) => {
-            say(format_args!("{wrong}\n\n{HELP}"));
+            log_line(format_args!("{wrong}\n\n{HELP}"));
             return ExitCode::from(2);
         }
     };
@@ -56,7 +55,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let source = error.source().map(|source| format!(": {source}")).unwrap_or_default();
-            say(format_args!("{error}{source}"));
+            log_line(format_args!("{error}{source}"));
             ExitCode::FAILURE
         }
     }
@@ -68,7 +67,7 @@ fn read(file: &Path) -> Result<Config, Box<dyn Error>> {
         // The service's own user must be able to read the configuration.
         let inline =
             if config.key_file == file { ", or under systemd move the key to a key_file" } else { "" };
-        say(format_args!("warning: {warning}{inline}"));
+        log_line(format_args!("warning: {warning}{inline}"));
     }
     Ok(config)
 }
@@ -92,18 +91,18 @@ fn check(file: &Path) -> Result<(), Box<dyn Error>> {
     caveats.iter().try_for_each(|caveat| print(&format!("{caveat}\n")))
 }
 
-/// What ends the even beat.
-enum Event {
+/// An event that interrupts the heartbeat loop.
+enum AgentEvent {
     Signal(Signal),
-    Standby(News),
+    Standby(StandbyEvent),
     Watchdog(String),
 }
 
 fn run(file: &Path) -> Result<(), Box<dyn Error>> {
-    let signals = block()?;
-    let (pass_on, events) = mpsc::channel();
-    pass_on_signals(signals, pass_on.clone())?;
-    live(read(file)?, &events, pass_on, drop)
+    let signals = block_signals()?;
+    let (event_sender, events) = mpsc::channel();
+    forward_signals(signals, event_sender.clone())?;
+    run_heartbeats(read(file)?, &events, event_sender, drop)
 }
 
 fn disk(verb: &DiskVerb, file: &Path) -> Result<(), Box<dyn Error>> {
@@ -113,7 +112,7 @@ fn disk(verb: &DiskVerb, file: &Path) -> Result<(), Box<dyn Error>> {
         DiskVerb::VoidCopy => Ok(enable::void_copy(&mut io::stdout())?),
         DiskVerb::Config => print(&settings::self_contained(file)?),
         DiskVerb::Identify => {
-            start::identify()?.map_or(Ok(()), |words| print(&format!("spare {}\n", words.join(" "))))
+            start::identify()?.map_or(Ok(()), |args| print(&format!("spare {}\n", args.join(" "))))
         }
         DiskVerb::Start => Ok(start::start()?),
         DiskVerb::Guard => guard(),
@@ -121,17 +120,20 @@ fn disk(verb: &DiskVerb, file: &Path) -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Guards the local disk, and sends the node's heartbeats: the system's own agent would stand still with that disk.
+/// Guards the local disk, and sends the node's heartbeats: the system's own agent would stall together with that disk.
 fn guard() -> Result<(), Box<dyn Error>> {
-    let signals = block()?;
-    let settled = start::settle()?;
-    let guard = Guard::assemble(&settled)?;
-    let config = Config { epoch: EpochSource::Fixed(guard.epoch()), ..settled.config };
-    let ((pass_on, events), (hand_over, watched)) = (mpsc::channel(), mpsc::channel::<Arc<Watched>>());
-    pass_on_signals(signals, pass_on.clone())?;
+    let signals = block_signals()?;
+    let settings = start::leave_ram_disk()?;
+    let guard = Guard::assemble(&settings)?;
+    let config = Config { epoch: EpochSource::Fixed(guard.epoch()), ..settings.config };
+    let ((event_sender, events), (hand_over, watched)) =
+        (mpsc::channel(), mpsc::channel::<Arc<WatchedFiles>>());
+    forward_signals(signals, event_sender.clone())?;
     let beat = move || {
-        if let Err(error) = live(config, &events, pass_on, |watched| drop(hand_over.send(watched))) {
-            say(format_args!("heartbeats have stopped: {error}"));
+        if let Err(error) =
+            run_heartbeats(config, &events, event_sender, |watched| drop(hand_over.send(watched)))
+        {
+            log_line(format_args!("heartbeats have stopped: {error}"));
         }
     };
     let heartbeats = std::thread::Builder::new().name("heartbeats".into()).spawn(beat)?;
@@ -145,7 +147,7 @@ fn spare(file: &Path) -> Result<(), Box<dyn Error>> {
                     start it from a RAM disk"
             .into());
     }
-    let signals = block()?;
+    let signals = block_signals()?;
     let mut config = read(file)?;
     if config.boot_services.is_empty() {
         let file = file.display();
@@ -155,108 +157,110 @@ fn spare(file: &Path) -> Result<(), Box<dyn Error>> {
         .into());
     }
     config.epoch = EpochSource::Fixed(Epoch::STANDBY);
-    let (pass_on, events) = mpsc::channel();
-    pass_on_signals(signals, pass_on.clone())?;
-    let told = pass_on.clone();
-    let tell = move |news| told.send(Event::Standby(news)).is_ok();
-    Standby::start(config.boot_services.clone(), config.node.clone(), file.to_owned(), tell)?;
-    live(config, &events, pass_on, drop)
+    let (event_sender, events) = mpsc::channel();
+    forward_signals(signals, event_sender.clone())?;
+    let standby_sender = event_sender.clone();
+    let notify = move |event| standby_sender.send(AgentEvent::Standby(event)).is_ok();
+    Standby::start(config.boot_services.clone(), config.node.clone(), file.to_owned(), notify)?;
+    run_heartbeats(config, &events, event_sender, drop)
 }
 
 /// Blocks the signals before the first thread starts, so that all threads leave them to the one that waits for them.
-fn block() -> Result<SigSet, Box<dyn Error>> {
+fn block_signals() -> Result<SigSet, Box<dyn Error>> {
     let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
     signals.thread_block()?;
     Ok(signals)
 }
 
-/// Beats until something ends it. What the watchdogs say goes through `pass_on`, so that they never wait for a line to be
-/// taken.
-fn live(
+/// Sends heartbeats until an event ends the agent. Watchdog messages go through `event_sender`, so that the watchdog threads never
+/// block on logging.
+fn run_heartbeats(
     config: Config,
-    events: &Receiver<Event>,
-    pass_on: Sender<Event>,
-    begun: impl FnOnce(Arc<Watched>),
+    events: &Receiver<AgentEvent>,
+    event_sender: Sender<AgentEvent>,
+    on_start: impl FnOnce(Arc<WatchedFiles>),
 ) -> Result<(), Box<dyn Error>> {
     let interval = Duration::from_millis(config.interval.0);
-    say(format_args!("node {} {}: a heartbeat every {}", config.node, config.boot, config.interval));
-    let looks = if config.inventory { Some(Hardware::keep_looking(ARCH)?) } else { None };
+    log_line(format_args!("node {} {}: a heartbeat every {}", config.node, config.boot, config.interval));
+    let scans = if config.inventory { Some(Hardware::spawn_scanner(ARCH)?) } else { None };
     let watchdog = config.watchdog.clone();
     let mut beacon = Beacon::new(config)?;
-    begun(beacon.watched());
+    on_start(beacon.watched());
     let mut watchdog = watchdog.map(|config| Watchdog::new(config, beacon.watched()));
     // Fails only if this thread has ended, and with it the process.
-    let tell = move |line| drop(pass_on.send(Event::Watchdog(line)));
-    watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&tell))?;
+    let notify = move |line| drop(event_sender.send(AgentEvent::Watchdog(line)));
+    watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&notify))?;
     loop {
-        match beat_until_event(&mut beacon, watchdog.as_ref(), interval, events, looks.as_ref())? {
-            Event::Signal(signal @ Signal::SIGHUP) => {
-                let_go(watchdog.as_mut());
-                say(format_args!("{signal}: exiting without a shutdown notice"));
+        match beat_until_event(&mut beacon, watchdog.as_ref(), interval, events, scans.as_ref())? {
+            AgentEvent::Signal(signal @ Signal::SIGHUP) => {
+                disarm(watchdog.as_mut());
+                log_line(format_args!("{signal}: exiting without a shutdown notice"));
                 return Ok(());
             }
-            Event::Signal(signal) => {
-                farewell(&mut beacon, LastGasp::Shutdown);
-                let_go(watchdog.as_mut());
-                say(format_args!("{signal}: sent a shutdown notice, exiting"));
+            AgentEvent::Signal(signal) => {
+                send_down_report(&mut beacon, DownReport::Shutdown);
+                disarm(watchdog.as_mut());
+                log_line(format_args!("{signal}: sent a shutdown notice, exiting"));
                 return Ok(());
             }
-            Event::Watchdog(what) | Event::Standby(News::Said(what)) => say(format_args!("{what}")),
-            // Members take a new life of a node only after the old one has ended.
-            Event::Standby(News::GoOn(booting)) => {
-                say(format_args!("booting {booting}"));
-                farewell(&mut beacon, LastGasp::Shutdown);
-                // Nobody would feed them while the other kernel starts.
-                let_go(watchdog.as_mut());
-                say(format_args!("cannot boot {booting}: {}", kexec::go()));
-                watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&tell))?;
+            AgentEvent::Watchdog(what) | AgentEvent::Standby(StandbyEvent::Log(what)) => {
+                log_line(format_args!("{what}"));
             }
-            Event::Standby(News::Halt(why)) => {
-                say(format_args!("powering off: {why}"));
-                farewell(&mut beacon, LastGasp::Shutdown);
-                let_go(watchdog.as_mut());
-                say(format_args!("cannot power off: {}", kexec::power_off()));
-                watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&tell))?;
+            // Members accept a new boot of a node only after the old one has ended.
+            AgentEvent::Standby(StandbyEvent::Boot(booting)) => {
+                log_line(format_args!("booting {booting}"));
+                send_down_report(&mut beacon, DownReport::Shutdown);
+                // Nothing would feed the watchdogs while the other kernel starts.
+                disarm(watchdog.as_mut());
+                log_line(format_args!("cannot boot {booting}: {}", kexec::execute()));
+                watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&notify))?;
+            }
+            AgentEvent::Standby(StandbyEvent::Halt(reason)) => {
+                log_line(format_args!("powering off: {reason}"));
+                send_down_report(&mut beacon, DownReport::Shutdown);
+                disarm(watchdog.as_mut());
+                log_line(format_args!("cannot power off: {}", kexec::power_off()));
+                watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&notify))?;
             }
         }
     }
 }
 
-fn let_go(watchdog: Option<&mut Watchdog>) {
+fn disarm(watchdog: Option<&mut Watchdog>) {
     for line in watchdog.map(Watchdog::stop).unwrap_or_default() {
-        say(format_args!("{line}"));
+        log_line(format_args!("{line}"));
     }
 }
 
-/// Keeps the beat on a grid, so that the time of sending adds up to nothing; beats that a stall has made late are
-/// left out, for only the newest says anything.
+/// Sends heartbeats on a fixed schedule, so that sending time causes no drift. Heartbeats missed during a stall are skipped, because
+/// only the newest matters.
 fn beat_until_event(
     beacon: &mut Beacon,
     watchdog: Option<&Watchdog>,
     interval: Duration,
-    events: &Receiver<Event>,
-    looks: Option<&Receiver<Hardware>>,
-) -> Result<Event, Box<dyn Error>> {
+    events: &Receiver<AgentEvent>,
+    scans: Option<&Receiver<Hardware>>,
+) -> Result<AgentEvent, Box<dyn Error>> {
     let mut due = Instant::now();
-    let mut untold = false;
+    let mut has_logged_error = false;
     loop {
         for notice in beacon.send(None) {
-            say(format_args!("{notice}"));
+            log_line(format_args!("{notice}"));
         }
-        let answers = beacon.hear();
+        let replies = beacon.receive();
         if let Some(watchdog) = watchdog {
-            answers.into_iter().for_each(|(member, sent)| watchdog.heard(member, sent));
+            replies.into_iter().for_each(|(member, sent)| watchdog.record_reply(member, sent));
         }
-        if let Some(line) = beacon.learn() {
-            say(format_args!("{line}"));
+        if let Some(line) = beacon.update_members() {
+            log_line(format_args!("{line}"));
         }
-        // After a heartbeat: members believe only a life that they hear.
-        if let Some(hardware) = looks.and_then(|looks| looks.try_recv().ok()) {
-            match beacon.tell(&hardware.capabilities) {
-                Ok(notices) => notices.iter().for_each(|notice| say(format_args!("{notice}"))),
-                Err(error) if !untold => {
-                    untold = true;
-                    say(format_args!("{error}"));
+        // Send it after a heartbeat: members accept an inventory only for a boot that they already know.
+        if let Some(hardware) = scans.and_then(|scans| scans.try_recv().ok()) {
+            match beacon.send_inventory(&hardware.capabilities) {
+                Ok(notices) => notices.iter().for_each(|notice| log_line(format_args!("{notice}"))),
+                Err(error) if !has_logged_error => {
+                    has_logged_error = true;
+                    log_line(format_args!("{error}"));
                 }
                 Err(_) => {}
             }
@@ -276,32 +280,32 @@ fn beat_until_event(
     }
 }
 
-/// Starts a thread that passes on the first of the signals.
-fn pass_on_signals(signals: SigSet, pass_on: Sender<Event>) -> io::Result<()> {
+/// Starts a thread that forwards the first of these signals.
+fn forward_signals(signals: SigSet, event_sender: Sender<AgentEvent>) -> io::Result<()> {
     let work = move || {
         if let Ok(signal) = signals.wait() {
             // Fails only if the main thread has ended, and with it the process.
-            pass_on.send(Event::Signal(signal)).ok();
+            event_sender.send(AgentEvent::Signal(signal)).ok();
         }
     };
     std::thread::Builder::new().name("signals".into()).spawn(work)?;
     Ok(())
 }
 
-fn farewell(beacon: &mut Beacon, why: LastGasp) {
-    for gasp in 0..GASPS {
-        if gasp > 0 {
-            std::thread::sleep(GASP_PAUSE);
+fn send_down_report(beacon: &mut Beacon, reason: DownReport) {
+    for attempt in 0..DOWN_REPORTS {
+        if attempt > 0 {
+            std::thread::sleep(DOWN_REPORT_PAUSE);
         }
-        for notice in beacon.send(Some(why)) {
-            say(format_args!("{notice}"));
+        for notice in beacon.send(Some(reason)) {
+            log_line(format_args!("{notice}"));
         }
     }
 }
 
-/// A line for the journal. If nobody takes it, heartbeats matter more.
-fn say(line: fmt::Arguments<'_>) {
-    // In one piece, for the kernel's log makes a record of each.
+/// Writes a line to the journal. Errors are ignored, so that logging cannot affect the heartbeats.
+fn log_line(line: fmt::Arguments<'_>) {
+    // Use a single write, because the kernel log makes a record of each write.
     io::stderr().write_all(format!("ha-agent: {line}\n").as_bytes()).ok();
 }
 

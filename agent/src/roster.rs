@@ -1,4 +1,4 @@
-//! The list of members that they send to agents, on the wire: pure functions from bytes to values and back.
+//! Wire format of the member list that members send to agents. Pure encoding and decoding.
 //!
 //! ```text
 //! offset  bytes  what (numbers are little-endian)
@@ -8,7 +8,7 @@
 //!    end     16  BLAKE3 of all before, keyed with a key derived from the node's, its first 16 bytes
 //! ```
 //!
-//! A recording does no harm: an older list is ignored, and no list takes a configured address away.
+//! A replay is harmless: an older list is ignored, and no list removes a configured address.
 
 use crate::config::MEMBERS_MAX;
 use crate::key::Key;
@@ -26,7 +26,7 @@ pub const ROSTER_BYTES_MAX: usize = HEAD.len() + 8 + MEMBERS_MAX * ENTRY_BYTES +
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {
     pub version: u64,
-    /// Where each receives heartbeats.
+    /// Each member's heartbeat address.
     pub members: BTreeMap<MemberId, Option<SocketAddr>>,
 }
 
@@ -35,7 +35,7 @@ fn mac(signed: &[u8], key: &Key) -> [u8; MAC_BYTES] {
 }
 
 impl Roster {
-    /// Takes a list that is not older. An address that its sender does not know stays.
+    /// Adopts `other` unless it is older. Keeps the addresses that its sender does not know.
     pub fn merge(&mut self, mut other: Roster) {
         if other.version >= self.version {
             for (id, address) in &mut other.members {

@@ -1,11 +1,11 @@
-//! A hot spare: asks the members' boot service what it is to run, loads that while the failed node is being fenced, and says
-//! when to go on.
+//! A hot spare: polls the members' boot service for its role, loads the instance's kernel while the failed node is being fenced, and
+//! signals when to boot it.
 //!
-//! Why it exists: a spare that has started already is there in the time in which a kernel starts. What it never does:
-//! decide. Nothing is loaded that a leader did not name, and nothing is started before it says so.
+//! A spare that is already running takes over in the time that a kernel needs to boot. It decides nothing: it loads and starts only
+//! what the leader orders.
 
-use crate::disk::spare::Spare;
-use crate::kept::{Kept, NoAnswer, NotFetched, mark};
+use crate::disk::spare::CopyBooter;
+use crate::kept::{HttpGetError, ImageCache, ImageFetchError, etag};
 use crate::kexec;
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 use std::io;
@@ -13,46 +13,46 @@ use std::path::PathBuf;
 use std::time::Duration;
 use ureq::Agent;
 use ureq::http::{StatusCode, header};
-use vocabulary::{BootRole, Booting, HttpUrl, Image, NodeId};
+use vocabulary::{BootAssignment, BootRole, HttpUrl, Image, NodeId};
 
-/// How long a member may keep a question whose answer has not changed. Members wait at most so long, too; longer: a member
-/// that has died in the meantime is noticed later.
+/// How long a member may hold a long poll whose response has not changed. Members apply the same limit. Longer: a dead member is
+/// noticed later.
 const WAIT: Duration = Duration::from_secs(2);
-/// Longest time for an answer beyond that.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Longest time for the next part of a kernel or RAM disk.
+/// Response timeout on top of `WAIT`.
+const RESPONSE_MAX: Duration = Duration::from_secs(2);
+/// Timeout for receiving the next part of a kernel or RAM disk.
 const PART_MAX: Duration = Duration::from_secs(10);
-/// Longest answer of a member.
+/// Maximum size of a member's response.
 const ROLE_BYTES_MAX: u64 = 64 << 10;
 /// Pause after something failed. An election takes less than a second.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The kind of an initial RAM disk without tmpfs (linux/magic.h), which nix does not name.
+/// The file system type of an initial RAM disk without tmpfs (linux/magic.h), which nix does not define.
 const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
 
 #[derive(Debug)]
-pub enum News {
-    /// For the log.
-    Said(String),
+pub enum StandbyEvent {
+    /// A line to log.
+    Log(String),
     /// The instance's kernel is loaded: start it.
-    GoOn(Booting),
+    Boot(BootAssignment),
     /// The node must not run: switch it off.
     Halt(String),
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Trouble {
+pub enum StandbyError {
     #[error(transparent)]
-    NotTold(NoAnswer),
+    Http(HttpGetError),
     #[error("{url} did not return a boot role (check boot_services)")]
     Role { url: String, source: serde_json::Error },
     #[error("image {name} is a network disk, but kexec can only start a Linux kernel; use a `linux` image")]
     NoKernel { name: String },
     #[error("cannot fetch image {name}")]
-    NotFetched {
+    Fetch {
         name: String,
-        /// Which part, and why.
-        source: NotFetched,
+        /// The file that failed, and the cause.
+        source: ImageFetchError,
     },
     #[error("cannot load the kernel of {name}")]
     Load { name: String, source: io::Error },
@@ -64,137 +64,154 @@ pub struct Standby<T> {
     services: Vec<HttpUrl>,
     node: NodeId,
     http: Agent,
-    /// The member that is asked, by its place.
-    asked: usize,
-    /// The mark of the last answer.
-    known: Option<String>,
-    loaded: Option<Booting>,
-    /// What need not be fetched for that.
-    kept: Kept,
+    /// The index of the member being polled.
+    service_index: usize,
+    /// The ETag of the last response.
+    etag: Option<String>,
+    loaded: Option<BootAssignment>,
+    /// Prefetched image files.
+    cache: ImageCache,
     /// For an instance that starts from the copy of its disk.
-    spare: Spare,
-    /// What was said last: it is not said again until something else is.
-    said: String,
-    /// False: nobody listens any more.
-    tell: T,
+    spare: CopyBooter,
+    /// The last logged line, to suppress repeats.
+    last_logged: String,
+    /// Delivers an event. Returns false once the receiver is gone.
+    notify: T,
 }
 
-impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
-    /// Asks, in a thread of its own, until nobody listens any more.
+impl<T: FnMut(StandbyEvent) -> bool + Send + 'static> Standby<T> {
+    /// Polls in its own thread until the receiver is gone.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(services: Vec<HttpUrl>, node: NodeId, config: PathBuf, tell: T) -> io::Result<()> {
-        let spare = Spare::new(config);
-        let (http, said, kept) = (http(), String::new(), Kept::default());
-        let mut standby =
-            Standby { services, node, http, asked: 0, known: None, loaded: None, kept, spare, said, tell };
+    pub fn start(services: Vec<HttpUrl>, node: NodeId, config: PathBuf, notify: T) -> io::Result<()> {
+        let spare = CopyBooter::new(config);
+        let (http, last_logged, cache) = (http(), String::new(), ImageCache::default());
+        let mut standby = Standby {
+            services,
+            node,
+            http,
+            service_index: 0,
+            etag: None,
+            loaded: None,
+            cache,
+            spare,
+            last_logged,
+            notify,
+        };
         let work = move || while standby.step() {};
         std::thread::Builder::new().name("standby".into()).spawn(work)?;
         Ok(())
     }
 
-    /// One question and what follows from the answer. False: nobody listens.
+    /// Polls once and acts on the response. Returns false once the receiver is gone.
     fn step(&mut self) -> bool {
-        let done = self.ask().and_then(|role| match role {
-            Some(role) => self.obey(role),
+        let done = self.poll_role().and_then(|role| match role {
+            Some(role) => self.apply_role(role),
             None => Ok(None),
         });
         match done {
             Ok(None) => true,
-            Ok(Some(News::Said(what))) => self.say(what),
-            Ok(Some(news @ (News::GoOn(_) | News::Halt(_)))) => {
-                let heard = (self.tell)(news);
-                // If it fails, it is asked and tried again.
-                self.known = None;
+            Ok(Some(StandbyEvent::Log(what))) => self.log(what),
+            Ok(Some(event @ (StandbyEvent::Boot(_) | StandbyEvent::Halt(_)))) => {
+                let is_delivered = (self.notify)(event);
+                // If the boot or power-off fails, fetch the role and try again.
+                self.etag = None;
                 std::thread::sleep(PAUSE);
-                heard
+                is_delivered
             }
-            Err(trouble) => {
-                self.known = None;
-                self.asked += 1;
-                let heard = self.say(vocabulary::causes(&trouble));
+            Err(error) => {
+                self.etag = None;
+                self.service_index += 1;
+                let is_delivered = self.log(vocabulary::causes(&error));
                 std::thread::sleep(PAUSE);
-                heard
+                is_delivered
             }
         }
     }
 
-    fn say(&mut self, what: String) -> bool {
-        if what == self.said {
+    fn log(&mut self, what: String) -> bool {
+        if what == self.last_logged {
             return true;
         }
-        self.said.clone_from(&what);
-        (self.tell)(News::Said(what))
+        self.last_logged.clone_from(&what);
+        (self.notify)(StandbyEvent::Log(what))
     }
 
-    /// The role, if it is another than before.
-    fn ask(&mut self) -> Result<Option<BootRole>, Trouble> {
-        let Some(service) = self.services.get(self.asked % self.services.len().max(1)) else {
+    /// Returns the role if it has changed.
+    fn poll_role(&mut self) -> Result<Option<BootRole>, StandbyError> {
+        let Some(service) = self.services.get(self.service_index % self.services.len().max(1)) else {
             return Ok(None);
         };
         let url = format!("http://{}/boot/node/{}", service.authority(), self.node);
-        let mut question = self.http.get(&url).header("Prefer", format!("wait={}", WAIT.as_secs()));
-        if let Some(known) = &self.known {
-            question = question.header(header::IF_NONE_MATCH, known);
+        let mut request = self.http.get(&url).header("Prefer", format!("wait={}", WAIT.as_secs()));
+        if let Some(known) = &self.etag {
+            request = request.header(header::IF_NONE_MATCH, known);
         }
-        let no_answer = |source| NoAnswer::Get { url: url.clone(), source: Box::new(source) };
-        let failed = |source| Trouble::NotTold(no_answer(source));
-        let mut answer = question.call().map_err(failed)?;
-        match answer.status() {
+        let http_error = |source| HttpGetError::Get { url: url.clone(), source: Box::new(source) };
+        let failed = |source| StandbyError::Http(http_error(source));
+        let mut response = request.call().map_err(failed)?;
+        match response.status() {
             StatusCode::OK => {}
             StatusCode::NOT_MODIFIED => return Ok(None),
-            status => return Err(Trouble::NotTold(NoAnswer::Status { url, status })),
+            status => return Err(StandbyError::Http(HttpGetError::Status { url, status })),
         }
-        let text = answer.body_mut().with_config().limit(ROLE_BYTES_MAX).read_to_string().map_err(failed)?;
-        let role = serde_json::from_str(&text).map_err(|source| Trouble::Role { url, source })?;
-        self.known = mark(&answer);
+        let text =
+            response.body_mut().with_config().limit(ROLE_BYTES_MAX).read_to_string().map_err(failed)?;
+        let role = serde_json::from_str(&text).map_err(|source| StandbyError::Role { url, source })?;
+        self.etag = etag(&response);
         Ok(Some(role))
     }
 
-    fn obey(&mut self, role: BootRole) -> Result<Option<News>, Trouble> {
-        let told = role.to_string();
+    fn apply_role(&mut self, role: BootRole) -> Result<Option<StandbyEvent>, StandbyError> {
+        let role_text = role.to_string();
         Ok(Some(match role {
             BootRole::Boots(booting) => {
                 self.prepare(&booting)?;
-                News::GoOn(booting)
+                StandbyEvent::Boot(booting)
             }
             // The volume is not this node's yet.
-            BootRole::Stands { prepares: Some(Booting { disk: true, .. }), .. } => News::Said(told),
+            BootRole::Stands { prepares: Some(BootAssignment { disk: true, .. }), .. } => {
+                StandbyEvent::Log(role_text)
+            }
             BootRole::Stands { prepares: Some(booting), .. } => {
                 self.prepare(&booting)?;
-                News::Said(format!("{told}: loaded"))
+                StandbyEvent::Log(format!("{role_text}: loaded"))
             }
-            BootRole::Halts { why } => News::Halt(why),
+            BootRole::Halts { why } => StandbyEvent::Halt(why),
             BootRole::Offers { .. } => {
-                let tell = &mut self.tell;
-                self.spare.offer(&mut |line| _ = tell(News::Said(line))).map_err(Trouble::Offer)?;
+                let notify = &mut self.notify;
+                self.spare
+                    .offer(&mut |line| _ = notify(StandbyEvent::Log(line)))
+                    .map_err(StandbyError::Offer)?;
                 // An offer to another host has the same role.
-                self.known = None;
-                News::Said("the offer of the old disk has ended".to_owned())
+                self.etag = None;
+                StandbyEvent::Log("the offer of the old disk has ended".to_owned())
             }
-            BootRole::Stands { image, prepares: None, .. } => News::Said(match self.foresee(&image) {
-                Ok(()) => told,
-                Err(why) => format!("{told}; preloading failed: {}", vocabulary::causes(&why)),
-            }),
-            BootRole::Local { .. } | BootRole::Waits { .. } => News::Said(told),
+            BootRole::Stands { image, prepares: None, .. } => {
+                StandbyEvent::Log(match self.prefetch(&image) {
+                    Ok(()) => role_text,
+                    Err(reason) => format!("{role_text}; preloading failed: {}", vocabulary::causes(&reason)),
+                })
+            }
+            BootRole::Local { .. } | BootRole::Waits { .. } => StandbyEvent::Log(role_text),
         }))
     }
 
-    /// Keeps what it was started with itself: that is often what instances are started with. What is not kept is fetched when it is
-    /// needed, so nothing depends on it.
-    fn foresee(&mut self, image: &Image) -> Result<(), NotFetched> {
+    /// Prefetches the spare's own image, which instances often use too. This is only an optimization: missing files are fetched on
+    /// demand.
+    fn prefetch(&mut self, image: &Image) -> Result<(), ImageFetchError> {
         match image {
             Image::Linux { kernel, initrd, .. } => {
                 let urls: Vec<String> = [kernel].into_iter().chain(initrd).cloned().collect();
-                self.kept.foresee(&self.http, &urls)
+                self.cache.prefetch(&self.http, &urls)
             }
             Image::San { .. } => Ok(()),
         }
     }
 
     /// Loads the kernel, unless it is loaded.
-    fn prepare(&mut self, booting: &Booting) -> Result<(), Trouble> {
+    fn prepare(&mut self, booting: &BootAssignment) -> Result<(), StandbyError> {
         if self.loaded.as_ref() == Some(booting) {
             return Ok(());
         }
@@ -202,44 +219,44 @@ impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
         if booting.disk {
             self.spare
                 .load()
-                .map_err(|source| Trouble::Load { name: booting.instance.to_string(), source })?;
+                .map_err(|source| StandbyError::Load { name: booting.instance.to_string(), source })?;
             self.loaded = Some(booting.clone());
             return Ok(());
         }
         let name = &booting.name;
         let Some(Image::Linux { kernel, initrd, args }) = &booting.image else {
-            return Err(Trouble::NoKernel { name: name.clone() });
+            return Err(StandbyError::NoKernel { name: name.clone() });
         };
-        let not_fetched = |source| Trouble::NotFetched { name: name.clone(), source };
-        let kernel = self.kept.fetch(&self.http, std::slice::from_ref(kernel)).map_err(not_fetched)?;
-        // Several are read by the kernel as one, if they follow each other.
+        let not_fetched = |source| StandbyError::Fetch { name: name.clone(), source };
+        let kernel = self.cache.fetch(&self.http, std::slice::from_ref(kernel)).map_err(not_fetched)?;
+        // The kernel reads concatenated RAM disks as one.
         let initrd = match initrd.as_slice() {
             [] => None,
-            initrd => Some(self.kept.fetch(&self.http, initrd).map_err(not_fetched)?),
+            initrd => Some(self.cache.fetch(&self.http, initrd).map_err(not_fetched)?),
         };
-        let failed = |source| Trouble::Load { name: name.clone(), source };
+        let failed = |source| StandbyError::Load { name: name.clone(), source };
         kexec::load(&kernel, initrd.as_ref(), args).map_err(failed)?;
         self.loaded = Some(booting.clone());
         Ok(())
     }
 }
 
-/// True if the root file system is in memory: then going on into another kernel, or switching off, loses nothing.
+/// Whether the root file system is in memory, so that a kexec or power-off loses nothing.
 ///
 /// # Errors
-/// The kernel does not say.
+/// The file system type cannot be read.
 pub fn root_is_in_memory() -> io::Result<bool> {
     let kind = statfs("/")?.filesystem_type();
     Ok(kind == TMPFS_MAGIC || kind == RAMFS_MAGIC)
 }
 
-/// Asks members and file servers.
+/// The HTTP client for members and file servers.
 pub(crate) fn http() -> Agent {
     Agent::config_builder()
         .http_status_as_error(false)
         .max_redirects(0)
-        .timeout_connect(Some(ANSWER_MAX))
-        .timeout_recv_response(Some(WAIT + ANSWER_MAX))
+        .timeout_connect(Some(RESPONSE_MAX))
+        .timeout_recv_response(Some(WAIT + RESPONSE_MAX))
         .timeout_recv_body(Some(PART_MAX))
         .build()
         .into()
@@ -252,27 +269,27 @@ pub(crate) mod tests {
     use std::net::TcpListener;
     use std::sync::mpsc;
 
-    /// Answers one question after the other, each over a connection of its own, and passes on what was asked.
-    pub(crate) fn member(answers: Vec<String>) -> (HttpUrl, mpsc::Receiver<String>) {
+    /// A fake member that serves these responses in order, one per connection, and forwards the requests.
+    pub(crate) fn member(responses: Vec<String>) -> (HttpUrl, mpsc::Receiver<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
-        let (pass_on, asked) = mpsc::channel();
+        let (sender, requests) = mpsc::channel();
         std::thread::spawn(move || {
-            for answer in answers {
+            for response in responses {
                 let (mut stream, _) = listener.accept().unwrap();
                 let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
-                let question: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                pass_on.send(question.join("\n").to_lowercase()).unwrap();
-                stream.write_all(answer.as_bytes()).unwrap();
+                let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                sender.send(request.join("\n").to_lowercase()).unwrap();
+                stream.write_all(response.as_bytes()).unwrap();
             }
         });
-        (url, asked)
+        (url, requests)
     }
 
-    pub(crate) fn told(role: &str, mark: &str) -> String {
+    pub(crate) fn role_response(role: &str, etag: &str) -> String {
         let length = role.len();
         format!(
-            "HTTP/1.1 200 OK\r\nETag: \"{mark}\"\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{role}"
+            "HTTP/1.1 200 OK\r\nETag: \"{etag}\"\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{role}"
         )
     }
 
@@ -280,35 +297,39 @@ pub(crate) mod tests {
 
     #[test]
     fn it_asks_the_next_member_waits_for_news_and_says_what_it_is_told() {
-        let (leader, asked) = member(vec![
-            told(r#"{"role":"waits","why":"an election"}"#, "a"),
+        let (leader, requests) = member(vec![
+            role_response(r#"{"role":"waits","why":"an election"}"#, "a"),
             UNCHANGED.to_owned(),
-            told(r#"{"role":"strange"}"#, "b"),
-            told(r#"{"role":"halts","why":"s1 is quarantined by f7"}"#, "c"),
+            role_response(r#"{"role":"strange"}"#, "b"),
+            role_response(r#"{"role":"halts","why":"s1 is quarantined by f7"}"#, "c"),
         ]);
-        let (tell, news) = mpsc::channel();
+        let (notify, event) = mpsc::channel();
         let services = vec!["http://127.0.0.1:1".parse().unwrap(), leader.clone(), leader];
-        Standby::start(services, "s1".parse().unwrap(), PathBuf::new(), move |what| tell.send(what).is_ok())
-            .unwrap();
-        let said = |news: News| match news {
-            News::Said(text) => text,
-            News::GoOn(_) | News::Halt(_) => panic!("{news:?}"),
+        Standby::start(services, "s1".parse().unwrap(), PathBuf::new(), move |what| {
+            notify.send(what).is_ok()
+        })
+        .unwrap();
+        let last_logged = |event: StandbyEvent| match event {
+            StandbyEvent::Log(text) => text,
+            StandbyEvent::Boot(_) | StandbyEvent::Halt(_) => panic!("{event:?}"),
         };
-        let text = said(news.recv().unwrap());
+        let text = last_logged(event.recv().unwrap());
         assert!(text.starts_with("cannot get http://127.0.0.1:1/boot/node/s1: "), "{text}");
-        assert_eq!(said(news.recv().unwrap()), "waits: an election");
-        let text = said(news.recv().unwrap());
+        assert_eq!(last_logged(event.recv().unwrap()), "waits: an election");
+        let text = last_logged(event.recv().unwrap());
         assert!(text.contains("boot role (check boot_services): unknown variant `strange`"), "{text}");
-        assert!(matches!(news.recv().unwrap(), News::Halt(why) if why == "s1 is quarantined by f7"));
-        let first = asked.recv().unwrap();
+        assert!(
+            matches!(event.recv().unwrap(), StandbyEvent::Halt(reason) if reason == "s1 is quarantined by f7")
+        );
+        let first = requests.recv().unwrap();
         assert!(first.starts_with("get /boot/node/s1 ") && first.contains("prefer: wait=2"), "{first}");
         assert!(!first.contains("if-none-match"), "it knows nothing yet: {first}");
-        assert!(asked.recv().unwrap().contains("if-none-match: \"a\""), "it waits for another answer");
+        assert!(requests.recv().unwrap().contains("if-none-match: \"a\""), "it waits for another answer");
     }
 
     #[test]
     fn a_role_that_is_a_disk_in_the_network_is_refused_with_a_reason() {
-        let booting = Booting {
+        let booting = BootAssignment {
             instance: "web".parse().unwrap(),
             epoch: vocabulary::Epoch(2),
             name: "san".to_owned(),
@@ -317,14 +338,14 @@ pub(crate) mod tests {
             disk: false,
         };
         let role = serde_json::to_string(&BootRole::Boots(booting)).unwrap();
-        let (leader, _asked) = member(vec![told(&role, "a")]);
-        let (tell, news) = mpsc::channel();
+        let (leader, _asked) = member(vec![role_response(&role, "a")]);
+        let (notify, event) = mpsc::channel();
         Standby::start(vec![leader], "s1".parse().unwrap(), PathBuf::new(), move |what| {
-            tell.send(what).is_ok()
+            notify.send(what).is_ok()
         })
         .unwrap();
         let expected =
             "image san is a network disk, but kexec can only start a Linux kernel; use a `linux` image";
-        assert!(matches!(news.recv().unwrap(), News::Said(text) if text == expected));
+        assert!(matches!(event.recv().unwrap(), StandbyEvent::Log(text) if text == expected));
     }
 }

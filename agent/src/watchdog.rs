@@ -1,25 +1,23 @@
-//! Self-fencing: the agent feeds the node's watchdogs only while the node may live.
+//! Self-fencing: the agent feeds the node's watchdogs only while the node is allowed to run.
 //!
-//! Why it exists: a node that nobody can reach any more, not even through its BMC, has to end by itself, within a time that
-//! can be stated. So a watchdog, which acts unless it is fed, is fed only while a quorum of the members hears this node, and
-//! while its disk takes writes.
-//! What it never does: it arms nothing before the node may live for the first time (a node must be able to start while the
-//! members are away), it lets go of an armed watchdog only in good order and while the node may live, and it never waits for
-//! a device where heartbeats would wait with it: each watchdog has a thread of its own.
+//! A node that is unreachable, even through its BMC, must stop by itself within a known time. So its watchdogs are fed only while a
+//! quorum of the members acknowledges its heartbeats, and its disk accepts writes.
+//! Nothing is armed until these conditions first hold, so a node can boot while the members are down. A watchdog is disarmed only on a
+//! clean exit while they hold. Each watchdog has its own thread, so a slow device never delays heartbeats.
 //!
-//! The bound. An answer counts from when its heartbeat was *sent*, so once no heartbeat is taken by a quorum any more, the
-//! last time at which the node might be fed is `heard_within` after the last that was. Feeding follows the look at the clock,
-//! and a process may stop in between, but for no longer than `timeout`: then the watchdog has acted already. It acts `timeout`
-//! after it was fed last. Together [`bound`]; of a process that does not stop, one `timeout` less.
+//! The time bound: a reply counts from when its heartbeat was *sent*. So the last feed is allowed `heard_within` after the last
+//! heartbeat that a quorum acknowledged. The process may be paused between reading the clock and feeding, but for at most `timeout`, or
+//! the watchdog has already fired. It fires `timeout` after the last feed. The sum is [`bound`]; without a pause it is one `timeout`
+//! less.
 
 mod bmc;
 mod kernel;
 mod support;
 
 use crate::config::WatchdogConfig;
-use crate::watched::Watched;
-use bmc::Bmc;
-use kernel::Kernel;
+use crate::watched::WatchedFiles;
+use bmc::BmcWatchdog;
+use kernel::KernelWatchdog;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -31,224 +29,228 @@ use std::time::Duration;
 use support::Caveat;
 use vocabulary::{MemberId, Millis, Mono};
 
-/// A watchdog is fed at least so often within its timeout: a device that is busy once is no harm.
+/// Minimum number of feeds per timeout, so that a briefly busy device does no harm.
 const FEEDS: u32 = 4;
-/// And at least so often: members read a BMC's watchdog as a sign of life (`probe.bmc_watchdog`), and judge after two seconds.
+/// Maximum feed interval: members read a BMC's watchdog as a sign of life (`probe.bmc_watchdog`), and judge after two seconds.
 const FEED_EVERY_MAX: Duration = Duration::from_secs(1);
-/// How often a watchdog that is not armed is looked after. More seldom: the node is unguarded for longer.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long an orderly end waits for a device. A BMC that takes longer acts later, as if the agent had been killed. Two
-/// of them fit into the unit's `TimeoutStopSec`.
+/// Interval between attempts to arm a watchdog. Higher: the node is unprotected for longer.
+const ARM_RETRY_EVERY: Duration = Duration::from_secs(1);
+/// How long a clean exit waits for a device. A slower BMC fires later, as if the agent had been killed. Twice this fits into the unit's
+/// `TimeoutStopSec`.
 const DISARM_MAX: Duration = Duration::from_secs(2);
 
-/// While what holds a node may live.
+/// The conditions for feeding the watchdogs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rules {
-    /// So many members must have answered...
+pub struct FeedRules {
+    /// The number of members that must have replied.
     pub quorum: usize,
-    /// ...a heartbeat that is no older.
-    pub heard_within: Millis,
-    /// Oldest that the last acknowledged disk write may be, once there was one. `None`: writes do not count.
+    /// Maximum age of the heartbeats that they replied to.
+    pub reply_within: Millis,
+    /// Maximum age of the last acknowledged disk write, once there was one. `None`: writes are ignored.
     pub write_within: Option<Millis>,
 }
 
-/// Why a node may not live.
+/// The reason why the watchdogs must not be fed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WhyNot {
-    /// Too few members hear it.
-    FewAnswers {
-        /// So many have answered.
-        answered: usize,
-        /// So many would have to.
+pub enum FeedBlocker {
+    /// Too few members have replied.
+    TooFewReplies {
+        /// The number of members that have replied.
+        replied: usize,
         quorum: usize,
-        /// Within this time.
+        /// The time window for replies.
         within: Millis,
     },
-    /// Its disk takes no writes.
+    /// The disk does not accept writes.
     OldWrite {
-        /// Age of the last one.
+        /// The age of the last write.
         age: Millis,
-        /// The oldest that it may be.
+        /// The maximum allowed age.
         within: Millis,
     },
 }
 
-impl fmt::Display for WhyNot {
+impl fmt::Display for FeedBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            WhyNot::FewAnswers { answered, quorum, within } => {
+            FeedBlocker::TooFewReplies { replied: answered, quorum, within } => {
                 write!(f, "{answered} members have answered in the last {within}, {quorum} required")
             }
-            WhyNot::OldWrite { age, within } => {
+            FeedBlocker::OldWrite { age, within } => {
                 write!(f, "the last acknowledged disk write is {age} old (limit {within})")
             }
         }
     }
 }
 
-/// Whether the node may live: `answered` says of each member when the newest heartbeat that it answered was sent.
+/// Checks whether the watchdogs may be fed. `replied` has the send time of the newest heartbeat that each member replied to.
 ///
 /// # Errors
 /// The first rule that does not hold.
 pub fn may_feed(
-    rules: &Rules,
-    answered: &BTreeMap<MemberId, Mono>,
+    rules: &FeedRules,
+    replied: &BTreeMap<MemberId, Mono>,
     write_age: Option<Millis>,
     now: Mono,
-) -> Result<(), WhyNot> {
-    let Rules { quorum, heard_within, write_within } = *rules;
-    let answered = answered.values().filter(|sent| now.since(**sent) <= heard_within).count();
-    if answered < quorum {
-        return Err(WhyNot::FewAnswers { answered, quorum, within: heard_within });
+) -> Result<(), FeedBlocker> {
+    let FeedRules { quorum, reply_within: heard_within, write_within } = *rules;
+    let replied = replied.values().filter(|sent| now.since(**sent) <= heard_within).count();
+    if replied < quorum {
+        return Err(FeedBlocker::TooFewReplies { replied, quorum, within: heard_within });
     }
     match (write_age, write_within) {
-        (Some(age), Some(within)) if age > within => Err(WhyNot::OldWrite { age, within }),
+        (Some(age), Some(within)) if age > within => Err(FeedBlocker::OldWrite { age, within }),
         (Some(_) | None, Some(_) | None) => Ok(()),
     }
 }
 
-/// The longest that a node lives after the last heartbeat that a quorum answered.
-pub fn bound(heard_within: Millis, timeout: Millis) -> Millis {
-    Millis(heard_within.0.saturating_add(timeout.0.saturating_mul(2)))
+/// The longest time that a node keeps running after the last heartbeat that a quorum acknowledged.
+pub fn bound(reply_within: Millis, timeout: Millis) -> Millis {
+    Millis(reply_within.0.saturating_add(timeout.0.saturating_mul(2)))
 }
 
-/// Inspects the configured devices without starting them; what limits their promise, a line each.
+/// Inspects the configured devices without starting them. Returns one line per caveat.
 ///
 /// # Errors
 /// One is missing, is not a watchdog, or would never reset the machine.
 pub fn check(config: &WatchdogConfig) -> Result<Vec<String>, String> {
-    let line = |device: Device| match device.inspect() {
+    let line = |device: WatchdogDevice| match device.inspect() {
         Ok(caveat) => caveat.map(|caveat| Ok(format!("{device}: {caveat}"))),
         Err(error) => Some(Err(format!("{device}: {error}"))),
     };
-    Device::all(config).filter_map(line).collect()
+    WatchdogDevice::all(config).filter_map(line).collect()
 }
 
-/// What is known of the members' answers, for all threads.
+/// The inputs of the feeding decision, shared by all threads.
 #[derive(Debug)]
-struct Guard {
-    rules: Rules,
-    answered: Mutex<BTreeMap<MemberId, Mono>>,
-    watched: Arc<Watched>,
+struct FeedState {
+    rules: FeedRules,
+    replied: Mutex<BTreeMap<MemberId, Mono>>,
+    watched: Arc<WatchedFiles>,
 }
 
-impl Guard {
-    fn heard(&self, member: MemberId, sent: Mono) {
-        let mut answered = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
-        let newest = answered.entry(member).or_insert(sent);
+impl FeedState {
+    fn record_reply(&self, member: MemberId, sent: Mono) {
+        let mut replied = self.replied.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = replied.entry(member).or_insert(sent);
         *newest = sent.max(*newest);
     }
 
-    fn may_feed(&self) -> Result<(), WhyNot> {
-        let (_, write_age) = self.watched.said();
-        let answered = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
-        may_feed(&self.rules, &answered, write_age, crate::beacon::now())
+    fn may_feed(&self) -> Result<(), FeedBlocker> {
+        let (_, write_age) = self.watched.latest();
+        let replied = self.replied.lock().unwrap_or_else(PoisonError::into_inner);
+        may_feed(&self.rules, &replied, write_age, crate::beacon::now())
     }
 }
 
 /// One watchdog of the node, as configured.
 #[derive(Debug, Clone)]
-enum Device {
+enum WatchdogDevice {
     Kernel(PathBuf),
     Bmc(PathBuf),
 }
 
-impl Device {
-    fn all(config: &WatchdogConfig) -> impl Iterator<Item = Device> + use<> {
-        config.device.clone().map(Device::Kernel).into_iter().chain(config.bmc.clone().map(Device::Bmc))
+impl WatchdogDevice {
+    fn all(config: &WatchdogConfig) -> impl Iterator<Item = WatchdogDevice> + use<> {
+        config
+            .device
+            .clone()
+            .map(WatchdogDevice::Kernel)
+            .into_iter()
+            .chain(config.bmc.clone().map(WatchdogDevice::Bmc))
     }
 
     fn inspect(&self) -> io::Result<Caveat> {
         match self {
-            Device::Kernel(file) => support::inspect(Path::new("/sys"), support::number(file)?),
-            Device::Bmc(file) => support::number(file).map(|_| None),
+            WatchdogDevice::Kernel(file) => support::inspect(Path::new("/sys"), support::number(file)?),
+            WatchdogDevice::Bmc(file) => support::number(file).map(|_| None),
         }
     }
 
-    fn arm(&self, timeout: Millis) -> io::Result<Armed> {
+    fn arm(&self, timeout: Millis) -> io::Result<ArmedWatchdog> {
         match self {
-            Device::Kernel(file) => Kernel::arm(file, timeout).map(Armed::Kernel),
-            Device::Bmc(file) => Bmc::arm(file, timeout).map(Armed::Bmc),
+            WatchdogDevice::Kernel(file) => KernelWatchdog::arm(file, timeout).map(ArmedWatchdog::Kernel),
+            WatchdogDevice::Bmc(file) => BmcWatchdog::arm(file, timeout).map(ArmedWatchdog::Bmc),
         }
     }
 }
 
-impl fmt::Display for Device {
+impl fmt::Display for WatchdogDevice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Device::Kernel(file) => write!(f, "watchdog {}", file.display()),
-            Device::Bmc(file) => write!(f, "BMC watchdog {}", file.display()),
+            WatchdogDevice::Kernel(file) => write!(f, "watchdog {}", file.display()),
+            WatchdogDevice::Bmc(file) => write!(f, "BMC watchdog {}", file.display()),
         }
     }
 }
 
-/// One that counts down. If it is dropped, it goes on counting down, unless its caveat says otherwise.
-enum Armed {
-    Kernel(Kernel),
-    Bmc(Bmc),
+/// A running watchdog. It keeps running when dropped, unless its caveat says otherwise.
+enum ArmedWatchdog {
+    Kernel(KernelWatchdog),
+    Bmc(BmcWatchdog),
 }
 
-impl Armed {
+impl ArmedWatchdog {
     fn caveat(&self) -> Caveat {
         match self {
-            Armed::Kernel(kernel) => kernel.caveat,
-            Armed::Bmc(_) => None,
+            ArmedWatchdog::Kernel(kernel) => kernel.caveat,
+            ArmedWatchdog::Bmc(_) => None,
         }
     }
 
     fn timeout(&self) -> Millis {
         match self {
-            Armed::Kernel(kernel) => kernel.timeout(),
-            Armed::Bmc(bmc) => bmc.timeout(),
+            ArmedWatchdog::Kernel(kernel) => kernel.timeout(),
+            ArmedWatchdog::Bmc(bmc) => bmc.timeout(),
         }
     }
 
     fn feed(&mut self) -> io::Result<()> {
         match self {
-            Armed::Kernel(kernel) => kernel.feed(),
-            Armed::Bmc(bmc) => bmc.feed(),
+            ArmedWatchdog::Kernel(kernel) => kernel.feed(),
+            ArmedWatchdog::Bmc(bmc) => bmc.feed(),
         }
     }
 
     fn disarm(self) -> io::Result<()> {
         match self {
-            Armed::Kernel(kernel) => kernel.disarm(),
-            Armed::Bmc(bmc) => bmc.disarm(),
+            ArmedWatchdog::Kernel(kernel) => kernel.disarm(),
+            ArmedWatchdog::Bmc(bmc) => bmc.disarm(),
         }
     }
 }
 
-/// How it is with one watchdog. A line is said when this becomes another.
+/// The status of one watchdog. Each change is logged.
 #[derive(Debug)]
-enum Course {
+enum WatchdogStatus {
     /// It is not armed yet.
-    Waits(WhyNot),
+    Unarmed(FeedBlocker),
     /// It is armed and fed.
     Fed {
-        /// How long it then waits.
+        /// The device's effective timeout.
         timeout: Millis,
     },
-    /// It is armed and not fed: the node is about to end.
-    Starves(WhyNot),
-    /// It is to be armed or fed, and that fails.
-    Fails(io::Error),
+    /// It is armed and not fed, so it is about to fire.
+    Unfed(FeedBlocker),
+    /// Arming or feeding has failed.
+    Failed(io::Error),
 }
 
-impl Course {
-    fn kind(&self) -> (Discriminant<Course>, Option<Discriminant<WhyNot>>) {
-        let why = match self {
-            Course::Waits(why) | Course::Starves(why) => Some(discriminant(why)),
-            Course::Fed { .. } | Course::Fails(_) => None,
+impl WatchdogStatus {
+    fn kind(&self) -> (Discriminant<WatchdogStatus>, Option<Discriminant<FeedBlocker>>) {
+        let reason = match self {
+            WatchdogStatus::Unarmed(reason) | WatchdogStatus::Unfed(reason) => Some(discriminant(reason)),
+            WatchdogStatus::Fed { .. } | WatchdogStatus::Failed(_) => None,
         };
-        (discriminant(self), why)
+        (discriminant(self), reason)
     }
 }
 
 #[derive(Debug)]
 struct Feeder {
-    /// Told something: let go in good order. Dropped: end, and let the watchdog act.
+    /// A message makes the thread disarm and exit. If this is dropped, the thread exits and the watchdog fires.
     end: Sender<()>,
-    /// What the thread says last, if it let go of something; it is dropped when the thread has ended.
+    /// Receives the thread's final log line if a watchdog was armed. Disconnects when the thread ends.
     ended: Receiver<String>,
 }
 
@@ -256,29 +258,29 @@ struct Feeder {
 #[derive(Debug)]
 pub struct Watchdog {
     config: WatchdogConfig,
-    guard: Arc<Guard>,
+    state: Arc<FeedState>,
     feeders: Vec<Feeder>,
 }
 
 impl Watchdog {
-    /// The watchdogs as configured. Touches none yet.
-    pub fn new(config: WatchdogConfig, watched: Arc<Watched>) -> Self {
-        let guard = Guard { rules: config.rules, answered: Mutex::default(), watched };
-        Watchdog { config, guard: Arc::new(guard), feeders: vec![] }
+    /// Creates the watchdogs from the configuration, without opening any device.
+    pub fn new(config: WatchdogConfig, watched: Arc<WatchedFiles>) -> Self {
+        let state = FeedState { rules: config.rules, replied: Mutex::default(), watched };
+        Watchdog { config, state: Arc::new(state), feeders: vec![] }
     }
 
-    /// Begins to arm and feed them as soon as the node may live, each in a thread of its own, and passes on what is to be
-    /// said about it. `say` must not wait.
+    /// Starts one thread per watchdog, which arms and feeds it once the conditions hold. Status lines go to `log`, which must not
+    /// block.
     ///
     /// # Errors
     /// A thread cannot be started.
-    pub fn start<S: Fn(String) + Clone + Send + 'static>(&mut self, say: &S) -> io::Result<()> {
-        for device in Device::all(&self.config) {
+    pub fn start<S: Fn(String) + Clone + Send + 'static>(&mut self, log: &S) -> io::Result<()> {
+        for device in WatchdogDevice::all(&self.config) {
             let (end, ends) = channel();
             let (ending, ended) = channel();
-            let (guard, timeout, say) = (self.guard.clone(), self.config.timeout, say.clone());
+            let (state, timeout, log) = (self.state.clone(), self.config.timeout, log.clone());
             let work = move || {
-                if let Some(last) = keep(&device, timeout, &guard, &ends, &say) {
+                if let Some(last) = run_feeder(&device, timeout, &state, &ends, &log) {
                     // Fails only if nobody waits for it any more.
                     ending.send(last).ok();
                 }
@@ -289,12 +291,12 @@ impl Watchdog {
         Ok(())
     }
 
-    /// A member answered the heartbeat that was sent then.
-    pub fn heard(&self, member: MemberId, sent: Mono) {
-        self.guard.heard(member, sent);
+    /// Records that a member replied to the heartbeat sent at `sent`.
+    pub fn record_reply(&self, member: MemberId, sent: Mono) {
+        self.state.record_reply(member, sent);
     }
 
-    /// Lets go of them, if the node may live, and tells what became of those that were armed. Waits for slow devices, not
+    /// Disarms the watchdogs if the conditions hold, and returns a log line for each that was armed. Waits for slow devices, but not
     /// for dead ones.
     pub fn stop(&mut self) -> Vec<String> {
         for feeder in &self.feeders {
@@ -312,72 +314,78 @@ impl Watchdog {
     }
 }
 
-/// The life of one feeder. What it says last, if it had to let go of something.
-fn keep(
-    device: &Device,
+/// The loop of one feeder thread. Returns its final log line if the watchdog was armed.
+fn run_feeder(
+    device: &WatchdogDevice,
     timeout: Millis,
-    guard: &Guard,
+    state: &FeedState,
     end: &Receiver<()>,
-    say: &impl Fn(String),
+    log: &impl Fn(String),
 ) -> Option<String> {
-    // Said at once: arming waits for a majority, which may take long.
+    // Log this at once: arming waits for a majority, which may take long.
     if let Err(error) = device.inspect() {
-        say(format!("{device}: {error}"));
+        log(format!("{device}: {error}"));
     }
     let mut armed = None;
-    let mut said = None;
+    let mut last_logged = None;
     loop {
-        let course = step(device, timeout, guard, &mut armed);
-        if said.replace(course.kind()) != Some(course.kind()) {
-            say(told(device, &guard.rules, &course));
-            if let Some(caveat) = armed.as_ref().and_then(Armed::caveat) {
-                say(format!("{device}: {caveat}"));
+        let status = step(device, timeout, state, &mut armed);
+        if last_logged.replace(status.kind()) != Some(status.kind()) {
+            log(format_status(device, &state.rules, &status));
+            if let Some(caveat) = armed.as_ref().and_then(ArmedWatchdog::caveat) {
+                log(format!("{device}: {caveat}"));
             }
         }
-        let pause = |armed: &Armed| FEED_EVERY_MAX.min(Duration::from_millis(armed.timeout().0) / FEEDS);
-        match end.recv_timeout(armed.as_ref().map_or(LOOK_EVERY, pause)) {
+        let pause =
+            |armed: &ArmedWatchdog| FEED_EVERY_MAX.min(Duration::from_millis(armed.timeout().0) / FEEDS);
+        match end.recv_timeout(armed.as_ref().map_or(ARM_RETRY_EVERY, pause)) {
             Err(RecvTimeoutError::Timeout) => {}
-            // The agent has failed. What is armed goes on counting.
+            // The agent has failed. An armed watchdog keeps counting.
             Err(RecvTimeoutError::Disconnected) => return None,
-            Ok(()) => return armed.map(|armed| let_go(device, guard, armed)),
+            Ok(()) => return armed.map(|armed| try_disarm(device, state, armed)),
         }
     }
 }
 
-/// Feeds or arms the watchdog if the node may live. Nothing comes between the look at the clock and that.
-fn step(device: &Device, timeout: Millis, guard: &Guard, armed: &mut Option<Armed>) -> Course {
-    let done = match (guard.may_feed(), armed.as_mut()) {
-        (Err(why), None) => return Course::Waits(why),
-        (Err(why), Some(_)) => return Course::Starves(why),
+/// Feeds or arms the watchdog if the conditions hold, immediately after reading the clock.
+fn step(
+    device: &WatchdogDevice,
+    timeout: Millis,
+    state: &FeedState,
+    armed: &mut Option<ArmedWatchdog>,
+) -> WatchdogStatus {
+    let done = match (state.may_feed(), armed.as_mut()) {
+        (Err(reason), None) => return WatchdogStatus::Unarmed(reason),
+        (Err(reason), Some(_)) => return WatchdogStatus::Unfed(reason),
         (Ok(()), Some(armed)) => armed.feed().map(|()| armed.timeout()),
         (Ok(()), None) => device.arm(timeout).map(|new| armed.insert(new).timeout()),
     };
     match done {
-        Ok(timeout) => Course::Fed { timeout },
-        Err(error) => Course::Fails(error),
+        Ok(timeout) => WatchdogStatus::Fed { timeout },
+        Err(error) => WatchdogStatus::Failed(error),
     }
 }
 
-/// An agent that ends in good order must not reset the node; but one whose node may not live must not save it either.
-fn let_go(device: &Device, guard: &Guard, armed: Armed) -> String {
-    match guard.may_feed().map(|()| armed.disarm()) {
+/// Disarms only if the conditions hold: a clean exit must not reset the node, nor save one that must be fenced.
+fn try_disarm(device: &WatchdogDevice, state: &FeedState, armed: ArmedWatchdog) -> String {
+    match state.may_feed().map(|()| armed.disarm()) {
         Ok(Ok(())) => format!("{device}: disarmed"),
         Ok(Err(error)) => format!("{device}: cannot disarm: {error}; it may still fire"),
-        Err(why) => format!("{device}: left armed: {why}"),
+        Err(reason) => format!("{device}: left armed: {reason}"),
     }
 }
 
-fn told(device: &Device, rules: &Rules, course: &Course) -> String {
-    match course {
-        Course::Waits(why) => format!("{device}: not armed yet: {why}"),
-        Course::Fed { timeout } => format!(
+fn format_status(device: &WatchdogDevice, rules: &FeedRules, status: &WatchdogStatus) -> String {
+    match status {
+        WatchdogStatus::Unarmed(reason) => format!("{device}: not armed yet: {reason}"),
+        WatchdogStatus::Fed { timeout } => format!(
             "{device}: fed, timeout {timeout}; it fires within {} of the last heartbeat that {} \
              members answered",
-            bound(rules.heard_within, *timeout),
+            bound(rules.reply_within, *timeout),
             rules.quorum
         ),
-        Course::Starves(why) => format!("{device}: no longer fed: {why}"),
-        Course::Fails(error) => format!("{device}: {error}; retrying"),
+        WatchdogStatus::Unfed(reason) => format!("{device}: no longer fed: {reason}"),
+        WatchdogStatus::Failed(error) => format!("{device}: {error}; retrying"),
     }
 }
 

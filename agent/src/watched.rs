@@ -1,8 +1,7 @@
-//! The files that tell the agent its epoch and the age of the last disk write.
+//! Polls the files that give the agent its epoch and the age of the last disk write.
 //!
-//! Why it exists: looking at a file on a dead disk can take forever. Each file has a thread of its own which may hang
-//! there; heartbeats go on and tell what was known, so a dead disk shows as a growing write age, not as silence.
-//! What it never does: no caller of [`Watched::said`] ever waits for a file.
+//! Reading a file on a dead disk can block forever, so each file has its own thread. Heartbeats continue with the last known values, so
+//! a dead disk shows as a growing write age, not as silence. [`WatchedFiles::latest`] never waits for a file.
 
 use crate::config::{Config, EpochSource, FILE_MAX};
 use std::fs::File;
@@ -13,105 +12,105 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use vocabulary::{Epoch, Millis};
 
-/// How long the start waits for the first look at all files. Less: a spare's epoch 0 may be told for one heartbeat;
-/// more: an agent on a dead disk starts later.
-const FIRST_LOOK_MAX: Duration = Duration::from_millis(200);
+/// How long the start waits for the first read of all files. Lower: one heartbeat may carry a spare's epoch 0. Higher: an agent on a
+/// dead disk starts later.
+const FIRST_READ_MAX: Duration = Duration::from_millis(200);
 
-/// How long an excuse lasts unless it is renewed: a guard that hangs must not keep a frozen node healthy. Its loop may wait for each
-/// member in turn, so less would count a pause for the storage against the node.
-const EXCUSE_MAX: Duration = Duration::from_secs(30);
+/// How long the write age stays suspended without renewal: a hung guard must not keep a frozen node healthy. The guard's loop may wait
+/// for each member in turn, so a lower value would blame the node for a storage pause.
+const SUSPENSION_MAX: Duration = Duration::from_secs(30);
 
-/// No time of a write.
+/// No write has been seen.
 const NEVER: u64 = 0;
 
-/// What the files said last.
+/// The latest values read from the files.
 #[derive(Debug)]
-pub struct Watched {
+pub struct WatchedFiles {
     epoch: Arc<AtomicU64>,
     /// Milliseconds since 1970, [`NEVER`] if the file was never seen.
     written_at: Arc<AtomicU64>,
     started_at: u64,
-    /// The age of the last write counts from then at the earliest.
-    excused_until: AtomicU64,
+    /// The write age is measured from this time at the earliest.
+    suspended_until: AtomicU64,
 }
 
-impl Watched {
-    /// Begins to look at the configured files, once every interval, until this value is dropped.
+impl WatchedFiles {
+    /// Starts polling the configured files once per interval, until this value is dropped.
     ///
     /// # Errors
     /// If a thread cannot be started.
     pub fn start(config: &Config) -> std::io::Result<Self> {
-        let watched = Watched {
+        let watched = WatchedFiles {
             epoch: Arc::new(AtomicU64::new(0)),
             written_at: Arc::new(AtomicU64::new(NEVER)),
             started_at: since_1970(SystemTime::now()),
-            excused_until: AtomicU64::new(NEVER),
+            suspended_until: AtomicU64::new(NEVER),
         };
         let pause = Duration::from_millis(config.interval.0);
-        let (looked, first_looks) = mpsc::channel();
+        let (first_read_done, first_reads) = mpsc::channel();
         match &config.epoch {
             EpochSource::Fixed(epoch) => watched.epoch.store(epoch.0, Relaxed),
             EpochSource::File(file) => {
-                keep_looking(&watched.epoch, file, pause, read_epoch, looked.clone())?;
+                spawn_poller(&watched.epoch, file, pause, read_epoch, first_read_done.clone())?;
             }
         }
         if let Some(probe) = &config.write_probe {
-            keep_looking(&watched.written_at, &probe.file, pause, read_written_at, looked.clone())?;
+            spawn_poller(&watched.written_at, &probe.file, pause, read_written_at, first_read_done.clone())?;
         }
-        drop(looked);
+        drop(first_read_done);
         let start = std::time::Instant::now();
-        while first_looks.recv_timeout(FIRST_LOOK_MAX.saturating_sub(start.elapsed())).is_ok() {}
+        while first_reads.recv_timeout(FIRST_READ_MAX.saturating_sub(start.elapsed())).is_ok() {}
         Ok(watched)
     }
 
-    /// The epoch, and the age of the last acknowledged write if one was ever seen. The age counts on the wall clock,
-    /// as the file's modification time does: a clock that is set by a second makes it a second wrong, once.
-    pub fn said(&self) -> (Epoch, Option<Millis>) {
+    /// The epoch, and the age of the last acknowledged write if one was ever seen. Like the file's modification time, the age uses the
+    /// wall clock, so a clock step causes a one-time error of the same size.
+    pub fn latest(&self) -> (Epoch, Option<Millis>) {
         let written_at = self.written_at.load(Relaxed);
         let age =
-            since_1970(SystemTime::now()).saturating_sub(written_at.max(self.excused_until.load(Relaxed)));
+            since_1970(SystemTime::now()).saturating_sub(written_at.max(self.suspended_until.load(Relaxed)));
         (Epoch(self.epoch.load(Relaxed)), (written_at != NEVER).then_some(Millis(age)))
     }
 
-    /// True once the write probe has moved.
+    /// Whether the write probe has been touched since the start.
     pub(crate) fn has_written(&self) -> bool {
         self.written_at.load(Relaxed) >= self.started_at
     }
 
-    /// While writes wait through no fault of the node's, their age stays 0, for [`EXCUSE_MAX`] after the last call.
-    pub(crate) fn excuse_writes(&self, is_excused: bool) {
-        match is_excused {
-            true => self.excused_until.store(since_1970(SystemTime::now() + EXCUSE_MAX), Relaxed),
-            false => drop(self.excused_until.fetch_min(since_1970(SystemTime::now()), Relaxed)),
+    /// Holds the write age at 0 while writes wait for external reasons, for up to [`SUSPENSION_MAX`] after the last call.
+    pub(crate) fn suspend_write_age(&self, is_suspended: bool) {
+        match is_suspended {
+            true => self.suspended_until.store(since_1970(SystemTime::now() + SUSPENSION_MAX), Relaxed),
+            false => drop(self.suspended_until.fetch_min(since_1970(SystemTime::now()), Relaxed)),
         }
     }
 }
 
-/// Looks now and after each pause, as long as someone still holds `cell`.
-fn keep_looking(
+/// Reads the file now and after each pause, until `cell` is dropped.
+fn spawn_poller(
     cell: &Arc<AtomicU64>,
     file: &Path,
     pause: Duration,
-    look: fn(&Path) -> Option<u64>,
-    looked: mpsc::Sender<()>,
+    read: fn(&Path) -> Option<u64>,
+    first_read_done: mpsc::Sender<()>,
 ) -> std::io::Result<()> {
     let (cell, file) = (Arc::downgrade(cell), file.to_owned());
-    let mut looked = Some(looked);
+    let mut first_read_done = Some(first_read_done);
     let work = move || {
         loop {
-            let seen = look(&file);
+            let seen = read(&file);
             let Some(cell) = cell.upgrade() else { return };
             if let Some(seen) = seen {
                 cell.store(seen, Relaxed);
             }
-            drop((cell, looked.take()));
+            drop((cell, first_read_done.take()));
             std::thread::sleep(pause);
         }
     };
     std::thread::Builder::new().name("watched-file".into()).spawn(work).map(drop)
 }
 
-/// The epoch in the file; 0 if there is no file; `None`, so that the known one stays, if it cannot be read.
+/// The epoch in the file, or 0 if there is no file. `None` if it is unreadable, so the last value stays.
 fn read_epoch(file: &Path) -> Option<u64> {
     let mut text = String::new();
     match File::open(file).and_then(|file| file.take(FILE_MAX).read_to_string(&mut text)) {
@@ -120,7 +119,7 @@ fn read_epoch(file: &Path) -> Option<u64> {
     }
 }
 
-/// When the file was last modified, in ms since 1970; `None`, so that the known time ages, if it cannot be told.
+/// The file's modification time in ms since 1970. `None` if it is unavailable, so the last value keeps ageing.
 fn read_written_at(file: &Path) -> Option<u64> {
     std::fs::metadata(file).and_then(|meta| meta.modified()).ok().map(since_1970)
 }

@@ -1,7 +1,7 @@
-//! The heartbeat on the wire: one UDP datagram of 64 bytes, as pure functions from bytes to values and back.
+//! Wire format of the heartbeat: one UDP datagram of 64 bytes. Pure encoding and decoding.
 //!
-//! Why it exists: sender and receiver share this one definition. 64 bytes are one BLAKE3 block, and enough.
-//! What it never does: no socket, no clock, no memory of what came before; whoever receives checks the sequence.
+//! Sender and receiver share this definition. 64 bytes are one BLAKE3 block. This module has no socket, clock or state; the receiver
+//! checks the sequence.
 //!
 //! ```text
 //! offset  bytes  what (numbers are little-endian)
@@ -24,7 +24,7 @@
 use crate::key::Key;
 use std::fmt;
 use subtle::ConstantTimeEq;
-use vocabulary::{BootId, Epoch, Heartbeat, LastGasp, Millis};
+use vocabulary::{BootId, DownReport, Epoch, Heartbeat, Millis};
 
 /// Length of a heartbeat in bytes.
 pub const BEAT_BYTES: usize = 64;
@@ -36,7 +36,7 @@ const VERSION: u8 = 1;
 const SHUTDOWN: u8 = 1;
 const PANIC: u8 = 2;
 const WRITE_AGE: u8 = 4;
-const ASKS: u8 = 8;
+const WANTS_REPLY: u8 = 8;
 
 /// The name of a node on the wire. Not a secret; only for finding the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -55,8 +55,8 @@ impl fmt::Display for NodeTag {
     }
 }
 
-/// The boot id that stands for a text which is new in each life of an operating system, such as
-/// `/proc/sys/kernel/random/boot_id` (proc(5)). Space around it does not count.
+/// Derives the boot id from a text that changes with each boot, such as `/proc/sys/kernel/random/boot_id` (proc(5)). Surrounding
+/// whitespace is ignored.
 pub fn boot_id_of(text: &str) -> BootId {
     BootId(hash_of(text.trim()))
 }
@@ -72,13 +72,13 @@ fn hash_of(text: &str) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Beat {
     pub node: NodeTag,
-    /// Over which of its paths, in the order of its configuration.
+    /// The index of the path in the node's configuration.
     pub path: u8,
     /// Grows strictly within one boot; the same on all paths.
     pub sequence: u64,
-    /// Whether it wants an answer of whoever takes it ([`crate::answer`]).
-    pub asks: bool,
-    pub said: Heartbeat,
+    /// Whether the receiver should reply ([`crate::answer`]).
+    pub wants_reply: bool,
+    pub heartbeat: Heartbeat,
 }
 
 /// Why a datagram is not a heartbeat of the node that it names.
@@ -93,27 +93,27 @@ pub enum WireError {
     Magic,
     #[error("heartbeat version {found} is not supported; expected version {VERSION}")]
     Version { found: u8 },
-    /// Not made with this key, or changed on the way.
+    /// Authenticated with another key, or modified in transit.
     #[error("the authentication code is wrong")]
     WrongMac,
-    /// Made with the right key, but says what version 1 cannot say.
+    /// Authentic, but not valid in version 1.
     #[error("the heartbeat is authentic, but its fields are invalid for version {VERSION}")]
     Fields,
 }
 
-/// The datagram of a heartbeat. A write age of more than 49 days is sent as 49 days.
+/// Encodes a heartbeat as a datagram. A write age of more than 49 days is sent as 49 days.
 pub fn encode(beat: &Beat, key: &Key) -> [u8; BEAT_BYTES] {
-    let (gasp, age) = (beat.said.last_gasp, beat.said.write_age);
-    let mut flags = match gasp {
+    let (down_report, age) = (beat.heartbeat.down_report, beat.heartbeat.write_age);
+    let mut flags = match down_report {
         None => 0,
-        Some(LastGasp::Shutdown) => SHUTDOWN,
-        Some(LastGasp::Panic) => PANIC,
+        Some(DownReport::Shutdown) => SHUTDOWN,
+        Some(DownReport::Panic) => PANIC,
     };
     if age.is_some() {
         flags |= WRITE_AGE;
     }
-    if beat.asks {
-        flags |= ASKS;
+    if beat.wants_reply {
+        flags |= WANTS_REPLY;
     }
     let age_ms = age.map_or(0, |age| u32::try_from(age.0).unwrap_or(u32::MAX));
     let [m0, m1, m2] = MAGIC;
@@ -121,9 +121,9 @@ pub fn encode(beat: &Beat, key: &Key) -> [u8; BEAT_BYTES] {
     let fields = [
         &[m0, m1, m2, VERSION, flags, beat.path, 0, 0],
         &beat.node.0.to_le_bytes(),
-        &beat.said.boot.0.to_le_bytes(),
+        &beat.heartbeat.boot.0.to_le_bytes(),
         &beat.sequence.to_le_bytes(),
-        &beat.said.epoch.0.to_le_bytes(),
+        &beat.heartbeat.epoch.0.to_le_bytes(),
         &u64::from(age_ms).to_le_bytes(),
     ];
     let (words, _) = out.as_chunks_mut::<8>();
@@ -136,7 +136,7 @@ pub fn encode(beat: &Beat, key: &Key) -> [u8; BEAT_BYTES] {
     out
 }
 
-/// Who the datagram says it is from. Nothing is proved yet.
+/// Returns the claimed sender, without authenticating the datagram.
 ///
 /// # Errors
 /// [`WireError`] if it is not a heartbeat of this version.
@@ -144,7 +144,7 @@ pub fn peek_tag(datagram: &[u8]) -> Result<NodeTag, WireError> {
     parse(datagram).map(|(words, ..)| NodeTag(words.node))
 }
 
-/// The heartbeat, if it was made with `key`. The code is compared in constant time.
+/// Decodes a heartbeat authenticated with `key`. The MAC is compared in constant time.
 ///
 /// # Errors
 /// [`WireError`] if it is not a heartbeat of this version, not authentic, or not canonical.
@@ -160,21 +160,27 @@ pub fn verify(datagram: &[u8], key: &Key) -> Result<Beat, WireError> {
         (false, 0) => None,
         (false, _) => return Err(WireError::Fields),
     };
-    let last_gasp = match flags & !(WRITE_AGE | ASKS) {
+    let down_report = match flags & !(WRITE_AGE | WANTS_REPLY) {
         0 => None,
-        SHUTDOWN => Some(LastGasp::Shutdown),
-        PANIC => Some(LastGasp::Panic),
+        SHUTDOWN => Some(DownReport::Shutdown),
+        PANIC => Some(DownReport::Panic),
         _ => return Err(WireError::Fields),
     };
     if (zero0, zero1) != (0, 0) {
         return Err(WireError::Fields);
     }
-    let said = Heartbeat { boot: BootId(words.boot), epoch: Epoch(words.epoch), write_age, last_gasp };
-    Ok(Beat { node: NodeTag(words.node), path, sequence: words.sequence, asks: flags & ASKS != 0, said })
+    let heartbeat = Heartbeat { boot: BootId(words.boot), epoch: Epoch(words.epoch), write_age, down_report };
+    Ok(Beat {
+        node: NodeTag(words.node),
+        path,
+        sequence: words.sequence,
+        wants_reply: flags & WANTS_REPLY != 0,
+        heartbeat,
+    })
 }
 
 /// The signed part, in units of 8 bytes.
-struct Words {
+struct SignedFields {
     head: [u8; 8],
     node: u64,
     boot: u64,
@@ -183,8 +189,8 @@ struct Words {
     age: u64,
 }
 
-/// Splits a datagram that looks like a heartbeat into words, signed part and code.
-fn parse(datagram: &[u8]) -> Result<(Words, &[u8; SIGNED_BYTES], &[u8; MAC_BYTES]), WireError> {
+/// Splits a datagram that looks like a heartbeat into its fields, the signed part and the MAC.
+fn parse(datagram: &[u8]) -> Result<(SignedFields, &[u8; SIGNED_BYTES], &[u8; MAC_BYTES]), WireError> {
     let wrong_length = WireError::Length { found: datagram.len() };
     let whole: &[u8; BEAT_BYTES] = datagram.try_into().map_err(|_| wrong_length)?;
     let (signed, rest) = whole.split_first_chunk::<SIGNED_BYTES>().ok_or(wrong_length)?;
@@ -200,7 +206,7 @@ fn parse(datagram: &[u8]) -> Result<(Words, &[u8; SIGNED_BYTES], &[u8; MAC_BYTES
     }
     let [node, boot, sequence, epoch, age] =
         [node, boot, sequence, epoch, age].map(|word| u64::from_le_bytes(*word));
-    Ok((Words { head: *head, node, boot, sequence, epoch, age }, signed, mac))
+    Ok((SignedFields { head: *head, node, boot, sequence, epoch, age }, signed, mac))
 }
 
 pub(crate) fn mac_of(signed: &[u8], key: &Key) -> [u8; MAC_BYTES] {
@@ -223,13 +229,13 @@ mod tests {
     }
 
     fn beats() -> impl Strategy<Value = Beat> {
-        let gasps = prop_oneof![Just(None), Just(Some(LastGasp::Shutdown)), Just(Some(LastGasp::Panic))];
+        let gasps = prop_oneof![Just(None), Just(Some(DownReport::Shutdown)), Just(Some(DownReport::Panic))];
         let ids = (any::<u64>(), any::<u8>(), any::<u64>(), any::<bool>(), any::<u64>(), any::<u64>());
-        (ids, proptest::option::of(any::<u32>()), gasps).prop_map(|(ids, age, last_gasp)| {
-            let (node, path, sequence, asks, boot, epoch) = ids;
+        (ids, proptest::option::of(any::<u32>()), gasps).prop_map(|(ids, age, down_report)| {
+            let (node, path, sequence, wants_reply, boot, epoch) = ids;
             let write_age = age.map(|ms| Millis(u64::from(ms)));
-            let said = Heartbeat { boot: BootId(boot), epoch: Epoch(epoch), write_age, last_gasp };
-            Beat { node: NodeTag(node), path, sequence, asks, said }
+            let heartbeat = Heartbeat { boot: BootId(boot), epoch: Epoch(epoch), write_age, down_report };
+            Beat { node: NodeTag(node), path, sequence, wants_reply, heartbeat }
         })
     }
 
@@ -242,13 +248,13 @@ mod tests {
 
     #[test]
     fn the_format_is_the_one_in_the_table() {
-        let said = Heartbeat {
+        let heartbeat = Heartbeat {
             boot: BootId(0x2222_2222_2222_2222),
             epoch: Epoch(7),
             write_age: Some(Millis(1234)),
-            last_gasp: Some(LastGasp::Panic),
+            down_report: Some(DownReport::Panic),
         };
-        let beat = Beat { node: NodeTag::of("n1"), path: 3, sequence: 0x0102, asks: true, said };
+        let beat = Beat { node: NodeTag::of("n1"), path: 3, sequence: 0x0102, wants_reply: true, heartbeat };
         let bytes = encode(&beat, &key());
         let mut expected = b"HAB\x01\x0e\x03\0\0".to_vec();
         expected.extend(&blake3::hash(b"n1").as_bytes()[..8]);
@@ -262,8 +268,9 @@ mod tests {
 
     #[test]
     fn authentic_nonsense_is_refused() {
-        let said = Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: None, last_gasp: None };
-        let good = encode(&Beat { node: NodeTag(1), path: 0, sequence: 1, asks: false, said }, &key());
+        let heartbeat = Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: None, down_report: None };
+        let good =
+            encode(&Beat { node: NodeTag(1), path: 0, sequence: 1, wants_reply: false, heartbeat }, &key());
         for (offset, byte) in [(4, 3), (4, 16), (4, 128), (6, 1), (7, 1), (40, 1), (44, 1), (47, 255)] {
             let mut bad = good;
             bad[offset] = byte;

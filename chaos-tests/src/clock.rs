@@ -1,4 +1,4 @@
-//! This computer's clock, which everything that runs on it shares.
+//! The host's clock, shared by all processes on it.
 
 use policies::Wall;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! What the programs that run the product have in common: how they speak, how they are stopped, how they end.
+//! Shared code of the programs that run the product: output, interruption and exit.
 
 use anyhow::{Context, Result, bail};
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! The world that lies: everything that the supervisor is tried against.
+//! The test rigs: faulty environments that the supervisor is tested against.
 //!
 //! What this is: the emulated rack of machines, BMCs, storage array, switch and boot service.
 //! Why it exists: a failover is proved by whoever stores the data, on machines that hang, lie and come back.

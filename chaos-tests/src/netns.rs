@@ -1,8 +1,8 @@
-//! Network namespaces: for whoever needs a network of his own.
+//! Network namespaces, for tests that need a private network.
 //!
 //! What it never does: touch this computer's own network, unless it is told the names of its interfaces.
 
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::process::run;
 use nix::sched::{CloneFlags, setns};
 use std::fs::File;
@@ -16,6 +16,6 @@ pub fn enter(file: &Path) -> io::Result<()> {
 }
 
 /// Runs `ip`, which must succeed.
-pub(crate) fn ip(args: &[&str]) -> Result<(), DemoError> {
+pub(crate) fn ip(args: &[&str]) -> Result<(), HarnessError> {
     run(Command::new("ip").args(args), None)
 }

@@ -1,6 +1,6 @@
-//! The pause after a refused login. BMCs lock out whoever keeps trying, and then the right password fails too.
+//! Backoff after a refused login. BMCs lock out clients that keep trying, and then the right password fails too.
 //!
-//! It belongs to one description of one device: a new password is tried at once.
+//! The backoff is tied to one configuration of one device, so a new password is tried at once.
 
 use crate::fence::millis;
 use crate::power::DriverError;
@@ -9,18 +9,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::FenceFault;
 
-/// After one refusal, which may have been a hiccup of the device. Also the pace of a fence that keeps being refused.
+/// Pause after one refusal, which may be transient. Also the retry interval of a fence that keeps being refused.
 const PAUSE_SHORT: Duration = Duration::from_secs(60);
-/// After more. iDRAC8 blocks at the third failure and resets its count after 600 s (User's Guide 2.70, "Invalid password
-/// credentials"). Higher: a password that was restored on the device is noticed later.
+/// Pause after repeated refusals. iDRAC8 blocks at the third failure and resets its count after 600 s (User's Guide 2.70, "Invalid
+/// password credentials"). Higher: a password that was restored on the device is noticed later.
 const PAUSE_LONG: Duration = Duration::from_secs(15 * 60);
 
-/// Who wants a login during the pause.
+/// The kind of caller that needs a login during the pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
     /// A power command: tries at once, then once a minute.
     Command,
-    /// A person who has just fixed something: always tries.
+    /// An operator who has just fixed something: always tries.
     Operator,
 }
 
@@ -30,35 +30,35 @@ pub(crate) struct Backoff(Mutex<Option<Pause>>);
 #[derive(Debug)]
 struct Pause {
     fault: FenceFault,
-    why: String,
+    reason: String,
     until: Instant,
-    /// When a command last cut it short.
+    /// When a command last ended the pause early.
     lifted: Option<Instant>,
 }
 
 impl Backoff {
-    /// Before a login.
+    /// Checks whether a login may be attempted.
     ///
     /// # Errors
     /// The last refusal, while the pause lasts.
     pub(crate) fn admit(&self) -> Result<(), DriverError> {
         match self.pause().as_ref().filter(|pause| Instant::now() < pause.until) {
-            Some(pause) => Err(DriverError::NotAdmitted(pause.fault, pause.why.clone())),
+            Some(pause) => Err(DriverError::NotAdmitted(pause.fault, pause.reason.clone())),
             None => Ok(()),
         }
     }
 
-    /// After a login; `None`: it succeeded.
+    /// Records the result of a login; `None` means success.
     pub(crate) fn record(&self, error: Option<&DriverError>) {
         let mut pause = self.pause();
         match error {
             None => *pause = None,
-            // A full session table is found before any password is, so it counts towards no lockout.
-            Some(DriverError::NotAdmitted(fault, why)) if *fault != FenceFault::SessionsFull => {
+            // A full session table is reported before the password is checked, so it does not count towards a lockout.
+            Some(DriverError::NotAdmitted(fault, reason)) if *fault != FenceFault::SessionsFull => {
                 let length = if pause.is_some() { PAUSE_LONG } else { PAUSE_SHORT };
-                let why = format!("{why}; logins paused for {} to avoid a lockout", millis(length));
+                let reason = format!("{reason}; logins paused for {} to avoid a lockout", millis(length));
                 let lifted = pause.as_ref().and_then(|pause| pause.lifted);
-                *pause = Some(Pause { fault: *fault, why, until: Instant::now() + length, lifted });
+                *pause = Some(Pause { fault: *fault, reason, until: Instant::now() + length, lifted });
             }
             Some(_) => {}
         }
@@ -84,7 +84,7 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    /// The seconds at which a login is sent by somebody who wants one every 10 s and is refused each time.
+    /// Returns the seconds at which logins are sent when a caller tries every 10 s and is always refused.
     async fn logins(fault: FenceFault, urgency: Option<Urgency>, seconds: u64) -> Vec<u64> {
         let (backoff, mut sent) = (Backoff::default(), vec![]);
         for second in (0..seconds).step_by(10) {

@@ -1,9 +1,9 @@
-//! Tries a fence device up to the last harmless step: login, power state, identity, permission to switch, speed.
+//! Read-only check of a fence device: login, power state, identity, permission to switch, and speed.
 //!
 //! It has no permit, so it cannot change anything.
 
 use crate::fence::millis;
-use crate::power::{DriverError, PowerDriver, Weight};
+use crate::power::{Confidence, DriverError, PowerDriver};
 use std::error::Error;
 use std::io;
 use std::time::Duration;
@@ -13,29 +13,29 @@ use vocabulary::{BootDevice, DeviceCheck, FenceFault, FenceFinding, Identity, Mi
 /// A fence is a reading, the command and two readings. One more allows for power that does not drop at once.
 const FENCE_REQUESTS: u32 = 5;
 
-/// What a driver finds out beyond a look.
+/// What a driver can check in addition to the power state.
 #[derive(Debug, Default)]
-pub struct Access {
+pub struct DeviceAccess {
     /// See [`DeviceCheck::peer`].
     pub peer: Option<String>,
     pub permission: Permission,
-    /// The time for one request, from drivers whose look may take several.
+    /// The duration of one request, for drivers that may need several requests per reading.
     pub request_time: Option<Duration>,
-    /// The override that a power-on sets, and the most requests that this takes.
+    /// The boot override that a power-on sets, and the maximum number of requests that takes.
     pub boot: Option<(BootDevice, u32)>,
     /// See [`DeviceCheck::boot_unlisted`].
     pub boot_unlisted: bool,
     pub findings: Vec<FenceFinding>,
 }
 
-impl Access {
-    pub(crate) fn denied(why: &str) -> Access {
-        let findings = vec![FenceFinding::blocking(FenceFault::Permission, why)];
-        Access { permission: Permission::Denied, findings, ..Access::default() }
+impl DeviceAccess {
+    pub(crate) fn denied(reason: &str) -> DeviceAccess {
+        let findings = vec![FenceFinding::blocking(FenceFault::Permission, reason)];
+        DeviceAccess { permission: Permission::Denied, findings, ..DeviceAccess::default() }
     }
 }
 
-/// Checks the device called `device`, which should be that of the machine `expected`. Ends at the deadline at the latest.
+/// Checks the device named `device`, which should belong to the machine `expected`. Returns by the deadline.
 pub async fn check(
     driver: &impl PowerDriver,
     device: String,
@@ -43,28 +43,28 @@ pub async fn check(
     deadline: Instant,
 ) -> DeviceCheck {
     let begun = Instant::now();
-    let look = match driver.look(deadline.min(begun + driver.look_max())).await {
-        Ok(look) => look,
+    let status = match driver.look(deadline.min(begun + driver.look_max())).await {
+        Ok(status) => status,
         Err(error) => {
             return DeviceCheck { device, findings: vec![finding(error)], ..DeviceCheck::default() };
         }
     };
-    let look_time = begun.elapsed();
-    let Access { peer, permission, request_time, boot, boot_unlisted, findings } =
-        match expected.admits(&look.identity) {
+    let read_time = begun.elapsed();
+    let DeviceAccess { peer, permission, request_time, boot, boot_unlisted, findings } =
+        match expected.verify(&status.identity) {
             Ok(()) => driver.access(deadline).await,
-            Err(stranger) => Err(DriverError::NotPermitted(stranger)),
+            Err(mismatch) => Err(DriverError::NotPermitted(mismatch)),
         }
-        .unwrap_or_else(|error| Access { findings: vec![finding(error)], ..Access::default() });
-    // The faster of the two, so that a single stall is no finding.
-    let request_time = request_time.map_or(look_time, |time| time.min(look_time));
+        .unwrap_or_else(|error| DeviceAccess { findings: vec![finding(error)], ..DeviceAccess::default() });
+    // Use the faster of the two, so that a single stall is not reported.
+    let request_time = request_time.map_or(read_time, |time| time.min(read_time));
     let time_for = |requests: u32| Millis::secs(millis(request_time * requests).0.div_ceil(1000).max(1));
     let commands = 1 + boot.map_or(0, |(_, requests)| requests);
     DeviceCheck {
         device,
-        power: Some(look.power),
-        power_cached: look.weight == Weight::Noted,
-        guid: look.identity.guid,
+        power: Some(status.power),
+        power_cached: status.confidence == Confidence::Cached,
+        guid: status.identity.guid,
         peer,
         permission,
         fence_needs: time_for(FENCE_REQUESTS),
@@ -76,17 +76,17 @@ pub async fn check(
     }
 }
 
-/// The check of a device for which there is no driver.
+/// The check result for a device whose driver could not be created.
 pub fn refused(device: String, refusal: &Refusal) -> DeviceCheck {
     DeviceCheck { device, findings: vec![refusal_finding(refusal)], ..DeviceCheck::default() }
 }
 
 pub(crate) fn finding(error: DriverError) -> FenceFinding {
     match error {
-        DriverError::Handshake(fault, why) | DriverError::NotAdmitted(fault, why) => {
-            FenceFinding::blocking(fault, &why)
+        DriverError::Handshake(fault, reason) | DriverError::NotAdmitted(fault, reason) => {
+            FenceFinding::blocking(fault, &reason)
         }
-        DriverError::Forbidden(why) => FenceFinding::blocking(FenceFault::Permission, &why),
+        DriverError::Forbidden(reason) => FenceFinding::blocking(FenceFault::Permission, &reason),
         DriverError::NotPermitted(_)
         | DriverError::Unreachable { .. }
         | DriverError::Refused(_)
@@ -96,11 +96,11 @@ pub(crate) fn finding(error: DriverError) -> FenceFinding {
 }
 
 fn refusal_finding(refusal: &Refusal) -> FenceFinding {
-    let (fault, why) = match refusal {
-        Refusal::NotConfigured(why) => (FenceFault::Settings, why),
-        Refusal::NotAdmitted(why) => (FenceFault::Login, why),
-        Refusal::Unreachable(why) => (FenceFault::Unreachable, why),
-        Refusal::DeviceRefused(why) | Refusal::HeldByOther(why) => (FenceFault::Unreadable, why),
+    let (fault, reason) = match refusal {
+        Refusal::NotConfigured(reason) => (FenceFault::Settings, reason),
+        Refusal::NotAdmitted(reason) => (FenceFault::Login, reason),
+        Refusal::Unreachable(reason) => (FenceFault::Unreachable, reason),
+        Refusal::DeviceRefused(reason) | Refusal::HeldByOther(reason) => (FenceFault::Unreadable, reason),
         Refusal::WrongIdentity { expected, found } => {
             (FenceFault::Identity, &format!("expected GUID {expected}, found {found}"))
         }
@@ -108,7 +108,7 @@ fn refusal_finding(refusal: &Refusal) -> FenceFinding {
             (FenceFault::Unreadable, &refusal.to_string())
         }
     };
-    FenceFinding::blocking(fault, why)
+    FenceFinding::blocking(fault, reason)
 }
 
 /// The TLS error among the causes, if there is one, and its fault.

@@ -1,14 +1,14 @@
-//! The one algorithm that proves a node off, by force or by asking, and its smaller sisters: one sees a node on, one sends an
-//! interrupt, of which nothing can be seen.
+//! The algorithm that proves a node off, after a forced or a graceful power-off. Also its variants for power-on and for a diagnostic
+//! interrupt, which cannot be verified.
 //!
 //! Why it exists: "accepted" is not "off". Every driver goes through here, so that the proof means the same for all.
-//! What it never does: believing an acknowledgement, resetting or cycling, reporting Refused once the command may
-//! have reached the device.
+//! What it never does: trust an acknowledgement, reset or power-cycle, or report `Refused` once the command may have reached the
+//! device.
 
-use crate::power::{Act, DriverError, LOOK_PAUSE_MAX, Look, PowerDriver, Weight};
+use crate::power::{Confidence, DriverError, LOOK_PAUSE_MAX, PowerCommand, PowerDriver, PowerStatus};
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{Doubt, Identity, Millis, Outcome, Permit, Power, Refusal, Seen};
+use vocabulary::{Confirmation, Identity, Millis, Outcome, Permit, Power, Refusal, UnknownReason};
 
 /// Proves the node off: identity first, off seen twice, the second time in a fresh exchange; already off is success.
 ///
@@ -20,47 +20,46 @@ pub async fn fence(
     permit: &dyn Permit,
     deadline: Instant,
 ) -> Outcome {
-    let first = match look_first(driver, Act::Off, expected, permit, deadline).await {
-        Ok(look) => look,
+    let first = match initial_status(driver, PowerCommand::Off, expected, permit, deadline).await {
+        Ok(status) => status,
         Err(refusal) => return Outcome::Refused(refusal),
     };
-    if first.power == Power::Off && first.weight == Weight::Lasts {
-        // A failed second look proves nothing; the command below then does no harm to a node that is off.
+    if first.power == Power::Off && first.confidence == Confidence::Stable {
+        // A failed second reading proves nothing; the command below is harmless if the node is off.
         if let Ok(second) = driver.look(deadline).await
             && second == first
         {
-            return Outcome::Done(Seen::OffTwice { already: true, took: Millis(0) });
+            return Outcome::Done(Confirmation::OffTwice { already: true, took: Millis(0) });
         }
     }
-    switch(driver, &first.identity, Wish::Off, permit, deadline).await
+    switch(driver, &first.identity, PowerTransition::Off, permit, deadline).await
 }
 
-/// Asks the node's operating system to shut down, once, and proves the node off as [`fence`] does. Already off is success;
-/// a node that reads off is asked nothing, for the power button may switch it on.
+/// Requests a shutdown from the node's operating system, once, and proves the node off as [`fence`] does. Already off is success; no
+/// request is sent to a node that reads off, because the power button may switch it on.
 ///
-/// `Refused` means that nobody was asked, or that the BMC does not know how. `Unknown` after a deadline is the usual
-/// end when the operating system hangs or ignores it - and then it may still go off later. The deadline has to cover
-/// the whole shutdown.
+/// `Refused` means that no request was sent, or that the BMC does not support it. `Unknown` at the deadline is the usual result when
+/// the operating system hangs or ignores the request; the node may still power off later. The deadline must cover the whole shutdown.
 pub async fn shut_down(
     driver: &impl PowerDriver,
     expected: &Identity,
     permit: &dyn Permit,
     deadline: Instant,
 ) -> Outcome {
-    let first = match look_first(driver, Act::SoftOff, expected, permit, deadline).await {
-        Ok(look) => look,
+    let first = match initial_status(driver, PowerCommand::SoftOff, expected, permit, deadline).await {
+        Ok(status) => status,
         Err(refusal) => return Outcome::Refused(refusal),
     };
-    if first.power == Power::Off && first.weight > Weight::Noted {
-        match look_first(driver, Act::SoftOff, &first.identity, permit, deadline).await {
+    if first.power == Power::Off && first.confidence > Confidence::Cached {
+        match initial_status(driver, PowerCommand::SoftOff, &first.identity, permit, deadline).await {
             Ok(second) if second.power == Power::Off => {
-                return Outcome::Done(Seen::OffTwice { already: true, took: Millis(0) });
+                return Outcome::Done(Confirmation::OffTwice { already: true, took: Millis(0) });
             }
             Ok(_) => {}
             Err(refusal) => return Outcome::Refused(refusal),
         }
     }
-    switch(driver, &first.identity, Wish::SoftOff, permit, deadline).await
+    switch(driver, &first.identity, PowerTransition::SoftOff, permit, deadline).await
 }
 
 /// Switches the node on: identity first; on is read back; already on is success.
@@ -73,136 +72,144 @@ pub async fn power_on(
     permit: &dyn Permit,
     deadline: Instant,
 ) -> Outcome {
-    let first = match look_first(driver, Act::On, expected, permit, deadline).await {
-        Ok(look) => look,
+    let first = match initial_status(driver, PowerCommand::On, expected, permit, deadline).await {
+        Ok(status) => status,
         Err(refusal) => return Outcome::Refused(refusal),
     };
     match first.power {
-        Power::On if first.weight > Weight::Noted => Outcome::Done(Seen::On),
-        Power::On | Power::Off => switch(driver, &first.identity, Wish::On, permit, deadline).await,
+        Power::On if first.confidence > Confidence::Cached => Outcome::Done(Confirmation::On),
+        Power::On | Power::Off => {
+            switch(driver, &first.identity, PowerTransition::On, permit, deadline).await
+        }
     }
 }
 
-/// Sends the node's kernel a diagnostic interrupt, once: identity first; a node that is off has no kernel. Nothing that could
-/// be read back shows that it arrived, so the device's word is all that there is, and it proves nothing.
+/// Sends the node's kernel a diagnostic interrupt, once, after checking the identity and that the node is on. Delivery cannot be read
+/// back, so the outcome is only the device's acknowledgement, which proves nothing.
 ///
-/// `Refused` means that it was certainly not sent, or that the BMC does not know how; `Unknown` that it may have been.
+/// `Refused` means that it was certainly not sent, or that the BMC does not support it; `Unknown` that it may have been sent.
 pub async fn interrupt(
     driver: &impl PowerDriver,
     expected: &Identity,
     permit: &dyn Permit,
     deadline: Instant,
 ) -> Outcome {
-    match look_first(driver, Act::Interrupt, expected, permit, deadline).await {
+    match initial_status(driver, PowerCommand::Interrupt, expected, permit, deadline).await {
         Err(refusal) => return Outcome::Refused(refusal),
-        Ok(Look { power: Power::Off, .. }) => {
-            let why = "the node is off, so it cannot receive an NMI".to_owned();
-            return Outcome::Refused(Refusal::DeviceRefused(why));
+        Ok(PowerStatus { power: Power::Off, .. }) => {
+            let reason = "the node is off, so it cannot receive an NMI".to_owned();
+            return Outcome::Refused(Refusal::DeviceRefused(reason));
         }
-        Ok(Look { power: Power::On, .. }) => {}
+        Ok(PowerStatus { power: Power::On, .. }) => {}
     }
     let started = Instant::now();
     let acted = match permit.check() {
-        Ok(()) => driver.act(Act::Interrupt, permit, deadline).await,
+        Ok(()) => driver.act(PowerCommand::Interrupt, permit, deadline).await,
         Err(refusal) => Err(DriverError::NotPermitted(refusal)),
     };
     match acted {
-        Ok(()) => Outcome::Done(Seen::Accepted),
+        Ok(()) => Outcome::Done(Confirmation::Accepted),
         Err(error) if error.may_have_happened() => {
             tracing::debug!(%error, "interrupt");
-            Outcome::Unknown(Doubt::NoAnswer { waited: millis(started.elapsed()) })
+            Outcome::Unknown(UnknownReason::NoAnswer { waited: millis(started.elapsed()) })
         }
         Err(error) => Outcome::Refused(error.into()),
     }
 }
 
-/// Carries out what is asked of a node's power, each by its own algorithm.
+/// Runs the algorithm for the given power command.
 pub async fn carry_out(
     driver: &impl PowerDriver,
-    act: Act,
+    act: PowerCommand,
     expected: &Identity,
     permit: &dyn Permit,
     deadline: Instant,
 ) -> Outcome {
     match act {
-        Act::On => power_on(driver, expected, permit, deadline).await,
-        Act::Off => fence(driver, expected, permit, deadline).await,
-        Act::SoftOff => shut_down(driver, expected, permit, deadline).await,
-        Act::Interrupt => interrupt(driver, expected, permit, deadline).await,
+        PowerCommand::On => power_on(driver, expected, permit, deadline).await,
+        PowerCommand::Off => fence(driver, expected, permit, deadline).await,
+        PowerCommand::SoftOff => shut_down(driver, expected, permit, deadline).await,
+        PowerCommand::Interrupt => interrupt(driver, expected, permit, deadline).await,
     }
 }
 
-/// The look before anything is done. Nothing was sent yet, so every failure is a refusal.
-async fn look_first(
+/// The reading before any command. Nothing has been sent yet, so every failure is a refusal.
+async fn initial_status(
     driver: &impl PowerDriver,
-    act: Act,
+    act: PowerCommand,
     expected: &Identity,
     permit: &dyn Permit,
     deadline: Instant,
-) -> Result<Look, Refusal> {
+) -> Result<PowerStatus, Refusal> {
     permit.check()?;
-    let look = look_for(driver, act, deadline).await?;
-    expected.admits(&look.identity)?;
-    match (act, look.power, driver.doubt_of_off()) {
-        (Act::Off | Act::SoftOff, Power::Off, Some(doubt)) => Err(doubt),
-        (Act::On | Act::Off | Act::SoftOff | Act::Interrupt, _, _) => Ok(look),
+    let status = status_for(driver, act, deadline).await?;
+    expected.verify(&status.identity)?;
+    match (act, status.power, driver.unreliable_off_reason()) {
+        (PowerCommand::Off | PowerCommand::SoftOff, Power::Off, Some(refusal)) => Err(refusal),
+        (PowerCommand::On | PowerCommand::Off | PowerCommand::SoftOff | PowerCommand::Interrupt, _, _) => {
+            Ok(status)
+        }
     }
 }
 
-async fn look_for(driver: &impl PowerDriver, act: Act, deadline: Instant) -> Result<Look, DriverError> {
+async fn status_for(
+    driver: &impl PowerDriver,
+    act: PowerCommand,
+    deadline: Instant,
+) -> Result<PowerStatus, DriverError> {
     match act {
-        Act::On => driver.look_for_power_on(deadline).await,
-        Act::Off | Act::SoftOff | Act::Interrupt => driver.look(deadline).await,
+        PowerCommand::On => driver.look_for_power_on(deadline).await,
+        PowerCommand::Off | PowerCommand::SoftOff | PowerCommand::Interrupt => driver.look(deadline).await,
     }
 }
 
-/// What of the acts ends in a power that can be seen.
+/// The commands whose result can be read back as a power state.
 #[derive(Clone, Copy)]
-enum Wish {
+enum PowerTransition {
     On,
     Off,
     SoftOff,
 }
 
-impl Wish {
-    fn act(self) -> Act {
+impl PowerTransition {
+    fn act(self) -> PowerCommand {
         match self {
-            Wish::On => Act::On,
-            Wish::Off => Act::Off,
-            Wish::SoftOff => Act::SoftOff,
+            PowerTransition::On => PowerCommand::On,
+            PowerTransition::Off => PowerCommand::Off,
+            PowerTransition::SoftOff => PowerCommand::SoftOff,
         }
     }
 
     fn power(self) -> Power {
         match self {
-            Wish::On => Power::On,
-            Wish::Off | Wish::SoftOff => Power::Off,
+            PowerTransition::On => Power::On,
+            PowerTransition::Off | PowerTransition::SoftOff => Power::Off,
         }
     }
 
-    /// What a reading of that has to be worth: only a fence has to last.
-    fn weight(self) -> Weight {
+    /// The confidence that a reading needs: only a fence requires a stable one.
+    fn confidence_min(self) -> Confidence {
         match self {
-            Wish::Off => Weight::Lasts,
-            Wish::On | Wish::SoftOff => Weight::Read,
+            PowerTransition::Off => Confidence::Stable,
+            PowerTransition::On | PowerTransition::SoftOff => Confidence::Revertible,
         }
     }
 }
 
-/// Sends the command, then looks until what it wishes was seen often enough.
+/// Sends the command, then polls until the desired state is confirmed.
 async fn switch(
     driver: &impl PowerDriver,
     identity: &Identity,
-    wish: Wish,
+    transition: PowerTransition,
     permit: &dyn Permit,
     deadline: Instant,
 ) -> Outcome {
     let started = Instant::now();
-    // A device that obeys but does not answer must still be looked at, and soon.
+    // A device may execute the command without replying, so leave time to start polling early.
     let half = deadline.saturating_duration_since(started) / 2;
     let act_deadline = started + half.min(driver.act_max());
     let acted = match permit.check() {
-        Ok(()) => driver.act(wish.act(), permit, act_deadline).await,
+        Ok(()) => driver.act(transition.act(), permit, act_deadline).await,
         Err(refusal) => Err(DriverError::NotPermitted(refusal)),
     };
     let mut unconfirmed = None;
@@ -214,24 +221,24 @@ async fn switch(
         }
         Err(error) => return Outcome::Refused(error.into()),
     }
-    match (look_until(driver, identity, wish, started, deadline).await, unconfirmed) {
-        // `NotSeen` says that the device took the command, and this one may never have arrived.
-        (Outcome::Unknown(Doubt::NotSeen { waited, .. }), Some(DriverError::NoAnswer { .. })) => {
-            Outcome::Unknown(Doubt::NoAnswer { waited })
+    match (poll_until(driver, identity, transition, started, deadline).await, unconfirmed) {
+        // `NotSeen` implies that the device accepted the command, but this one may never have arrived.
+        (Outcome::Unknown(UnknownReason::NotSeen { waited, .. }), Some(DriverError::NoAnswer { .. })) => {
+            Outcome::Unknown(UnknownReason::NoAnswer { waited })
         }
-        (Outcome::Unknown(Doubt::NotSeen { waited, last }), Some(answer)) => {
-            Outcome::Unknown(Doubt::NotSeen { waited, last: format!("{last} ({answer})") })
+        (Outcome::Unknown(UnknownReason::NotSeen { waited, last }), Some(act_error)) => {
+            Outcome::Unknown(UnknownReason::NotSeen { waited, last: format!("{last} ({act_error})") })
         }
         (outcome, _) => outcome,
     }
 }
 
-/// Looks until what is wished was read twice in a row (off) or once (on), each time in an exchange of its own. A look without
-/// a reading counts for nothing, neither way.
-async fn look_until(
+/// Polls until the desired state is read twice in a row (off) or once (on), each time in a separate exchange. Failed readings are
+/// ignored.
+async fn poll_until(
     driver: &impl PowerDriver,
     identity: &Identity,
-    wish: Wish,
+    transition: PowerTransition,
     started: Instant,
     deadline: Instant,
 ) -> Outcome {
@@ -239,59 +246,61 @@ async fn look_until(
     let mut last: Option<String> = None;
     let mut seen_before = false;
     loop {
-        let asked = Instant::now();
-        match look_for(driver, wish.act(), deadline).await {
-            Ok(look) if look.identity != *identity => {
+        let read_started = Instant::now();
+        match status_for(driver, transition.act(), deadline).await {
+            Ok(status) if status.identity != *identity => {
                 last = Some("another machine's BMC".to_owned());
                 seen_before = false;
             }
-            Ok(look) if look.power == wish.power() && look.weight >= wish.weight() => {
-                match (look.power, seen_before) {
-                    (Power::On, _) => return Outcome::Done(Seen::On),
+            Ok(status)
+                if status.power == transition.power() && status.confidence >= transition.confidence_min() =>
+            {
+                match (status.power, seen_before) {
+                    (Power::On, _) => return Outcome::Done(Confirmation::On),
                     (Power::Off, true) => {
-                        return Outcome::Done(Seen::OffTwice { already: false, took: waited() });
+                        return Outcome::Done(Confirmation::OffTwice { already: false, took: waited() });
                     }
                     (Power::Off, false) => {
                         last = Some("off once, not confirmed".to_owned());
                         seen_before = true;
-                        // The confirming look comes at once.
+                        // Take the confirming reading immediately.
                         if Instant::now() < deadline {
                             continue;
                         }
                     }
                 }
             }
-            Ok(look) => {
-                last = Some(name(&look));
+            Ok(status) => {
+                last = Some(describe(&status));
                 seen_before = false;
             }
             Err(error) => tracing::debug!(%error, "cannot read the power state; retrying"),
         }
-        // A device that needs long for an answer gets as long to rest.
-        let pause = driver.pause(started.elapsed()).max(asked.elapsed().min(LOOK_PAUSE_MAX));
+        // Pause at least as long as the reading took, to spare a slow device.
+        let pause = driver.pause(started.elapsed()).max(read_started.elapsed().min(LOOK_PAUSE_MAX));
         if Instant::now() + pause >= deadline {
             return Outcome::Unknown(match last {
-                Some(last) => Doubt::NotSeen { waited: waited(), last },
-                None => Doubt::NoAnswer { waited: waited() },
+                Some(last) => UnknownReason::NotSeen { waited: waited(), last },
+                None => UnknownReason::NoAnswer { waited: waited() },
             });
         }
         tokio::time::sleep(pause).await;
     }
 }
 
-fn name(look: &Look) -> String {
-    let power = match look.power {
+fn describe(status: &PowerStatus) -> String {
+    let power = match status.power {
         Power::On => "on",
         Power::Off => "off",
     };
-    match look.weight {
-        Weight::Lasts => power.to_owned(),
-        Weight::Read => format!("{power}, but Ironic may revert that"),
-        Weight::Noted => format!("{power} (cached, not a fresh reading)"),
+    match status.confidence {
+        Confidence::Stable => power.to_owned(),
+        Confidence::Revertible => format!("{power}, but Ironic may revert that"),
+        Confidence::Cached => format!("{power} (cached, not a fresh reading)"),
     }
 }
 
-/// Whole milliseconds, begun ones counted.
+/// The duration in milliseconds, rounded up.
 pub(crate) fn millis(length: Duration) -> Millis {
     Millis(u64::try_from(length.as_micros().div_ceil(1000)).unwrap_or(u64::MAX))
 }

@@ -1,25 +1,25 @@
 //! The Ironic driver: power of a node that OpenStack's Ironic owns.
 //!
-//! Why it exists: Ironic switches a node on again that was switched off behind its back, so it is told first, and switches it. What it
-//! never does: take what Ironic's database has for a reading (docs/adr/0024), or undo the maintenance that it has set.
+//! Why it exists: Ironic powers a node back on if it was switched off without Ironic's knowledge, so the command goes through Ironic.
+//! What it never does: treat Ironic's stored power state as a reading (docs/adr/0024), or undo the maintenance that it has set.
 //!
-//! One of these is made for each effect: what Ironic was told in it decides what a reading is worth.
+//! A new driver is created for each effect, because the confidence of a reading depends on the requests sent in that effect.
 
-use crate::check::{Access, tls_cause};
-use crate::power::{Act, Bmc, DriverError, Look, PowerDriver, Weight};
-use openstack::{CallError, Cloud, FENCED_BY, No, Node, NodeUuid, PowerState, PowerTarget};
+use crate::check::{DeviceAccess, tls_cause};
+use crate::power::{Bmc, Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
+use openstack::{CallError, Cloud, FENCED_BY, Node, NodeUuid, PowerState, PowerTarget, RefusalKind};
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{FenceFault, FenceFinding, Identity, Permit, Power};
 
-/// Longest time in which Ironic takes a command: four calls, one of which may wait for the node's lock, which Ironic itself does
-/// for two or three seconds before it says no.
+/// Timeout for Ironic to accept a command: four calls, one of which may wait for the node's lock. Ironic itself waits two or three
+/// seconds for it before refusing.
 const ACT_MAX: Duration = Duration::from_secs(10);
 /// Time for a reading from Ironic's database: a log-in at Keystone and one call.
 const LOOK_MAX: Duration = Duration::from_secs(5);
-/// How Ironic's own words for a change of power that failed begin (`ironic/conductor/utils.py`).
+/// Prefix of Ironic's error message for a failed power change (`ironic/conductor/utils.py`).
 const POWER_FAILED: &str = "Failed to change power state";
 
 /// One node of one cloud, for one effect.
@@ -27,17 +27,17 @@ pub struct Ironic {
     cloud: Cloud,
     node: NodeUuid,
     bmc: Option<Arc<Bmc>>,
-    told: Mutex<Told>,
+    progress: Mutex<IronicProgress>,
 }
 
-/// What Ironic was told in this effect.
+/// The state of the requests sent to Ironic in this effect.
 #[derive(Clone, Default)]
-struct Told {
-    /// It was seen in maintenance: Ironic leaves its power alone.
-    is_left_alone: bool,
+struct IronicProgress {
+    /// The node was seen in maintenance, so Ironic does not change its power.
+    in_maintenance: bool,
     accepted: bool,
-    /// What Ironic complained of right before.
-    complaint: Option<String>,
+    /// The node's `last_error` right before the command.
+    previous_error: Option<String>,
 }
 
 impl fmt::Debug for Ironic {
@@ -47,9 +47,9 @@ impl fmt::Debug for Ironic {
 }
 
 impl Ironic {
-    /// The node of that cloud. `bmc`, if its credentials are known, is what its power is read by.
+    /// Creates a driver for `node` in `cloud`. If `bmc` is given, power is read from it.
     pub fn new(cloud: Cloud, node: NodeUuid, bmc: Option<Arc<Bmc>>) -> Ironic {
-        Ironic { cloud, node, bmc, told: Mutex::default() }
+        Ironic { cloud, node, bmc, progress: Mutex::default() }
     }
 
     pub(crate) fn bmc(&self) -> Option<&Bmc> {
@@ -67,8 +67,8 @@ impl Ironic {
         }
     }
 
-    /// What Ironic's database has.
-    async fn noted(&self, deadline: Instant) -> Result<Look, DriverError> {
+    /// Reads the power state stored in Ironic's database.
+    async fn stored_status(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         let node = self.read(deadline).await?;
         // `fake` reports whatever it was last told (ironic/drivers/modules/fake.py); hardware type `manual-management` uses it.
         if node.power_interface.as_deref() == Some("fake") {
@@ -82,27 +82,28 @@ impl Ironic {
             Some(PowerState::On) => Power::On,
             Some(PowerState::Off) => Power::Off,
             other => {
-                let why = node.last_error.as_deref().unwrap_or("no reason given");
+                let detail = node.last_error.as_deref().unwrap_or("no reason given");
                 return Err(DriverError::Unclear(format!(
-                    "Ironic does not know the power state of node {} ({other:?}): {why}",
+                    "Ironic does not know the power state of node {} ({other:?}): {detail}",
                     self.node
                 )));
             }
         };
-        let weight = if self.told().has_done(&node) { Weight::Lasts } else { Weight::Noted };
-        Ok(Look { power, identity: Identity::default(), weight })
+        let confidence =
+            if self.progress().has_done(&node) { Confidence::Stable } else { Confidence::Cached };
+        Ok(PowerStatus { power, identity: Identity::default(), confidence })
     }
 
-    fn told(&self) -> Told {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn progress(&self) -> IronicProgress {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn learn(&self, change: impl FnOnce(&mut Told)) {
-        change(&mut self.told.lock().unwrap_or_else(PoisonError::into_inner));
+    fn update_progress(&self, change: impl FnOnce(&mut IronicProgress)) {
+        change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Sees to it that Ironic leaves the node's power alone. Maintenance of somebody else's does that as well.
-    async fn keep_out(&self, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
+    /// Puts the node into maintenance, so that Ironic does not change its power. Existing maintenance is sufficient.
+    async fn ensure_maintenance(&self, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
         let mut node = self.read(deadline).await?;
         if !node.maintenance {
             let reason = format!("{FENCED_BY}, token {}", permit.token());
@@ -111,13 +112,15 @@ impl Ironic {
             node = self.read(deadline).await?;
         }
         if !node.maintenance {
-            let why = format!(
+            let detail = format!(
                 "node {} is not in maintenance, although Ironic accepted the request; check Ironic's log",
                 self.node
             );
-            return Err(DriverError::Refused(why));
+            return Err(DriverError::Refused(detail));
         }
-        self.learn(|told| (told.is_left_alone, told.complaint) = (true, node.last_error));
+        self.update_progress(|progress| {
+            (progress.in_maintenance, progress.previous_error) = (true, node.last_error);
+        });
         Ok(())
     }
 
@@ -130,7 +133,7 @@ impl Ironic {
         let sent = Instant::now();
         let accepted = self.cloud.baremetal().set_power(&self.node, target, permit, deadline).await;
         accepted.map_err(|error| match error {
-            CallError::NoAnswer { .. } => {
+            CallError::NoResponse { .. } => {
                 let waited = crate::fence::millis(sent.elapsed());
                 DriverError::NoAnswer { what: vocabulary::causes(&error), waited }
             }
@@ -141,14 +144,14 @@ impl Ironic {
             | CallError::Refused { .. }
             | CallError::Unusable { .. } => unsent(error),
         })?;
-        self.learn(|told| told.accepted = true);
+        self.update_progress(|progress| progress.accepted = true);
         Ok(())
     }
 
-    /// A node that somebody keeps switched off is not switched on.
+    /// Refuses to power on a node that is in maintenance.
     async fn may_run(&self, deadline: Instant) -> Result<(), DriverError> {
         let node = self.read(deadline).await?;
-        self.learn(|told| told.complaint = node.last_error);
+        self.update_progress(|progress| progress.previous_error = node.last_error);
         if !node.maintenance {
             return Ok(());
         }
@@ -161,14 +164,13 @@ impl Ironic {
     }
 }
 
-impl Told {
-    /// True if Ironic has carried out what it took: it then has read the BMC, whatever it had noted before. A complaint is new
-    /// unless it stood there before, which only one about something else can (Ironic clears it as it begins, but for a
-    /// node whose deployment or cleaning failed).
+impl IronicProgress {
+    /// True if Ironic has completed the accepted command, which means that it has read the BMC. An error counts as new unless it was
+    /// present before and is not about power (Ironic clears the error when it starts, except for a node whose deployment or cleaning
+    /// failed).
     fn has_done(&self, node: &Node) -> bool {
-        let is_old = |complaint: &String| {
-            self.complaint.as_ref() == Some(complaint) && !complaint.starts_with(POWER_FAILED)
-        };
+        let is_old =
+            |error: &String| self.previous_error.as_ref() == Some(error) && !error.starts_with(POWER_FAILED);
         self.accepted
             && node.is_settled()
             && node.fault.is_none()
@@ -193,27 +195,28 @@ fn no_contact(node: &Node, has_bmc: bool) -> Option<FenceFinding> {
 }
 
 impl PowerDriver for Ironic {
-    async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
-        let Some(bmc) = self.bmc() else { return self.noted(deadline).await };
-        let look = bmc.look(deadline).await?;
-        let weight = if self.told().is_left_alone { Weight::Lasts } else { Weight::Read };
-        Ok(Look { weight, ..look })
+    async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
+        let Some(bmc) = self.bmc() else { return self.stored_status(deadline).await };
+        let status = bmc.look(deadline).await?;
+        let confidence =
+            if self.progress().in_maintenance { Confidence::Stable } else { Confidence::Revertible };
+        Ok(PowerStatus { confidence, ..status })
     }
 
     fn look_max(&self) -> Duration {
         self.bmc().map_or(LOOK_MAX, Bmc::look_max)
     }
 
-    /// Ironic switches, so it has to answer too; the BMC is only read, and its user needs no more than that.
-    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+    /// Ironic does the switching, so it must respond too. The BMC is only read, so its user needs only read access.
+    async fn access(&self, deadline: Instant) -> Result<DeviceAccess, DriverError> {
         let contact = no_contact(&self.read(deadline).await?, self.bmc.is_some());
         let Some(bmc) = self.bmc() else {
-            return Ok(Access { findings: Vec::from_iter(contact), ..Access::default() });
+            return Ok(DeviceAccess { findings: Vec::from_iter(contact), ..DeviceAccess::default() });
         };
-        let Access { peer, request_time, mut findings, .. } = bmc.access(deadline).await?;
+        let DeviceAccess { peer, request_time, mut findings, .. } = bmc.access(deadline).await?;
         findings.retain(|finding| !finding.blocks && finding.fault != FenceFault::BootOverride);
         findings.extend(contact);
-        Ok(Access { peer, request_time, findings, ..Access::default() })
+        Ok(DeviceAccess { peer, request_time, findings, ..DeviceAccess::default() })
     }
 
     fn act_max(&self) -> Duration {
@@ -227,40 +230,45 @@ impl PowerDriver for Ironic {
         }
     }
 
-    async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
+    async fn act(
+        &self,
+        act: PowerCommand,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), DriverError> {
         match (act, self.bmc()) {
-            (Act::Off, _) => {
-                self.keep_out(permit, deadline).await?;
+            (PowerCommand::Off, _) => {
+                self.ensure_maintenance(permit, deadline).await?;
                 self.switch(PowerTarget::Off, permit, deadline).await
             }
-            (Act::On, _) => {
+            (PowerCommand::On, _) => {
                 self.may_run(deadline).await?;
                 self.switch(PowerTarget::On, permit, deadline).await
             }
-            (Act::SoftOff, _) => self.switch(PowerTarget::SoftOff, permit, deadline).await,
-            // Ironic's power sync does not mind it.
-            (Act::Interrupt, Some(bmc)) => bmc.act(Act::Interrupt, permit, deadline).await,
-            (Act::Interrupt, None) => {
-                let why =
+            (PowerCommand::SoftOff, _) => self.switch(PowerTarget::SoftOff, permit, deadline).await,
+            // An NMI does not affect Ironic's power sync.
+            (PowerCommand::Interrupt, Some(bmc)) => bmc.act(PowerCommand::Interrupt, permit, deadline).await,
+            (PowerCommand::Interrupt, None) => {
+                let detail =
                     "an NMI needs direct access to the node's BMC; add `bmc` to its `ironic` fencing device";
-                Err(DriverError::Refused(why.to_owned()))
+                Err(DriverError::Refused(detail.to_owned()))
             }
         }
     }
 }
 
-/// Of a call that does not switch power: however it ended, that was not switched.
+/// Converts the error of a call that does not switch power, so power is certainly unchanged.
 fn unsent(error: CallError) -> DriverError {
     let what = vocabulary::causes(&error);
     match error {
-        CallError::NotPermitted { why, .. } => DriverError::NotPermitted(why),
-        CallError::Refused { no: No::NotAdmitted, .. } => {
+        CallError::NotPermitted { reason: why, .. } => DriverError::NotPermitted(why),
+        CallError::Refused { kind: RefusalKind::NotAdmitted, .. } => {
             DriverError::NotAdmitted(FenceFault::Password, what)
         }
         CallError::Refused { .. } | CallError::Locked { .. } | CallError::Unclear { .. } => {
             DriverError::Refused(what)
         }
-        CallError::Unreachable { .. } | CallError::NoAnswer { .. } | CallError::Unusable { .. } => {
+        CallError::Unreachable { .. } | CallError::NoResponse { .. } | CallError::Unusable { .. } => {
             match tls_cause(&error) {
                 Some((fault, _)) => DriverError::Handshake(fault, what),
                 None => DriverError::Unreachable { what, source: None },

@@ -1,8 +1,8 @@
-//! The hand that stops.
+//! Power fencing.
 //!
 //! What this is: reading and setting the power of nodes, and the one algorithm that proves a node off.
 //! Why it exists: "the BMC accepted the command" is not "the node is off"; later steps need what was seen.
-//! What it never does: deciding whom to fence, or believing an acknowledgement.
+//! What it never does: decide which node to fence, or trust an acknowledgement.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -18,6 +18,6 @@ mod power;
 pub mod redfish;
 
 pub use backoff::Urgency;
-pub use console::{Console, NotTyped};
+pub use console::{Console, ConsoleInputError};
 pub use fence::{carry_out, fence, interrupt, power_on, shut_down};
-pub use power::{Act, Bmc, Driver, DriverError, Look, PowerDriver, Weight};
+pub use power::{Bmc, Confidence, Driver, DriverError, PowerCommand, PowerDriver, PowerStatus};

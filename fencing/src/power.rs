@@ -1,11 +1,11 @@
-//! What a driver is, and why it could not do what it was asked.
+//! The power driver trait and its errors.
 //!
-//! Why it exists: the fencing algorithm sees every device through two methods, look and act. A third, diagnose, is for
-//! people: what the device knows about the node before we change it, which a power-off destroys.
-//! What it never does: deciding from an error; [`crate::fence`] does that.
+//! Why it exists: the fencing algorithm accesses every device through two methods, `look` and `act`. A third, `diagnose`, collects data
+//! for operators that a power-off would destroy.
+//! What it never does: make decisions from an error; [`crate::fence`] does that.
 
 use crate::backoff::Urgency;
-use crate::check::Access;
+use crate::check::DeviceAccess;
 use crate::console::Console;
 use crate::{agent, ipmi, ironic, redfish};
 use std::future::Future;
@@ -25,79 +25,81 @@ const LOOK_PAUSE_FIRST: Duration = Duration::from_millis(10);
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// After that the pause is this fraction of the time waited, which adds 3 % to the device's own delay.
 const LOOK_FRACTION: u32 = 32;
-/// Longest pause between two looks, reached after 32 s.
+/// Longest pause between two readings, reached after 32 s.
 pub(crate) const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct PowerStatus {
     pub power: Power,
-    /// Which machine the device says it belongs to.
+    /// The machine identity that the device reports.
     pub identity: Identity,
-    pub weight: Weight,
+    pub confidence: Confidence,
 }
 
-/// What a reading of power is worth; more is greater.
+/// How far a power reading can be trusted, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Weight {
-    /// It is what somebody noted earlier.
-    Noted,
-    /// The node itself was read, but somebody who owns its power has not been told and may change it back.
-    Read,
-    /// The node itself was read, and nobody but us changes it.
-    Lasts,
+pub enum Confidence {
+    /// A value stored earlier, not a fresh reading.
+    Cached,
+    /// A fresh reading, but another system owns the power state and may revert it.
+    Revertible,
+    /// A fresh reading, and only we change the power state.
+    Stable,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum PowerCommand {
     On,
     /// Switch off at once, whatever the node is doing.
     Off,
-    /// Let the operating system shut itself down and switch off: a wish to software, which may ignore it or take
-    /// minutes. A driver sends it once, for a second press of a power button can mean something else than the first.
+    /// Request a graceful shutdown, which the operating system may ignore or take minutes to complete. A driver sends it once, because
+    /// a second press of the power button can have a different meaning.
     SoftOff,
-    /// Send the kernel a diagnostic interrupt, on which it dumps and dies. A driver sends it once: the second would hit the
-    /// kernel that dumps.
+    /// Send a diagnostic interrupt, which makes the kernel dump and crash. A driver sends it once, because a second one would hit the
+    /// dump kernel.
     Interrupt,
 }
 
 /// A device that reads and sets the power of one node.
 pub trait PowerDriver: Send + Sync {
-    /// Reads power and identity in an exchange that begins now; a reading from before is never given.
+    /// Reads power and identity in a new exchange; never returns an earlier reading.
     ///
     /// # Errors
     /// [`DriverError`]; at the latest at the deadline.
-    fn look(&self, deadline: Instant) -> impl Future<Output = Result<Look, DriverError>> + Send;
+    fn look(&self, deadline: Instant) -> impl Future<Output = Result<PowerStatus, DriverError>> + Send;
 
     /// The time that a reading outside a fence may take, log-in included, before the device counts as not answering.
     fn look_max(&self) -> Duration {
         LOOK_MAX
     }
 
-    /// The longest time in which it takes what it is asked to do, not in which it does it.
+    /// Timeout for the device to accept a command, not to complete it.
     fn act_max(&self) -> Duration {
         ACT_MAX
     }
 
-    /// The pause before the next look, after so long a wait: it grows, for a BMC's processor is small.
+    /// The pause before the next reading. It grows with `waited`, because BMC processors are slow.
     fn pause(&self, waited: Duration) -> Duration {
         (waited / LOOK_FRACTION).clamp(waited.clamp(LOOK_PAUSE_FIRST, LOOK_PAUSE), LOOK_PAUSE_MAX)
     }
 
-    /// A look for a power-on, for which one power supply is enough: outlets that cannot be read are left out. So its "off" is
-    /// no proof.
+    /// Reads the state for a power-on, which needs only one power supply. Unreadable outlets are skipped, so "off" is not proof.
     ///
     /// # Errors
     /// [`DriverError`]; at the latest at the deadline.
-    fn look_for_power_on(&self, deadline: Instant) -> impl Future<Output = Result<Look, DriverError>> + Send {
+    fn look_for_power_on(
+        &self,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<PowerStatus, DriverError>> + Send {
         self.look(deadline)
     }
 
-    /// Why a node that reads off before it was told anything may still resume, if the device cannot tell.
-    fn doubt_of_off(&self) -> Option<Refusal> {
+    /// The reason why an initial "off" cannot be trusted, if the device cannot rule out that the node resumes.
+    fn unreliable_off_reason(&self) -> Option<Refusal> {
         None
     }
 
-    /// Reads the power of each outlet, in the order of the description. A BMC is one. Those that cannot be read are left out.
+    /// Reads the power of each outlet, in configuration order, skipping unreadable ones. A BMC counts as one outlet.
     ///
     /// # Errors
     /// [`DriverError`] if none was read by the deadline.
@@ -105,51 +107,53 @@ pub trait PowerDriver: Send + Sync {
         async move { Ok(vec![self.look(deadline).await?.power]) }
     }
 
-    /// Asks the device to do it. `Ok` means that the device accepted, nothing more. The permit is checked right
-    /// before each write to the device, after the last await.
+    /// Sends the command. `Ok` means only that the device accepted it. The permit is checked right before each write to the device,
+    /// after the last await.
     ///
     /// # Errors
     /// [`DriverError`]; at the latest at the deadline. [`DriverError::may_have_happened`] tells what it means.
     fn act(
         &self,
-        act: Act,
+        act: PowerCommand,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> impl Future<Output = Result<(), DriverError>> + Send;
 
-    /// Reads what the device knows about why the node is as it is: few and short lines for people, for whom alone they
-    /// are. Changes nothing. A device that keeps no records has no lines.
+    /// Reads the device's diagnostic data as a few short lines, for operators only. Changes nothing. Empty if the device keeps no
+    /// records.
     ///
     /// # Errors
-    /// [`DriverError`] if nothing was read by the deadline; what was read by then is given, and a line says that more is
-    /// missing.
+    /// [`DriverError`] if nothing was read by the deadline. A partial result is returned with a line that marks it incomplete.
     fn diagnose(&self, _deadline: Instant) -> impl Future<Output = Result<Vec<String>, DriverError>> + Send {
         std::future::ready(Ok(Vec::new()))
     }
 
-    /// How long ago the node fed its watchdog, if the device keeps one for it and it runs.
+    /// Time since the node last reset its watchdog, if the device has one and it is running.
     ///
     /// # Errors
     /// [`DriverError`] if that was not read by the deadline.
-    fn fed(&self, _deadline: Instant) -> impl Future<Output = Result<Option<Millis>, DriverError>> + Send {
+    fn watchdog_age(
+        &self,
+        _deadline: Instant,
+    ) -> impl Future<Output = Result<Option<Millis>, DriverError>> + Send {
         std::future::ready(Ok(None))
     }
 
-    /// After a good look: what else can be found out, without changing anything, about whether a fence would work.
+    /// Runs further read-only checks of whether a fence would work. Called after a successful `look`.
     ///
     /// # Errors
     /// [`DriverError`] if a fence would fail in the same way; at the latest at the deadline.
-    fn access(&self, _deadline: Instant) -> impl Future<Output = Result<Access, DriverError>> + Send {
-        std::future::ready(Ok(Access::default()))
+    fn access(&self, _deadline: Instant) -> impl Future<Output = Result<DeviceAccess, DriverError>> + Send {
+        std::future::ready(Ok(DeviceAccess::default()))
     }
 
     /// Lets the next request log in although the last login was refused.
     fn retry_login(&self, _urgency: Urgency) {}
 
-    /// Listens to the node's console from now on, or no more. One process at a time should: most BMCs give it to one session.
+    /// Starts or stops reading the node's console. Only one process should do so at a time: most BMCs allow one console session.
     fn listen(&self, _wanted: bool) {}
 
-    /// What the console said while it was listened to; `None`: the device has none.
+    /// The console buffer; `None` if the device has no console.
     fn console(&self) -> Option<Arc<Console>> {
         None
     }
@@ -157,15 +161,15 @@ pub trait PowerDriver: Send + Sync {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
-    /// The permit, or a check of the description, said no before anything was sent.
+    /// The permit or a configuration check failed before anything was sent.
     #[error("not sent: {0}")]
     NotPermitted(Refusal),
-    /// The device could not be asked. The request itself was not sent, or it changes nothing.
+    /// The device could not be reached. The request was not sent, or is read-only.
     #[error("{what}")]
     Unreachable {
         /// What was being done, with the address.
         what: String,
-        /// What the operating system said, if it said anything.
+        /// The operating system's error, if any.
         source: Option<std::io::Error>,
     },
     /// The TLS handshake failed, so the request was not sent.
@@ -177,10 +181,10 @@ pub enum DriverError {
     /// The device did nothing, because our user lacks a privilege.
     #[error("{0}")]
     Forbidden(String),
-    /// The device said no, and that certainly means that it did nothing.
+    /// The device refused and certainly did nothing.
     #[error("{0}")]
     Refused(String),
-    /// The device answered, but not so that we would know whether it did it.
+    /// The device responded, but it is unclear whether it executed the command.
     #[error("{0}")]
     Unclear(String),
     /// The command was sent at least once and not answered.
@@ -188,23 +192,23 @@ pub enum DriverError {
     NoAnswer {
         /// What was being done, with the address.
         what: String,
-        /// Since the command was first wanted.
+        /// Time since the command was first attempted.
         waited: Millis,
     },
 }
 
 impl DriverError {
     /// A boot override was refused, for this reason.
-    pub(crate) fn boot_refused(why: &str) -> DriverError {
+    pub(crate) fn boot_refused(reason: &str) -> DriverError {
         let fix = FenceFault::BootOverride.fix();
-        DriverError::Refused(format!("boot override refused, not powered on: {why}; {fix}"))
+        DriverError::Refused(format!("boot override refused, not powered on: {reason}; {fix}"))
     }
 
-    /// The error of a step before a power command. Whatever became of that step, the command was not sent.
+    /// Converts the error of a step that precedes a power command. Whatever that step did, the command was not sent.
     pub(crate) fn before_power(self) -> DriverError {
         match self {
             DriverError::NoAnswer { .. } => DriverError::Unreachable { what: self.to_string(), source: None },
-            DriverError::Unclear(why) => DriverError::Refused(why),
+            DriverError::Unclear(reason) => DriverError::Refused(reason),
             DriverError::NotPermitted(_)
             | DriverError::Unreachable { .. }
             | DriverError::Handshake(..)
@@ -214,7 +218,7 @@ impl DriverError {
         }
     }
 
-    /// True if the device may have done what it was asked, although there was no good answer.
+    /// True if the device may have executed the command despite the error.
     pub fn may_have_happened(&self) -> bool {
         match self {
             DriverError::NoAnswer { .. } | DriverError::Unclear(_) => true,
@@ -229,7 +233,7 @@ impl DriverError {
 }
 
 impl From<DriverError> for Refusal {
-    /// The refusal that stands for this error where nothing can have happened.
+    /// Converts the error to a refusal. Use only where the request cannot have had an effect.
     fn from(error: DriverError) -> Refusal {
         match error {
             DriverError::NotPermitted(refusal) => refusal,
@@ -237,10 +241,10 @@ impl From<DriverError> for Refusal {
                 Some(source) => Refusal::Unreachable(format!("{what}: {source}")),
                 None => Refusal::Unreachable(what),
             },
-            DriverError::Handshake(_, why) => Refusal::Unreachable(why),
-            DriverError::NotAdmitted(_, why) => Refusal::NotAdmitted(why),
-            DriverError::Forbidden(why) | DriverError::Refused(why) | DriverError::Unclear(why) => {
-                Refusal::DeviceRefused(why)
+            DriverError::Handshake(_, reason) => Refusal::Unreachable(reason),
+            DriverError::NotAdmitted(_, reason) => Refusal::NotAdmitted(reason),
+            DriverError::Forbidden(reason) | DriverError::Refused(reason) | DriverError::Unclear(reason) => {
+                Refusal::DeviceRefused(reason)
             }
             error @ DriverError::NoAnswer { .. } => Refusal::Unreachable(error.to_string()),
         }
@@ -261,10 +265,10 @@ pub enum Bmc {
 }
 
 impl Bmc {
-    /// The driver for a device of the inventory. `password` is the opened secret; it is copied and wiped on drop.
+    /// The driver for a device in the inventory. `password` is the decrypted secret; it is copied and wiped on drop.
     ///
     /// # Errors
-    /// [`Refusal::NotConfigured`] if the description cannot work, naming the field.
+    /// [`Refusal::NotConfigured`] if the configuration is invalid, naming the field.
     pub fn from(device: &FenceDevice, password: &[u8], port: &Arc<ipmi::Port>) -> Result<Bmc, Refusal> {
         match device {
             FenceDevice::Ipmi { address, user, password: _sealed, cipher_suite, boot_device, console: _ } => {
@@ -287,7 +291,7 @@ impl Bmc {
 }
 
 impl PowerDriver for Bmc {
-    async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
+    async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         match self {
             Bmc::Ipmi(bmc) => bmc.look(deadline).await,
             // Boxed here and below: a future is as large as its largest branch, and thousands of polls may be waiting.
@@ -316,7 +320,12 @@ impl PowerDriver for Bmc {
         }
     }
 
-    async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
+    async fn act(
+        &self,
+        act: PowerCommand,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), DriverError> {
         match self {
             Bmc::Ipmi(bmc) => bmc.act(act, permit, deadline).await,
             Bmc::Redfish(system) => system.act(act, permit, deadline).await,
@@ -330,14 +339,14 @@ impl PowerDriver for Bmc {
         }
     }
 
-    async fn fed(&self, deadline: Instant) -> Result<Option<Millis>, DriverError> {
+    async fn watchdog_age(&self, deadline: Instant) -> Result<Option<Millis>, DriverError> {
         match self {
-            Bmc::Ipmi(bmc) => bmc.fed(deadline).await,
+            Bmc::Ipmi(bmc) => bmc.watchdog_age(deadline).await,
             Bmc::Redfish(_) => Ok(None),
         }
     }
 
-    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+    async fn access(&self, deadline: Instant) -> Result<DeviceAccess, DriverError> {
         match self {
             Bmc::Ipmi(bmc) => bmc.access(deadline).await,
             Bmc::Redfish(system) => system.access(deadline).await,
@@ -367,7 +376,7 @@ impl PowerDriver for Bmc {
 }
 
 impl Driver {
-    /// The BMC that is spoken to, if one is: records, watchdog and console are its.
+    /// The BMC behind this driver, if any. It provides diagnosis, watchdog and console.
     fn bmc(&self) -> Option<&Bmc> {
         match self {
             Driver::Bmc(bmc) => Some(bmc),
@@ -378,16 +387,16 @@ impl Driver {
 }
 
 impl PowerDriver for Driver {
-    async fn look_for_power_on(&self, deadline: Instant) -> Result<Look, DriverError> {
+    async fn look_for_power_on(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         match self {
             Driver::Agent(outlets) => Box::pin(outlets.look_for_power_on(deadline)).await,
             Driver::Bmc(_) | Driver::Ironic(_) => self.look(deadline).await,
         }
     }
 
-    fn doubt_of_off(&self) -> Option<Refusal> {
+    fn unreliable_off_reason(&self) -> Option<Refusal> {
         match self {
-            Driver::Agent(outlets) => outlets.doubt_of_off(),
+            Driver::Agent(outlets) => outlets.unreliable_off_reason(),
             Driver::Bmc(_) | Driver::Ironic(_) => None,
         }
     }
@@ -399,7 +408,7 @@ impl PowerDriver for Driver {
         }
     }
 
-    async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
+    async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         match self {
             Driver::Bmc(bmc) => bmc.look(deadline).await,
             Driver::Ironic(ironic) => Box::pin(ironic.look(deadline)).await,
@@ -431,7 +440,12 @@ impl PowerDriver for Driver {
         }
     }
 
-    async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
+    async fn act(
+        &self,
+        act: PowerCommand,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), DriverError> {
         match self {
             Driver::Bmc(bmc) => bmc.act(act, permit, deadline).await,
             Driver::Ironic(ironic) => ironic.act(act, permit, deadline).await,
@@ -446,14 +460,14 @@ impl PowerDriver for Driver {
         }
     }
 
-    async fn fed(&self, deadline: Instant) -> Result<Option<Millis>, DriverError> {
+    async fn watchdog_age(&self, deadline: Instant) -> Result<Option<Millis>, DriverError> {
         match self.bmc() {
-            Some(bmc) => bmc.fed(deadline).await,
+            Some(bmc) => bmc.watchdog_age(deadline).await,
             None => Ok(None),
         }
     }
 
-    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+    async fn access(&self, deadline: Instant) -> Result<DeviceAccess, DriverError> {
         match self {
             Driver::Bmc(bmc) => bmc.access(deadline).await,
             Driver::Ironic(ironic) => ironic.access(deadline).await,

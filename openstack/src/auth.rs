@@ -1,7 +1,7 @@
-//! Who we are, and what Keystone gives for it: a token and the catalog (Identity API v3).
+//! Keystone authentication: exchanges credentials for a token and the catalog (Identity API v3).
 //!
-//! Why it exists: every call needs a token that is still valid, and tokens live an hour. How long is told by Keystone's own
-//! two times, so that its clock and ours need not agree. What it never does: print a password, a secret or a token.
+//! Every call needs a valid token, and tokens last an hour. The lifetime is computed from Keystone's own two timestamps, so its clock
+//! and ours need not agree. Passwords, secrets and tokens are never printed.
 
 use crate::catalog::Catalog;
 use crate::ids::ProjectId;
@@ -14,10 +14,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-/// A token is renewed when it has this long to live, or half of its life if that is less. An image that a service writes
-/// with our token takes minutes; a Keystone that is down for less than this is not noticed.
+/// A token is renewed when this much of its lifetime is left, or half of it if that is less. A service that writes an image with our
+/// token takes minutes, and a shorter Keystone outage has no effect.
 const RENEW_BEFORE: Duration = Duration::from_secs(300);
-/// Longest life that is believed. Keystone's default is an hour; a day is common.
+/// Upper limit on a token's lifetime. Keystone's default is an hour; a day is common.
 const LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 #[derive(Clone)]
@@ -25,34 +25,34 @@ pub enum Credentials {
     Password {
         user: Reference,
         password: Zeroizing<String>,
-        scope: Scope,
+        scope: TokenScope,
     },
     /// An application credential, whose project and roles were fixed when it was made.
     Application {
         id: String,
         secret: Zeroizing<String>,
     },
-    /// Another token, for a new one with another scope.
+    /// An existing token, exchanged for one with another scope.
     Token {
         token: Zeroizing<String>,
-        scope: Scope,
+        scope: TokenScope,
     },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
     Id(String),
-    /// By its name, which its domain knows.
+    /// By its name within a domain.
     Name {
         name: String,
         domain: Domain,
     },
 }
 
-/// A domain: where names of users and projects are known.
+/// A Keystone domain: the namespace of user and project names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Domain {
-    /// By its id; `default` is that of the first one of most clouds.
+    /// By its id; the first domain of most clouds has the id `default`.
     Id(String),
     Name(String),
 }
@@ -76,9 +76,9 @@ impl Reference {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum TokenScope {
     Project(Reference),
-    /// The whole system (role `admin` there). Ironic and Cinder take it, Neutron does not.
+    /// The whole system (with the system role `admin`). Ironic and Cinder accept it, Neutron does not.
     System,
 }
 
@@ -121,16 +121,16 @@ impl Credentials {
     }
 }
 
-impl Scope {
+impl TokenScope {
     fn json(&self) -> Value {
         match self {
-            Scope::Project(project) => json!({ "project": project.json() }),
-            Scope::System => json!({ "system": { "all": true } }),
+            TokenScope::Project(project) => json!({ "project": project.json() }),
+            TokenScope::System => json!({ "system": { "all": true } }),
         }
     }
 }
 
-/// JSON values do not wipe themselves.
+/// Zeroizes the strings, which JSON values do not do on drop.
 fn wipe(value: Value) {
     match value {
         Value::String(text) => drop(Zeroizing::new(text)),
@@ -140,12 +140,12 @@ fn wipe(value: Value) {
     }
 }
 
-/// A token, how long it lives, and what came with it.
+/// A token with its lifetime, project, roles and catalog.
 pub(crate) struct Token {
     pub(crate) secret: Zeroizing<String>,
-    /// From when on another one should be got.
+    /// When to renew the token.
     pub(crate) renew: Instant,
-    /// From when on it is worth nothing.
+    /// When the token expires.
     pub(crate) end: Instant,
     pub(crate) project: Option<ProjectId>,
     pub(crate) roles: BTreeSet<String>,
@@ -153,12 +153,12 @@ pub(crate) struct Token {
 }
 
 #[derive(Deserialize)]
-struct Answer {
-    token: Body,
+struct TokenResponse {
+    token: TokenDetails,
 }
 
 #[derive(Deserialize)]
-struct Body {
+struct TokenDetails {
     issued_at: String,
     expires_at: String,
     project: Option<Project>,
@@ -179,12 +179,16 @@ pub(crate) struct Role {
 }
 
 impl Token {
-    /// Reads Keystone's answer. `asked` is when it was asked for: the token lives at least since then.
+    /// Parses Keystone's response. The lifetime is counted from `requested_at`, which errs on the safe side.
     ///
     /// # Errors
-    /// What is wrong with it.
-    pub(crate) fn read(secret: Zeroizing<String>, body: &[u8], asked: Instant) -> Result<Token, String> {
-        let Answer { token } = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    /// Why the response is invalid.
+    pub(crate) fn read(
+        secret: Zeroizing<String>,
+        body: &[u8],
+        requested_at: Instant,
+    ) -> Result<Token, String> {
+        let TokenResponse { token } = serde_json::from_slice(body).map_err(|error| error.to_string())?;
         let time = |text: &str| {
             text.parse::<Timestamp>().map_err(|error| format!("invalid timestamp {text:?}: {error}"))
         };
@@ -193,8 +197,8 @@ impl Token {
             .min(LIFE_MAX);
         Ok(Token {
             secret,
-            renew: asked + life.saturating_sub(RENEW_BEFORE.min(life / 2)),
-            end: asked + life,
+            renew: requested_at + life.saturating_sub(RENEW_BEFORE.min(life / 2)),
+            end: requested_at + life,
             project: token.project.map(|project| project.id),
             roles: token.roles.into_iter().map(|role| role.name).collect(),
             catalog: token.catalog,
@@ -230,7 +234,7 @@ mod tests {
     #[test]
     fn secrets_are_shown_by_nothing() {
         let secret = || Zeroizing::new("open sesame".to_owned());
-        let scope = || Scope::Project(Reference::Id("b0b".to_owned()));
+        let scope = || TokenScope::Project(Reference::Id("b0b".to_owned()));
         let domain = Domain::Name("Default".to_owned());
         let user = Reference::Name { name: "failover".to_owned(), domain };
         let password = Credentials::Password { user, password: secret(), scope: scope() };

@@ -1,8 +1,8 @@
-//! Ironic: nodes, their power and provisioning, what is attached to them, and allocations.
+//! Ironic: nodes, their power and provisioning, their attachments, and allocations.
 //!
-//! Why it exists: where Ironic owns the nodes, power and networks are changed through it, or it changes them back.
-//! What it never does: take an answer for the deed. Power and provisioning are accepted (202) and done later, or never: read
-//! the node until it has no target and no reservation. `power_state` is what Ironic's database says, not the BMC.
+//! Where Ironic owns the nodes, power and networks must be changed through it, or it reverts them. A successful response does not mean
+//! that the change happened: power and provisioning requests are accepted (202) and done later, or never. Poll the node until it has no
+//! target and no reservation. `power_state` comes from Ironic's database, not from the BMC.
 
 use crate::catalog::Service;
 use crate::error::CallError;
@@ -10,7 +10,7 @@ use crate::exchange::{LISTED_MAX, PAGE_MAX};
 use crate::ids::{
     AllocationName, ConnectorUuid, NodeUuid, PortId, PortUuid, ProjectId, TargetUuid, VolumeId,
 };
-use crate::session::{Ask, Cloud};
+use crate::session::{ApiCall, Cloud};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,8 +24,8 @@ mod model;
 
 pub use model::*;
 
-/// Longest text about an entry that cannot be understood, in characters: it may quote the entry.
-const UNREAD_MAX: usize = 300;
+/// Maximum length in characters of the error text for an unparsable entry, which may quote the entry.
+const PARSE_ERROR_CHARS_MAX: usize = 300;
 
 /// Ironic's calls.
 #[derive(Clone, Copy, Debug)]
@@ -38,13 +38,13 @@ impl<'a> Baremetal<'a> {
 
     // ---- nodes
 
-    /// Reads a node, as Ironic's database has it.
+    /// Reads a node from Ironic's database.
     ///
     /// # Errors
-    /// [`CallError`]; a node of another project is absent for whoever has not the role `service` or `admin` of the system.
+    /// [`CallError`]; a node of another project appears absent unless the caller has the role `service` or the system role `admin`.
     pub async fn node(&self, node: &NodeUuid, deadline: Instant) -> Result<Node, CallError> {
-        let ask = get(&["nodes", node.as_str()], format!("read node {node}"));
-        self.0.read(ask.query("fields", NODE_FIELDS.join(",")), deadline).await
+        let call = get(&["nodes", node.as_str()], format!("read node {node}"));
+        self.0.read(call.query("fields", NODE_FIELDS.join(",")), deadline).await
     }
 
     /// Reads all nodes that fit the filter, page by page.
@@ -52,14 +52,14 @@ impl<'a> Baremetal<'a> {
     /// # Errors
     /// [`CallError`].
     pub async fn nodes(&self, filter: &NodeFilter, deadline: Instant) -> Result<Vec<Node>, CallError> {
-        let ask = || {
-            let ask = get(&["nodes"], "list nodes".to_owned()).query("fields", NODE_FIELDS.join(","));
-            filter.pairs().into_iter().fold(ask, |ask, (key, value)| ask.query(key, value))
+        let call = || {
+            let call = get(&["nodes"], "list nodes".to_owned()).query("fields", NODE_FIELDS.join(","));
+            filter.pairs().into_iter().fold(call, |call, (key, value)| call.query(key, value))
         };
-        self.all("nodes", ask, deadline).await
+        self.all("nodes", call, deadline).await
     }
 
-    /// Takes a node out of Ironic's care, with a reason. Ironic then neither reads nor changes its power by itself.
+    /// Puts a node into maintenance, with a reason. Ironic then neither reads nor changes its power automatically.
     ///
     /// # Errors
     /// [`CallError`].
@@ -71,11 +71,11 @@ impl<'a> Baremetal<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("set maintenance of node {node}");
-        let ask = ask(Method::PUT, &["nodes", node.as_str(), "maintenance"], doing);
-        self.0.change(ask.body(json!({ "reason": reason })), permit, deadline).await
+        let call = new_call(Method::PUT, &["nodes", node.as_str(), "maintenance"], doing);
+        self.0.change(call.body(json!({ "reason": reason })), permit, deadline).await
     }
 
-    /// Gives a node back to Ironic's care. If Ironic's database has it as on, Ironic switches it on.
+    /// Takes a node out of maintenance. If Ironic's database has it as on, Ironic switches it on.
     ///
     /// # Errors
     /// [`CallError`].
@@ -86,12 +86,12 @@ impl<'a> Baremetal<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("clear maintenance of node {node}");
-        let ask = ask(Method::DELETE, &["nodes", node.as_str(), "maintenance"], doing);
-        self.0.change(ask, permit, deadline).await
+        let call = new_call(Method::DELETE, &["nodes", node.as_str(), "maintenance"], doing);
+        self.0.change(call, permit, deadline).await
     }
 
-    /// Asks Ironic to switch a node. `Ok`: it will try, and the node is locked meanwhile; with a BMC that hangs for minutes
-    /// to an hour, and what it tries may still happen then. `off` of an active node also detaches its Cinder volumes.
+    /// Requests a power change. `Ok` means that Ironic will try, and locks the node meanwhile. With a hung BMC that takes minutes to an
+    /// hour, and the change may still happen then. `off` of an active node also detaches its Cinder volumes.
     ///
     /// # Errors
     /// [`CallError`].
@@ -103,14 +103,14 @@ impl<'a> Baremetal<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("{target} node {node}");
-        let ask = ask(Method::PUT, &["nodes", node.as_str(), "states", "power"], doing);
-        self.0.change(ask.body(json!({ "target": target.word() })), permit, deadline).await
+        let call = new_call(Method::PUT, &["nodes", node.as_str(), "states", "power"], doing);
+        self.0.change(call.body(json!({ "target": target.as_str() })), permit, deadline).await
     }
 
-    /// Asks Ironic to bring a node into another state of provisioning. `Ok`: it has begun.
+    /// Requests a change of a node's provisioning state. `Ok` means that it has begun.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Other`]`(400)` if there is no way from its state to that one.
+    /// [`CallError`]; [`crate::No::Other`]`(400)` if the transition is not allowed from the node's current state.
     pub async fn set_provision(
         &self,
         node: &NodeUuid,
@@ -119,12 +119,11 @@ impl<'a> Baremetal<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("{target} node {node}");
-        let ask = ask(Method::PUT, &["nodes", node.as_str(), "states", "provision"], doing);
-        self.0.change(ask.body(target.body()), permit, deadline).await
+        let call = new_call(Method::PUT, &["nodes", node.as_str(), "states", "provision"], doing);
+        self.0.change(call.body(target.body()), permit, deadline).await
     }
 
-    /// Sets what a deployment takes from the node (`boot_iso`, `image_source`, `capabilities`, ...) and what is noted of it, key by
-    /// key, in one call.
+    /// Sets keys of the node's `instance_info` (`boot_iso`, `image_source`, `capabilities`, ...) and `extra`, in one call.
     ///
     /// # Errors
     /// [`CallError`].
@@ -137,15 +136,15 @@ impl<'a> Baremetal<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("set instance_info of node {node}");
-        let ask = ask(Method::PATCH, &["nodes", node.as_str()], doing);
+        let call = new_call(Method::PATCH, &["nodes", node.as_str()], doing);
         let fields = [("instance_info", info), ("extra", extra)];
         let values = fields.iter().flat_map(|(field, values)| values.iter().map(move |pair| (field, pair)));
         let patch = values.map(|(field, (key, value))| {
-            // RFC 6901, section 3. Ironic takes letters, digits, `_` and `-` only, and says so.
+            // RFC 6901, section 3. Ironic accepts only letters, digits, `_` and `-`, and reports anything else.
             let key = key.replace('~', "~0").replace('/', "~1");
             json!({ "op": "add", "path": format!("/{field}/{key}"), "value": value })
         });
-        self.0.change(ask.body(patch.collect()), permit, deadline).await
+        self.0.change(call.body(patch.collect()), permit, deadline).await
     }
 
     /// Reads a node's traits.
@@ -157,12 +156,12 @@ impl<'a> Baremetal<'a> {
         struct Traits {
             traits: BTreeSet<String>,
         }
-        let ask = get(&["nodes", node.as_str(), "traits"], format!("read traits of node {node}"));
-        self.0.read(ask, deadline).await.map(|it: Traits| it.traits)
+        let call = get(&["nodes", node.as_str(), "traits"], format!("read traits of node {node}"));
+        self.0.read(call, deadline).await.map(|it: Traits| it.traits)
     }
 
-    /// Asks Ironic which of a node's interfaces could do their part of a deployment now, by their names (`power`, `deploy`,
-    /// `boot`, `network`, `storage`, `management`, ...).
+    /// Checks which of a node's interfaces (`power`, `deploy`, `boot`, `network`, `storage`, `management`, ...) are ready for a
+    /// deployment.
     ///
     /// # Errors
     /// [`CallError`].
@@ -172,7 +171,7 @@ impl<'a> Baremetal<'a> {
             .await
     }
 
-    /// Reads from the BMC what a node starts from. Waits for the BMC.
+    /// Reads a node's boot device. Waits for the BMC.
     ///
     /// # Errors
     /// [`CallError`].
@@ -181,7 +180,7 @@ impl<'a> Baremetal<'a> {
         self.0.read(get(&path, format!("read boot device of node {node}")), deadline).await
     }
 
-    /// Sets at the BMC what a node starts from. Waits for the BMC.
+    /// Sets a node's boot device. Waits for the BMC.
     ///
     /// # Errors
     /// [`CallError`].
@@ -194,9 +193,9 @@ impl<'a> Baremetal<'a> {
     ) -> Result<(), CallError> {
         let doing = format!("set boot device of node {node}");
         let path = ["nodes", node.as_str(), "management", "boot_device"];
-        let ask = ask(Method::PUT, &path, doing);
+        let call = new_call(Method::PUT, &path, doing);
         let body = json!({ "boot_device": device.device, "persistent": device.persistent });
-        self.0.change(ask.body(body), permit, deadline).await
+        self.0.change(call.body(body), permit, deadline).await
     }
 
     // ---- networks
@@ -210,8 +209,9 @@ impl<'a> Baremetal<'a> {
         node: Option<&NodeUuid>,
         deadline: Instant,
     ) -> Result<Vec<NodePort>, CallError> {
-        let ask = || of_node(get(&["ports"], "list bare-metal ports".to_owned()), node).query("detail", true);
-        self.all("ports", ask, deadline).await
+        let call =
+            || of_node(get(&["ports"], "list bare-metal ports".to_owned()), node).query("detail", true);
+        self.all("ports", call, deadline).await
     }
 
     /// Reads the port groups (LAGs) of a node, or of all nodes.
@@ -223,8 +223,9 @@ impl<'a> Baremetal<'a> {
         node: Option<&NodeUuid>,
         deadline: Instant,
     ) -> Result<Vec<PortGroup>, CallError> {
-        let ask = || of_node(get(&["portgroups"], "list port groups".to_owned()), node).query("detail", true);
-        self.all("portgroups", ask, deadline).await
+        let call =
+            || of_node(get(&["portgroups"], "list port groups".to_owned()), node).query("detail", true);
+        self.all("portgroups", call, deadline).await
     }
 
     /// Reads which Neutron ports are attached to a node.
@@ -240,8 +241,8 @@ impl<'a> Baremetal<'a> {
         struct Vif {
             id: PortId,
         }
-        let ask = get(&["nodes", node.as_str(), "vifs"], format!("read VIFs of node {node}"));
-        let read: Vifs = self.0.read(ask, deadline).await?;
+        let call = get(&["nodes", node.as_str(), "vifs"], format!("read VIFs of node {node}"));
+        let read: Vifs = self.0.read(call, deadline).await?;
         Ok(read.vifs.into_iter().map(|vif| vif.id).collect())
     }
 
@@ -251,8 +252,8 @@ impl<'a> Baremetal<'a> {
     /// [`CallError`].
     pub async fn nic(&self, nic: &PortUuid, deadline: Instant) -> Result<Option<Nic>, CallError> {
         for (list, is_group) in [("ports", false), ("portgroups", true)] {
-            let ask = get(&[list, nic.as_str()], format!("read bare-metal port {nic}"));
-            match self.0.read(ask.query("fields", "uuid,node_uuid"), deadline).await {
+            let call = get(&[list, nic.as_str()], format!("read bare-metal port {nic}"));
+            match self.0.read(call.query("fields", "uuid,node_uuid"), deadline).await {
                 Ok(nic) => return Ok(Some(Nic { is_group, ..nic })),
                 Err(error) if error.is_absent() => {}
                 Err(error) => return Err(error),
@@ -261,8 +262,8 @@ impl<'a> Baremetal<'a> {
         Ok(None)
     }
 
-    /// Attaches a Neutron port to a node; to `nic`, a NIC or port group of it, or to one that is free. Ironic does not look whether it is attached to another, from which it is then
-    /// taken: detach it there first. Gives the port the MAC address of the NIC.
+    /// Attaches a Neutron port to `nic` (a NIC or port group of the node), or else to a free one, and gives the port that NIC's MAC
+    /// address. Ironic does not check whether the port is attached to another node, and would take it from there: detach it first.
     ///
     /// # Errors
     /// [`CallError`]; [`crate::No::Conflict`] if it is attached to this node already, or no NIC is free.
@@ -275,17 +276,17 @@ impl<'a> Baremetal<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("attach VIF {port} to node {node}");
-        let ask = ask(Method::POST, &["nodes", node.as_str(), "vifs"], doing);
+        let call = new_call(Method::POST, &["nodes", node.as_str(), "vifs"], doing);
         let body = match nic {
             Some(Nic { uuid, is_group: true, .. }) => json!({ "id": port, "portgroup_uuid": uuid }),
             Some(Nic { uuid, is_group: false, .. }) => json!({ "id": port, "port_uuid": uuid }),
             None => json!({ "id": port }),
         };
-        self.0.change(ask.body(body), permit, deadline).await
+        self.0.change(call.body(body), permit, deadline).await
     }
 
-    /// Detaches a Neutron port from a node. It is unbound then, and has a random MAC address. Ironic does so even if the port
-    /// has been given to another node meanwhile: read its `binding:host_id` first.
+    /// Detaches a Neutron port from a node, which leaves it unbound with a random MAC address. Ironic does so even if the port has been
+    /// given to another node meanwhile: read its `binding:host_id` first.
     ///
     /// # Errors
     /// [`CallError`]; [`crate::No::Other`]`(400)` if it is not attached.
@@ -298,12 +299,12 @@ impl<'a> Baremetal<'a> {
     ) -> Result<(), CallError> {
         let doing = format!("detach VIF {port} from node {node}");
         let path = ["nodes", node.as_str(), "vifs", port.as_str()];
-        self.0.change(ask(Method::DELETE, &path, doing), permit, deadline).await
+        self.0.change(new_call(Method::DELETE, &path, doing), permit, deadline).await
     }
 
     // ---- volumes
 
-    /// Reads which volumes a node is to have, or all nodes.
+    /// Reads the volume targets of a node, or of all nodes.
     ///
     /// # Errors
     /// [`CallError`].
@@ -312,32 +313,32 @@ impl<'a> Baremetal<'a> {
         node: Option<&NodeUuid>,
         deadline: Instant,
     ) -> Result<Vec<VolumeTarget>, CallError> {
-        let ask = || {
+        let call = || {
             of_node(get(&["volume", "targets"], "list volume targets".to_owned()), node).query("detail", true)
         };
-        self.all("targets", ask, deadline).await
+        self.all("targets", call, deadline).await
     }
 
-    /// Notes that a node is to have a volume from its next deployment or power-on. The node must be off.
+    /// Adds a volume target, which takes effect at the node's next deployment or power-on. The node must be off.
     ///
     /// # Errors
     /// [`CallError`].
     pub async fn create_volume_target(
         &self,
-        wish: &VolumeTargetWish,
+        spec: &VolumeTargetSpec,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<VolumeTarget, CallError> {
-        let doing = format!("add volume target {} to node {}", wish.volume_id, wish.node_uuid);
-        let ask = ask(Method::POST, &["volume", "targets"], doing);
+        let doing = format!("add volume target {} to node {}", spec.volume_id, spec.node_uuid);
+        let call = new_call(Method::POST, &["volume", "targets"], doing);
         let body = json!({
-            "node_uuid": wish.node_uuid, "volume_type": wish.volume_type, "boot_index": wish.boot_index,
-            "volume_id": wish.volume_id, "properties": {},
+            "node_uuid": spec.node_uuid, "volume_type": spec.volume_type, "boot_index": spec.boot_index,
+            "volume_id": spec.volume_id, "properties": {},
         });
-        self.0.change_for(ask.body(body), permit, deadline).await
+        self.0.change_for(call.body(body), permit, deadline).await
     }
 
-    /// Takes a volume target away from its node, which must be off.
+    /// Deletes a volume target. Its node must be off.
     ///
     /// # Errors
     /// [`CallError`]; [`crate::No::Other`]`(400)` if the node is on.
@@ -349,10 +350,10 @@ impl<'a> Baremetal<'a> {
     ) -> Result<(), CallError> {
         let doing = format!("delete volume target {target}");
         let path = ["volume", "targets", target.as_str()];
-        self.0.change(ask(Method::DELETE, &path, doing), permit, deadline).await
+        self.0.change(new_call(Method::DELETE, &path, doing), permit, deadline).await
     }
 
-    /// Reads by which names storage knows a node, or all nodes.
+    /// Reads the volume connectors (initiator names) of a node, or of all nodes.
     ///
     /// # Errors
     /// [`CallError`].
@@ -361,14 +362,14 @@ impl<'a> Baremetal<'a> {
         node: Option<&NodeUuid>,
         deadline: Instant,
     ) -> Result<Vec<VolumeConnector>, CallError> {
-        let ask = || {
+        let call = || {
             of_node(get(&["volume", "connectors"], "list volume connectors".to_owned()), node)
                 .query("detail", true)
         };
-        self.all("connectors", ask, deadline).await
+        self.all("connectors", call, deadline).await
     }
 
-    /// Notes an iSCSI initiator name of a node. The node must be off.
+    /// Registers an iSCSI initiator name of a node. The node must be off.
     ///
     /// # Errors
     /// [`CallError`]; [`crate::No::Conflict`] if some node has it already.
@@ -380,12 +381,12 @@ impl<'a> Baremetal<'a> {
         deadline: Instant,
     ) -> Result<VolumeConnector, CallError> {
         let doing = format!("register initiator {iqn} for node {node}");
-        let ask = ask(Method::POST, &["volume", "connectors"], doing);
+        let call = new_call(Method::POST, &["volume", "connectors"], doing);
         let body = json!({ "node_uuid": node, "type": "iqn", "connector_id": iqn });
-        self.0.change_for(ask.body(body), permit, deadline).await
+        self.0.change_for(call.body(body), permit, deadline).await
     }
 
-    /// Forgets a volume connector. Its node must be off.
+    /// Deletes a volume connector. Its node must be off.
     ///
     /// # Errors
     /// [`CallError`].
@@ -397,7 +398,7 @@ impl<'a> Baremetal<'a> {
     ) -> Result<(), CallError> {
         let doing = format!("delete volume connector {connector}");
         let path = ["volume", "connectors", connector.as_str()];
-        self.0.change(ask(Method::DELETE, &path, doing), permit, deadline).await
+        self.0.change(new_call(Method::DELETE, &path, doing), permit, deadline).await
     }
 
     // ---- allocations
@@ -414,22 +415,22 @@ impl<'a> Baremetal<'a> {
         self.0.read(get(&["allocations", name.as_str()], format!("read allocation {name}")), deadline).await
     }
 
-    /// Claims a free node. Ironic decides later: read the allocation until it is active or failed. Nobody else gets the node
-    /// then: Ironic sets its `instance_uuid` in one transaction.
+    /// Claims a free node. Ironic allocates asynchronously: poll the allocation until it is active or failed. The claim is exclusive,
+    /// because Ironic sets the node's `instance_uuid` in one transaction.
     ///
     /// # Errors
     /// [`CallError`]; [`crate::No::Conflict`] if the name is taken.
     pub async fn create_allocation(
         &self,
-        wish: &AllocationWish,
+        spec: &AllocationSpec,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<Allocation, CallError> {
-        let ask = ask(Method::POST, &["allocations"], format!("claim a node as {}", wish.name));
-        self.0.change_for(ask.body(json!(wish)), permit, deadline).await
+        let call = new_call(Method::POST, &["allocations"], format!("claim a node as {}", spec.name));
+        self.0.change_for(call.body(json!(spec)), permit, deadline).await
     }
 
-    /// Gives a claimed node back. The node must not be active.
+    /// Releases a claimed node. The node must not be active.
     ///
     /// # Errors
     /// [`CallError`].
@@ -440,17 +441,17 @@ impl<'a> Baremetal<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("delete allocation {name}");
-        let ask = ask(Method::DELETE, &["allocations", name.as_str()], doing);
-        self.0.change(ask, permit, deadline).await
+        let call = new_call(Method::DELETE, &["allocations", name.as_str()], doing);
+        self.0.change(call, permit, deadline).await
     }
 
     // ---- lists
 
-    /// Reads all that Ironic has, in five lists at the same time, whatever the number of nodes.
+    /// Reads Ironic's whole inventory with five concurrent listings, whatever the number of nodes.
     ///
     /// # Errors
     /// [`CallError`] if one of the lists could not be read.
-    pub async fn everything(&self, deadline: Instant) -> Result<Everything, CallError> {
+    pub async fn inventory(&self, deadline: Instant) -> Result<BaremetalInventory, CallError> {
         let nodes = || {
             let fields = [&NODE_FIELDS[..], &["instance_info"]].concat().join(",");
             get(&["nodes"], "list nodes".to_owned()).query("fields", fields)
@@ -463,51 +464,51 @@ impl<'a> Baremetal<'a> {
             self.list("targets", || detailed(&["volume", "targets"], "volume targets"), deadline),
             self.list("connectors", || detailed(&["volume", "connectors"], "volume connectors"), deadline),
         )?;
-        let mut unread = vec![];
-        Ok(Everything {
-            nodes: understood("node", nodes, &mut unread),
-            ports: understood("bare-metal port", ports, &mut unread),
-            port_groups: understood("port group", port_groups, &mut unread),
-            targets: understood("volume target", targets, &mut unread),
-            connectors: understood("volume connector", connectors, &mut unread),
-            unread,
+        let mut unparsed = vec![];
+        Ok(BaremetalInventory {
+            nodes: parse_entries("node", nodes, &mut unparsed),
+            ports: parse_entries("bare-metal port", ports, &mut unparsed),
+            port_groups: parse_entries("port group", port_groups, &mut unparsed),
+            targets: parse_entries("volume target", targets, &mut unparsed),
+            connectors: parse_entries("volume connector", connectors, &mut unparsed),
+            unparsed,
         })
     }
 
-    /// Reads a list of which everything has to be understood.
+    /// Reads a list, and fails if any entry cannot be parsed.
     async fn all<T: DeserializeOwned>(
         &self,
         key: &str,
-        ask: impl Fn() -> Ask,
+        call: impl Fn() -> ApiCall,
         deadline: Instant,
     ) -> Result<Vec<T>, CallError> {
-        let doing = ask().doing().to_owned();
-        let items = self.list(key, ask, deadline).await?;
+        let doing = call().doing().to_owned();
+        let items = self.list(key, call, deadline).await?;
         serde_json::from_value(Value::Array(items))
-            .map_err(|error| CallError::Unclear { doing, why: error.to_string() })
+            .map_err(|error| CallError::Unclear { doing, reason: error.to_string() })
     }
 
-    /// Reads a list to its end. Pages are asked for by the last id of the one before; the address in the answer's `next` is
-    /// not followed: behind a proxy it is often wrong, and it is not for an answer to say where our token goes.
+    /// Reads all pages of a list, using the last id as the marker. The response's `next` URL is not followed: behind a proxy it is
+    /// often wrong, and a response must not decide where our token is sent.
     async fn list(
         &self,
         key: &str,
-        ask: impl Fn() -> Ask,
+        call: impl Fn() -> ApiCall,
         deadline: Instant,
     ) -> Result<Vec<Value>, CallError> {
         let (mut found, mut seen): (Vec<Value>, BTreeSet<String>) = (vec![], BTreeSet::new());
         loop {
-            let mut ask = ask().query("limit", PAGE_MAX);
-            let doing = ask.doing().to_owned();
-            let unclear = |why: String| CallError::Unclear { doing: doing.clone(), why };
+            let mut call = call().query("limit", PAGE_MAX);
+            let doing = call.doing().to_owned();
+            let unclear = |reason: String| CallError::Unclear { doing: doing.clone(), reason };
             if let Some(last) = found.last() {
                 let marker = last.get("uuid").and_then(Value::as_str);
-                ask = ask.query(
+                call = call.query(
                     "marker",
                     marker.ok_or_else(|| unclear("an entry of the list has no uuid".to_owned()))?,
                 );
             }
-            let mut page: BTreeMap<String, Value> = self.0.read(ask, deadline).await?;
+            let mut page: BTreeMap<String, Value> = self.0.read(call, deadline).await?;
             let has_more = page.get("next").is_some_and(Value::is_string);
             let Some(Value::Array(items)) = page.remove(key) else {
                 return Err(unclear(format!("the response has no {key}")));
@@ -531,11 +532,11 @@ impl<'a> Baremetal<'a> {
     }
 }
 
-/// What of a list can be understood; of the rest it is told why not. One odd entry must not hide a thousand others.
-fn understood<T: DeserializeOwned>(
+/// Parses the entries that it can, and collects the errors of the rest. One malformed entry must not hide a thousand others.
+fn parse_entries<T: DeserializeOwned>(
     kind: &'static str,
     items: Vec<Value>,
-    unread: &mut Vec<Unread>,
+    unparsed: &mut Vec<UnparsedEntry>,
 ) -> Vec<T> {
     let mut found = Vec::with_capacity(items.len());
     for item in items {
@@ -544,25 +545,25 @@ fn understood<T: DeserializeOwned>(
         match serde_json::from_value(item) {
             Ok(item) => found.push(item),
             Err(error) => {
-                let why = error.to_string().chars().take(UNREAD_MAX).collect();
-                unread.push(Unread { kind, uuid, node, why });
+                let reason = error.to_string().chars().take(PARSE_ERROR_CHARS_MAX).collect();
+                unparsed.push(UnparsedEntry { kind, uuid, node, reason });
             }
         }
     }
     found
 }
 
-fn ask(method: Method, path: &[&str], doing: String) -> Ask {
-    Ask::new(Service::Baremetal, method, path, doing)
+fn new_call(method: Method, path: &[&str], doing: String) -> ApiCall {
+    ApiCall::new(Service::Baremetal, method, path, doing)
 }
 
-fn get(path: &[&str], doing: String) -> Ask {
-    ask(Method::GET, path, doing)
+fn get(path: &[&str], doing: String) -> ApiCall {
+    new_call(Method::GET, path, doing)
 }
 
-fn of_node(ask: Ask, node: Option<&NodeUuid>) -> Ask {
+fn of_node(call: ApiCall, node: Option<&NodeUuid>) -> ApiCall {
     match node {
-        Some(node) => ask.query("node", node),
-        None => ask,
+        Some(node) => call.query("node", node),
+        None => call,
     }
 }

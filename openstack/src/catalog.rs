@@ -1,9 +1,8 @@
-//! Where the services are: Keystone's catalog.
+//! Finds service endpoints in Keystone's catalog.
 //!
-//! Why it exists: clouds name the same service in several ways and offer it at several addresses. What it never does: guess
-//! between two regions.
+//! Clouds name the same service in several ways and offer it at several addresses. An ambiguous region is an error, never a guess.
 
-use crate::version::{Microversion, Range};
+use crate::version::{Microversion, VersionRange};
 use reqwest::Url;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -21,7 +20,7 @@ pub enum Service {
 }
 
 impl Service {
-    /// The types under which catalogs have it, the official one first (service-types authority).
+    /// The service's type names in catalogs, the official one first (service-types authority).
     fn types(self) -> &'static [&'static str] {
         match self {
             Service::Baremetal => &["baremetal", "bare-metal"],
@@ -39,10 +38,10 @@ impl Service {
         }
     }
 
-    /// The API versions that we can use; `None`: it has none (Neutron has extensions).
-    /// Ironic 1.67 attaches a VIF to the NIC that is named; 1.99 was tried. Cinder 3.44 completes attachments; 3.71 was tried.
-    pub(crate) fn versions(self) -> Option<Range> {
-        let range = |min, max| Some(Range { min, max });
+    /// The API versions that we can use; `None` if the service has no microversions (Neutron has extensions). Ironic 1.67 attaches a
+    /// VIF to a named NIC; 1.99 was tested. Cinder 3.44 completes attachments; 3.71 was tested.
+    pub(crate) fn versions(self) -> Option<VersionRange> {
+        let range = |min, max| Some(VersionRange { min, max });
         match self {
             Service::Baremetal => range(Microversion::new(1, 67), Microversion::new(1, 99)),
             Service::BlockStorage => range(Microversion::new(3, 44), Microversion::new(3, 71)),
@@ -50,7 +49,7 @@ impl Service {
         }
     }
 
-    /// The header by which a version is asked for.
+    /// The header that requests a version.
     pub(crate) fn version_header(self, version: Microversion) -> (&'static str, String) {
         match self {
             Service::Baremetal => ("x-openstack-ironic-api-version", version.to_string()),
@@ -59,7 +58,7 @@ impl Service {
         }
     }
 
-    /// The address below which its paths are, from the one in the catalog, which has them or has not.
+    /// Returns the base URL for the service's paths. The catalog's URL may or may not include the version root.
     pub(crate) fn base(self, mut endpoint: Url) -> Url {
         let has_root =
             endpoint.path_segments().is_some_and(|mut parts| parts.any(|part| part == self.root()));
@@ -72,7 +71,7 @@ impl Service {
         endpoint
     }
 
-    /// Where it says which versions it speaks: its root, without what Cinder's address may have after it.
+    /// Returns the URL of the version document: the version root, without the suffix that Cinder's URL may have.
     pub(crate) fn version_document(self, base: &Url) -> Url {
         let mut url = base.clone();
         let above: Vec<&str> = base
@@ -96,21 +95,21 @@ impl fmt::Display for Service {
     }
 }
 
-/// What Keystone knows of all services.
+/// Keystone's service catalog.
 #[derive(Debug, Default, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Catalog(Vec<Entry>);
+pub(crate) struct Catalog(Vec<CatalogEntry>);
 
 #[derive(Debug, Deserialize)]
-struct Entry {
+struct CatalogEntry {
     #[serde(rename = "type")]
     kind: String,
     #[serde(default)]
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<CatalogEndpoint>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Endpoint {
+struct CatalogEndpoint {
     interface: String,
     region_id: Option<String>,
     url: String,
@@ -120,7 +119,7 @@ impl Catalog {
     /// The address of a service.
     ///
     /// # Errors
-    /// What there is instead.
+    /// A message that lists what the catalog has instead.
     pub(crate) fn find(
         &self,
         service: Service,
@@ -132,12 +131,13 @@ impl Catalog {
             CloudInterface::Internal => "internal",
             CloudInterface::Admin => "admin",
         };
-        let fits = |endpoint: &&Endpoint| {
+        let fits = |endpoint: &&CatalogEndpoint| {
             endpoint.interface == wanted && (region.is_none() || region == endpoint.region_id.as_deref())
         };
         let of_type = |kind: &'static &'static str| {
             let entries = self.0.iter().filter(|entry| entry.kind == **kind);
-            let fitting: Vec<&Endpoint> = entries.flat_map(|entry| &entry.endpoints).filter(fits).collect();
+            let fitting: Vec<&CatalogEndpoint> =
+                entries.flat_map(|entry| &entry.endpoints).filter(fits).collect();
             (!fitting.is_empty()).then_some((*kind, fitting))
         };
         let Some((kind, fitting)) = service.types().iter().find_map(of_type) else {

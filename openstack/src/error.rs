@@ -1,75 +1,76 @@
-//! Why a call has no result, and whether what it was to change may have changed all the same.
+//! Why a call failed, and whether its change may have happened anyway.
 //!
-//! Why it exists: an effect ends as done, refused or unknown; the callers of this crate live on the difference. OpenStack's
-//! services have four ways to write an error down. What it never does: keep more of an answer than a person can read.
+//! An effect ends as done, refused or unknown, and this crate's callers depend on the difference. OpenStack's services use four error
+//! formats. Only a short, readable message is retained from a response.
 
 use reqwest::StatusCode;
 use serde_json::Value;
 use vocabulary::{Millis, Refusal};
 
-/// Longest text that is kept of what a service said, in characters. Tracebacks of services can be megabytes.
-const WORDS_MAX: usize = 500;
+/// Maximum length in characters of a service's message. Tracebacks of services can be megabytes.
+const MESSAGE_CHARS_MAX: usize = 500;
 
-pub type Cause = Box<dyn std::error::Error + Send + Sync>;
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// No connection, or no token to be had: the call was not sent.
+    /// No connection or no token could be obtained: the call was not sent.
     #[error("{doing}: not sent")]
     Unreachable {
         /// What we were doing, with the address.
         doing: String,
-        source: Cause,
+        source: BoxError,
     },
-    /// The permit said no before anything was sent (R5).
-    #[error("{doing}: not sent: {why}")]
-    NotPermitted { doing: String, why: Refusal },
-    /// Another operation had the node until the deadline. Ironic has no way to break its lock.
-    #[error("{doing}: locked for {waited}: {why}")]
+    /// The permit was denied before anything was sent (R5).
+    #[error("{doing}: not sent: {reason}")]
+    NotPermitted { doing: String, reason: Refusal },
+    /// Another operation held the node's lock until the deadline. Ironic has no way to break its lock.
+    #[error("{doing}: locked for {waited}: {reason}")]
     Locked {
         doing: String,
         /// How long we tried.
         waited: Millis,
-        /// Who has the lock, in Ironic's words.
-        why: String,
+        /// Ironic's message, which names the lock holder.
+        reason: String,
     },
-    /// The service said no: it did not happen.
-    #[error("{doing}: {why}")]
-    Refused { doing: String, no: No, why: String },
-    /// There was an answer, but it says neither yes nor no.
-    #[error("{doing}: {why}")]
-    Unclear { doing: String, why: String },
-    /// The call may have been received, but no answer came.
+    /// The service refused the call: it did not happen.
+    #[error("{doing}: {reason}")]
+    Refused { doing: String, kind: RefusalKind, reason: String },
+    /// The response indicates neither success nor refusal.
+    #[error("{doing}: {reason}")]
+    Unclear { doing: String, reason: String },
+    /// The call may have been received, but no response came.
     #[error("{doing}: no answer")]
-    NoAnswer {
+    NoResponse {
         doing: String,
         /// How the wait ended; absent if it was the deadline.
-        source: Option<Cause>,
+        source: Option<BoxError>,
     },
     /// This cloud cannot be used as it is configured, or it is too old. Nothing was sent.
-    #[error("{doing}: {why}")]
-    Unusable { doing: String, why: String },
+    #[error("{doing}: {reason}")]
+    Unusable { doing: String, reason: String },
 }
 
-/// Kinds of no, as far as callers act on them.
+/// The kinds of refusal that callers distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum No {
-    /// The token or its roles do not allow it (401, 403). Ironic also hides what one may not see behind [`No::Absent`].
+pub enum RefusalKind {
+    /// The token or its roles do not allow it (401, 403). Ironic also reports objects that the caller may not see as
+    /// [`RefusalKind::Absent`].
     NotAdmitted,
-    /// There is no such object (404, in the service's own words).
+    /// There is no such object (404, in the service's own error format).
     Absent,
-    /// It is in a state in which this cannot be (409).
+    /// The object's state does not allow it (409).
     Conflict,
-    /// It has changed since it was read (412).
+    /// The object has changed since it was read (412).
     Stale,
     Other(u16),
 }
 
 impl CallError {
-    /// True if what was to be changed may have changed, although there was no good answer.
+    /// True if the change may have happened despite the error.
     pub fn may_have_happened(&self) -> bool {
         match self {
-            CallError::NoAnswer { .. } | CallError::Unclear { .. } => true,
+            CallError::NoResponse { .. } | CallError::Unclear { .. } => true,
             CallError::Unreachable { .. }
             | CallError::NotPermitted { .. }
             | CallError::Locked { .. }
@@ -78,21 +79,21 @@ impl CallError {
         }
     }
 
-    /// True if the service said that there is no such object.
+    /// True if the service reported that there is no such object.
     pub fn is_absent(&self) -> bool {
-        matches!(self, CallError::Refused { no: No::Absent, .. })
+        matches!(self, CallError::Refused { kind: RefusalKind::Absent, .. })
     }
 }
 
 impl From<CallError> for Refusal {
-    /// The refusal that stands for this error where nothing can have happened.
+    /// Converts the error for cases in which nothing can have happened.
     fn from(error: CallError) -> Refusal {
         let text = vocabulary::causes(&error);
         match error {
-            CallError::NotPermitted { why, .. } => why,
-            CallError::Refused { no: No::NotAdmitted, .. } => Refusal::NotAdmitted(text),
+            CallError::NotPermitted { reason: why, .. } => why,
+            CallError::Refused { kind: RefusalKind::NotAdmitted, .. } => Refusal::NotAdmitted(text),
             CallError::Refused { .. } | CallError::Locked { .. } => Refusal::DeviceRefused(text),
-            CallError::Unreachable { .. } | CallError::NoAnswer { .. } | CallError::Unclear { .. } => {
+            CallError::Unreachable { .. } | CallError::NoResponse { .. } | CallError::Unclear { .. } => {
                 Refusal::Unreachable(text)
             }
             CallError::Unusable { .. } => Refusal::NotConfigured(text),
@@ -100,34 +101,34 @@ impl From<CallError> for Refusal {
     }
 }
 
-/// The error for an answer that is no success. Of those only 4xx say that nothing was done, and not all: 408 is sent by
-/// proxies that have given up on the service behind them.
-pub(crate) fn of_answer(doing: String, status: StatusCode, body: &[u8]) -> CallError {
-    let words = words(body);
-    let is_its_own = words.is_some();
-    let why = match words {
-        Some(words) => format!("{status}: {words}"),
+/// Builds the error for an unsuccessful response. Only 4xx means that nothing was done, except for 408, which proxies send when they
+/// give up on the service behind them.
+pub(crate) fn of_response(doing: String, status: StatusCode, body: &[u8]) -> CallError {
+    let message = error_message(body);
+    let is_service_format = message.is_some();
+    let reason = match message {
+        Some(message) => format!("{status}: {message}"),
         None => status.to_string(),
     };
-    let no = match status {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => No::NotAdmitted,
-        // Any web server at a wrong address answers 404: only in the service's own form it says that the object is gone.
-        StatusCode::NOT_FOUND if is_its_own => No::Absent,
-        StatusCode::CONFLICT => No::Conflict,
-        StatusCode::PRECONDITION_FAILED => No::Stale,
-        StatusCode::REQUEST_TIMEOUT => return CallError::Unclear { doing, why },
-        other if other.is_client_error() => No::Other(other.as_u16()),
-        _ => return CallError::Unclear { doing, why },
+    let kind = match status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RefusalKind::NotAdmitted,
+        // Any web server at a wrong address returns 404; only the service's own error format means that the object is gone.
+        StatusCode::NOT_FOUND if is_service_format => RefusalKind::Absent,
+        StatusCode::CONFLICT => RefusalKind::Conflict,
+        StatusCode::PRECONDITION_FAILED => RefusalKind::Stale,
+        StatusCode::REQUEST_TIMEOUT => return CallError::Unclear { doing, reason },
+        other if other.is_client_error() => RefusalKind::Other(other.as_u16()),
+        _ => return CallError::Unclear { doing, reason },
     };
-    CallError::Refused { doing, no, why }
+    CallError::Refused { doing, kind, reason }
 }
 
-/// What the service said, from any of the forms in use:
+/// Extracts the service's message from any of the formats in use:
 /// Ironic `{"error_message": "{\"faultstring\": \"...\"}"}` (JSON in a string; `description` where it is the web framework's),
 /// Keystone `{"error": {"message": ...}}`, Neutron `{"NeutronError": {"message": ...}}`,
 /// Cinder `{"badRequest": {"message": ...}}` (`itemNotFound`, `conflictingRequest`, ...),
 /// and the common guidelines' `{"errors": [{"detail": ...}]}`.
-pub(crate) fn words(body: &[u8]) -> Option<String> {
+pub(crate) fn error_message(body: &[u8]) -> Option<String> {
     let Ok(json) = serde_json::from_slice::<Value>(body) else {
         return None;
     };
@@ -139,23 +140,23 @@ pub(crate) fn words(body: &[u8]) -> Option<String> {
         Some(inner) => inner.clone(),
         None => json,
     };
-    let text = said(&inner).or_else(|| match &inner {
+    let text = message_field(&inner).or_else(|| match &inner {
         Value::Object(fields) => fields.values().find_map(|field| match field {
-            Value::Array(items) => items.first().and_then(said),
-            field => said(field),
+            Value::Array(items) => items.first().and_then(message_field),
+            field => message_field(field),
         }),
         _ => None,
     })?;
     Some(line(text))
 }
 
-/// A text of a service as it is shown and kept: one line, not too long.
+/// Reduces a service's message to one line of bounded length.
 pub(crate) fn line(text: &str) -> String {
-    let words = text.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty());
-    words.collect::<Vec<_>>().join(" ").chars().take(WORDS_MAX).collect()
+    let tokens = text.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty());
+    tokens.collect::<Vec<_>>().join(" ").chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
-fn said(value: &Value) -> Option<&str> {
+fn message_field(value: &Value) -> Option<&str> {
     if let Value::String(text) = value {
         return Some(text);
     }
@@ -189,30 +190,33 @@ mod tests {
             (r#"{"message": "at the top", "code": "404"}"#, "at the top"),
             (r#"{"message": "Unavailable.<br/>\n\n\u001b[2J Later.\n"}"#, "Unavailable.<br/> [2J Later."),
         ] {
-            assert_eq!(words(body.as_bytes()).as_deref(), Some(expected), "{body}");
+            assert_eq!(error_message(body.as_bytes()).as_deref(), Some(expected), "{body}");
         }
         for body in ["", "<html>", "[]", "{}", "1", r#"{"a": 1}"#] {
-            assert_eq!(words(body.as_bytes()), None, "{body}");
+            assert_eq!(error_message(body.as_bytes()), None, "{body}");
         }
         let long = format!(r#"{{"error": {{"message": "{}"}}}}"#, "ä".repeat(9000));
-        assert_eq!(words(long.as_bytes()).unwrap().chars().count(), WORDS_MAX);
+        assert_eq!(error_message(long.as_bytes()).unwrap().chars().count(), MESSAGE_CHARS_MAX);
     }
 
     #[test]
     fn a_web_server_at_a_wrong_address_says_nothing_of_an_object() {
-        let of = |body: &[u8]| of_answer("x".to_owned(), StatusCode::NOT_FOUND, body);
+        let of = |body: &[u8]| of_response("x".to_owned(), StatusCode::NOT_FOUND, body);
         assert!(of(br#"{"NeutronError": {"message": "Port could not be found."}}"#).is_absent());
-        assert!(matches!(of(b"<html>not found</html>"), CallError::Refused { no: No::Other(404), .. }));
+        assert!(matches!(
+            of(b"<html>not found</html>"),
+            CallError::Refused { kind: RefusalKind::Other(404), .. }
+        ));
     }
 
     #[test]
     fn only_a_no_says_that_nothing_was_done() {
         for status in [400, 401, 403, 404, 406, 409, 412, 413, 429] {
-            let error = of_answer("x".to_owned(), StatusCode::from_u16(status).unwrap(), b"");
+            let error = of_response("x".to_owned(), StatusCode::from_u16(status).unwrap(), b"");
             assert!(!error.may_have_happened(), "{status}");
         }
         for status in [300, 302, 408, 500, 502, 503, 504] {
-            let error = of_answer("x".to_owned(), StatusCode::from_u16(status).unwrap(), b"");
+            let error = of_response("x".to_owned(), StatusCode::from_u16(status).unwrap(), b"");
             assert!(error.may_have_happened(), "{status}");
         }
     }

@@ -1,8 +1,8 @@
-//! One request and its answer: TLS, limits, tries, and what no answer means.
+//! One HTTP request and its response: TLS, limits, retries, and the meaning of a missing response.
 //!
-//! Why it exists: what was not sent did not happen, what was not answered may have. What it never does: know any service.
+//! A request that was not sent did not happen; one without a response may have. Nothing here is specific to a service.
 
-use crate::error::{self, CallError, Cause};
+use crate::error::{self, BoxError, CallError};
 use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{StatusCode, Url};
 use rustls::RootCertStore;
@@ -16,149 +16,154 @@ use transport::http::{self, Client, Request, Response};
 use vocabulary::Permit;
 use zeroize::Zeroizing;
 
-/// Longest time for one reading, whatever the deadline: what takes longer is tried again. The slowest seen, a page of nodes
-/// under load, took 3 s.
+/// Time limit for one read, whatever the deadline; a slower one is retried. The slowest seen, a page of nodes under load, took 3 s.
 pub(crate) const READ_MAX: Duration = Duration::from_secs(15);
-/// Longest time for one change. Ironic attaches a VIF before it answers, which took up to 28 s.
+/// Time limit for one change. Ironic attaches a VIF before it responds, which took up to 28 s.
 pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(120);
-/// How often one reading is tried. With the pauses below that spans 1.5 s, which outlives a load balancer's restart.
+/// Maximum attempts for one read. With the pauses below they span 1.5 s, which outlasts a load balancer's restart.
 const READ_TRIES_MAX: u32 = 5;
-/// The first pause between two tries, about one exchange; each is twice the one before.
+/// The first pause between two attempts, about one round trip; it doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// The longest pause: Ironic itself looks at a node's lock as often.
+/// The longest pause: Ironic itself polls a node's lock at this interval.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Largest answer that is read, in bytes. A page of 500 nodes has 1 MiB.
-const ANSWER_MAX: usize = 16 << 20;
-/// What is asked for in one page of a list. Services give fewer if they are configured so (Ironic's `[api] max_limit`, 1000; Neutron's
+/// Maximum response size, in bytes. A page of 500 nodes has 1 MiB.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// Requested page size. Services may be configured to return fewer (Ironic's `[api] max_limit`, 1000; Neutron's
 /// `pagination_max_limit`).
 pub(crate) const PAGE_MAX: u32 = 500;
-/// Most objects that one list is read to. A cloud with more is not ours to watch, or does not end its list.
+/// Maximum number of objects read from one list. More means an unsupported size of cloud, or a list that never ends.
 pub(crate) const LISTED_MAX: usize = 50_000;
 
-/// An answer that is a success.
-pub(crate) struct Answer {
+/// A successful response.
+pub(crate) struct SuccessResponse {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Vec<u8>,
 }
 
-/// Why there is none.
-pub(crate) struct Failed {
+/// A failed exchange.
+pub(crate) struct ExchangeError {
     pub(crate) error: CallError,
-    /// Of the answer, if there was one.
+    /// The response's status, if there was one.
     pub(crate) status: Option<StatusCode>,
-    /// True if it may well be gone at the next try.
-    passing: bool,
+    /// True if a retry may succeed.
+    is_transient: bool,
 }
 
-impl From<CallError> for Failed {
-    /// What ended a call before it was sent, and was tried often enough.
-    fn from(error: CallError) -> Failed {
-        Failed { error, status: None, passing: false }
+impl From<CallError> for ExchangeError {
+    /// Wraps an error that occurred before the call was sent and must not be retried.
+    fn from(error: CallError) -> ExchangeError {
+        ExchangeError { error, status: None, is_transient: false }
     }
 }
 
-/// Sends one request and reads its answer; what was asked, and how it ended, is in the log (`openstack=debug`).
-/// A change has a permit, which is asked right before it is written (R5).
+/// Sends one request, reads its response, and logs the result (`openstack=debug`). A change has a permit, which is checked right before
+/// the request is written (R5).
 pub(crate) async fn exchange(
     client: &Client,
     doing: &str,
     request: Request,
     permit: Option<&dyn Permit>,
     deadline: Instant,
-) -> Result<Answer, Failed> {
-    let asked = Instant::now();
-    told(doing, asked, answer(doing, client.send(request, permit, deadline).await))
+) -> Result<SuccessResponse, ExchangeError> {
+    let started = Instant::now();
+    logged(doing, started, classify(doing, client.send(request, permit, deadline).await))
 }
 
-/// The same for a question about somebody else's secret, which an error may repeat (Keystone's `TokenNotFound` does): of a no only the
-/// status is kept.
+/// Like `exchange`, for a request that contains someone else's secret. An error message may repeat the secret (Keystone's
+/// `TokenNotFound` does), so only the status is retained.
 pub(crate) async fn exchange_about_secret(
     client: &Client,
     doing: &str,
     request: Request,
     deadline: Instant,
-) -> Result<Answer, Failed> {
-    let asked = Instant::now();
-    let end = answer(doing, client.send(request, None, deadline).await).map_err(|mut failed| {
-        if let (Some(status), CallError::Refused { why, .. } | CallError::Unclear { why, .. }) =
-            (failed.status, &mut failed.error)
+) -> Result<SuccessResponse, ExchangeError> {
+    let started = Instant::now();
+    let end = classify(doing, client.send(request, None, deadline).await).map_err(|mut failed| {
+        if let (
+            Some(status),
+            CallError::Refused { reason: why, .. } | CallError::Unclear { reason: why, .. },
+        ) = (failed.status, &mut failed.error)
         {
             *why = status.to_string();
         }
         failed
     });
-    told(doing, asked, end)
+    logged(doing, started, end)
 }
 
-fn told(doing: &str, asked: Instant, end: Result<Answer, Failed>) -> Result<Answer, Failed> {
+fn logged(
+    doing: &str,
+    started: Instant,
+    end: Result<SuccessResponse, ExchangeError>,
+) -> Result<SuccessResponse, ExchangeError> {
     let error = end.as_ref().err().map(|failed| vocabulary::causes(&failed.error));
-    debug!(doing, took = ?asked.elapsed(), error, "asked");
+    debug!(doing, took = ?started.elapsed(), error, "asked");
     end
 }
 
-fn answer(doing: &str, sent: Result<Response, http::Error>) -> Result<Answer, Failed> {
+fn classify(doing: &str, sent: Result<Response, http::Error>) -> Result<SuccessResponse, ExchangeError> {
     let doing = || doing.to_owned();
-    let passing = |error| Failed { error, status: None, passing: true };
+    let transient = |error| ExchangeError { error, status: None, is_transient: true };
     let Response { status, headers, body } = sent.map_err(|error| match error {
         http::Error::Unreachable(error) => {
-            passing(CallError::Unreachable { doing: doing(), source: error.into() })
+            transient(CallError::Unreachable { doing: doing(), source: error.into() })
         }
-        http::Error::NotPermitted(why) => CallError::NotPermitted { doing: doing(), why }.into(),
-        http::Error::NoAnswer(error) => {
-            passing(CallError::NoAnswer { doing: doing(), source: error.map(Cause::from) })
+        http::Error::NotPermitted(reason) => CallError::NotPermitted { doing: doing(), reason }.into(),
+        http::Error::NoResponse(error) => {
+            transient(CallError::NoResponse { doing: doing(), source: error.map(BoxError::from) })
         }
     })?;
     match body {
-        Some(body) if status.is_success() => Ok(Answer { headers, body }),
+        Some(body) if status.is_success() => Ok(SuccessResponse { headers, body }),
         None if status.is_success() => {
-            let why = format!("the response has more than {ANSWER_MAX} bytes");
-            Err(Failed {
-                error: CallError::Unclear { doing: doing(), why },
+            let reason = format!("the response has more than {RESPONSE_BYTES_MAX} bytes");
+            Err(ExchangeError {
+                error: CallError::Unclear { doing: doing(), reason },
                 status: Some(status),
-                passing: false,
+                is_transient: false,
             })
         }
-        body => Err(Failed {
-            error: error::of_answer(doing(), status, &body.unwrap_or_default()),
+        body => Err(ExchangeError {
+            error: error::of_response(doing(), status, &body.unwrap_or_default()),
             status: Some(status),
-            passing: matches!(status.as_u16(), 429 | 500 | 502 | 503 | 504),
+            is_transient: matches!(status.as_u16(), 429 | 500 | 502 | 503 | 504),
         }),
     }
 }
 
-/// Tries something that changes nothing until it succeeds, fails for good, or was tried often enough. (A plain closure: what an
-/// async one gives back is not seen to be `Send`.)
-pub(crate) async fn patiently<T, F: Future<Output = Result<T, Failed>>>(
+/// Retries a read-only call until it succeeds, fails permanently, or runs out of attempts. (Takes a plain closure, because the future
+/// of an async closure cannot be shown to be `Send`.)
+pub(crate) async fn with_retries<T, F: Future<Output = Result<T, ExchangeError>>>(
     deadline: Instant,
     mut attempt: impl FnMut() -> F,
-) -> Result<T, Failed> {
-    let (mut pauses, mut tries) = (Pauses::until(deadline), 0);
+) -> Result<T, ExchangeError> {
+    let (mut pauses, mut tries) = (RetryBackoff::until(deadline), 0);
     loop {
         tries += 1;
         match attempt().await {
             Ok(value) => return Ok(value),
-            Err(Failed { passing: true, .. }) if tries < READ_TRIES_MAX && pauses.wait().await => {}
-            Err(failed) => return Err(Failed { passing: false, ..failed }),
+            Err(ExchangeError { is_transient: true, .. })
+                if tries < READ_TRIES_MAX && pauses.wait().await => {}
+            Err(failed) => return Err(ExchangeError { is_transient: false, ..failed }),
         }
     }
 }
 
-/// The pause between two looks at something that the cloud does, after so long a wait: Ironic takes seconds for it, and every look is
-/// a call or two. With these, a power off in 10 s and a deployment in 30 s are looked at about thirty times; longer ones would be felt
-/// in the failover.
+/// The pause between two polls of a cloud operation, given the time waited so far. Ironic's operations take seconds, and each poll is a
+/// call or two. A 10 s power-off and a 30 s deployment are polled about thirty times; longer pauses would noticeably delay a failover.
 pub fn pause(waited: Duration) -> Duration {
     (waited / 5).clamp(Duration::from_millis(500), Duration::from_secs(2))
 }
 
-/// Growing pauses until a deadline.
-pub(crate) struct Pauses {
+/// Exponential backoff until a deadline.
+pub(crate) struct RetryBackoff {
     next: Duration,
     deadline: Instant,
 }
 
-impl Pauses {
-    pub(crate) fn until(deadline: Instant) -> Pauses {
-        Pauses { next: PAUSE_MIN, deadline }
+impl RetryBackoff {
+    pub(crate) fn until(deadline: Instant) -> RetryBackoff {
+        RetryBackoff { next: PAUSE_MIN, deadline }
     }
 
     /// Waits; false if there is no time left for that.
@@ -166,7 +171,7 @@ impl Pauses {
         self.wait_and_leave(Duration::ZERO).await
     }
 
-    /// Waits; false if less than `needed` would be left then.
+    /// Waits; false if less than `needed` would be left afterwards.
     pub(crate) async fn wait_and_leave(&mut self, needed: Duration) -> bool {
         if Instant::now() + self.next + needed >= self.deadline {
             return false;
@@ -177,41 +182,41 @@ impl Pauses {
     }
 }
 
-/// What the end of an exchange before a call (for its token, say) means for the call: it was not sent.
-pub(crate) fn before_the_call(failed: Failed) -> Failed {
+/// Maps the failure of a preparatory exchange (such as getting a token) to an error of the call itself, which was not sent.
+pub(crate) fn as_not_sent(failed: ExchangeError) -> ExchangeError {
     let error = match failed.error {
-        CallError::NoAnswer { doing, source } => {
+        CallError::NoResponse { doing, source } => {
             let source = source.unwrap_or_else(|| "no answer".into());
             CallError::Unreachable { doing, source }
         }
-        CallError::Unclear { doing, why } => CallError::Unreachable { doing, source: why.into() },
+        CallError::Unclear { doing, reason: why } => CallError::Unreachable { doing, source: why.into() },
         other @ (CallError::Unreachable { .. }
         | CallError::NotPermitted { .. }
         | CallError::Locked { .. }
         | CallError::Refused { .. }
         | CallError::Unusable { .. }) => other,
     };
-    Failed { error, ..failed }
+    ExchangeError { error, ..failed }
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(doing: String, body: &[u8]) -> Result<T, CallError> {
     serde_json::from_slice(body)
-        .map_err(|error| CallError::Unclear { doing, why: format!("invalid response: {error}") })
+        .map_err(|error| CallError::Unclear { doing, reason: format!("invalid response: {error}") })
 }
 
-/// A header that no log shows. A token with a control character in it is none, and is sent as nothing.
+/// Builds a header value that is hidden from logs. A token with a control character is invalid, and is sent empty.
 pub(crate) fn secret(token: &Zeroizing<String>) -> HeaderValue {
     let mut value = HeaderValue::from_str(token).unwrap_or(HeaderValue::from_static(""));
     value.set_sensitive(true);
     value
 }
 
-/// Whether an address may be spoken to: with an authority only over TLS, without one only in the clear.
+/// Checks the URL's scheme: https if a CA is configured, http if not.
 ///
 /// # Errors
-/// Why not.
-pub(crate) fn may_speak_to(url: &Url, has_authority: bool) -> Result<(), String> {
-    match (url.scheme(), has_authority) {
+/// A message that names the mismatch.
+pub(crate) fn check_scheme(url: &Url, has_ca: bool) -> Result<(), String> {
+    match (url.scheme(), has_ca) {
         ("https", true) | ("http", false) => Ok(()),
         ("http", true) => Err(format!("{url} is plain HTTP, but `ca` is set; use an https endpoint")),
         ("https", false) => Err(format!("{url} needs a `ca`")),
@@ -219,8 +224,8 @@ pub(crate) fn may_speak_to(url: &Url, has_authority: bool) -> Result<(), String>
     }
 }
 
-/// The client of all services: no proxy, no redirect, no authority but this one.
-pub(crate) fn client(ca: Option<&str>) -> Result<Client, Cause> {
+/// Builds the client for all services. It uses no proxy, follows no redirect, and trusts only `ca`.
+pub(crate) fn client(ca: Option<&str>) -> Result<Client, BoxError> {
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(ca.unwrap_or_default().as_bytes()) {
         roots.add(root?)?;
@@ -228,5 +233,5 @@ pub(crate) fn client(ca: Option<&str>) -> Result<Client, Cause> {
     if ca.is_some() && roots.is_empty() {
         return Err("`ca` contains no certificate in PEM format".into());
     }
-    Ok(Client::new(roots, ANSWER_MAX)?)
+    Ok(Client::new(roots, RESPONSE_BYTES_MAX)?)
 }

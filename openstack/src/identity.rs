@@ -1,7 +1,7 @@
-//! Whom a token stands for: what Keystone says of one that somebody has shown us (Identity API v3, `GET /auth/tokens`).
+//! Validates a caller's token with Keystone (Identity API v3, `GET /auth/tokens`).
 //!
-//! Why it exists: who has an account in the cloud needs none of ours. What it never does: keep the token, show it in an error or in
-//! the log, or believe it without asking.
+//! This lets cloud users work without a separate account. The token is never stored, logged, put into an error, or trusted without
+//! validation.
 
 use crate::auth::{Project, Role};
 use crate::error::CallError;
@@ -14,29 +14,29 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-/// Whom a token stands for.
+/// The identity behind a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subject {
+pub struct TokenSubject {
     /// The user's id.
     pub user: String,
-    /// The user's name, which only its domain knows.
+    /// The user's name, which is unique only within its domain.
     pub user_name: String,
-    /// What it is for; absent: for a domain, for the whole system or for nothing yet.
+    /// The token's project; absent if it is domain-scoped, system-scoped or unscoped.
     pub project: Option<ProjectId>,
-    /// Names of the roles there, implied ones included.
+    /// Names of the roles in that scope, implied ones included.
     pub roles: BTreeSet<String>,
-    /// When it ends, by Keystone's clock.
+    /// When the token expires, by Keystone's clock.
     pub expires: Timestamp,
 }
 
 #[derive(Deserialize)]
-struct Answer {
-    token: Body,
+struct ValidateTokenResponse {
+    token: ValidatedToken,
 }
 
 #[derive(Deserialize)]
-struct Body {
-    user: User,
+struct ValidatedToken {
+    user: TokenUser,
     project: Option<Project>,
     #[serde(default)]
     roles: Vec<Role>,
@@ -44,35 +44,36 @@ struct Body {
 }
 
 #[derive(Deserialize)]
-struct User {
+struct TokenUser {
     id: String,
     name: String,
 }
 
 impl Cloud {
-    /// Whom this token stands for; `None`: Keystone does not know it, or it is over. Our own user needs the role `service` (or `admin`) for
-    /// the question. A token that is bound to certain requests (access rules of an application credential) counts as unknown, as Keystone
-    /// has it for who does not say that it heeds these.
+    /// Returns the identity behind a token; `None` if Keystone does not know it, or it has expired. Our own user needs the role
+    /// `service` (or `admin`) for this call. A token that is restricted by an application credential's access rules counts as unknown:
+    /// Keystone rejects it for callers that do not declare support for those rules.
     ///
     /// # Errors
-    /// [`CallError`]; the token is in none.
+    /// [`CallError`], which never contains the token.
     pub async fn subject(
         &self,
-        shown: &Zeroizing<String>,
+        presented: &Zeroizing<String>,
         deadline: Instant,
-    ) -> Result<Option<Subject>, CallError> {
+    ) -> Result<Option<TokenSubject>, CallError> {
         let doing = "validate a token";
-        let body = match self.look_up(doing, shown, deadline).await {
+        let body = match self.validate_token(doing, presented, deadline).await {
             Ok(body) => body,
             Err(error) if error.is_absent() => return Ok(None),
             Err(error) => return Err(error),
         };
-        let Answer { token: Body { user, project, roles, expires_at } } = parse(doing.to_owned(), &body)?;
+        let ValidateTokenResponse { token: ValidatedToken { user, project, roles, expires_at } } =
+            parse(doing.to_owned(), &body)?;
         let expires = expires_at.parse().map_err(|error| CallError::Unclear {
             doing: doing.to_owned(),
-            why: format!("invalid expiry time {expires_at:?}: {error}"),
+            reason: format!("invalid expiry time {expires_at:?}: {error}"),
         })?;
-        Ok(Some(Subject {
+        Ok(Some(TokenSubject {
             user: user.id,
             user_name: user.name,
             project: project.map(|project| project.id),

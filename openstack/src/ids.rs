@@ -1,7 +1,7 @@
-//! Ids, each kind a type of its own.
+//! A distinct type for each kind of id.
 //!
-//! Why it exists: an id becomes part of a path; what is no id could name another object (`..`), and a volume's id in the
-//! place of a port's would be sent without a doubt. What it never does: hold what it has not checked.
+//! Ids become part of URL paths, so each is validated: an invalid one (`..`) could name another object. Distinct types keep a volume's
+//! id from being sent in place of a port's.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -68,11 +68,11 @@ id!(
     PortUuid, "bare-metal port UUID", is_uuid
 );
 id!(
-    /// A volume target of an Ironic node: a volume that it is to have.
+    /// A volume target of an Ironic node: a volume that is assigned to it.
     TargetUuid, "volume target UUID", is_uuid
 );
 id!(
-    /// A volume connector of an Ironic node: the name by which storage knows it.
+    /// A volume connector of an Ironic node: the name that identifies it to the storage.
     ConnectorUuid, "volume connector UUID", is_uuid
 );
 id!(
@@ -92,7 +92,7 @@ id!(
     VolumeId, "volume id", is_uuid
 );
 id!(
-    /// A Cinder attachment: one node's right to one volume.
+    /// A Cinder attachment: one node's access to one volume.
     AttachmentId, "attachment id", is_uuid
 );
 id!(
@@ -108,7 +108,7 @@ id!(
     AllocationUuid, "allocation UUID", is_uuid
 );
 id!(
-    /// A Keystone project: whoever owns or leases something.
+    /// A Keystone project: the owner or lessee of an object.
     ProjectId, "project id", is_project
 );
 

@@ -1,14 +1,14 @@
 //! The calls of OpenStack that a failover needs: Keystone, Ironic, Neutron, Cinder.
 //!
-//! What this is: a typed client of a few dozen calls, each with a deadline, and errors that say whether a change that
-//! failed may have happened all the same.
-//! Why it exists: the hand that stops (power through Ironic) and the hand that moves (ports, volumes) both need it and
-//! do not know each other (docs/adr/0022).
-//! What it never does: decide, repeat a change whose end is unknown, send one without a permit (R5), follow a redirect or
-//! an address in an answer, or show a secret.
+//! A typed client of a few dozen calls, each with a deadline, and errors that say whether a failed change may have happened anyway. It
+//! is a separate crate because fencing (power through Ironic) and provisioning (ports, volumes) both need it and do not depend on each
+//! other (docs/adr/0022).
 //!
-//! Facts about the services are from Ironic 39.0, Neutron 29.0, Cinder 29.0 and Keystone 30.0 as observed; recorded
-//! requests and answers are in `testdata/`.
+//! It never makes decisions, repeats a change whose outcome is unknown, sends one without a permit (R5), follows a redirect or a URL in
+//! a response, or reveals a secret.
+//!
+//! Facts about the services were observed on Ironic 39.0, Neutron 29.0, Cinder 29.0 and Keystone 30.0; recorded requests and responses
+//! are in `testdata/`.
 
 mod auth;
 mod baremetal;
@@ -22,27 +22,28 @@ mod session;
 mod version;
 mod volume;
 
-pub use auth::{Credentials, Domain, Reference, Scope};
+pub use auth::{Credentials, Domain, Reference, TokenScope};
 pub use baremetal::{
-    Allocation, AllocationState, AllocationWish, Baremetal, BootDevice, ConfigDrive, Everything,
+    Allocation, AllocationSpec, AllocationState, Baremetal, BaremetalInventory, BootDevice, ConfigDrive,
     InstanceInfo, LinkConnection, Nic, Node, NodeFilter, NodePort, PortGroup, PowerState, PowerTarget,
-    ProvisionState, ProvisionTarget, Unread, Validation, VolumeConnector, VolumeTarget, VolumeTargetWish,
+    ProvisionState, ProvisionTarget, UnparsedEntry, Validation, VolumeConnector, VolumeTarget,
+    VolumeTargetSpec,
 };
 pub use catalog::Service;
-pub use error::{CallError, Cause, No};
+pub use error::{BoxError, CallError, RefusalKind};
 pub use exchange::pause;
-pub use identity::Subject;
+pub use identity::TokenSubject;
 pub use ids::{
     AllocationName, AllocationUuid, AttachmentId, BadId, ConnectorUuid, NetworkId, NodeUuid, PortId,
     PortUuid, ProjectId, SnapshotId, SubnetId, TargetUuid, VolumeId,
 };
 pub use network::{FixedIp, Network, Port, PortChange, Revision, Route, SubPort, Subnet, Trunk};
-pub use session::{Admission, Cloud, Settings};
+pub use session::{Cloud, Settings, TokenGrant};
 pub use version::Microversion;
 pub use volume::{
-    Attachment, AttachmentState, Connector, IscsiTarget, Peer, Snapshot, SnapshotState, Volume, VolumeState,
-    Volumes,
+    Attachment, AttachmentState, Connector, IronicConnector, IscsiTarget, Snapshot, SnapshotState, Volume,
+    VolumeState, Volumes,
 };
 
-/// How the reason of a maintenance begins that a fence of ours has set, before the token of that fence.
+/// Prefix of the maintenance reason that our fences set. The fence's token follows it.
 pub const FENCED_BY: &str = "fenced by ha-supervisord";

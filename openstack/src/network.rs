@@ -1,13 +1,13 @@
-//! Neutron: the port that a server's addresses, security groups and services hang on.
+//! Neutron: the ports that carry a server's addresses, security groups and services.
 //!
-//! Why it exists: a port keeps its id, addresses and security groups when it moves, so firewalls, load balancers and VPNs follow.
-//! Which node it is bound to is seen here only. What it never does: overwrite a port that has changed since it was read.
+//! A port keeps its id, addresses and security groups when it moves, so firewalls, load balancers and VPNs follow. Only Neutron shows
+//! which node it is bound to. A port that has changed since it was read is never overwritten.
 
 use crate::catalog::Service;
 use crate::error::CallError;
 use crate::exchange::{LISTED_MAX, PAGE_MAX};
 use crate::ids::{NetworkId, NodeUuid, PortId, SubnetId};
-use crate::session::{Ask, Cloud};
+use crate::session::{ApiCall, Cloud};
 use ipnet::IpNet;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -35,21 +35,21 @@ pub struct Port {
     pub network_id: NetworkId,
     /// Its MAC address. Ironic sets it to that of the NIC, and to a random one when it is detached.
     pub mac_address: String,
-    /// `ACTIVE`: the switch is set; `DOWN`, `BUILD`, `ERROR`.
+    /// `ACTIVE` (the switch is configured), `DOWN`, `BUILD` or `ERROR`.
     pub status: String,
-    /// What it belongs to, in the words of whoever attached it.
+    /// The device that it belongs to, as set by whoever attached it.
     #[serde(default)]
     pub device_id: String,
     /// Where it is bound: the UUID of an Ironic node, or empty. Absent if the token may not see it.
     #[serde(rename = "binding:host_id")]
     pub host_id: Option<String>,
-    /// How: `other` (bound by a switch driver), `unbound`, `binding_failed`.
+    /// How it is bound: `other` (by a switch driver), `unbound`, `binding_failed`.
     #[serde(rename = "binding:vif_type")]
     pub vif_type: Option<String>,
     /// `baremetal` for ours.
     #[serde(rename = "binding:vnic_type")]
     pub vnic_type: Option<String>,
-    /// The switch port and more, from whoever attached it.
+    /// The switch port and other details, as set by whoever attached it.
     #[serde(rename = "binding:profile", default)]
     pub profile: BTreeMap<String, Value>,
     #[serde(default)]
@@ -104,9 +104,9 @@ fn prefix<'de, D: serde::Deserializer<'de>>(from: D) -> Result<IpNet, D::Error> 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Trunk {
     pub id: String,
-    /// The port that is attached to a node, untagged: the parent.
+    /// The untagged parent port, which is attached to a node.
     pub port_id: PortId,
-    /// The others, each with its tag.
+    /// The tagged subports.
     #[serde(default)]
     pub sub_ports: Vec<SubPort>,
 }
@@ -119,7 +119,7 @@ pub struct SubPort {
     pub segmentation_id: Option<u32>,
 }
 
-/// What is to be changed of a port; what is absent stays.
+/// A partial update of a port; absent fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct PortChange {
     /// Where it is bound; empty: nowhere. Needs the role `service`.
@@ -134,13 +134,13 @@ pub struct PortChange {
     /// What it belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub device_id: Option<String>,
-    /// For people.
+    /// Human-readable description.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct One {
+struct PortResponse {
     port: Port,
 }
 
@@ -154,9 +154,13 @@ impl<'a> Network<'a> {
     /// # Errors
     /// [`CallError`].
     pub async fn port(&self, port: &PortId, deadline: Instant) -> Result<Port, CallError> {
-        let ask =
-            Ask::new(Service::Network, Method::GET, &["ports", port.as_str()], format!("read port {port}"));
-        self.0.read(ask, deadline).await.map(|it: One| it.port)
+        let call = ApiCall::new(
+            Service::Network,
+            Method::GET,
+            &["ports", port.as_str()],
+            format!("read port {port}"),
+        );
+        self.0.read(call, deadline).await.map(|it: PortResponse| it.port)
     }
 
     /// Reads a subnet.
@@ -165,16 +169,16 @@ impl<'a> Network<'a> {
     /// [`CallError`].
     pub async fn subnet(&self, subnet: &SubnetId, deadline: Instant) -> Result<Subnet, CallError> {
         #[derive(Deserialize)]
-        struct One {
+        struct SubnetResponse {
             subnet: Subnet,
         }
-        let ask = Ask::new(
+        let call = ApiCall::new(
             Service::Network,
             Method::GET,
             &["subnets", subnet.as_str()],
             format!("read subnet {subnet}"),
         );
-        self.0.read(ask, deadline).await.map(|it: One| it.subnet)
+        self.0.read(call, deadline).await.map(|it: SubnetResponse| it.subnet)
     }
 
     /// Reads a network's MTU, if Neutron reports one.
@@ -183,41 +187,41 @@ impl<'a> Network<'a> {
     /// [`CallError`].
     pub async fn mtu(&self, network: &NetworkId, deadline: Instant) -> Result<Option<u32>, CallError> {
         #[derive(Deserialize)]
-        struct One {
+        struct NetworkResponse {
             network: Mtu,
         }
         #[derive(Deserialize)]
         struct Mtu {
             mtu: Option<u32>,
         }
-        let ask = Ask::new(
+        let call = ApiCall::new(
             Service::Network,
             Method::GET,
             &["networks", network.as_str()],
             format!("read network {network}"),
         );
-        self.0.read(ask, deadline).await.map(|it: One| it.network.mtu)
+        self.0.read(call, deadline).await.map(|it: NetworkResponse| it.network.mtu)
     }
 
-    /// Reads all ports that are bound to a node. The token must see `binding:host_id`, or all ports would seem bound: what comes is
-    /// looked at again.
+    /// Reads all ports that are bound to a node. Checks the result, because all ports would seem bound if the token may not see
+    /// `binding:host_id`.
     ///
     /// # Errors
     /// [`CallError`].
     pub async fn bound_to(&self, node: &NodeUuid, deadline: Instant) -> Result<Vec<Port>, CallError> {
         #[derive(Deserialize)]
-        struct List {
+        struct PortList {
             ports: Vec<Port>,
         }
         let doing = format!("list the ports that are bound to node {node}");
-        let ask = Ask::new(Service::Network, Method::GET, &["ports"], doing.clone());
-        let List { ports } = self.0.read(ask.query("binding:host_id", node), deadline).await?;
+        let call = ApiCall::new(Service::Network, Method::GET, &["ports"], doing.clone());
+        let PortList { ports } = self.0.read(call.query("binding:host_id", node), deadline).await?;
         match ports.iter().find(|port| port.host_id.as_deref() != Some(node.as_str())) {
             None => Ok(ports),
             Some(other) => {
-                let why =
+                let reason =
                     format!("the response includes port {}, which is bound to {:?}", other.id, other.host_id);
-                Err(CallError::Unclear { doing, why })
+                Err(CallError::Unclear { doing, reason })
             }
         }
     }
@@ -228,39 +232,39 @@ impl<'a> Network<'a> {
     /// [`CallError`].
     pub async fn trunks(&self, deadline: Instant) -> Result<Vec<Trunk>, CallError> {
         #[derive(Deserialize)]
-        struct List {
+        struct TrunkList {
             trunks: Vec<Trunk>,
         }
         let doing = "list trunks".to_owned();
         let mut found: Vec<Trunk> = vec![];
         loop {
-            let mut ask = Ask::new(Service::Network, Method::GET, &["trunks"], doing.clone());
-            // In the order of their ids, or a trunk that is made meanwhile moves the pages.
-            ask = ask.query("limit", PAGE_MAX).query("sort_key", "id").query("sort_dir", "asc");
+            let mut call = ApiCall::new(Service::Network, Method::GET, &["trunks"], doing.clone());
+            // Sort by id, or a trunk that is created meanwhile would shift the pages.
+            call = call.query("limit", PAGE_MAX).query("sort_key", "id").query("sort_dir", "asc");
             if let Some(last) = found.last() {
-                ask = ask.query("marker", &last.id);
+                call = call.query("marker", &last.id);
             }
-            let page = match self.0.read::<List>(ask, deadline).await {
+            let page = match self.0.read::<TrunkList>(call, deadline).await {
                 Err(error) if error.is_absent() && found.is_empty() => return Ok(vec![]),
                 page => page?.trunks,
             };
-            // A page that is cut shorter by the service's own limit costs one more call.
+            // Only an empty page ends the list, because the service's own limit may shorten a page. That costs one more call.
             let is_end = page.is_empty();
             found.extend(page);
             if is_end {
                 return Ok(found);
             }
             if found.len() > LISTED_MAX {
-                let why = format!("the list has more than {LISTED_MAX} entries");
-                return Err(CallError::Unclear { doing, why });
+                let reason = format!("the list has more than {LISTED_MAX} entries");
+                return Err(CallError::Unclear { doing, reason });
             }
         }
     }
 
-    /// Changes a port if it still is as it was at that revision. A binding is made later: read the port until it is `ACTIVE`.
+    /// Updates a port if it is still at `revision`. Binding is asynchronous: poll the port until it is `ACTIVE`.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Stale`] if somebody was faster.
+    /// [`CallError`]; [`crate::RefusalKind::Stale`] if the port has changed meanwhile.
     pub async fn update_port(
         &self,
         port: &PortId,
@@ -269,9 +273,13 @@ impl<'a> Network<'a> {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<Port, CallError> {
-        let ask =
-            Ask::new(Service::Network, Method::PUT, &["ports", port.as_str()], format!("update port {port}"));
-        let ask = ask.body(json!({ "port": change })).if_match(format!("revision_number={}", revision.0));
-        self.0.change_for(ask, permit, deadline).await.map(|it: One| it.port)
+        let call = ApiCall::new(
+            Service::Network,
+            Method::PUT,
+            &["ports", port.as_str()],
+            format!("update port {port}"),
+        );
+        let call = call.body(json!({ "port": change })).if_match(format!("revision_number={}", revision.0));
+        self.0.change_for(call, permit, deadline).await.map(|it: PortResponse| it.port)
     }
 }

@@ -1,15 +1,14 @@
-//! One cloud: how it is entered, and how calls to it are made.
+//! The session with one cloud: logs in and makes calls.
 //!
-//! Why it exists: tokens, versions, limits, repeats and the meaning of a lost answer are the same for every call.
-//! What it never does: repeat a change of which it does not know that it was not carried out; follow a redirect; speak plain
-//! HTTP to anybody once an authority is configured.
+//! Tokens, versions, limits, retries and the meaning of a lost response are the same for every call. It never repeats a change that may
+//! have happened, follows a redirect, or uses plain HTTP once a CA is configured.
 
-use crate::auth::{Credentials, Domain, Reference, Scope, Token};
+use crate::auth::{Credentials, Domain, Reference, Token, TokenScope};
 use crate::catalog::Service;
-use crate::error::{CallError, No};
+use crate::error::{CallError, RefusalKind};
 use crate::exchange::{
-    Answer, CHANGE_MAX, Failed, Pauses, READ_MAX, before_the_call, client, exchange, exchange_about_secret,
-    may_speak_to, parse, patiently, secret,
+    CHANGE_MAX, ExchangeError, READ_MAX, RetryBackoff, SuccessResponse, as_not_sent, check_scheme, client,
+    exchange, exchange_about_secret, parse, secret, with_retries,
 };
 use crate::ids::ProjectId;
 use crate::version::{self, Microversion};
@@ -27,7 +26,7 @@ use transport::http::{self, Client, Request};
 use vocabulary::{CloudAccess, CloudInterface, CloudUser, Millis, Permit};
 use zeroize::Zeroizing;
 
-/// Longest time for which a call waits for a new token while the old one is good: no Keystone must hold up a fence.
+/// How long a call waits for a new token while the old one is still valid: a slow Keystone must not delay a fence.
 const RENEW_MAX: Duration = Duration::from_secs(1);
 /// After a renewal that failed, the old token is used for this long without another try.
 const RENEW_PAUSE: Duration = Duration::from_secs(10);
@@ -36,33 +35,32 @@ const RENEW_PAUSE: Duration = Duration::from_secs(10);
 pub struct Settings {
     /// Keystone's address, with or without `/v3`.
     pub keystone: String,
-    /// Who signed the certificates of all services, PEM; then nothing but HTTPS is spoken. Absent: plain HTTP, where the
-    /// network itself is trusted.
+    /// The CA of all services' certificates (PEM); if set, only HTTPS is used. If absent, plain HTTP is used, for a trusted network.
     pub ca: Option<String>,
     /// Which region of the catalog; may be absent if there is only one.
     pub region: Option<String>,
-    /// Which of the services' addresses.
+    /// Which of the services' endpoints to use.
     pub interface: CloudInterface,
     pub credentials: Credentials,
 }
 
 impl Settings {
-    /// From the inventory. `secret` is its opened secret.
+    /// Builds the settings from the inventory. `secret` is the decrypted secret.
     ///
     /// # Errors
-    /// [`CallError::Unusable`] if the secret is no text.
+    /// [`CallError::Unusable`] if the secret is not UTF-8.
     pub fn new(cloud: &CloudAccess, secret: &[u8]) -> Result<Settings, CallError> {
         let CloudAccess { keystone, ca, region, interface, user } = cloud.clone();
         let secret = std::str::from_utf8(secret).map_err(|_| CallError::Unusable {
             doing: format!("cannot use the cloud at {keystone}"),
-            why: "its secret must be valid UTF-8".to_owned(),
+            reason: "its secret must be valid UTF-8".to_owned(),
         })?;
         let secret = Zeroizing::new(secret.to_owned());
         let credentials = match user {
             CloudUser::ApplicationCredential { id } => Credentials::Application { id, secret },
             CloudUser::Password { name: user, domain, project, project_domain } => {
                 let named = |name, domain| Reference::Name { name, domain: Domain::Id(domain) };
-                let scope = Scope::Project(named(project, project_domain));
+                let scope = TokenScope::Project(named(project, project_domain));
                 Credentials::Password { user: named(user, domain), password: secret, scope }
             }
         };
@@ -71,7 +69,7 @@ impl Settings {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Admission {
+pub struct TokenGrant {
     /// The token's project; absent if it is for the whole system.
     pub project: Option<ProjectId>,
     /// Names of the roles, implied ones included.
@@ -80,20 +78,20 @@ pub struct Admission {
 
 /// Client of one cloud. Cheap to clone; clones share token and connections, so build one per cloud and keep it.
 #[derive(Clone)]
-pub struct Cloud(Arc<Shared>);
+pub struct Cloud(Arc<CloudInner>);
 
-struct Shared {
+struct CloudInner {
     http: Client,
     settings: Settings,
     tokens_url: Url,
-    /// Only held for moments.
-    known: Mutex<Known>,
-    /// Held by whoever gets a token, so that Keystone is not asked by all calls at once.
-    entering: tokio::sync::Mutex<()>,
+    /// Locked only briefly.
+    cache: Mutex<SessionCache>,
+    /// Held while a token is requested, so that concurrent calls do not all query Keystone.
+    login_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct Known {
+struct SessionCache {
     token: Option<Arc<Token>>,
     /// No renewal before this.
     renew_after: Option<Instant>,
@@ -106,8 +104,8 @@ impl fmt::Debug for Cloud {
     }
 }
 
-/// One call, before it is known where to.
-pub(crate) struct Ask {
+/// One API call, before its endpoint is resolved.
+pub(crate) struct ApiCall {
     service: Service,
     method: Method,
     path: Vec<String>,
@@ -118,48 +116,47 @@ pub(crate) struct Ask {
     doing: String,
 }
 
-impl Ask {
+impl ApiCall {
     /// `doing` says what the call is for: "attach VIF ... to node ...".
-    pub(crate) fn new(service: Service, method: Method, path: &[&str], doing: String) -> Ask {
+    pub(crate) fn new(service: Service, method: Method, path: &[&str], doing: String) -> ApiCall {
         let path = path.iter().map(|&part| part.to_owned()).collect();
         let (query, body, if_match) = (vec![], None, None);
-        Ask { service, method, path, query, body, if_match, as_service: false, doing }
+        ApiCall { service, method, path, query, body, if_match, as_service: false, doing }
     }
 
     pub(crate) fn doing(&self) -> &str {
         &self.doing
     }
 
-    pub(crate) fn query(mut self, key: &'static str, value: impl fmt::Display) -> Ask {
+    pub(crate) fn query(mut self, key: &'static str, value: impl fmt::Display) -> ApiCall {
         self.query.push((key, value.to_string()));
         self
     }
 
-    pub(crate) fn body(self, body: Value) -> Ask {
-        Ask { body: Some(body), ..self }
+    pub(crate) fn body(self, body: Value) -> ApiCall {
+        ApiCall { body: Some(body), ..self }
     }
 
-    /// Only if the object still is as it was when `condition` was read (RFC 9110, If-Match).
-    pub(crate) fn if_match(self, condition: String) -> Ask {
-        Ask { if_match: Some(condition), ..self }
+    /// Makes the call conditional on the object being unchanged since `condition` was read (RFC 9110, If-Match).
+    pub(crate) fn if_match(self, condition: String) -> ApiCall {
+        ApiCall { if_match: Some(condition), ..self }
     }
 
-    /// With a second token, as one service speaks to another: only those may detach a volume behind Nova's back
-    /// (OSSA-2023-003).
-    pub(crate) fn with_service_token(self) -> Ask {
-        Ask { as_service: true, ..self }
+    /// Adds a service token, as in calls between services: only those may detach a volume without going through Nova (OSSA-2023-003).
+    pub(crate) fn with_service_token(self) -> ApiCall {
+        ApiCall { as_service: true, ..self }
     }
 }
 
 impl Cloud {
-    /// A client of the cloud. Connects nowhere yet.
+    /// Creates a client of the cloud, without connecting.
     ///
     /// # Errors
     /// [`CallError::Unusable`] naming the setting.
     pub fn new(settings: Settings) -> Result<Cloud, CallError> {
-        let unusable = |why: String| CallError::Unusable {
+        let unusable = |reason: String| CallError::Unusable {
             doing: format!("cannot use the cloud at {}", settings.keystone),
-            why,
+            reason,
         };
         let mut tokens_url =
             Url::parse(&settings.keystone).map_err(|error| unusable(format!("keystone: {error}")))?;
@@ -171,7 +168,7 @@ impl Cloud {
         {
             return Err(unusable("keystone: use https://host:port/v3".to_owned()));
         }
-        may_speak_to(&tokens_url, settings.ca.is_some()).map_err(unusable)?;
+        check_scheme(&tokens_url, settings.ca.is_some()).map_err(unusable)?;
         let has_version = tokens_url.path_segments().is_some_and(|mut parts| parts.any(|part| part == "v3"));
         if let Ok(mut segments) = tokens_url.path_segments_mut() {
             segments.pop_if_empty();
@@ -182,8 +179,8 @@ impl Cloud {
         }
         let http =
             client(settings.ca.as_deref()).map_err(|error| unusable(vocabulary::causes(error.as_ref())))?;
-        let (known, entering) = (Mutex::default(), tokio::sync::Mutex::new(()));
-        Ok(Cloud(Arc::new(Shared { http, settings, tokens_url, known, entering })))
+        let (cache, login_lock) = (Mutex::default(), tokio::sync::Mutex::new(()));
+        Ok(Cloud(Arc::new(CloudInner { http, settings, tokens_url, cache, login_lock })))
     }
 
     pub fn baremetal(&self) -> Baremetal<'_> {
@@ -198,56 +195,56 @@ impl Cloud {
         Volumes::new(self)
     }
 
-    /// Enters if we are not in yet, and says as whom.
+    /// Logs in if needed, and returns the token's project and roles.
     ///
     /// # Errors
-    /// [`CallError`]; nothing is changed by it.
-    pub async fn admission(&self, deadline: Instant) -> Result<Admission, CallError> {
+    /// [`CallError`]; nothing has been changed.
+    pub async fn grant(&self, deadline: Instant) -> Result<TokenGrant, CallError> {
         let token = self.token(deadline).await?;
-        Ok(Admission { project: token.project.clone(), roles: token.roles.clone() })
+        Ok(TokenGrant { project: token.project.clone(), roles: token.roles.clone() })
     }
 
-    /// The token itself, renewed when it is time: for who has to show somebody else who they are.
+    /// Returns the token itself, renewed if due, for callers that authenticate to another service with it.
     ///
     /// # Errors
-    /// [`CallError`]; nothing is changed by it.
+    /// [`CallError`]; nothing has been changed.
     pub async fn own_token(&self, deadline: Instant) -> Result<Zeroizing<String>, CallError> {
         Ok(self.token(deadline).await?.secret.clone())
     }
 
-    /// What Keystone says of a token of somebody else's, without the catalog.
-    pub(crate) async fn look_up(
+    /// Returns Keystone's response about someone else's token, without the catalog.
+    pub(crate) async fn validate_token(
         &self,
         doing: &str,
-        shown: &Zeroizing<String>,
+        presented: &Zeroizing<String>,
         deadline: Instant,
     ) -> Result<Vec<u8>, CallError> {
         let mut url = self.0.tokens_url.clone();
         url.set_query(Some("nocatalog"));
-        let ask = async |ours: &Token| {
+        let call = async |ours: &Token| {
             let request = http::request(Method::GET, url.as_str()).header(header::ACCEPT, "application/json");
             let request = request.header("x-auth-token", secret(&ours.secret));
-            let request = request.header("x-subject-token", secret(shown)).body(Bytes::new());
+            let request = request.header("x-subject-token", secret(presented)).body(Bytes::new());
             exchange_about_secret(&self.0.http, doing, request, deadline.min(Instant::now() + READ_MAX)).await
         };
         let once = async || {
             let ours = self.token(deadline).await?;
-            match ask(&ours).await {
-                // It is ours that was not admitted.
-                Err(Failed { status: Some(StatusCode::UNAUTHORIZED), .. }) => {
+            match call(&ours).await {
+                // 401 means that our own token was rejected.
+                Err(ExchangeError { status: Some(StatusCode::UNAUTHORIZED), .. }) => {
                     self.forget(&ours);
-                    ask(&*self.token(deadline).await?).await
+                    call(&*self.token(deadline).await?).await
                 }
                 end => end,
             }
         };
-        patiently(deadline, once).await.map(|answer| answer.body).map_err(|failed| failed.error)
+        with_retries(deadline, once).await.map(|response| response.body).map_err(|failed| failed.error)
     }
 
-    /// Which version of its API is spoken with a service; `None`: it has none. Asked once.
+    /// Returns the negotiated API version of a service; `None` if it has no microversions. The result is cached.
     ///
     /// # Errors
-    /// [`CallError::Unusable`] if there is none that both know, naming both ranges.
+    /// [`CallError::Unusable`], naming both ranges, if there is no common version.
     pub async fn version(
         &self,
         service: Service,
@@ -262,15 +259,15 @@ impl Cloud {
         token: &Token,
         service: Service,
         deadline: Instant,
-    ) -> Result<Option<Microversion>, Failed> {
+    ) -> Result<Option<Microversion>, ExchangeError> {
         let Some(ours) = service.versions() else { return Ok(None) };
-        if let Some(known) = self.known().versions.get(&service) {
-            return Ok(Some(*known));
+        if let Some(cache) = self.cache().versions.get(&service) {
+            return Ok(Some(*cache));
         }
         let base = self.base(service, token)?;
         let url = service.version_document(&base);
         let doing = format!("query the API versions of the {service} ({url})");
-        let asked = patiently(deadline, || {
+        let requested = with_retries(deadline, || {
             let request =
                 http::request(Method::GET, url.as_str()).header("x-auth-token", secret(&token.secret));
             exchange(
@@ -281,85 +278,94 @@ impl Cloud {
                 deadline.min(Instant::now() + READ_MAX),
             )
         });
-        let body = asked.await.map_err(before_the_call)?.body;
-        let Some(theirs) = version::spoken(&body) else {
+        let body = requested.await.map_err(as_not_sent)?.body;
+        let Some(theirs) = version::supported(&body) else {
             return Err(CallError::Unusable {
                 doing,
-                why: "the response lists no versions; check the endpoint in the catalog".to_owned(),
+                reason: "the response lists no versions; check the endpoint in the catalog".to_owned(),
             }
             .into());
         };
         let Some(newest) = ours.newest_common(theirs) else {
-            let why = format!("it supports {theirs}, but one of {ours} is required");
-            return Err(CallError::Unusable { doing, why }.into());
+            let reason = format!("it supports {theirs}, but one of {ours} is required");
+            return Err(CallError::Unusable { doing, reason }.into());
         };
-        self.known().versions.insert(service, newest);
+        self.cache().versions.insert(service, newest);
         Ok(Some(newest))
     }
 
-    /// Reads something; tries again what failed in passing.
+    /// Sends a read, and retries transient failures.
     pub(crate) async fn read<T: DeserializeOwned>(
         &self,
-        ask: Ask,
+        call: ApiCall,
         deadline: Instant,
     ) -> Result<T, CallError> {
-        let answer = patiently(deadline, || self.once(&ask, None, deadline)).await;
-        parse(ask.doing, &answer.map_err(|failed| failed.error)?.body)
+        let response = with_retries(deadline, || self.once(&call, None, deadline)).await;
+        parse(call.doing, &response.map_err(|failed| failed.error)?.body)
     }
 
-    /// Changes something: sends it once, but again as long as another operation has the node's lock, and once more with a
-    /// new token. The permit is asked right before each time (R5).
+    /// Sends a change. It is repeated only while another operation holds the node's lock, and once with a new token. The permit is
+    /// checked right before each attempt (R5).
     pub(crate) async fn change(
         &self,
-        ask: Ask,
+        call: ApiCall,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), CallError> {
-        self.changed(&ask, permit, deadline).await.map(drop)
+        self.send_change(&call, permit, deadline).await.map(drop)
     }
 
-    /// The same for a change whose answer is wanted.
+    /// Like `change`, and parses the response.
     pub(crate) async fn change_for<T: DeserializeOwned>(
         &self,
-        ask: Ask,
+        call: ApiCall,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<T, CallError> {
-        let body = self.changed(&ask, permit, deadline).await?;
-        parse(ask.doing, &body)
+        let body = self.send_change(&call, permit, deadline).await?;
+        parse(call.doing, &body)
     }
 
-    async fn changed(&self, ask: &Ask, permit: &dyn Permit, deadline: Instant) -> Result<Vec<u8>, CallError> {
-        let (begun, mut pauses) = (Instant::now(), Pauses::until(deadline));
+    async fn send_change(
+        &self,
+        call: &ApiCall,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<Vec<u8>, CallError> {
+        let (begun, mut pauses) = (Instant::now(), RetryBackoff::until(deadline));
         loop {
             let sent = Instant::now();
-            let why = match self.once(ask, Some(permit), deadline).await.map_err(|failed| failed.error) {
-                Ok(answer) => return Ok(answer.body),
-                Err(CallError::Refused { no: No::Conflict, why, .. }) if is_locked(ask.service, &why) => why,
+            let reason = match self.once(call, Some(permit), deadline).await.map_err(|failed| failed.error) {
+                Ok(response) => return Ok(response.body),
+                Err(CallError::Refused { kind: RefusalKind::Conflict, reason: why, .. })
+                    if is_locked(call.service, &why) =>
+                {
+                    why
+                }
                 Err(error) => return Err(error),
             };
-            // Ironic itself waits for the lock before it says no. A try that the deadline would cut short teaches nothing,
-            // and leaves open whether it was carried out.
+            // Ironic itself waits for the lock before it refuses. Skip an attempt that the deadline would cut short: its outcome would
+            // be unknown.
             if !pauses.wait_and_leave(sent.elapsed()).await {
                 let waited = Millis(u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX));
-                return Err(CallError::Locked { doing: ask.doing.clone(), waited, why });
+                return Err(CallError::Locked { doing: call.doing.clone(), waited, reason });
             }
         }
     }
 
-    /// One exchange; a second with a new token if the first was not admitted.
+    /// Makes one exchange, and a second with a new token if the first was unauthorized.
     async fn once(
         &self,
-        ask: &Ask,
+        call: &ApiCall,
         permit: Option<&dyn Permit>,
         deadline: Instant,
-    ) -> Result<Answer, Failed> {
+    ) -> Result<SuccessResponse, ExchangeError> {
         let token = self.token(deadline).await?;
-        match self.send(ask, &token, permit, deadline).await {
-            Err(Failed { status: Some(StatusCode::UNAUTHORIZED), .. }) => {
+        match self.send(call, &token, permit, deadline).await {
+            Err(ExchangeError { status: Some(StatusCode::UNAUTHORIZED), .. }) => {
                 self.forget(&token);
                 let token = self.token(deadline).await?;
-                self.send(ask, &token, permit, deadline).await
+                self.send(call, &token, permit, deadline).await
             }
             end => end,
         }
@@ -367,40 +373,40 @@ impl Cloud {
 
     async fn send(
         &self,
-        ask: &Ask,
+        call: &ApiCall,
         token: &Token,
         permit: Option<&dyn Permit>,
         deadline: Instant,
-    ) -> Result<Answer, Failed> {
-        let version = self.version_with(token, ask.service, deadline).await?;
-        let url = self.url(ask, token)?;
+    ) -> Result<SuccessResponse, ExchangeError> {
+        let version = self.version_with(token, call.service, deadline).await?;
+        let url = self.url(call, token)?;
         let doing =
-            format!("{} ({} {}{})", ask.doing, ask.method, url.origin().ascii_serialization(), url.path());
-        let request = Self::request(ask, &url, token, version);
+            format!("{} ({} {}{})", call.doing, call.method, url.origin().ascii_serialization(), url.path());
+        let request = Self::request(call, &url, token, version);
         let limit = if permit.is_some() { CHANGE_MAX } else { READ_MAX };
         let end = exchange(&self.0.http, &doing, request, permit, deadline.min(Instant::now() + limit)).await;
-        if let Err(Failed { status: Some(StatusCode::NOT_ACCEPTABLE), .. }) = &end {
-            // The service was changed for an older one meanwhile: the next call asks again what it speaks.
-            self.known().versions.remove(&ask.service);
+        if let Err(ExchangeError { status: Some(StatusCode::NOT_ACCEPTABLE), .. }) = &end {
+            // The service was downgraded meanwhile, so the next call negotiates the version again.
+            self.cache().versions.remove(&call.service);
         }
         end
     }
 
-    fn request(ask: &Ask, url: &Url, token: &Token, version: Option<Microversion>) -> Request {
+    fn request(call: &ApiCall, url: &Url, token: &Token, version: Option<Microversion>) -> Request {
         let mut request =
-            http::request(ask.method.clone(), url.as_str()).header(header::ACCEPT, "application/json");
+            http::request(call.method.clone(), url.as_str()).header(header::ACCEPT, "application/json");
         request = request.header("x-auth-token", secret(&token.secret));
-        if ask.as_service {
+        if call.as_service {
             request = request.header("x-service-token", secret(&token.secret));
         }
         if let Some(version) = version {
-            let (name, value) = ask.service.version_header(version);
+            let (name, value) = call.service.version_header(version);
             request = request.header(name, value);
         }
-        if let Some(condition) = &ask.if_match {
+        if let Some(condition) = &call.if_match {
             request = request.header(header::IF_MATCH, condition);
         }
-        match &ask.body {
+        match &call.body {
             Some(body) => {
                 request.header(header::CONTENT_TYPE, "application/json").body(body.to_string().into())
             }
@@ -408,13 +414,13 @@ impl Cloud {
         }
     }
 
-    fn url(&self, ask: &Ask, token: &Token) -> Result<Url, CallError> {
-        let mut url = self.base(ask.service, token)?;
+    fn url(&self, call: &ApiCall, token: &Token) -> Result<Url, CallError> {
+        let mut url = self.base(call.service, token)?;
         if let Ok(mut segments) = url.path_segments_mut() {
-            segments.extend(&ask.path);
+            segments.extend(&call.path);
         }
-        if !ask.query.is_empty() {
-            url.query_pairs_mut().extend_pairs(&ask.query);
+        if !call.query.is_empty() {
+            url.query_pairs_mut().extend_pairs(&call.query);
         }
         Ok(url)
     }
@@ -422,88 +428,89 @@ impl Cloud {
     fn base(&self, service: Service, token: &Token) -> Result<Url, CallError> {
         let Settings { region, interface, ca, .. } = &self.0.settings;
         let found = token.catalog.find(service, region.as_deref(), *interface).and_then(|url| {
-            may_speak_to(&url, ca.is_some())?;
+            check_scheme(&url, ca.is_some())?;
             Ok(service.base(url))
         });
-        found.map_err(|why| CallError::Unusable { doing: format!("find the {service}"), why })
+        found.map_err(|reason| CallError::Unusable { doing: format!("find the {service}"), reason })
     }
 
     // ---- the token
 
-    /// A token that is good now; got, or renewed, if need be.
+    /// Returns a valid token, and obtains or renews it if needed.
     async fn token(&self, deadline: Instant) -> Result<Arc<Token>, CallError> {
-        if let Some(token) = self.held() {
+        if let Some(token) = self.cached_token() {
             if Instant::now() < token.renew
-                || self.known().renew_after.is_some_and(|time| Instant::now() < time)
+                || self.cache().renew_after.is_some_and(|time| Instant::now() < time)
             {
                 return Ok(token);
             }
-            // Whoever comes while another renews takes the old one, as does who cannot renew it.
-            let Ok(_entering) = self.0.entering.try_lock() else { return Ok(token) };
-            return match self.enter(deadline.min(Instant::now() + RENEW_MAX)).await {
+            // Use the old token while another call renews it, or if the renewal fails.
+            let Ok(_login_guard) = self.0.login_lock.try_lock() else { return Ok(token) };
+            return match self.log_in(deadline.min(Instant::now() + RENEW_MAX)).await {
                 Ok(new) => Ok(new),
                 Err(_) => {
-                    self.known().renew_after = Some(Instant::now() + RENEW_PAUSE);
+                    self.cache().renew_after = Some(Instant::now() + RENEW_PAUSE);
                     Ok(token)
                 }
             };
         }
-        let waiting = timeout_at(deadline, self.0.entering.lock()).await;
-        let Ok(_entering) = waiting else {
+        let waiting = timeout_at(deadline, self.0.login_lock.lock()).await;
+        let Ok(_login_guard) = waiting else {
             let source = "another request is still waiting for a token".into();
-            return Err(CallError::Unreachable { doing: self.entering(), source });
+            return Err(CallError::Unreachable { doing: self.login_description(), source });
         };
-        match self.held() {
+        match self.cached_token() {
             Some(token) => Ok(token),
-            None => self.enter(deadline).await,
+            None => self.log_in(deadline).await,
         }
     }
 
-    fn held(&self) -> Option<Arc<Token>> {
-        let token = self.known().token.clone();
+    fn cached_token(&self) -> Option<Arc<Token>> {
+        let token = self.cache().token.clone();
         token.filter(|token| Instant::now() < token.end)
     }
 
-    /// The service did not take it. Another call may have got a new one meanwhile.
+    /// Drops a token that a service has rejected, unless another call has already replaced it.
     fn forget(&self, refused: &Arc<Token>) {
-        let mut known = self.known();
-        if known.token.as_ref().is_some_and(|token| Arc::ptr_eq(token, refused)) {
-            known.token = None;
+        let mut cache = self.cache();
+        if cache.token.as_ref().is_some_and(|token| Arc::ptr_eq(token, refused)) {
+            cache.token = None;
         }
     }
 
-    async fn enter(&self, deadline: Instant) -> Result<Arc<Token>, CallError> {
-        let got = patiently(deadline, || self.ask_for_token(deadline)).await;
-        let token = Arc::new(got.map_err(|failed| before_the_call(failed).error)?);
-        let mut known = self.known();
-        known.token = Some(Arc::clone(&token));
-        known.renew_after = None;
+    async fn log_in(&self, deadline: Instant) -> Result<Arc<Token>, CallError> {
+        let got = with_retries(deadline, || self.request_token(deadline)).await;
+        let token = Arc::new(got.map_err(|failed| as_not_sent(failed).error)?);
+        let mut cache = self.cache();
+        cache.token = Some(Arc::clone(&token));
+        cache.renew_after = None;
         Ok(token)
     }
 
-    async fn ask_for_token(&self, deadline: Instant) -> Result<Token, Failed> {
-        let doing = self.entering();
-        let (asked, body) = (Instant::now(), Bytes::from_owner(self.0.settings.credentials.body()));
+    async fn request_token(&self, deadline: Instant) -> Result<Token, ExchangeError> {
+        let doing = self.login_description();
+        let (requested, body) = (Instant::now(), Bytes::from_owner(self.0.settings.credentials.body()));
         let request = http::request(Method::POST, self.0.tokens_url.as_str())
             .header(header::ACCEPT, "application/json");
         let request = request.header(header::CONTENT_TYPE, "application/json").body(body);
-        let answer = exchange(&self.0.http, &doing, request, None, deadline.min(asked + READ_MAX)).await?;
-        let unclear = |why: &str| CallError::Unclear { doing: doing.clone(), why: why.to_owned() };
-        let secret = answer.headers.get("x-subject-token").and_then(|value| value.to_str().ok());
+        let response =
+            exchange(&self.0.http, &doing, request, None, deadline.min(requested + READ_MAX)).await?;
+        let unclear = |reason: &str| CallError::Unclear { doing: doing.clone(), reason: reason.to_owned() };
+        let secret = response.headers.get("x-subject-token").and_then(|value| value.to_str().ok());
         let secret = Zeroizing::new(secret.ok_or_else(|| unclear("the response has no token"))?.to_owned());
-        Ok(Token::read(secret, &answer.body, asked).map_err(|why| unclear(&why))?)
+        Ok(Token::read(secret, &response.body, requested).map_err(|reason| unclear(&reason))?)
     }
 
-    fn entering(&self) -> String {
+    fn login_description(&self) -> String {
         format!("log in to Keystone ({})", self.0.tokens_url)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, SessionCache> {
+        self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Ironic has no code for it: 409 is sent for other conflicts, too (`NodeLocked` in ironic/common/exception.py).
-fn is_locked(service: Service, why: &str) -> bool {
-    service == Service::Baremetal && why.contains("is locked by host")
+/// Matches the message, because Ironic also sends 409 for other conflicts (`NodeLocked` in ironic/common/exception.py).
+fn is_locked(service: Service, reason: &str) -> bool {
+    service == Service::Baremetal && reason.contains("is locked by host")
 }

@@ -1,7 +1,7 @@
-//! Microversions: which of a service's many API versions is spoken.
+//! Microversions: negotiates which API version of a service is used.
 //!
-//! Why it exists: without one, services answer as they did ten years ago. We ask for the newest that both know and that was
-//! tried. What it never does: speak a version newer than the tried one, whose answers nobody has looked at.
+//! Without a microversion, services respond as they did ten years ago. We request the newest that both sides support, but never one
+//! newer than the tested version.
 
 use serde::Deserialize;
 use std::fmt;
@@ -36,19 +36,19 @@ impl FromStr for Microversion {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Range {
+pub(crate) struct VersionRange {
     pub(crate) min: Microversion,
     pub(crate) max: Microversion,
 }
 
-impl Range {
-    pub(crate) fn newest_common(self, other: Range) -> Option<Microversion> {
+impl VersionRange {
+    pub(crate) fn newest_common(self, other: VersionRange) -> Option<Microversion> {
         let newest = self.max.min(other.max);
         (newest >= self.min && newest >= other.min).then_some(newest)
     }
 }
 
-impl fmt::Display for Range {
+impl fmt::Display for VersionRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} to {}", self.min, self.max)
     }
@@ -57,25 +57,27 @@ impl fmt::Display for Range {
 /// A service's root document. Ironic has one `version`, Cinder a list of them; older major versions there have an empty
 /// `version`.
 #[derive(Deserialize)]
-struct Document {
-    version: Option<Entry>,
+struct VersionDocument {
+    version: Option<VersionEntry>,
     #[serde(default)]
-    versions: Vec<Entry>,
+    versions: Vec<VersionEntry>,
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct VersionEntry {
     #[serde(default)]
     min_version: String,
     #[serde(default)]
     version: String,
 }
 
-/// What a service speaks, from its root document.
-pub(crate) fn spoken(body: &[u8]) -> Option<Range> {
-    let document: Document = serde_json::from_slice(body).ok()?;
+/// Parses a service's supported range from its root document.
+pub(crate) fn supported(body: &[u8]) -> Option<VersionRange> {
+    let document: VersionDocument = serde_json::from_slice(body).ok()?;
     let mut entries = document.version.into_iter().chain(document.versions);
-    entries.find_map(|it| Some(Range { min: it.min_version.parse().ok()?, max: it.version.parse().ok()? }))
+    entries.find_map(|it| {
+        Some(VersionRange { min: it.min_version.parse().ok()?, max: it.version.parse().ok()? })
+    })
 }
 
 #[cfg(test)]
@@ -84,7 +86,8 @@ mod tests {
 
     #[test]
     fn the_newest_that_both_have_is_spoken() {
-        let range = |min: &str, max: &str| Range { min: min.parse().unwrap(), max: max.parse().unwrap() };
+        let range =
+            |min: &str, max: &str| VersionRange { min: min.parse().unwrap(), max: max.parse().unwrap() };
         let ours = range("1.65", "1.99");
         for (theirs, common) in [
             (range("1.1", "1.115"), Some("1.99")),
@@ -104,10 +107,10 @@ mod tests {
     #[test]
     fn both_root_documents_are_read() {
         let ironic = br#"{"id": "v1", "version": {"id": "v1", "status": "CURRENT", "min_version": "1.1", "version": "1.115"}}"#;
-        assert_eq!(spoken(ironic).unwrap().to_string(), "1.1 to 1.115");
+        assert_eq!(supported(ironic).unwrap().to_string(), "1.1 to 1.115");
         let cinder = br#"{"versions": [{"id": "v2.0", "version": "", "min_version": ""}, {"id": "v3.0", "min_version": "3.0", "version": "3.71"}]}"#;
-        assert_eq!(spoken(cinder).unwrap().to_string(), "3.0 to 3.71");
-        assert_eq!(spoken(b"{}"), None);
-        assert_eq!(spoken(b"<html>"), None);
+        assert_eq!(supported(cinder).unwrap().to_string(), "3.0 to 3.71");
+        assert_eq!(supported(b"{}"), None);
+        assert_eq!(supported(b"<html>"), None);
     }
 }

@@ -1,13 +1,13 @@
-//! Cinder: volumes, who has a right to them (attachments), and snapshots.
+//! Cinder: volumes, access to them (attachments), and snapshots.
 //!
-//! Why it exists: only Cinder can ask its storage to take a right away, and it refuses a second attachment of a volume that only
-//! one may have. What it never does: show storage's secrets (CHAP), or reset a volume's state in the database.
+//! Only Cinder can make its storage revoke access, and it refuses a second attachment of a volume that is not multiattach. This module
+//! never reveals the storage's secrets (CHAP) or resets a volume's state in the database.
 
 use crate::baremetal::VolumeConnector;
 use crate::catalog::Service;
 use crate::error::CallError;
 use crate::ids::{AttachmentId, NodeUuid, SnapshotId, VolumeId};
-use crate::session::{Ask, Cloud};
+use crate::session::{ApiCall, Cloud};
 use crate::version::Microversion;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use vocabulary::{Chap, Permit};
 
-/// From this API version on `force` is a word of the past (`SNAPSHOT_IN_USE` in cinder/api/microversions.py).
-const IN_USE_BY_ITSELF: Microversion = Microversion::new(3, 66);
+/// From this API version on, a snapshot of an in-use volume needs no `force` (`SNAPSHOT_IN_USE` in cinder/api/microversions.py).
+const SNAPSHOT_WITHOUT_FORCE: Microversion = Microversion::new(3, 66);
 
 /// Cinder's calls.
 #[derive(Clone, Copy, Debug)]
@@ -31,11 +31,11 @@ pub struct Volume {
     pub status: VolumeState,
     /// Its size in GiB.
     pub size: u64,
-    /// True if several nodes may have it at once.
+    /// True if several nodes may attach it at once.
     #[serde(default)]
     pub multiattach: bool,
     pub volume_type: Option<String>,
-    /// Notes of whoever uses it; Ironic notes its nodes there.
+    /// User-defined metadata; Ironic records its nodes there.
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
     /// ISO 8601 in UTC, so it sorts as text.
@@ -64,20 +64,20 @@ pub enum VolumeState {
     Creating,
     Reverting,
     Error,
-    /// Any other, or a word that is newer than this program.
+    /// Any other state, including ones newer than this program.
     #[serde(untagged)]
     Other(String),
 }
 
-/// A right to a volume.
+/// One client's access to a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Attachment {
     pub id: AttachmentId,
     pub volume_id: VolumeId,
     pub status: AttachmentState,
-    /// Whose it is, in the words of whoever made it.
+    /// The instance that it belongs to, as set by its creator.
     pub instance: Option<String>,
-    /// Where the volume is found, once it is connected over iSCSI. Its secrets, if it has some, are not read.
+    /// The volume's target, once it is connected over iSCSI. Its secrets, if any, are not read.
     #[serde(default, rename = "connection_info", deserialize_with = "target")]
     pub target: Option<IscsiTarget>,
 }
@@ -87,11 +87,11 @@ pub struct Attachment {
 pub enum AttachmentState {
     /// Nothing is connected yet.
     Reserved,
-    /// Storage has given the right; whoever has it did not say yet that it works.
+    /// The storage has granted access, but the client has not completed the attachment yet.
     Attaching,
     Attached,
     Detaching,
-    /// Any other, or a word that is newer than this program.
+    /// Any other state, including ones newer than this program.
     #[serde(untagged)]
     Other(String),
 }
@@ -105,7 +105,7 @@ pub struct IscsiTarget {
 }
 
 impl IscsiTarget {
-    /// The one path, or the first of several. Pure gives only the lists, and so does 3PAR to a multipath connector
+    /// Reads the only path, or the first of several. Pure returns only the lists, and so does 3PAR for a multipath connector
     /// (cinder/volume/drivers/pure.py, hpe/hpe_3par_iscsi.py).
     fn of(info: &Value) -> Option<IscsiTarget> {
         let path = |end: &str| {
@@ -123,12 +123,12 @@ fn target<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Is
     Ok(IscsiTarget::of(&Value::deserialize(deserializer)?))
 }
 
-/// Who is to get a right, in the words of storage.
+/// Identifies to the storage the host that is to get access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Connector {
     /// The name of its iSCSI initiator.
     pub initiator: String,
-    /// The node's name, for people.
+    /// The node's human-readable name.
     pub host: String,
     /// Its address in the storage network.
     pub ip: String,
@@ -138,10 +138,10 @@ pub struct Connector {
     pub os_type: String,
 }
 
-/// A node as storage knows it from Ironic: what that makes of the node's volume connectors when it attaches a volume
-/// (`_generate_connector` in ironic/drivers/modules/storage/cinder.py).
+/// The connector that Ironic builds from a node's volume connectors when it attaches a volume (`_generate_connector` in
+/// ironic/drivers/modules/storage/cinder.py).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Peer {
+pub struct IronicConnector {
     host: NodeUuid,
     #[serde(skip_serializing_if = "Option::is_none")]
     initiator: Option<String>,
@@ -155,9 +155,9 @@ pub struct Peer {
     multipath: bool,
 }
 
-impl Peer {
-    /// The node with these connectors, of which the first of a kind counts; `None` without a name by which storage could know it.
-    pub fn new(node: &NodeUuid, connectors: &[VolumeConnector]) -> Option<Peer> {
+impl IronicConnector {
+    /// Builds it from the node's connectors, using the first IQN and IP; `None` if there is no IQN, WWPN or WWNN.
+    pub fn new(node: &NodeUuid, connectors: &[VolumeConnector]) -> Option<IronicConnector> {
         let all = |kind: &str| {
             let its = connectors.iter().filter(|it| it.kind.contains(kind));
             its.map(|it| it.connector_id.clone()).collect::<Vec<_>>()
@@ -166,7 +166,7 @@ impl Peer {
         let (initiator, ip, wwpns, wwnns) = (first("iqn"), first("ip"), all("wwpn"), all("wwnn"));
         let is_known = initiator.is_some() || !wwpns.is_empty() || !wwnns.is_empty();
         let (host, multipath) = (node.clone(), connectors.len() > 1);
-        is_known.then_some(Peer { host, initiator, ip, wwpns, wwnns, multipath })
+        is_known.then_some(IronicConnector { host, initiator, ip, wwpns, wwnns, multipath })
     }
 }
 
@@ -191,7 +191,7 @@ pub enum SnapshotState {
     Available,
     Deleting,
     Error,
-    /// Any other, or a word that is newer than this program.
+    /// Any other state, including ones newer than this program.
     #[serde(untagged)]
     Other(String),
 }
@@ -221,8 +221,8 @@ impl<'a> Volumes<'a> {
     /// # Errors
     /// [`CallError`].
     pub async fn volume(&self, volume: &VolumeId, deadline: Instant) -> Result<Volume, CallError> {
-        let ask = ask(Method::GET, &["volumes", volume.as_str()], format!("read volume {volume}"));
-        self.0.read(ask, deadline).await.map(|it: OneVolume| it.volume)
+        let call = new_call(Method::GET, &["volumes", volume.as_str()], format!("read volume {volume}"));
+        self.0.read(call, deadline).await.map(|it: OneVolume| it.volume)
     }
 
     /// Reads our own project's volumes of this name.
@@ -231,14 +231,15 @@ impl<'a> Volumes<'a> {
     /// [`CallError`].
     pub async fn named(&self, name: &str, deadline: Instant) -> Result<Vec<Volume>, CallError> {
         #[derive(Deserialize)]
-        struct List {
+        struct VolumeList {
             volumes: Vec<Volume>,
         }
-        let ask = ask(Method::GET, &["volumes", "detail"], format!("look for volume {name}"));
-        self.0.read(ask.query("name", name), deadline).await.map(|it: List| it.volumes)
+        let call = new_call(Method::GET, &["volumes", "detail"], format!("look for volume {name}"));
+        self.0.read(call.query("name", name), deadline).await.map(|it: VolumeList| it.volumes)
     }
 
-    /// Asks for an empty volume of the project's default type. `Ok`: it is being made. Cinder makes two of one name: look before.
+    /// Requests an empty volume of the project's default type. `Ok` means that it is being created. Cinder allows duplicate names, so
+    /// check first.
     ///
     /// # Errors
     /// [`CallError`].
@@ -251,15 +252,15 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<Volume, CallError> {
         let body = json!({ "volume": { "name": name, "size": gib, "metadata": { key: value } } });
-        let ask = ask(Method::POST, &["volumes"], format!("create volume {name}")).body(body);
-        self.0.change_for(ask, permit, deadline).await.map(|it: OneVolume| it.volume)
+        let call = new_call(Method::POST, &["volumes"], format!("create volume {name}")).body(body);
+        self.0.change_for(call, permit, deadline).await.map(|it: OneVolume| it.volume)
     }
 
     /// Sets one key of a volume's metadata.
     ///
     /// # Errors
     /// [`CallError`].
-    pub async fn note(
+    pub async fn set_metadata(
         &self,
         volume: &VolumeId,
         (key, value): (&str, &str),
@@ -267,13 +268,13 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("set {key} of volume {volume}");
-        let ask = ask(Method::POST, &["volumes", volume.as_str(), "metadata"], doing);
-        self.0.change(ask.body(json!({ "metadata": { key: value } })), permit, deadline).await
+        let call = new_call(Method::POST, &["volumes", volume.as_str(), "metadata"], doing);
+        self.0.change(call.body(json!({ "metadata": { key: value } })), permit, deadline).await
     }
 
     // ---- attachments
 
-    /// Reads who has a right to a volume. The list has no targets.
+    /// Lists a volume's attachments, without their targets.
     ///
     /// # Errors
     /// [`CallError`].
@@ -283,12 +284,12 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<Vec<Attachment>, CallError> {
         #[derive(Deserialize)]
-        struct List {
+        struct AttachmentList {
             attachments: Vec<Attachment>,
         }
-        let ask = ask(Method::GET, &["attachments"], format!("list attachments of volume {volume}"));
-        let ask = ask.query("volume_id", volume).query("all_tenants", 1);
-        self.0.read(ask, deadline).await.map(|it: List| it.attachments)
+        let call = new_call(Method::GET, &["attachments"], format!("list attachments of volume {volume}"));
+        let call = call.query("volume_id", volume).query("all_tenants", 1);
+        self.0.read(call, deadline).await.map(|it: AttachmentList| it.attachments)
     }
 
     /// Reads one attachment.
@@ -309,11 +310,14 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<T, CallError> {
         self.0
-            .read(ask(Method::GET, &["attachments", id.as_str()], format!("read attachment {id}")), deadline)
+            .read(
+                new_call(Method::GET, &["attachments", id.as_str()], format!("read attachment {id}")),
+                deadline,
+            )
             .await
     }
 
-    /// Reads where an attachment leads, with the secret for it. `None` unless it is connected over iSCSI.
+    /// Reads an attachment's target and CHAP secret. `None` unless it is connected over iSCSI.
     ///
     /// # Errors
     /// [`CallError`].
@@ -323,19 +327,19 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<Option<(IscsiTarget, Option<Chap>)>, CallError> {
         // Untyped, or the error for a wrong type would quote the secret.
-        let answer: Value = self.read_attachment(attachment, deadline).await?;
-        let Some(info) = answer.pointer("/attachment/connection_info") else { return Ok(None) };
+        let response: Value = self.read_attachment(attachment, deadline).await?;
+        let Some(info) = response.pointer("/attachment/connection_info") else { return Ok(None) };
         let text = |key| Some(info.get(key)?.as_str()?.to_owned());
         let chap =
             text("auth_username").zip(text("auth_password")).map(|(user, secret)| Chap { user, secret });
         Ok(IscsiTarget::of(info).map(|target| (target, chap)))
     }
 
-    /// Reserves a volume, and with a connector also connects it. `instance` is whose it is to be, a UUID: for Cinder a server of
-    /// Nova, which then only a service may detach.
+    /// Reserves a volume, and with a connector also connects it. `instance` is the owner's UUID. Cinder treats it as a Nova server, so
+    /// only a service may then detach the volume.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Other`]`(400)` if somebody has the volume and only one may.
+    /// [`CallError`]; [`crate::RefusalKind::Other`]`(400)` if the volume is already attached and is not multiattach.
     pub async fn create_attachment(
         &self,
         volume: &VolumeId,
@@ -345,20 +349,21 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<Attachment, CallError> {
         #[derive(Serialize)]
-        struct Wish<'a> {
+        struct AttachmentSpec<'a> {
             volume_uuid: &'a VolumeId,
             #[serde(skip_serializing_if = "Option::is_none")]
             instance_uuid: Option<&'a str>,
             #[serde(skip_serializing_if = "Option::is_none")]
             connector: Option<&'a Connector>,
         }
-        let wish = Wish { volume_uuid: volume, instance_uuid: instance, connector };
-        let ask = ask(Method::POST, &["attachments"], format!("attach volume {volume}"));
-        let made = self.0.change_for(ask.body(json!({ "attachment": wish })), permit, deadline);
+        let spec = AttachmentSpec { volume_uuid: volume, instance_uuid: instance, connector };
+        let call = new_call(Method::POST, &["attachments"], format!("attach volume {volume}"));
+        let made = self.0.change_for(call.body(json!({ "attachment": spec })), permit, deadline);
         made.await.map(|it: OneAttachment| it.attachment)
     }
 
-    /// Connects a reserved volume: storage gives the right to a [`Connector`] or [`Peer`], and the answer has the target.
+    /// Connects a reserved volume: the storage grants access to a [`Connector`] or [`IronicConnector`], and the response has the
+    /// target.
     ///
     /// # Errors
     /// [`CallError`].
@@ -370,16 +375,16 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<Attachment, CallError> {
         let doing = format!("connect attachment {attachment}");
-        let ask = ask(Method::PUT, &["attachments", attachment.as_str()], doing);
+        let call = new_call(Method::PUT, &["attachments", attachment.as_str()], doing);
         let made = self.0.change_for(
-            ask.body(json!({ "attachment": { "connector": connector } })),
+            call.body(json!({ "attachment": { "connector": connector } })),
             permit,
             deadline,
         );
         made.await.map(|it: OneAttachment| it.attachment)
     }
 
-    /// Notes that a connected volume works: it is in use from then on.
+    /// Completes an attachment, which marks the volume as in use.
     ///
     /// # Errors
     /// [`CallError`].
@@ -390,11 +395,12 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("complete attachment {attachment}");
-        let ask = ask(Method::POST, &["attachments", attachment.as_str(), "action"], doing);
-        self.0.change(ask.body(json!({ "os-complete": {} })), permit, deadline).await
+        let call = new_call(Method::POST, &["attachments", attachment.as_str(), "action"], doing);
+        self.0.change(call.body(json!({ "os-complete": {} })), permit, deadline).await
     }
 
-    /// Deletes an attachment; storage is told only if Cinder has recorded a connector for it. Goes out as from a service, or Cinder would ask Nova first.
+    /// Deletes an attachment; the storage is notified only if Cinder has recorded a connector for it. Sent with a service token, or
+    /// Cinder would check with Nova first.
     ///
     /// # Errors
     /// [`CallError`].
@@ -405,12 +411,13 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("delete attachment {attachment}");
-        let ask = ask(Method::DELETE, &["attachments", attachment.as_str()], doing).with_service_token();
-        self.0.change(ask, permit, deadline).await
+        let call =
+            new_call(Method::DELETE, &["attachments", attachment.as_str()], doing).with_service_token();
+        self.0.change(call, permit, deadline).await
     }
 
-    /// Removes the volume's export, which ends the sessions of *all* its users, and then the attachment. If the attachment is gone
-    /// already the export stays, so a late copy does no harm (`detach_volume` in cinder/volume/manager.py).
+    /// Removes the volume's export, which ends the sessions of *all* its users, and then the attachment. If the attachment is already
+    /// gone the export stays, so a late duplicate request does no harm (`detach_volume` in cinder/volume/manager.py).
     ///
     /// # Errors
     /// [`CallError`].
@@ -421,13 +428,13 @@ impl<'a> Volumes<'a> {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let Attachment { id, volume_id, .. } = attachment;
-        let ask = ask(
+        let call = new_call(
             Method::POST,
             &["volumes", volume_id.as_str(), "action"],
             format!("detach volume {volume_id}"),
         );
-        let ask = ask.body(json!({ "os-detach": { "attachment_id": id } })).with_service_token();
-        self.0.change(ask, permit, deadline).await
+        let call = call.body(json!({ "os-detach": { "attachment_id": id } })).with_service_token();
+        self.0.change(call, permit, deadline).await
     }
 
     /// Asks the volume's driver to withdraw one node's access, whatever Cinder has recorded; may be repeated. Some drivers do
@@ -438,15 +445,16 @@ impl<'a> Volumes<'a> {
     pub async fn end_connection(
         &self,
         volume: &VolumeId,
-        peer: &Peer,
+        peer: &IronicConnector,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("terminate the connection of {} to volume {volume}", peer.host);
         let body = json!({ "os-terminate_connection": { "connector": peer } });
-        let ask =
-            ask(Method::POST, &["volumes", volume.as_str(), "action"], doing).body(body).with_service_token();
-        self.0.change(ask, permit, deadline).await
+        let call = new_call(Method::POST, &["volumes", volume.as_str(), "action"], doing)
+            .body(body)
+            .with_service_token();
+        self.0.change(call, permit, deadline).await
     }
 
     // ---- snapshots
@@ -457,16 +465,17 @@ impl<'a> Volumes<'a> {
     /// [`CallError`].
     pub async fn snapshots(&self, volume: &VolumeId, deadline: Instant) -> Result<Vec<Snapshot>, CallError> {
         #[derive(Deserialize)]
-        struct List {
+        struct SnapshotList {
             snapshots: Vec<Snapshot>,
         }
-        let ask = ask(Method::GET, &["snapshots", "detail"], format!("list snapshots of volume {volume}"));
-        let ask = ask.query("volume_id", volume).query("all_tenants", 1);
-        self.0.read(ask, deadline).await.map(|it: List| it.snapshots)
+        let call =
+            new_call(Method::GET, &["snapshots", "detail"], format!("list snapshots of volume {volume}"));
+        let call = call.query("volume_id", volume).query("all_tenants", 1);
+        self.0.read(call, deadline).await.map(|it: SnapshotList| it.snapshots)
     }
 
-    /// Asks for a snapshot of a volume. `Ok`: it is being made. Cinder makes two of one name, and from API version 3.66 on also
-    /// of a volume that somebody writes to: look before. With `in_use` that is wanted, and said to older ones, too.
+    /// Requests a snapshot of a volume. `Ok` means that it is being created. Check first: Cinder allows duplicate names, and from API
+    /// version 3.66 on also snapshots a volume that is in use. `in_use` allows the latter on older versions too.
     ///
     /// # Errors
     /// [`CallError`].
@@ -478,17 +487,18 @@ impl<'a> Volumes<'a> {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<Snapshot, CallError> {
-        let ask = ask(Method::POST, &["snapshots"], format!("create snapshot {name} of volume {volume}"));
-        let spoken = self.0.version(Service::BlockStorage, deadline).await?;
-        let wish = match in_use && spoken.is_some_and(|spoken| spoken < IN_USE_BY_ITSELF) {
+        let call =
+            new_call(Method::POST, &["snapshots"], format!("create snapshot {name} of volume {volume}"));
+        let version = self.0.version(Service::BlockStorage, deadline).await?;
+        let spec = match in_use && version.is_some_and(|version| version < SNAPSHOT_WITHOUT_FORCE) {
             true => json!({ "volume_id": volume, "name": name, "force": true }),
             false => json!({ "volume_id": volume, "name": name }),
         };
-        let body = json!({ "snapshot": wish });
-        self.0.change_for(ask.body(body), permit, deadline).await.map(|it: OneSnapshot| it.snapshot)
+        let body = json!({ "snapshot": spec });
+        self.0.change_for(call.body(body), permit, deadline).await.map(|it: OneSnapshot| it.snapshot)
     }
 
-    /// Asks for a volume to go back to its newest snapshot. `Ok`: it is `reverting`. Refused unless it is `available`
+    /// Requests a revert of a volume to its newest snapshot. `Ok` means that it is `reverting`. Refused unless it is `available`
     /// (`revert_to_snapshot` in cinder/volume/api.py).
     ///
     /// # Errors
@@ -501,11 +511,11 @@ impl<'a> Volumes<'a> {
     ) -> Result<(), CallError> {
         let Snapshot { id, volume_id, .. } = to;
         let doing = format!("revert volume {volume_id} to snapshot {id}");
-        let ask = ask(Method::POST, &["volumes", volume_id.as_str(), "action"], doing);
-        self.0.change(ask.body(json!({ "revert": { "snapshot_id": id } })), permit, deadline).await
+        let call = new_call(Method::POST, &["volumes", volume_id.as_str(), "action"], doing);
+        self.0.change(call.body(json!({ "revert": { "snapshot_id": id } })), permit, deadline).await
     }
 
-    /// Asks for a snapshot's end. `Ok`: it is being deleted.
+    /// Requests the deletion of a snapshot. `Ok` means that it is being deleted.
     ///
     /// # Errors
     /// [`CallError`].
@@ -515,14 +525,17 @@ impl<'a> Volumes<'a> {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), CallError> {
-        let ask =
-            ask(Method::DELETE, &["snapshots", snapshot.as_str()], format!("delete snapshot {snapshot}"));
-        self.0.change(ask, permit, deadline).await
+        let call = new_call(
+            Method::DELETE,
+            &["snapshots", snapshot.as_str()],
+            format!("delete snapshot {snapshot}"),
+        );
+        self.0.change(call, permit, deadline).await
     }
 }
 
-fn ask(method: Method, path: &[&str], doing: String) -> Ask {
-    Ask::new(Service::BlockStorage, method, path, doing)
+fn new_call(method: Method, path: &[&str], doing: String) -> ApiCall {
+    ApiCall::new(Service::BlockStorage, method, path, doing)
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ fn documents(nodes: std::ops::Range<usize>) -> Documents {
 fn healthy(nodes: usize) -> ClusterState {
     let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
     for first in (0..nodes).step_by(OBJECTS_MAX) {
-        let command = Command::Describe(Box::new(documents(first..nodes.min(first + OBJECTS_MAX))));
+        let command = Command::ApplyInventory(Box::new(documents(first..nodes.min(first + OBJECTS_MAX))));
         let mut part = ClusterState::default();
         part.apply(LogIndex(0), &Proposal { at: Wall(0), by: String::new(), command }).expect("an inventory");
         state.nodes.extend(part.nodes.iter().map(|(name, it)| (name.clone(), it.clone())));
@@ -81,7 +81,7 @@ impl Member {
         member.input(Input::Voters([1, 2, 3].map(MemberId).into()));
         member.input(Input::Installed(Box::new(state.clone())));
         for node in state.nodes.keys().cloned() {
-            let change = watch::Change::Heard { boot: BootId(1), epoch: Epoch(1) };
+            let change = watch::WatchChange::Alive { boot: BootId(1), epoch: Epoch(1) };
             member.input(Input::Changed { node, change });
         }
         member.now += 5_000;
@@ -114,7 +114,7 @@ impl Member {
         let active =
             state.nodes.values_mut().filter(|record| matches!(record.state, NodeState::Active { .. }));
         for record in active.take(nodes) {
-            let change = watch::Change::Silent { since: Mono(0) };
+            let change = watch::WatchChange::Silent { since: Mono(0) };
             self.input(Input::Changed { node: record.node.name.clone(), change });
             record.verdict = Verdict::Failed(Cause::Silent);
         }
@@ -139,8 +139,8 @@ fn round(members: &mut [Member; 3], input: impl Fn() -> Input) -> bool {
                 Output::Broadcast(report) => {
                     queue.extend([1, 2].map(|next| ((to + next) % 3, Input::Report(report.clone()))));
                 }
-                Output::Ask(Ask { node, .. }) => {
-                    queue.push_back((to, Input::Asked { node, answers: Ok(false) }));
+                Output::Probe(ProbeRequest { node, .. }) => {
+                    queue.push_back((to, Input::ProbeDone { node, answers: Ok(false) }));
                 }
                 Output::Propose { command: Command::Lead { step, .. }, .. } => {
                     judged |= matches!(step, Step::Judge { verdict: Verdict::Failed(_), .. });
@@ -170,7 +170,7 @@ fn detection(state: &ClusterState) {
     let mut nodes = state.instances.values().map(|record| &record.node);
     let silence = median(|| {
         let (node, since) = (nodes.next().expect("a node"), Mono(members[0].now - 500));
-        let silent = || Input::Changed { node: node.clone(), change: watch::Change::Silent { since } };
+        let silent = || Input::Changed { node: node.clone(), change: watch::WatchChange::Silent { since } };
         timed(|| assert!(round(&mut members, silent), "{node} is not judged"))
     });
     println!("silence to verdict      {silence:?}");

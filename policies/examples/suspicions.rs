@@ -6,7 +6,7 @@
 #![allow(clippy::print_stdout, reason = "a benchmark prints")]
 #![allow(clippy::cast_precision_loss, reason = "milliseconds of years fit a double")]
 
-use policies::watch::{Limits, Slot, Watch};
+use policies::watch::{Watch, WatchLimits, WatchSlot};
 use policies::*;
 
 const DAY: u64 = 86_400_000;
@@ -41,14 +41,14 @@ fn suspicions(suspect_after: Millis, (_, loss, burst, stalls): Model, days: u64)
     let mut is_stalled = outages(2, DAY as f64 / stalls, pareto);
     let (mut watch, mut silences) = (Watch::new(Mono(0)), vec![]);
     watch.enroll(
-        Slot(0),
-        Limits { suspect_after, write_stale_after: Millis(u64::MAX), paths_min: 1 },
+        WatchSlot(0),
+        WatchLimits { suspect_after, write_stale_after: Millis(u64::MAX), paths_min: 1 },
         Mono(0),
     );
-    let beat = Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: None, last_gasp: None };
+    let beat = Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: None, down_report: None };
     for now in (0..days * DAY).step_by(INTERVAL).filter(|now| !is_lost(*now) && !is_stalled(*now)) {
         watch.tick(Mono(now), &mut silences);
-        watch.beat(Slot(0), Mono(now), &beat);
+        watch.beat(WatchSlot(0), Mono(now), &beat);
     }
     silences.len() as u64
 }

@@ -1,22 +1,22 @@
 //! Who may use the API: the cluster's users, the revoked credentials of other kinds, invitations and join codes.
 //!
-//! It holds no secret: a token and a certificate are known by their hashes.
+//! This state holds no secrets: tokens and certificates are stored as hashes.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use vocabulary::{Level, MemberId, Millis, NodeId, TenantId, UserId, Wall};
 
-/// Users, and also revoked names. Each request with a token is compared with all users.
+/// Maximum number of users, and of revoked names. Each request with a token is compared with all users.
 pub const USERS_MAX: usize = 1000;
 /// Anybody who sees a join code can use it, so it must not last long.
 pub const JOIN_CODE_TTL_MAX: Millis = Millis::secs(24 * 3600);
-/// How long before its end a user's expiry is reported. `HaUserExpiring` in docs/alerts.yml uses the same.
+/// How far in advance a user's expiry is reported. `HaUserExpiring` in docs/alerts.yml uses the same value.
 const WARN_BEFORE: Millis = Millis(7 * 86_400_000);
-/// Access for less than this is meant to end, so its end is not reported.
-const LASTING_MIN: Millis = Millis(30 * 86_400_000);
+/// Access granted for less than this is temporary on purpose, so its expiry is not reported.
+const LONG_TERM_MIN: Millis = Millis(30 * 86_400_000);
 
-/// Each role may do all that the ones before it may.
+/// Each role includes the permissions of the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -37,7 +37,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// By its hash, in hexadecimal.
+/// A credential, identified by its hash in hexadecimal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Credential {
@@ -54,19 +54,19 @@ pub struct User {
     /// Who last added or changed the user, and when.
     pub by: String,
     pub at: Wall,
-    /// When its access ends.
+    /// When the user's access expires.
     pub until: Option<Wall>,
 }
 
 impl User {
-    /// When its access ends, if that may come as a surprise.
-    pub fn lasting_until(&self) -> Option<Wall> {
-        self.until.filter(|until| until.since(self.at) >= LASTING_MIN)
+    /// The expiry time of long-term access, whose end may come as a surprise.
+    pub fn long_term_expiry(&self) -> Option<Wall> {
+        self.until.filter(|until| until.since(self.at) >= LONG_TERM_MIN)
     }
 
-    /// The same, if that is near or past: the problem is not resolved when the access ends.
+    /// Like `long_term_expiry`, but only if the expiry is near or past: expiring does not resolve the problem.
     pub fn expiry_to_report(&self, now: Wall) -> Option<Wall> {
-        self.lasting_until().filter(|until| until.since(now) < WARN_BEFORE)
+        self.long_term_expiry().filter(|until| until.since(now) < WARN_BEFORE)
     }
 }
 
@@ -91,9 +91,9 @@ pub struct JoinCode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     pub users: BTreeMap<UserId, User>,
-    /// Names of certificates from the CA and of tokens in files, as the event log has them.
+    /// Revoked names of CA-issued certificates and of tokens in files, as they appear in the event log.
     pub revoked: BTreeSet<String>,
-    /// Part of every web session's seal. A former member has the sealing key, but not this.
+    /// Used to seal every web session. A former member has the sealing key, but not this salt.
     pub session_salt: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub invitations: BTreeMap<MemberId, Invitation>,
@@ -102,7 +102,7 @@ pub struct Access {
     pub withdrawn: BTreeSet<MemberId>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub join_codes: Vec<JoinCode>,
-    /// Until then, a join code may be from before level 3, which is the first to record them.
+    /// Until this time, an unrecorded join code may be valid: codes are recorded only from level 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrecorded_codes_until: Option<Wall>,
 }
@@ -122,7 +122,7 @@ pub enum AccessChange {
 }
 
 impl AccessChange {
-    pub(crate) fn needs(&self) -> Level {
+    pub(crate) fn required_level(&self) -> Level {
         match self {
             AccessChange::Add { .. }
             | AccessChange::Set { .. }
@@ -142,8 +142,8 @@ impl Access {
         *self == Access::default()
     }
 
-    /// Whose credential this is, even if it has expired.
-    pub fn holder(&self, credential: &Credential) -> Option<(&UserId, &User)> {
+    /// Returns the user who has this credential, even if it has expired.
+    pub fn user_by_credential(&self, credential: &Credential) -> Option<(&UserId, &User)> {
         self.users.iter().find(|(_, user)| user.credential == *credential)
     }
 }
@@ -154,10 +154,11 @@ mod tests {
 
     #[test]
     fn an_expiry_is_still_reported_once_it_has_passed() {
-        let (credential, until) = (Credential::Token(String::new()), Some(Wall(LASTING_MIN.0)));
+        let (credential, until) = (Credential::Token(String::new()), Some(Wall(LONG_TERM_MIN.0)));
         let user =
             User { role: Role::Reader, project: None, credential, by: String::new(), at: Wall(0), until };
-        let reported = [1, LASTING_MIN.0 - 1, 2 * LASTING_MIN.0].map(|now| user.expiry_to_report(Wall(now)));
+        let reported =
+            [1, LONG_TERM_MIN.0 - 1, 2 * LONG_TERM_MIN.0].map(|now| user.expiry_to_report(Wall(now)));
         assert_eq!(reported, [None, until, until]);
     }
 }

@@ -1,34 +1,34 @@
-//! The table of orders: which is accepted, waits or is refused in which situation. Part of `apply`.
+//! The admission table: whether an order is accepted, waits or is refused in each situation. Part of `apply`.
 //!
-//! It covers how an order meets other work on the same node or instance. What only one kind of order needs, such as a backup to
-//! restore, is checked where that is carried out.
+//! It covers conflicts between an order and other work on the same node or instance. Preconditions of a single kind of order, such as a
+//! backup to restore, are checked where that order is applied.
 
 use crate::apply::{instance_key, node_key};
 use crate::command::{Command, Object, Rejected};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order};
-use Answer::{Accept as A, Refuse as R, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W};
+use AdmissionRule::{Accept as A, Refuse as R, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W};
 use vocabulary::{Level, NodeId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum AdmissionRule {
     Accept,
-    /// It is accepted, and begins when the situation is over.
+    /// The order is accepted, and begins when the situation is over.
     Wait,
     Refuse,
-    /// Earlier releases accept it.
+    /// Refused from cluster level 3 on; earlier releases accept the order.
     RefuseFromLevel3,
-    /// An operator's is accepted.
+    /// Refused for owners, accepted for operators.
     RefuseOwners,
 }
 
-/// The columns.
+/// The columns of the admission table.
 #[derive(Clone, Copy, Debug)]
 enum Situation {
     /// A failover moves the instance.
     Moving,
     /// Any other failover involves the node.
     Fencing,
-    /// Another order to move the instance waits.
+    /// Another order to move the instance is pending.
     MoveOrdered,
     FenceOrdered,
     Drill,
@@ -50,17 +50,17 @@ const SITUATIONS: [Situation; 9] = [
     Situation::Unverified,
 ];
 
-struct Row {
+struct AdmissionRow {
     #[cfg_attr(not(test), expect(dead_code, reason = "the manual's table is made from it"))]
     name: &'static str,
-    answers: [Answer; SITUATIONS.len()],
+    rules: [AdmissionRule; SITUATIONS.len()],
 }
 
 macro_rules! rows {
     ($($row:ident $name:literal $answers:expr;)*) => {
-        $(const $row: Row = Row { name: $name, answers: $answers };)*
+        $(const $row: AdmissionRow = AdmissionRow { name: $name, rules: $answers };)*
         #[cfg(test)]
-        const ROWS: &[Row] = &[$($row),*];
+        const ROWS: &[AdmissionRow] = &[$($row),*];
     };
 }
 
@@ -82,27 +82,31 @@ rows! {
 }
 
 impl ClusterState {
-    /// Refuses an order that does not go with what is under way. One about something unknown passes.
+    /// Rejects an order that conflicts with work in progress. An order about an unknown object passes.
     pub(crate) fn admit_command(&self, order: &Order, command: &Command) -> Result<(), Rejected> {
         let Some((row, nodes)) = self.row_of(command) else { return Ok(()) };
-        let refuses = |answer: &Answer| match answer {
-            Answer::Accept | Answer::Wait => false,
-            Answer::Refuse => true,
-            Answer::RefuseFromLevel3 => self.level >= Level::SERVICES,
-            Answer::RefuseOwners => self.level >= Level::SERVICES && order.is_owners(),
+        let refuses = |rule: &AdmissionRule| match rule {
+            AdmissionRule::Accept | AdmissionRule::Wait => false,
+            AdmissionRule::Refuse => true,
+            AdmissionRule::RefuseFromLevel3 => self.level >= Level::SERVICES,
+            AdmissionRule::RefuseOwners => self.level >= Level::SERVICES && order.is_owners(),
         };
         for node in nodes.into_iter().flatten().filter_map(|node| self.nodes.get(node)) {
-            let refused = SITUATIONS.iter().zip(&row.answers).filter(|(_, answer)| refuses(answer));
-            if let Some(why) = refused.into_iter().find_map(|(it, _)| self.refusal(*it, node, order, command))
+            let refused = SITUATIONS.iter().zip(&row.rules).filter(|(_, rule)| refuses(rule));
+            if let Some(reason) =
+                refused.into_iter().find_map(|(it, _)| self.refusal(*it, node, order, command))
             {
-                return Err(why);
+                return Err(reason);
             }
         }
         Ok(())
     }
 
-    /// With the nodes that it concerns.
-    fn row_of<'a>(&'a self, command: &'a Command) -> Option<(&'static Row, [Option<&'a NodeId>; 2])> {
+    /// Returns the command's row in the table, and the nodes that the command affects.
+    fn row_of<'a>(
+        &'a self,
+        command: &'a Command,
+    ) -> Option<(&'static AdmissionRow, [Option<&'a NodeId>; 2])> {
         let home = |name| self.instances.get(name).map(|record| &record.node);
         let (row, node) = match command {
             Command::Adopt { instance, node, .. } => return Some((&ADOPT, [home(instance), Some(node)])),
@@ -116,13 +120,13 @@ impl ClusterState {
                 (&STOP_OR_START, home(instance))
             }
             Command::Pause { node, .. } => (&PAUSE, Some(node)),
-            Command::ByHand { node, .. } => (&POWER, Some(node)),
+            Command::ManualPower { node, .. } => (&POWER, Some(node)),
             Command::Backup { instance, .. } => (&BACKUP, home(instance)),
             Command::Delete { what: Object::Instance(name), .. } => (&DELETE_INSTANCE, home(name)),
             Command::Delete { what: Object::Node(node), .. } => (&DELETE_NODE, Some(node)),
             Command::Rename { node, .. } => (&RENAME, Some(node)),
             Command::Drill { node, .. } => (&DRILL, Some(node)),
-            // These are for the situations, or do not depend on them.
+            // These commands exist to resolve the situations, or do not depend on them.
             Command::ConfirmOff { .. }
             | Command::ConfirmStep { .. }
             | Command::Cancel { .. }
@@ -134,14 +138,14 @@ impl ClusterState {
             | Command::Cordon { .. }
             | Command::Maintain { .. }
             | Command::Delete { what: Object::Provider(_), .. }
-            | Command::Describe(_)
-            | Command::Piece { .. }
+            | Command::ApplyInventory(_)
+            | Command::Chunk { .. }
             | Command::SetPolicy { .. }
             | Command::DeletePolicy { .. }
             | Command::Forced { .. }
             | Command::Arm { .. }
             | Command::Disarm { .. }
-            | Command::Distrust { .. }
+            | Command::MarkUnverified { .. }
             | Command::Note { .. }
             | Command::Access(_)
             | Command::Retire { .. }
@@ -176,7 +180,7 @@ impl ClusterState {
                 what: instance_key(name?),
                 plan: self.plan_of_instance(name?)?.id,
             }),
-            Situation::Fencing => self.no_plan_about(node).err(),
+            Situation::Fencing => self.check_no_plan(node).err(),
             Situation::MoveOrdered => {
                 let (record, waiting) = (record?, record?.evacuate.as_ref()?);
                 (!is_repeated(waiting, command)).then(|| pending(&waiting.order, record.request(waiting)))
@@ -184,9 +188,9 @@ impl ClusterState {
             Situation::FenceOrdered => {
                 Some(pending(home.fence_order.as_ref()?, crate::command::Request::Fence(node.clone())))
             }
-            Situation::Drill => home.no_drill().err(),
+            Situation::Drill => home.check_no_drill().err(),
             Situation::PowerCommand => {
-                let intent = &home.open()?.intent;
+                let intent = &home.open_operation()?.intent;
                 Some(Rejected::AlreadyIntended { action: intent.action.to_string(), token: intent.token })
             }
             Situation::Backup => {
@@ -209,15 +213,17 @@ impl ClusterState {
     }
 }
 
-/// True if the command asks for what is waiting already. It is accepted, and changes nothing.
+/// Whether the command repeats the pending order. A repeat is accepted and changes nothing.
 fn is_repeated(waiting: &Evacuation, command: &Command) -> bool {
     let Evacuation { shutdown, restore, in_place, destination, .. } = waiting;
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other command moves an instance")]
     match command {
         Command::Evacuate { .. } => shutdown.is_none() && restore.is_none(),
-        Command::Drain { shutdown: asked, .. } => waiting.is_drain() && *shutdown == Some(*asked),
+        Command::Drain { shutdown: requested, .. } => waiting.is_drain() && *shutdown == Some(*requested),
         Command::Move { to, .. } => destination.as_ref().is_some_and(|it| it.spare() == to.as_ref()),
-        Command::Restore { backup, in_place: asked, .. } => *restore == Some(*backup) && in_place == asked,
+        Command::Restore { backup, in_place: requested, .. } => {
+            *restore == Some(*backup) && in_place == requested
+        }
         _ => false,
     }
 }
@@ -228,13 +234,14 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_table() {
-        let cell = |answer| match answer {
-            Answer::Accept => " yes |",
-            Answer::Wait => " waits |",
-            Answer::Refuse | Answer::RefuseFromLevel3 => " **no** |",
-            Answer::RefuseOwners => " not owners |",
+        let cell = |rule| match rule {
+            AdmissionRule::Accept => " yes |",
+            AdmissionRule::Wait => " waits |",
+            AdmissionRule::Refuse | AdmissionRule::RefuseFromLevel3 => " **no** |",
+            AdmissionRule::RefuseOwners => " not owners |",
         };
-        let line = |row: &Row| format!("| `{}` |{}\n", row.name, String::from_iter(row.answers.map(cell)));
+        let line =
+            |row: &AdmissionRow| format!("| `{}` |{}\n", row.name, String::from_iter(row.rules.map(cell)));
         let table = String::from_iter(ROWS.iter().map(line));
         assert!(include_str!("../../docs/orders.md").contains(&table), "docs/orders.md needs:\n{table}");
     }

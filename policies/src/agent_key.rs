@@ -1,12 +1,13 @@
 //! Which projects know a node's agent key.
 //!
-//! Whoever was root on a node can sign as it, and so get the login of its volumes. A node therefore goes to another project only
-//! with a new key. The cluster never changes the key by itself: the running agent would fall silent, and its node be fenced.
+//! Anyone who was root on a node can sign as that node, and so obtain the login of its volumes. A node therefore moves to another
+//! project only with a new key. The cluster never changes the key itself: the running agent would go silent, and its node would be
+//! fenced.
 
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use vocabulary::{Instance, InstanceId, Level, NodeId, TenantId};
 
-/// With two, one is foreign to every instance.
+/// Two are enough: at least one of them then differs from any instance's project.
 const PROJECTS_MAX: usize = 2;
 
 impl NodeRecord {
@@ -15,7 +16,7 @@ impl NodeRecord {
         self.key_known_to.iter().any(|project| Some(project) != instance.tenant.as_ref())
     }
 
-    /// Why the node may not get this instance. It names no project, because owners read it.
+    /// The reason that the node may not get this instance. It names no project, because owners read it.
     pub(crate) fn needs_new_key(&self, instance: &Instance) -> Option<String> {
         let name = &self.node.name;
         self.exposes_key(instance).then(|| {
@@ -25,7 +26,8 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// For the upgrade to level 3. Of a node that is a spare again, nobody knows whether its key has changed since.
+    /// Initializes `key_known_to` on the upgrade to level 3. Nodes that are spares again are skipped: it is unknown whether their key
+    /// has changed since.
     pub(crate) fn note_keys_known_so_far(&mut self) {
         let instance_of = |record: &NodeRecord| match &record.state {
             NodeState::Quarantined { plan, .. } => {
@@ -67,7 +69,7 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::command::{Command, Object, Proposal};
-    use crate::problems::{Code, Members, problems};
+    use crate::problems::{MemberFacts, ProblemCode, problems};
     use crate::{Coverage, View};
     use vocabulary::{LogIndex, Wall};
 
@@ -80,7 +82,7 @@ mod tests {
         let text = format!(
             "node = [{{ name = 'n1', agent_key = '{key}' }}]\ninstance = [{{ name = 'web', node = 'n1', tenant = '{project}' }}]"
         );
-        apply(state, Command::Describe(Box::new(toml::from_str(&text).unwrap())))
+        apply(state, Command::ApplyInventory(Box::new(toml::from_str(&text).unwrap())))
     }
 
     fn used_by_shop() -> ClusterState {
@@ -110,9 +112,9 @@ mod tests {
             [("old", "shop", false), ("old", "bank", true), ("new", "bank", false), ("new", "shop", true)]
         {
             describe(&mut state, key, project).unwrap();
-            let found = problems(&state, &View::default(), &Coverage::default(), &Members::default());
+            let found = problems(&state, &View::default(), &Coverage::default(), &MemberFacts::default());
             assert_eq!(
-                found.iter().any(|it| it.code == Code::AgentKeyExposed),
+                found.iter().any(|it| it.code == ProblemCode::AgentKeyExposed),
                 is_reported,
                 "{key} {project}"
             );

@@ -1,18 +1,18 @@
-//! Which instances a policy protects that do not name it.
+//! The selector by which a policy protects instances that do not name it.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use vocabulary::{Instance, TenantId};
 
-/// The instances that a policy protects although they do not name it. Empty: none.
+/// Selects the instances that a policy protects although they do not name it. An empty selector matches none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Applies {
-    /// Tenants, one of which owns the instance; empty: whoever owns it.
+    /// The instance must belong to one of these tenants. Empty means any owner.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub tenants: BTreeSet<TenantId>,
-    /// Labels that the instance carries, all of them.
+    /// The instance must have all of these labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 }
@@ -23,8 +23,8 @@ impl Applies {
         self.tenants.is_empty() && self.labels.is_empty()
     }
 
-    /// Whether it is about this instance.
-    pub fn is_to(&self, instance: &Instance) -> bool {
+    /// Whether the selector matches this instance.
+    pub fn matches(&self, instance: &Instance) -> bool {
         let is_owner = |tenant: &TenantId| self.tenants.contains(tenant);
         let owned = self.tenants.is_empty() || instance.tenant.as_ref().is_some_and(is_owner);
         !self.is_empty()
@@ -32,7 +32,7 @@ impl Applies {
             && self.labels.iter().all(|(key, value)| instance.labels.get(key) == Some(value))
     }
 
-    /// How many things it asks for: each label, and the tenants. The policy that asks for more goes before.
+    /// The number of conditions: one per label, and one for the tenants. The policy with more conditions takes precedence.
     pub fn specificity(&self) -> usize {
         self.labels.len() + usize::from(!self.tenants.is_empty())
     }

@@ -1,5 +1,5 @@
-//! How the log changes the state. Total and deterministic: the same entries give the same state on every member.
-//! Never asks for the time, never trusts the proposer: what a plan needs is checked again here.
+//! Applies log entries to the state. Total and deterministic: the same entries give the same state on every member. It never reads the
+//! clock and never trusts the proposer: a plan's preconditions are checked again here.
 
 mod failover;
 
@@ -8,54 +8,55 @@ use crate::plan::*;
 use crate::state::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Doubt, Outcome};
+use vocabulary::*;
+use vocabulary::{Action, Capabilities, Outcome, UnknownReason};
 
-/// Objects that the event of a forced order names; a whole inventory may be forced at once.
+/// Maximum number of objects named in the event of a forced order; a whole inventory may be forced at once.
 const ABOUT_MAX: usize = 20;
-/// Instances that one event names whose policy has become another. Bounds the event.
-const PROTECTION_TOLD_MAX: usize = 20;
+/// Maximum number of instances named in one `protection_changed` event.
+const PROTECTION_LISTED_MAX: usize = 20;
 
-/// Collects the history of one entry.
-pub(crate) struct Story {
+/// Collects the events of one log entry.
+pub(crate) struct Events {
     pub(crate) index: LogIndex,
     pub(crate) at: Wall,
-    pub(crate) events: Vec<Event>,
+    pub(crate) list: Vec<Event>,
 }
 
-impl Story {
-    pub(crate) fn new(index: LogIndex, at: Wall) -> Story {
-        Story { index, at, events: vec![] }
+impl Events {
+    pub(crate) fn new(index: LogIndex, at: Wall) -> Events {
+        Events { index, at, list: vec![] }
     }
 
-    pub(crate) fn tell(&mut self, about: &[String], code: &str, values: Value, mut text: String) {
-        if text.contains(crate::text::steers) {
+    pub(crate) fn push(&mut self, about: &[String], code: &str, values: Value, mut text: String) {
+        if text.contains(crate::text::is_unsafe_char) {
             text = crate::text::printable(&text);
         }
         let (about, code) = (about.to_vec(), code.to_owned());
-        self.events.push(Event { index: self.index, at: self.at, about, text, code, values: values.into() });
+        self.list.push(Event { index: self.index, at: self.at, about, text, code, values: values.into() });
     }
 
-    /// Tells which instances are protected by another policy than before; the first ones by name.
-    fn tell_protection(&mut self, old: &ClusterState, new: &ClusterState) {
+    /// Pushes an event for the instances whose policy has changed, naming the first few.
+    fn push_protection_changes(&mut self, old: &ClusterState, new: &ClusterState) {
         let before = |name: &InstanceId| old.instances.get(name).map(|record| &record.policy);
         let changed = |(name, record): (&InstanceId, &InstanceRecord)| {
             let before = before(name).filter(|before| **before != record.policy)?;
             Some((instance_key(name), format!("{name} ({before} -> {})", record.policy)))
         };
-        let (about, mut told): (Vec<String>, Vec<String>) = new.instances.iter().filter_map(changed).unzip();
-        let shown = about.get(..PROTECTION_TOLD_MAX).unwrap_or(&about);
+        let (about, mut changes): (Vec<String>, Vec<String>) =
+            new.instances.iter().filter_map(changed).unzip();
+        let shown = about.get(..PROTECTION_LISTED_MAX).unwrap_or(&about);
         if shown.is_empty() {
             return;
         }
-        let more = told.len() - shown.len();
-        told.truncate(shown.len());
+        let more = changes.len() - shown.len();
+        changes.truncate(shown.len());
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        self.tell(
+        self.push(
             shown,
             "protection_changed",
             json!({ "count": about.len() }),
-            format!("policy changed for: {}{more}", told.join(", ")),
+            format!("policy changed for: {}{more}", changes.join(", ")),
         );
     }
 }
@@ -87,7 +88,7 @@ impl ClusterState {
     /// Brings the indexes up to date. Returns the nodes that were written to, or whose instance or plan was.
     pub(crate) fn settle(&mut self) -> BTreeSet<NodeId> {
         let (mut nodes, instances, plans) =
-            (self.nodes.settle(), self.instances.settle(), self.plans.settle());
+            (self.nodes.reindex(), self.instances.reindex(), self.plans.reindex());
         nodes.extend(instances.iter().filter_map(|name| Some(self.instances.get(name)?.node.clone())));
         nodes.extend(plans.iter().filter_map(|id| self.plans.get(id)).flat_map(Plan::nodes).cloned());
         nodes
@@ -99,7 +100,7 @@ impl ClusterState {
         proposal: &Proposal,
     ) -> Result<Applied, Rejected> {
         self.applied = index;
-        let needs = proposal.command.needs();
+        let needs = proposal.command.required_level();
         if needs > self.level {
             let why = format!(
                 "it needs cluster level {needs}, and the cluster is at level {}; upgrade all members first",
@@ -107,44 +108,46 @@ impl ClusterState {
             );
             return Err(Rejected::BadValue { what: "the command".to_owned(), why });
         }
-        let mut story = Story::new(index, proposal.at);
-        self.obey(&mut story, proposal.by.as_str(), &proposal.command)?;
-        Ok(Applied { events: story.events })
+        let mut events = Events::new(index, proposal.at);
+        self.apply_command(&mut events, proposal.by.as_str(), &proposal.command)?;
+        Ok(Applied { events: events.list })
     }
 
-    fn obey(&mut self, story: &mut Story, by: &str, command: &Command) -> Result<(), Rejected> {
-        self.admit_command(&Order::new(by, "", story.at), command)?;
+    fn apply_command(&mut self, events: &mut Events, by: &str, command: &Command) -> Result<(), Rejected> {
+        self.admit_command(&Order::new(by, "", events.at), command)?;
         match command {
             Command::Note { text } => {
-                story.tell(&[], "note", json!({ "by": by, "text": text }), format!("{by}: {text}"));
+                events.push(&[], "note", json!({ "by": by, "text": text }), format!("{by}: {text}"));
             }
-            Command::Describe(documents) => {
+            Command::ApplyInventory(documents) => {
                 let mut next = self.clone();
-                story.events = next.describe(story.index, story.at, by, documents)?;
-                story.tell_protection(self, &next);
+                events.list = next.apply_inventory(events.index, events.at, by, documents)?;
+                events.push_protection_changes(self, &next);
                 *self = next;
             }
-            Command::Piece { after, documents, last } => {
-                let mut staged = self.staged_with(*after, (story.index, documents.clone()))?;
+            Command::Chunk { after, documents, last } => {
+                let mut staged = self.staged_with(*after, (events.index, documents.clone()))?;
                 if *last {
                     let mut all = Documents::default();
-                    staged.drain(..).for_each(|(_, piece)| all.append(Documents::clone(&piece)));
-                    self.obey(story, by, &Command::Describe(Box::new(all)))?;
+                    staged.drain(..).for_each(|(_, chunk)| all.append(Documents::clone(&chunk)));
+                    self.apply_command(events, by, &Command::ApplyInventory(Box::new(all)))?;
                 }
                 self.staged = staged;
             }
-            Command::Delete { what, reason } => self.delete(story, what, Order::new(by, reason, story.at))?,
+            Command::Delete { what, reason } => {
+                self.delete(events, what, Order::new(by, reason, events.at))?;
+            }
             Command::Forced { order, gaps } => {
                 if !order.can_be_forced() {
                     let what = "forced command".to_owned();
                     let why = "only a command that can reduce coverage can be forced".to_owned();
                     return Err(Rejected::BadValue { what, why });
                 }
-                self.obey(story, by, order)?;
+                self.apply_command(events, by, order)?;
                 let about: BTreeSet<String> =
-                    story.events.iter().flat_map(|event| &event.about).cloned().collect();
+                    events.list.iter().flat_map(|event| &event.about).cloned().collect();
                 let about: Vec<String> = about.into_iter().take(ABOUT_MAX).collect();
-                story.tell(
+                events.push(
                     &about,
                     "forced",
                     json!({ "by": by, "gaps": gaps }),
@@ -153,80 +156,82 @@ impl ClusterState {
             }
             Command::SetPolicy { name, policy, check, reason } => {
                 self.check_version(name, *check)?;
-                let order = Order::new(by, reason, story.at);
+                let order = Order::new(by, reason, events.at);
                 let mut next = self.clone();
-                let changes = next.revise(name, policy, story.index, order)?;
+                let changes = next.revise(name, policy, events.index, order)?;
                 next.select_policies()?;
                 next.check_disks()?;
-                story.tell(
+                events.push(
                     &[format!("policy/{name}")],
                     "policy_set",
                     json!({ "by": by, "policy": name, "changes": changes, "reason": reason }),
                     format!("{by} set policy {name} ({changes}): {reason}"),
                 );
-                story.tell_protection(self, &next);
+                events.push_protection_changes(self, &next);
                 *self = next;
             }
             Command::DeletePolicy { name, check, reason } => {
                 self.check_version(name, *check)?;
-                let order = Order::new(by, reason, story.at);
-                self.delete_policy(name, story.index, order)?;
-                story.tell(
+                let order = Order::new(by, reason, events.at);
+                self.delete_policy(name, events.index, order)?;
+                events.push(
                     &[format!("policy/{name}")],
                     "policy_deleted",
                     json!({ "by": by, "policy": name, "reason": reason }),
                     format!("{by} deleted policy {name}: {reason}"),
                 );
             }
-            Command::Arm { reason } => self.arm(story, by, true, reason, None),
-            Command::Disarm { reason, until } => self.arm(story, by, false, reason, *until),
+            Command::Arm { reason } => self.arm(events, by, true, reason, None),
+            Command::Disarm { reason, until } => self.arm(events, by, false, reason, *until),
             Command::TookOver { member, boot } => {
                 self.staged.clear();
-                let epoch = LeaderEpoch(story.index.0);
+                let epoch = LeaderEpoch(events.index.0);
                 self.leadership = Some(Leadership { epoch, member: *member, boot: *boot });
-                story.tell(
+                events.push(
                     &[format!("member/{member}")],
                     "leader_elected",
                     json!({ "member": member, "epoch": epoch }),
                     format!("{member} became leader ({epoch})"),
                 );
             }
-            Command::Cancel { plan, reason } => self.cancel(story, by, *plan, reason)?,
-            Command::Abort { plan, reason } => self.abort(story, *plan, &Order::new(by, reason, story.at))?,
+            Command::Cancel { plan, reason } => self.cancel(events, by, *plan, reason)?,
+            Command::Abort { plan, reason } => {
+                self.abort(events, *plan, &Order::new(by, reason, events.at))?;
+            }
             Command::ConfirmStep { plan, token, reason } => {
-                self.confirm_step(story, (*plan, *token), &Order::new(by, reason, story.at))?;
+                self.confirm_step(events, (*plan, *token), &Order::new(by, reason, events.at))?;
             }
             Command::Stop { instance, reason } => {
-                self.stop(story, instance, &Order::new(by, reason, story.at))?;
+                self.stop(events, instance, &Order::new(by, reason, events.at))?;
             }
             Command::Start { instance, reason } => {
-                self.start(story, instance, Order::new(by, reason, story.at))?;
+                self.start(events, instance, Order::new(by, reason, events.at))?;
             }
             Command::Rename { node, to, reason } => {
                 let mut next = self.clone();
-                next.rename(story, node, to, &Order::new(by, reason, story.at))?;
+                next.rename(events, node, to, &Order::new(by, reason, events.at))?;
                 *self = next;
             }
             Command::Withdraw { request, reason } => {
-                self.withdraw(story, request, &Order::new(by, reason, story.at))?;
+                self.withdraw(events, request, &Order::new(by, reason, events.at))?;
             }
-            Command::Distrust { reason } => self.distrust(story, by, reason)?,
+            Command::MarkUnverified { reason } => self.mark_unverified(events, by, reason)?,
             Command::Adopt { instance, node, epoch, reason } => {
-                self.adopt(story, (instance, node, *epoch), &Order::new(by, reason, story.at))?;
+                self.adopt(events, (instance, node, *epoch), &Order::new(by, reason, events.at))?;
             }
             Command::Restore { instance, backup, in_place, reason } => {
-                self.restore(story, instance, *backup, *in_place, Order::new(by, reason, story.at))?;
+                self.restore(events, instance, *backup, *in_place, Order::new(by, reason, events.at))?;
             }
             Command::OfferDisk { node, to, reason } => {
-                self.offer_disk(story, node, *to, Order::new(by, reason, story.at))?;
+                self.offer_disk(events, node, *to, Order::new(by, reason, events.at))?;
             }
             Command::VerifyDisk { instance, repair, reason } => {
-                self.verify_disk(story, instance, *repair, &Order::new(by, reason, story.at))?;
+                self.verify_disk(events, instance, *repair, &Order::new(by, reason, events.at))?;
             }
-            Command::Webhook(change) => self.change_webhook(story, by, change)?,
-            Command::Disk { node, report } => self.take_disk_report(story, node, report)?,
-            Command::Access(change) => self.change_access(story, by, change)?,
-            Command::Retire { member } => self.retire(story, by, *member),
+            Command::Webhook(change) => self.change_webhook(events, by, change)?,
+            Command::Disk { node, report } => self.apply_disk_report(events, node, report)?,
+            Command::Access(change) => self.change_access(events, by, change)?,
+            Command::Retire { member } => self.retire(events, by, *member),
             Command::Cordon { .. }
             | Command::Maintain { .. }
             | Command::Pause { .. }
@@ -237,25 +242,25 @@ impl ClusterState {
             | Command::ConfirmOff { .. }
             | Command::Approve { .. }
             | Command::Release { .. }
-            | Command::ByHand { .. }
+            | Command::ManualPower { .. }
             | Command::Drill { .. }
-            | Command::Backup { .. } => self.order(story, by, command)?,
+            | Command::Backup { .. } => self.apply_order(events, by, command)?,
             Command::Lead { leader, step } => {
                 let newest = self.leadership.map_or(LeaderEpoch(0), |l| l.epoch);
                 if *leader != newest {
                     return Err(Rejected::OldLeadership { given: *leader, newest });
                 }
-                self.lead(story, step)?;
+                self.apply_step(events, step)?;
             }
         }
         Ok(())
     }
 
-    fn lead(&mut self, story: &mut Story, step: &Step) -> Result<(), Rejected> {
+    fn apply_step(&mut self, events: &mut Events, step: &Step) -> Result<(), Rejected> {
         match step {
             Step::Raise { level } if *level > self.level => {
-                self.raise(story, *level);
-                story.tell(
+                self.raise(events, *level);
+                events.push(
                     &[],
                     "level_raised",
                     json!({ "level": level }),
@@ -263,17 +268,17 @@ impl ClusterState {
                 );
             }
             Step::Raise { .. } => {}
-            Step::Batch(steps) => self.batch(story, steps)?,
-            Step::Judge { node, verdict, evidence } => self.judge(story, node, verdict, evidence)?,
+            Step::Batch(steps) => self.apply_batch(events, steps)?,
+            Step::Judge { node, verdict, evidence } => self.judge(events, node, verdict, evidence)?,
             Step::Withhold { node, why } => {
                 self.node_mut(node)?.withheld = Some(why.clone());
                 let record = self.node(node)?;
                 let values = json!({
                     "node": node, "instance": self.instance_on(node).map(|it| &it.instance.name), "why": why,
                     "judged": record.judged, "verdict": record.verdict, "evidence": record.evidence,
-                    "gates": crate::gates::of_refusal(self, record, why, story.at),
+                    "gates": crate::gates::of_refusal(self, record, why, events.at),
                 });
-                story.tell(
+                events.push(
                     &[node_key(node)],
                     "action_withheld",
                     values,
@@ -282,43 +287,43 @@ impl ClusterState {
             }
             Step::Begin(decision) => {
                 self.check_rollback(decision)?;
-                self.draft(story, decision)?;
+                self.create_plan(events, decision)?;
             }
             Step::Replace { plan, decision } => {
                 self.check_rollback(decision)?;
-                self.replace(story, *plan, decision)?;
+                self.replace(events, *plan, decision)?;
             }
-            Step::Operate { owner, action } => self.operate(story, owner, action)?,
+            Step::Operate { owner, action } => self.operate(events, owner, action)?,
             Step::Intend { .. }
             | Step::Keep { .. }
             | Step::CutAgain { .. }
             | Step::Claim { .. }
             | Step::Clean { .. } => {
-                self.lead(story, &self.respelled(step, story.at)?)?;
+                self.apply_step(events, &self.normalize_step(step, events.at)?)?;
             }
-            Step::Resolve { token, outcome } => self.resolve(story, *token, outcome)?,
-            Step::Place { plan, tried } => self.place(story, *plan, *tried)?,
-            Step::Finish { plan, seen } => self.finish(story, *plan, seen)?,
-            Step::Fail { plan, why } => self.fail(story, *plan, why)?,
-            Step::Holder { node, seen, status } => self.take_holder_report(story, node, *seen, status)?,
-            Step::HolderSilent { node } => self.mark_holder_silent(story, node)?,
-            Step::HttpProbed { node, answers } => self.take_http_probe(story, node, *answers)?,
-            Step::Stick { plan, why } => {
+            Step::Resolve { token, outcome } => self.resolve(events, *token, outcome)?,
+            Step::Place { plan, tried } => self.place(events, *plan, *tried)?,
+            Step::Finish { plan, seen } => self.finish(events, *plan, seen)?,
+            Step::Fail { plan, why } => self.fail(events, *plan, why)?,
+            Step::Holder { node, seen, status } => self.apply_holder_report(events, node, *seen, status)?,
+            Step::HolderSilent { node } => self.mark_holder_silent(events, node)?,
+            Step::HttpProbed { node, answers } => self.apply_http_probe(events, node, *answers)?,
+            Step::MarkStuck { plan, why } => {
                 let plan = self.plan_mut(*plan)?;
                 plan.stuck.clone_from(why);
                 let (code, text) = match why {
                     Some(why) => ("failover_stuck", format!("failover {} is stuck: {why}", plan.id)),
                     None => ("failover_unstuck", format!("failover {} is no longer stuck", plan.id)),
                 };
-                story.tell(&plan_keys(plan), code, json!({ "failover": plan.id, "why": why }), text);
+                events.push(&plan_keys(plan), code, json!({ "failover": plan.id, "why": why }), text);
             }
-            Step::Lapse { node: None } => {
+            Step::Expire { node: None } => {
                 let Armed { armed: false, order } = &self.armed else { return Err(Rejected::NothingLapsed) };
-                if !order.has_lapsed(story.at) {
+                if !order.has_expired(events.at) {
                     return Err(Rejected::NothingLapsed);
                 }
                 let Order { by, reason, .. } = order;
-                story.tell(
+                events.push(
                     &[],
                     "disarm_expired",
                     json!({ "by": by, "reason": reason }),
@@ -326,10 +331,10 @@ impl ClusterState {
                 );
                 // Replicated state: every release must write the same bytes.
                 let reason = format!("the time is over for which {by} disarmed it ({reason})");
-                self.armed = Armed { armed: true, order: Order::own(&reason, story.at) };
+                self.armed = Armed { armed: true, order: Order::own(&reason, events.at) };
             }
-            Step::Lapse { node: Some(node) } => {
-                let is_over = |order: &Order| order.has_lapsed(story.at);
+            Step::Expire { node: Some(node) } => {
+                let is_over = |order: &Order| order.has_expired(events.at);
                 let maintenance = self.node_mut(node)?.maintenance.take_if(|order| is_over(order));
                 let order =
                     maintenance.or_else(|| self.end_pause(node, is_over)).ok_or(Rejected::NothingLapsed)?;
@@ -344,22 +349,24 @@ impl ClusterState {
                         "{node} has not come up in time, and its instance may fail over (started by {by}: {reason})"
                     ),
                 };
-                story.tell(
+                events.push(
                     &[node_key(node)],
                     "maintenance_expired",
                     json!({ "node": node, "by": by, "reason": reason, "pause": pause }),
                     text,
                 );
             }
-            Step::Expire { request } => self.expire(story, request)?,
+            Step::ExpireOrder { request } => self.expire(events, request)?,
             Step::Finalize { tokens } => self.finalize(tokens),
-            Step::Started { node } => self.started(story, node)?,
+            Step::Started { node } => self.started(events, node)?,
             Step::Cleaned { node } => {
                 let record = self.node_mut(node)?;
                 let NodeState::Cleaning { .. } = record.state else {
                     return Err(wrong_state(record, "being cleaned"));
                 };
-                if record.cleaner().is_some() && !record.cleans().next_back().is_some_and(Intent::is_done) {
+                if record.clean_action().is_some()
+                    && !record.cleans().next_back().is_some_and(Intent::is_done)
+                {
                     return Err(wrong_state(record, "cleaned by its cloud"));
                 }
                 record.state = NodeState::Spare;
@@ -367,18 +374,18 @@ impl ClusterState {
                 record.withheld = None;
                 record.old_disk = None;
                 record.awaits_power_on = record.node.member.is_some();
-                story.tell(
+                events.push(
                     &[node_key(node)],
                     "node_cleaned",
                     json!({ "node": node }),
                     format!("{node} is a spare again"),
                 );
             }
-            Step::Drill { node, step } => self.drill_step(story, node, step)?,
-            Step::Discover { node, found } => self.discover(story, node, found)?,
+            Step::Drill { node, step } => self.drill_step(events, node, step)?,
+            Step::Discover { node, found } => self.discover(events, node, found)?,
             Step::Wired { node, level, device, wiring } => {
-                if let Some(news) = self.wired(node, *level, device, *wiring, story.at)? {
-                    story.tell(
+                if let Some(news) = self.record_wiring(node, *level, device, *wiring, events.at)? {
+                    events.push(
                         &[node_key(node)],
                         "outlets_read",
                         json!({ "node": node, "wiring": wiring }),
@@ -390,8 +397,8 @@ impl ClusterState {
         Ok(())
     }
 
-    fn batch(&mut self, story: &mut Story, steps: &[Step]) -> Result<(), Rejected> {
-        // All that could reject a step is checked first. Working on a copy would cost a pointer for each node.
+    fn apply_batch(&mut self, events: &mut Events, steps: &[Step]) -> Result<(), Rejected> {
+        // Check everything that could reject a step first. Working on a copy of the state would cost a pointer per node.
         for step in steps {
             let why = || "one of its steps needs an entry of its own".to_owned();
             let (_, node) = step
@@ -405,10 +412,10 @@ impl ClusterState {
                 status.check().map_err(invalid)?;
             }
         }
-        steps.iter().try_for_each(|step| self.lead(story, step))
+        steps.iter().try_for_each(|step| self.apply_step(events, step))
     }
 
-    fn discover(&mut self, story: &mut Story, node: &NodeId, found: &Capabilities) -> Result<(), Rejected> {
+    fn discover(&mut self, events: &mut Events, node: &NodeId, found: &Capabilities) -> Result<(), Rejected> {
         found.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
         let record = self.node_mut(node)?;
         record.found = Some(Box::new(found.clone()));
@@ -416,7 +423,7 @@ impl ClusterState {
             None => format!("{node} reported its hardware: nothing declared is missing"),
             Some(mismatch) => format!("{node} reported hardware that is not as declared: {mismatch}"),
         };
-        story.tell(
+        events.push(
             &[node_key(node)],
             "hardware_reported",
             json!({ "node": node, "mismatch": record.mismatch() }),
@@ -427,62 +434,71 @@ impl ClusterState {
 
     fn judge(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
         verdict: &Verdict,
         evidence: &Evidence,
     ) -> Result<(), Rejected> {
         let has_started = self.level >= vocabulary::Level::SERVICES && *verdict == Verdict::Healthy;
         let record = self.node_mut(node)?;
-        // A power-on protects it from a failover only until it is up.
-        record.errands.iter_mut().filter(|_| has_started).for_each(|errand| errand.order.until = None);
+        // A power-on suppresses failover only until the node is up.
+        record
+            .operations
+            .iter_mut()
+            .filter(|_| has_started)
+            .for_each(|operation| operation.order.until = None);
         let changed = record.verdict != *verdict;
         record.verdict = verdict.clone();
         record.awaits_power_on = false;
         record.evidence = evidence.clone();
-        record.judged = story.at;
+        record.judged = events.at;
         if changed {
             record.withheld = None;
             record.approved = None;
-            story.tell(
+            events.push(
                 &[node_key(node)],
                 "node_judged",
                 json!({ "node": node, "verdict": verdict, "evidence": evidence }),
-                format!("{node} is judged {} ({evidence})", verdict.in_words()),
+                format!("{node} is judged {} ({evidence})", verdict.prose_name()),
             );
         }
         self.note_running(node);
-        // Nothing was done yet: a failover whose reason is gone is called off (R6).
+        // No action has been taken yet, so cancel a failover whose cause is gone (R6).
         let by_health = |plan: &&Plan| match plan.decision.cause {
-            Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong => true,
+            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong => true,
             Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed => false,
         };
         let plan = self.plan_of_node(node).filter(|plan| plan.phase == Phase::Reserved).filter(by_health);
         match plan.map(|plan| (plan.id, plan.decision.from == *node)) {
             Some((id, true)) if *verdict == Verdict::Healthy => {
                 let text = format!("failover {id} cancelled: {node} recovered before any action was taken");
-                self.call_off(story, id, text)
+                self.cancel_plan(events, id, text)
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    fn operate(&mut self, story: &mut Story, owner: &Owner, action: &Action) -> Result<(), Rejected> {
-        let admitted = self.admit(owner, action, story.at)?;
-        self.begin(story, action, admitted)
+    fn operate(
+        &mut self,
+        events: &mut Events,
+        owner: &OperationOwner,
+        action: &Action,
+    ) -> Result<(), Rejected> {
+        let admitted = self.admit(owner, action, events.at)?;
+        self.begin(events, action, admitted)
     }
 
     pub(crate) fn node(&self, node: &NodeId) -> Result<&NodeRecord, Rejected> {
-        self.nodes.get(node).ok_or_else(|| not_there("node", node))
+        self.nodes.get(node).ok_or_else(|| not_found("node", node))
     }
     pub(crate) fn node_mut(&mut self, node: &NodeId) -> Result<&mut NodeRecord, Rejected> {
-        self.nodes.get_mut(node).ok_or_else(|| not_there("node", node))
+        self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))
     }
     fn policy(&self, name: &PolicyId) -> Result<&PolicyRecord, Rejected> {
-        self.policies.get(name).ok_or_else(|| not_there("policy", name))
+        self.policies.get(name).ok_or_else(|| not_found("policy", name))
     }
     pub(crate) fn plan_mut(&mut self, plan: PlanId) -> Result<&mut Plan, Rejected> {
-        self.plans.get_mut(&plan).ok_or_else(|| not_there("failover", &plan))
+        self.plans.get_mut(&plan).ok_or_else(|| not_found("failover", &plan))
     }
 }
 
@@ -493,11 +509,11 @@ pub(crate) fn enter(plan: &mut Plan, phase: Phase, at: Wall) {
     }
 }
 
-pub(crate) fn not_there(kind: &str, name: &dyn std::fmt::Display) -> Rejected {
+pub(crate) fn not_found(kind: &str, name: &dyn std::fmt::Display) -> Rejected {
     Rejected::NotThere { what: format!("{kind} {name}") }
 }
 
-pub(crate) fn wrong_state(record: &NodeRecord, wanted: &str) -> Rejected {
+pub(crate) fn wrong_state(record: &NodeRecord, expected: &str) -> Rejected {
     let node = record.node.name.clone();
-    Rejected::WrongState { node, found: record.state.to_string(), wanted: wanted.to_owned() }
+    Rejected::WrongState { node, found: record.state.to_string(), wanted: expected.to_owned() }
 }

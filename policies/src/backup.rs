@@ -1,35 +1,34 @@
-//! What operators order to be kept of an instance's volumes: the order and its limits. Part of
-//! `apply`: total, deterministic, no clock.
+//! Backups of an instance's volumes: the order and its limits. Part of `apply`: total, deterministic, no clock.
 //!
-//! Why it exists: an order is one, its volumes are several, and each is kept by an effect of its own with an intent before it
-//! (R1). What it never does: wait for anything, or let a failover wait for it: one that begins meanwhile goes before, and
-//! what was not sent by then is not sent any more.
+//! One order covers several volumes, and each snapshot is a separate effect with its own intent (R1). A backup never waits for anything
+//! and never delays a failover: a failover that begins meanwhile takes precedence, and snapshot requests that have not been sent by
+//! then are dropped.
 
-use crate::apply::{Story, instance_key, node_key, not_there};
+use crate::apply::{Events, instance_key, node_key, not_found};
 use crate::command::Rejected;
 use crate::state::{Backup, ClusterState, Evacuation, InstanceRecord, NodeState, Order};
 use serde_json::json;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{Action, SnapshotName, Volume};
 
-/// Backups that an instance's record keeps. Lower: the ends of the last ones are only in the history. Higher: a larger
-/// state, with up to 64 volumes for each.
-const BACKUPS_KEPT_MAX: usize = 5;
-/// Backups under way in the whole cluster. Lower: who backs up a hall waits longer. Higher: storage makes so many snapshots
-/// at once, beside what a failover needs of it.
+/// Maximum number of backups in an instance's record. Lower: the results of recent backups are only in the history. Higher: a larger
+/// state, with up to 64 volumes per backup.
+const BACKUPS_RETAINED_MAX: usize = 5;
+/// Maximum number of backups in progress in the cluster. Lower: backing up many instances takes longer. Higher: the storage makes that
+/// many snapshots at once, on top of the work for failovers.
 const BACKUPS_IN_FLIGHT_MAX: u64 = 8;
 
 impl InstanceRecord {
-    /// The backup that is under way: the newest, for none is taken while another one is.
+    /// The backup in progress, if any. It is always the newest, because an instance has only one at a time.
     pub fn backing_up(&self) -> Option<&Backup> {
         self.backups.last().filter(|backup| !backup.is_over())
     }
 }
 
 impl ClusterState {
-    /// The instances to back up now, each with its policy, longest overdue first. Half of the places stay free for operators.
+    /// The instances to back up now, each with its policy, longest overdue first. Half of the slots stay free for operators.
     ///
-    /// A backup that failed is not repeated before its time: each repetition would push out an older backup of the other volumes.
+    /// A failed backup is not retried until the next one is due: each retry would evict an older backup of the other volumes.
     pub fn backups_due(&self, now: Wall) -> Vec<(InstanceId, PolicyId)> {
         let last = |record: &InstanceRecord| record.backups.last().map(|backup| backup.order.at);
         let is_due = |(record, every): &(&InstanceRecord, Millis)| {
@@ -41,7 +40,8 @@ impl ClusterState {
         };
         let mut due = Vec::from_iter(self.scheduled().filter(is_due).map(|(record, _)| record));
         due.sort_by_key(|record| last(record));
-        let running = self.instances.restless().filter(|record| record.backing_up().is_some()).count() as u64;
+        let running =
+            self.instances.to_reconcile().filter(|record| record.backing_up().is_some()).count() as u64;
         let room =
             if self.unverified().is_some() { 0 } else { (BACKUPS_IN_FLIGHT_MAX / 2).saturating_sub(running) };
         (0..room).zip(due).map(|(_, record)| (record.instance.name.clone(), record.policy.clone())).collect()
@@ -51,7 +51,7 @@ impl ClusterState {
     pub fn backups_failed(&self) -> impl Iterator<Item = (&InstanceId, &Backup)> {
         self.scheduled().filter_map(|(record, _)| {
             let last = record.backups.iter().rfind(|backup| backup.is_over())?;
-            (last.kept() < last.actions.len()).then_some((&record.instance.name, last))
+            (last.completed() < last.actions.len()).then_some((&record.instance.name, last))
         })
     }
 
@@ -64,15 +64,15 @@ impl ClusterState {
             .filter_map(|record| Some((record, self.policies.get(&record.policy)?.policy.backups.every?)))
     }
 
-    /// Takes the order, or refuses it at once: where a failover acts, and where the policy keeps no backups.
+    /// Accepts a backup order, or rejects it at once, as during a failover or if the policy retains no backups.
     pub(crate) fn back_up(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         by: &str,
         name: &InstanceId,
         reason: &str,
     ) -> Result<(), Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let what = instance_key(name);
         if let Some(copy) = record.copy.as_ref().filter(|copy| !copy.is_consistent()) {
             let why = format!("the copy of its disk is {copy}; wait until it is whole");
@@ -83,8 +83,8 @@ impl ClusterState {
             return Err(Rejected::BadValue { what, why });
         }
         let policy = &record.policy;
-        let of_policy = self.policies.get(policy).ok_or_else(|| not_there("policy", policy))?;
-        // A round of copying needs one.
+        let of_policy = self.policies.get(policy).ok_or_else(|| not_found("policy", policy))?;
+        // A round of disk copying needs at least one backup.
         let keep = of_policy.policy.backups.kept.max(self.rounds(record).is_some().into());
         if keep == 0 {
             let why = format!(
@@ -92,7 +92,7 @@ impl ClusterState {
             );
             return Err(Rejected::BadValue { what, why });
         }
-        // It could push out the backup that is to be restored.
+        // A new backup could evict the one that is to be restored.
         if let Some(backup) = record.restoring() {
             let why = format!("it is about to be restored from {backup}; wait for that, or cancel the order");
             return Err(Rejected::BadValue { what, why });
@@ -102,7 +102,7 @@ impl ClusterState {
             let what = "backups in progress (use `--wait` to run them in turn)".to_owned();
             return Err(Rejected::TooMany { what, now: now + 1, max: BACKUPS_IN_FLIGHT_MAX });
         }
-        let id = BackupId(story.index.0);
+        let id = BackupId(events.index.0);
         let node = record.node.clone();
         let action = |volume: &Volume| Action::Snapshot {
             node: node.clone(),
@@ -112,33 +112,38 @@ impl ClusterState {
             keep,
         };
         let actions: Vec<Action> = record.instance.all_volumes().map(action).collect();
-        story.tell(
+        events.push(
             &[what],
             "backup_requested",
             json!({ "by": by, "backup": id, "instance": name, "reason": reason }),
             format!("{by} requested backup {id} of {name}: {reason}"),
         );
-        let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
-        record.backups.push(Backup { id, order: Order::new(by, reason, story.at), actions, intents: vec![] });
-        record.backups.drain(..record.backups.len().saturating_sub(BACKUPS_KEPT_MAX));
+        let record = self.instances.get_mut(name).ok_or_else(|| not_found("instance", name))?;
+        record.backups.push(Backup {
+            id,
+            order: Order::new(by, reason, events.at),
+            actions,
+            intents: vec![],
+        });
+        record.backups.drain(..record.backups.len().saturating_sub(BACKUPS_RETAINED_MAX));
         Ok(())
     }
 
-    /// Orders a failover that starts from a backup. Only the storage knows whether it still has that: ask it first.
+    /// Orders a failover that starts from a backup. Only the storage knows whether the backup still exists, so query it first.
     pub(crate) fn restore(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         name: &InstanceId,
         backup: BackupId,
         in_place: bool,
         order: Order,
     ) -> Result<(), Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let (what, node) = (instance_key(name), record.node.clone());
         let is_able = |volume: &&Volume| {
             self.providers.get(&volume.provider).is_some_and(|it| it.kind.manages_volumes())
         };
-        let is_partial = |it: &Backup| it.id == backup && it.kept() < it.actions.len();
+        let is_partial = |it: &Backup| it.id == backup && it.completed() < it.actions.len();
         let why = if let Some(Volume { provider, volume }) =
             record.instance.all_volumes().find(|it| !is_able(it))
         {
@@ -150,29 +155,34 @@ impl ClusterState {
         } else if record.backups.iter().any(is_partial) {
             Some(format!("backup {backup} is incomplete; choose another from `hactl instance show {name}`"))
         } else {
-            let obstacle = self.cannot_stay(record).filter(|_| in_place);
+            let obstacle = self.in_place_obstacle(record).filter(|_| in_place);
             obstacle.map(|why| format!("cannot restore it in place, because {why}; restore it on a spare"))
         };
         if let Some(why) = why {
             return Err(Rejected::BadValue { what, why });
         }
         let Order { by, reason, .. } = &order;
-        story.tell(
+        events.push(
             &[what, node_key(&node)],
             "restore_requested",
             json!({ "by": by, "instance": name, "node": node, "backup": backup, "in_place": in_place, "reason": reason }),
             format!("{by} requested a restore of {name} from backup {backup}: {reason}"),
         );
-        self.await_move(story, name, Evacuation { restore: Some(backup), in_place, ..Evacuation::new(order) })
-            .map(drop)
+        self.queue_move(
+            events,
+            name,
+            Evacuation { restore: Some(backup), in_place, ..Evacuation::new(order) },
+        )
+        .map(drop)
     }
 
-    /// True if it is to be restored in place. Should its node be fenced first, it is restored on a spare.
-    pub(crate) fn stays(&self, record: &InstanceRecord) -> bool {
-        record.evacuate.as_ref().is_some_and(|order| order.in_place) && self.cannot_stay(record).is_none()
+    /// Whether the instance is to be restored in place. If its node is fenced first, it is restored on a spare.
+    pub(crate) fn restores_in_place(&self, record: &InstanceRecord) -> bool {
+        record.evacuate.as_ref().is_some_and(|order| order.in_place)
+            && self.in_place_obstacle(record).is_none()
     }
 
-    fn cannot_stay(&self, record: &InstanceRecord) -> Option<&'static str> {
+    fn in_place_obstacle(&self, record: &InstanceRecord) -> Option<&'static str> {
         let home = self.nodes.get(&record.node)?;
         let is_in_service = matches!(home.state, NodeState::Active { .. }) && home.fence_order.is_none();
         let lacks_image = record.instance.disk.is_some() && home.node.standby.is_none();

@@ -28,7 +28,7 @@ impl ClusterState {
         let mut claims: BTreeMap<String, Vec<(&NodeId, Option<&str>)>> = BTreeMap::new();
         let mut guids: BTreeMap<&str, &NodeId> = BTreeMap::new();
         for (name, record) in &self.nodes {
-            let is_news =
+            let is_new_conflict =
                 |other: &NodeId| other != name && (changed.contains(name) || changed.contains(other));
             let conflict = |what, first: &NodeId| {
                 Err(Rejected::Conflict {
@@ -49,7 +49,7 @@ impl ClusterState {
                 // Without `system`, a device means the only machine behind its BMC.
                 let overlaps = |other: Option<&str>| other.zip(system).is_none_or(|(a, b)| a == b);
                 if let Some((first, _)) =
-                    others.iter().find(|(node, other)| overlaps(*other) && is_news(node))
+                    others.iter().find(|(node, other)| overlaps(*other) && is_new_conflict(node))
                 {
                     return conflict(format!("BMC {endpoint}"), first);
                 }
@@ -57,7 +57,7 @@ impl ClusterState {
             }
             let Some(guid) = &record.node.identity.guid else { continue };
             let same = vocabulary::guid_orders(guid).map(|order| guids.get(order.as_str()).copied());
-            if let Some(first) = same.into_iter().flatten().find(|other| is_news(other)) {
+            if let Some(first) = same.into_iter().flatten().find(|other| is_new_conflict(other)) {
                 return conflict(format!("GUID {guid}, in another byte order,"), first);
             }
             guids.insert(guid, name);
@@ -66,8 +66,8 @@ impl ClusterState {
     }
 }
 
-/// The one spelling of a device's BMC, and the system behind it. Default ports are left out, so that IPMI and Redfish on one
-/// host are one BMC.
+/// Returns the canonical address of a device's BMC, and the system behind it. Default ports are left out, so that IPMI and Redfish on
+/// one host count as one BMC.
 fn endpoint(device: &FenceDevice) -> Option<(Result<String, String>, Option<&str>)> {
     let bmc = device.bmc()?;
     if let FenceDevice::Ipmi { address, .. } = bmc {
@@ -183,7 +183,7 @@ mod tests {
         let text = format!(
             "[[node]]\nname = '{name}'\nfencing = [{{ driver = {device}{pin}, user = 'u', password = 'p' }}]\n{more}"
         );
-        let command = Command::Describe(Box::new(toml::from_str(&text).unwrap()));
+        let command = Command::ApplyInventory(Box::new(toml::from_str(&text).unwrap()));
         let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop).map_err(|why| why.to_string())
     }

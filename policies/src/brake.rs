@@ -1,36 +1,36 @@
-//! The limits on fencing, and what they count. `gates.rs` says when they are asked.
+//! The limits on fencing, and the counts that they apply to. `gates.rs` defines when they are checked.
 
-use crate::memory::Memory;
+use crate::memory::LeaderState;
 use crate::plan::{Intent, Phase, Plan, Verdict};
 use crate::policy::Brakes;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::waiting::Waiting;
 use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::counted;
 use vocabulary::first_of;
-use vocabulary::plural::counted;
-use vocabulary::words::*;
+use vocabulary::*;
 
-/// Failed nodes that a reason names; the rest is counted.
+/// Maximum number of failed nodes named in a reason; the rest are only counted.
 const NAMED_MAX: usize = 8;
 
 /// Whether a step is within the window of the limits.
 type IsRecent<'a> = &'a dyn Fn(&Intent) -> bool;
 
-/// What the limits count, for the whole cluster, taken once for all decisions of a moment.
+/// The cluster-wide counts that the limits apply to, computed once for all decisions made at the same time.
 #[derive(Default)]
-pub(crate) struct Standing<'a> {
+pub(crate) struct FailureCounts<'a> {
     /// Nodes that count as failed, and how many of them each failure domain has.
     failed: Vec<&'a NodeRecord>,
     failed_in: BTreeMap<(&'a str, &'a str), u32>,
-    /// A hold has just ended.
+    /// Whether a hold has just ended.
     pub(crate) settles: bool,
     pub(crate) in_flight: u32,
-    /// Fences in flight that have met trouble, and so may not end soon.
+    /// Fences in flight that have had errors, and so may not finish soon.
     pub(crate) in_trouble: u32,
     pub(crate) begun: u32,
 }
 
-impl<'a> Standing<'a> {
+impl<'a> FailureCounts<'a> {
     /// Silent nodes count before they are judged: when a switch dies, the first node to be judged must not be fenced before the
     /// others are.
     pub(crate) fn among(
@@ -51,7 +51,7 @@ impl<'a> Standing<'a> {
                 && (plan.stuck.is_some()
                     || plan.intents.iter().any(|it| it.trouble().is_some() && !plan.did(&it.action)))
         };
-        Standing {
+        FailureCounts {
             failed,
             failed_in,
             settles: false,
@@ -61,16 +61,16 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// With what only a leader knows.
-    pub(crate) fn settling(self, state: &ClusterState, memory: &Memory, now: Mono) -> Self {
-        Standing { settles: settles(state, memory, now), ..self }
+    /// Sets `settles`, which only the leader knows.
+    pub(crate) fn settling(self, state: &ClusterState, leader_state: &LeaderState, now: Mono) -> Self {
+        FailureCounts { settles: settles(state, leader_state, now), ..self }
     }
 
     pub(crate) fn hold(&self, brakes: &Brakes) -> Result<String, Waiting> {
         hold_above(count(self.failed.len()), &self.failed_in, brakes, || common_domain(&self.failed))
     }
 
-    /// The same if this node failed too.
+    /// Like `hold`, but as if this node had failed too.
     pub(crate) fn hold_with(&self, node: &'a NodeRecord, brakes: &Brakes) -> Result<String, Waiting> {
         if self.failed.binary_search_by_key(&&node.node.name, |record| &record.node.name).is_ok() {
             return self.hold(brakes);
@@ -79,16 +79,16 @@ impl<'a> Standing<'a> {
         for (kind, name) in &node.node.domains {
             *failed_in.entry((kind, name)).or_default() += 1;
         }
-        hold_above(count(self.failed.len() + 1), &failed_in, brakes, || None).map_err(|why| {
-            let Waiting::Hold { place, max, .. } = why else { return why };
+        hold_above(count(self.failed.len() + 1), &failed_in, brakes, || None).map_err(|reason| {
+            let Waiting::Hold { place, max, .. } = reason else { return reason };
             let failed = first_of(self.failed.iter().map(|record| record.node.name.to_string()), NAMED_MAX);
             Waiting::WouldHold { place, max, failed }
         })
     }
 }
 
-/// The limit of fences at a time.
-pub(crate) fn at_a_time(in_flight: u32, brakes: &Brakes) -> Result<(), Waiting> {
+/// Checks the limit on concurrent fences.
+pub(crate) fn check_concurrency(in_flight: u32, brakes: &Brakes) -> Result<(), Waiting> {
     let max = brakes.fences_in_flight_max;
     if in_flight >= max {
         return Err(Waiting::FencesInFlight { now: in_flight, max });
@@ -96,13 +96,13 @@ pub(crate) fn at_a_time(in_flight: u32, brakes: &Brakes) -> Result<(), Waiting> 
     Ok(())
 }
 
-/// The limits of fences at a time and within ten minutes.
-pub(crate) fn limits(in_flight: u32, begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
-    at_a_time(in_flight, brakes)?;
-    per_10min(begun, brakes)
+/// Checks the limits on concurrent fences and on fences per ten minutes.
+pub(crate) fn check_limits(in_flight: u32, begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
+    check_concurrency(in_flight, brakes)?;
+    check_per_10min(begun, brakes)
 }
 
-pub(crate) fn per_10min(begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
+pub(crate) fn check_per_10min(begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
     let max = brakes.fences_per_10min_max;
     if begun >= max {
         return Err(Waiting::FencesPer10Min { now: begun, max });
@@ -110,20 +110,21 @@ pub(crate) fn per_10min(begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
     Ok(())
 }
 
-/// After a hold the nodes come back one by one, and the last ones must not be fenced because the others are back. For
-/// this long after the last moment of a hold nothing is begun. Higher: one that really died in the event waits longer.
+/// How long no failover begins after a hold ends. The nodes come back one by one, and the last ones must not be fenced just because the
+/// others are back. Higher: a node that really died in the incident waits longer.
 pub(crate) const HOLD_SETTLES: Millis = Millis(30_000);
 
-/// True if a hold has ended a short while ago. A new leader knows of it by what the old one committed.
-fn settles(state: &ClusterState, memory: &Memory, now: Mono) -> bool {
+/// Whether a hold ended recently. A new leader infers this from the refusals that the old leader committed.
+fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mono) -> bool {
     let held = |record: &NodeRecord| {
         matches!(record.withheld, Some(Waiting::Hold { .. } | Waiting::HoldSettles { .. }))
     };
-    let since = memory.held.or_else(|| state.nodes.restless().any(held).then_some(memory.took_over));
+    let since =
+        leader_state.held.or_else(|| state.nodes.to_reconcile().any(held).then_some(leader_state.took_over));
     since.is_some_and(|since| now.since(since) < HOLD_SETTLES)
 }
 
-/// Whether so many failed nodes, in the cluster and in each failure domain, are too many to act.
+/// Checks the numbers of failed nodes, in the cluster and in each failure domain, against the hold thresholds.
 pub(crate) fn hold_above<T: AsRef<str>>(
     all: u32,
     domains: &BTreeMap<(T, T), u32>,
@@ -150,7 +151,7 @@ fn counts_as_failed(
     is_recent: IsRecent,
     fell_silent: &dyn Fn(&NodeId) -> bool,
 ) -> bool {
-    // Its silence says nothing about the others.
+    // An expected silence is no evidence about the other nodes.
     if state.may_be_silent(record) {
         return false;
     }
@@ -173,7 +174,7 @@ fn counts_as_failed(
     }
 }
 
-/// The one failure domain in which all of them stand: probably the cause.
+/// The failure domain that all the failed nodes share, which is the probable cause.
 fn common_domain(failed: &[&NodeRecord]) -> Option<String> {
     let (first, rest) = failed.split_first()?;
     let shared = |(kind, name): &(&String, &String)| {
@@ -185,10 +186,10 @@ fn common_domain(failed: &[&NodeRecord]) -> Option<String> {
 fn fences_begun(state: &ClusterState, is_recent: IsRecent) -> u32 {
     let recent = |plan: &&Plan| match plan.intents.first() {
         Some(intent) => is_recent(intent),
-        // It will fence as soon as older commands have drained, or a new leader goes on with it.
+        // The plan will fence as soon as older commands have drained, or a new leader resumes it.
         None => plan.phase == Phase::Reserved,
     };
-    // A node that is fenced first and moved from later is fenced once.
+    // A node that is fenced first and evacuated later counts once.
     let nodes: BTreeSet<&NodeId> = state
         .plans
         .values()

@@ -1,25 +1,25 @@
-//! A fenced node on its way back: released by an operator, cleaned by the cloud that owns it, a spare again.
+//! Returns a fenced node to service: an operator releases it, its cloud cleans it, and it becomes a spare again.
 //!
-//! Why it exists: a node that failed has the disks, the firmware settings and the credentials of whoever ran on it. Where a cloud can
-//! erase them, it does before anybody else runs there; what could not be cleaned goes back to quarantine and says why.
-//! What it never does: clean a node of its own accord, or one that was not proven to be cut off.
+//! A failed node still has the disks, firmware settings and credentials of its last user. If a cloud can erase them, it does so before
+//! anyone else uses the node. A node that cannot be cleaned returns to quarantine, with the reason. A node is never cleaned without an
+//! operator's release, or without a fence proof.
 
-use crate::apply::{Story, node_key};
+use crate::apply::{Events, node_key};
 use crate::command::Rejected;
 use crate::plan::Intent;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use serde_json::json;
-use vocabulary::words::*;
-use vocabulary::{Action, Doubt, Outcome, Refusal};
+use vocabulary::*;
+use vocabulary::{Action, Outcome, Refusal, UnknownReason};
 
 impl NodeRecord {
-    /// What cleans the node, if it is fenced and released, and belongs to a cloud.
-    pub(crate) fn cleaner(&self) -> Option<Action> {
+    /// The action that cleans the node, if it is fenced and released, and belongs to a cloud.
+    pub(crate) fn clean_action(&self) -> Option<Action> {
         let NodeState::Cleaning { plan: Some(_), proof: Some(_), .. } = &self.state else { return None };
         Some(Action::Clean { node: self.node.name.clone(), provider: self.cloud()?.clone() })
     }
 
-    /// The tries to clean it since it was released.
+    /// The attempts to clean the node since it was released.
     pub(crate) fn cleans(&self) -> impl DoubleEndedIterator<Item = &Intent> {
         let release = match &self.state {
             NodeState::Cleaning { order, .. } => Some(order),
@@ -29,19 +29,21 @@ impl NodeRecord {
             | NodeState::Fencing { .. }
             | NodeState::Quarantined { .. } => None,
         };
-        let tries = self.errands.iter().filter(move |errand| Some(&errand.order) == release);
-        tries.map(|errand| &errand.intent).filter(|intent| matches!(intent.action, Action::Clean { .. }))
+        let tries = self.operations.iter().filter(move |operation| Some(&operation.order) == release);
+        tries
+            .map(|operation| &operation.intent)
+            .filter(|intent| matches!(intent.action, Action::Clean { .. }))
     }
 }
 
 impl ClusterState {
-    /// A try has ended: where a person must act, the node goes back to where it was.
-    pub(crate) fn cleaning_ended(&mut self, story: &mut Story, node: &NodeId) -> Result<(), Rejected> {
+    /// Handles the end of a cleaning attempt. If an operator must act, the node returns to quarantine.
+    pub(crate) fn cleaning_ended(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
         let record = self.node_mut(node)?;
-        let Some(why) = record.cleans().next_back().and_then(needs_a_person) else { return Ok(()) };
+        let Some(why) = record.cleans().next_back().and_then(needs_operator) else { return Ok(()) };
         if let NodeState::Cleaning { plan: Some(plan), proof: Some(proof), .. } = &record.state {
             let (plan, proof) = (*plan, proof.clone());
-            story.tell(
+            events.push(
                 &[node_key(node)],
                 "cleaning_failed",
                 json!({ "node": node, "why": why }),
@@ -53,12 +55,14 @@ impl ClusterState {
     }
 }
 
-/// Why trying again by itself would not help.
-fn needs_a_person(intent: &Intent) -> Option<String> {
+/// Returns the error if an automatic retry would not help.
+fn needs_operator(intent: &Intent) -> Option<String> {
     match &intent.end.as_ref()?.0 {
         Outcome::Done(_) => None,
-        Outcome::Unknown(Doubt::Failed { .. }) => intent.trouble(),
-        Outcome::Unknown(Doubt::NoAnswer { .. } | Doubt::NotSeen { .. } | Doubt::LeadershipEnded) => None,
+        Outcome::Unknown(UnknownReason::Failed { .. }) => intent.trouble(),
+        Outcome::Unknown(
+            UnknownReason::NoAnswer { .. } | UnknownReason::NotSeen { .. } | UnknownReason::LeadershipEnded,
+        ) => None,
         Outcome::Refused(refusal) => match refusal {
             Refusal::WrongIdentity { .. }
             | Refusal::DeviceRefused(_)

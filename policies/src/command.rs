@@ -16,7 +16,7 @@ use crate::webhook::WebhookChange;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{
     Action, Capabilities, DiskReport, FenceDevice, HolderStatus, Instance, Level, Node, Outcome, Provider,
     Wiring,
@@ -25,14 +25,14 @@ use vocabulary::{
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Stamped by whoever proposed it; `apply` never asks for the time.
+    /// Set by the proposer; `apply` never reads the clock.
     pub at: Wall,
-    /// Who wants it: `admin`, `token/prometheus`, `member/m1`.
+    /// Who issued the command: `admin`, `token/prometheus`, `member/m1`.
     pub by: String,
     pub command: Command,
 }
 
-/// A document of `hactl apply -f`: everything in it is taken, or nothing.
+/// The documents of one `hactl apply -f`, applied atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Documents {
@@ -58,7 +58,7 @@ pub struct PolicyDocument {
     pub policy: Policy,
 }
 
-/// A policy as it is written: its name beside its sections. (Serde cannot refuse unknown keys beside a flattened field.)
+/// The serialized form of a policy: its name next to its sections. (Serde cannot reject unknown keys next to a flattened field.)
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PolicyTable {
@@ -142,7 +142,7 @@ impl From<PolicyDocument> for PolicyTable {
     }
 }
 
-/// What can be wanted.
+/// A requested change to the cluster state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
@@ -150,11 +150,13 @@ pub enum Command {
     Note {
         text: String,
     },
-    /// `hactl apply`: describe providers, nodes, instances, policies. All or nothing.
-    Describe(Box<Documents>),
-    /// The same for documents that need several entries. Nothing is in force before the `last`.
-    Piece {
-        /// The entry of the piece before it. `None` drops what is staged and begins again.
+    /// `hactl apply`: create or update providers, nodes, instances and policies. All or nothing.
+    #[serde(rename = "describe")]
+    ApplyInventory(Box<Documents>),
+    /// One chunk of an `ApplyInventory` that needs several entries. Nothing takes effect before the `last` chunk.
+    #[serde(rename = "piece")]
+    Chunk {
+        /// The log index of the previous chunk. `None` discards the staged chunks and starts again.
         after: Option<LogIndex>,
         documents: Arc<Documents>,
         last: bool,
@@ -176,28 +178,28 @@ pub enum Command {
         check: Option<LogIndex>,
         reason: String,
     },
-    /// `hactl node delete` and its like: take something out of the inventory.
+    /// `hactl node delete` and similar commands: remove an object from the inventory.
     Delete {
         what: Object,
         reason: String,
     },
-    /// An order that takes cover away, given all the same (`--force`).
+    /// An order that reduces coverage, given with `--force`.
     Forced {
-        /// The order; not every command can be one.
+        /// The forced order. Only some commands can be forced.
         order: Box<Command>,
-        /// What it leaves without cover, as whoever gave it was told.
+        /// The coverage losses, as shown to the caller.
         gaps: Vec<String>,
     },
     /// Change where notices go, or record which alerts are firing.
     Webhook(WebhookChange),
-    /// Let the cluster act by itself.
+    /// Enable automatic failover.
     Arm {
         reason: String,
     },
-    /// Let the cluster watch and judge, but begin nothing by itself.
+    /// Disable automatic failover. The cluster keeps watching and judging nodes.
     Disarm {
         reason: String,
-        /// When it is armed again by itself.
+        /// When the cluster is re-armed automatically.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Wall>,
     },
@@ -207,16 +209,16 @@ pub enum Command {
         /// True to cordon, false to lift it.
         on: bool,
     },
-    /// Hands off this node, or hands on again.
+    /// Start or end the maintenance of a node.
     Maintain {
         node: NodeId,
         /// The reason; `None` ends the maintenance.
         reason: Option<String>,
-        /// When it ends by itself.
+        /// When the maintenance expires.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Wall>,
     },
-    /// Record that the node's instance is off on purpose, or is starting. Switches nothing.
+    /// Record that the node's instance is off on purpose, or is starting. Sends no power command.
     Pause {
         node: NodeId,
         pause: Pause,
@@ -235,11 +237,11 @@ pub enum Command {
     /// Give a node another name.
     Rename {
         node: NodeId,
-        /// Its description under the new name.
+        /// The node's configuration under the new name.
         to: Box<Node>,
         reason: String,
     },
-    /// An operator has done by hand what this failing step of the failover is for.
+    /// An operator has manually performed this failing step of the failover.
     ConfirmStep {
         plan: PlanId,
         token: LogIndex,
@@ -255,8 +257,8 @@ pub enum Command {
         instance: InstanceId,
         reason: String,
     },
-    /// Cordon a node and move its instance politely: its system is asked to shut down, and the node is fenced once it is
-    /// off or its time is over.
+    /// Cordon a node and move its instance gracefully: its system is asked to shut down, and the node is fenced once it is off or the
+    /// timeout expires.
     Drain {
         node: NodeId,
         reason: String,
@@ -275,18 +277,18 @@ pub enum Command {
         node: NodeId,
         reason: String,
     },
-    /// An operator vouches that a node that is being fenced is off: replaces the power proof, not the isolation.
+    /// An operator confirms that a node being fenced is off. This replaces the power proof, but not the isolation.
     ConfirmOff {
         node: NodeId,
-        /// How they know.
+        /// How the operator knows that the node is off.
         reason: String,
     },
-    /// Call a failover off; only before anything was done (R6).
+    /// Cancel a failover. Only possible before any action was taken (R6).
     Cancel {
         plan: PlanId,
         reason: String,
     },
-    /// Let a decided failover begin that waits for a human ([`crate::Mode::Approval`]).
+    /// Approve a failover that is waiting for an operator ([`crate::Mode::Approval`]).
     Approve {
         /// The instance that is to move.
         instance: InstanceId,
@@ -297,22 +299,24 @@ pub enum Command {
         node: NodeId,
         reason: String,
     },
-    /// Do something to a node by hand, once. The order is its own intent (R1): its log index is the token.
-    ByHand {
+    /// Run a manual power action on a node, once. The order is its own intent (R1): its log index is the token.
+    #[serde(rename = "by_hand")]
+    ManualPower {
         node: NodeId,
-        hand: Hand,
+        #[serde(rename = "hand")]
+        action: PowerAction,
         reason: String,
     },
-    /// Keep what is on an instance's volumes now, each as a snapshot, once. Each volume is an operation.
+    /// Take one snapshot of each of an instance's volumes. Each snapshot is a separate operation.
     Backup {
         instance: InstanceId,
         reason: String,
     },
-    /// Move an instance to a spare as with `Evacuate`, and put its volumes back to a backup on the way.
+    /// Like `Evacuate`, but also restores the instance's volumes from a backup.
     Restore {
         instance: InstanceId,
         backup: BackupId,
-        /// Its own node takes the place of the spare.
+        /// Restore on the instance's own node instead of a spare.
         #[serde(default)]
         in_place: bool,
         reason: String,
@@ -329,7 +333,7 @@ pub enum Command {
         repair: bool,
         reason: String,
     },
-    /// What the guard of a node's local disk sees (`disk_copy.rs`).
+    /// A report from the guard of a node's local disk (`disk_copy.rs`).
     Disk {
         node: NodeId,
         report: DiskReport,
@@ -339,16 +343,17 @@ pub enum Command {
         node: NodeId,
         reason: String,
     },
-    /// Take an order back that has not begun.
+    /// Withdraw an order that has not begun.
     Withdraw {
         request: Request,
         reason: String,
     },
     /// The state may be out of date: disarm, and do nothing until an operator arms again (`verify.rs`).
-    Distrust {
+    #[serde(rename = "distrust")]
+    MarkUnverified {
         reason: String,
     },
-    /// Correct such a state: the instance runs on this node.
+    /// Correct an unverified state: record that the instance runs on this node.
     Adopt {
         instance: InstanceId,
         node: NodeId,
@@ -356,7 +361,7 @@ pub enum Command {
         epoch: Epoch,
         reason: String,
     },
-    /// Once this member has left the cluster, its certificate counts for nothing.
+    /// Stop accepting this member's certificate once it has left the cluster.
     Retire {
         member: MemberId,
     },
@@ -365,10 +370,10 @@ pub enum Command {
     /// A new leader begins; its log index is the leadership epoch (R10).
     TookOver {
         member: MemberId,
-        /// Which life of it.
+        /// Identifies the current run of the member's process.
         boot: BootId,
     },
-    /// What a leader decides. Applied only if that leadership is still the newest.
+    /// A decision of the leader. Applied only if its leadership epoch is still the newest.
     Lead {
         leader: LeaderEpoch,
         step: Step,
@@ -396,8 +401,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// Its verb and its object, as operators type them.
-    pub fn words(&self) -> (&'static str, &str) {
+    /// The order's verb and object, as operators type them.
+    pub fn verb_and_object(&self) -> (&'static str, &str) {
         match self {
             Request::Evacuate(name) => ("evacuate", name.as_str()),
             Request::Move(name) => ("move", name.as_str()),
@@ -410,34 +415,34 @@ impl Request {
 
 impl std::fmt::Display for Request {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (verb, name) = self.words();
+        let (verb, name) = self.verb_and_object();
         write!(f, "{verb} {name}")
     }
 }
 
-/// What an operator can do to a node by hand, through its first fencing level.
+/// A manual action on a node, sent through its first fencing level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Hand {
-    /// Switch it on.
+pub enum PowerAction {
+    /// Power the node on.
     PowerOn,
-    /// Switch it off, and see it off.
+    /// Power the node off, and confirm that it is off.
     PowerOff,
-    /// Make its kernel dump and die.
+    /// Make the kernel crash and write a dump.
     Interrupt,
-    /// Ask its system to shut down, and see it off.
+    /// Request a clean shutdown, and confirm that the node is off.
     ShutDown,
 }
 
-impl Hand {
-    /// The same as what is carried out.
+impl PowerAction {
+    /// Converts this to the action that is executed.
     pub fn action(self, node: &NodeId) -> Action {
         let node = node.clone();
         match self {
-            Hand::PowerOn => Action::PowerOn { node },
-            Hand::PowerOff => Action::PowerOff { node, level: 0 },
-            Hand::ShutDown => Action::ShutDown { node },
-            Hand::Interrupt => Action::Interrupt { node },
+            PowerAction::PowerOn => Action::PowerOn { node },
+            PowerAction::PowerOff => Action::PowerOff { node, level: 0 },
+            PowerAction::ShutDown => Action::ShutDown { node },
+            PowerAction::Interrupt => Action::Interrupt { node },
         }
     }
 }
@@ -461,7 +466,7 @@ impl std::fmt::Display for Object {
     }
 }
 
-/// What only a leader may put into the log.
+/// An entry that only the leader may propose.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
@@ -471,29 +476,29 @@ pub enum Step {
     },
     /// Steps that each have a [`Step::topic`], in one entry. All are applied, or none.
     Batch(Vec<Step>),
-    /// The cluster's belief about a node has changed.
+    /// The verdict on a node has changed.
     Judge {
         node: NodeId,
         verdict: Verdict,
         evidence: Evidence,
     },
-    /// A failed node is not acted on, and why: a committed refusal.
+    /// Records why no action is taken on a failed node.
     Withhold {
         node: NodeId,
         why: Waiting,
     },
     /// Make a plan: reserves the spare (R7).
     Begin(Box<Decision>),
-    /// Make a plan for an instance whose takeover failed: fence the spare that was given up, go on with another (R4).
+    /// Replace a plan whose takeover failed: fence the abandoned spare and continue with another (R4).
     Replace {
-        /// The plan that is given up.
+        /// The abandoned plan.
         plan: PlanId,
         /// The new choice; its `from` is the old plan's spare.
         decision: Box<Decision>,
     },
     /// An operation is about to be carried out (R1). Its log index is the token of the effect.
     Operate {
-        owner: Owner,
+        owner: OperationOwner,
         action: Action,
     },
     /// How an operation ended.
@@ -504,7 +509,7 @@ pub enum Step {
     /// The proof is complete: the instance now belongs to the spare, under a new epoch.
     Place {
         plan: PlanId,
-        /// How long power has been tried, on the leader's clock.
+        /// How long the power-off has been attempted, on the leader's clock.
         tried: Millis,
     },
     /// The service was seen on the spare.
@@ -527,24 +532,26 @@ pub enum Step {
     HolderSilent {
         node: NodeId,
     },
-    /// The `probe.http` of a node with an agent has begun or ceased to fail.
+    /// The `probe.http` of a node with an agent has started or stopped failing.
     HttpProbed {
         node: NodeId,
         answers: bool,
     },
-    /// The plan needs a human, or does no longer (`None`).
-    Stick {
+    /// The plan needs an operator, or no longer does (`None`).
+    #[serde(rename = "stick")]
+    MarkStuck {
         plan: PlanId,
-        /// The exact missing thing.
+        /// Exactly what is missing.
         why: Option<String>,
     },
-    /// The time is over for which an operator disarmed the cluster (`None`) or put a node into maintenance, or that the
-    /// node's instance has to start.
-    Lapse {
+    /// A deadline has passed: that of a disarm (`None`), of the node's maintenance, or for the start of the node's instance.
+    #[serde(rename = "lapse")]
+    Expire {
         node: Option<NodeId>,
     },
     /// An order that would cut power has waited for too long.
-    Expire {
+    #[serde(rename = "expire")]
+    ExpireOrder {
         request: Request,
     },
     /// These operations can no longer take effect.
@@ -559,24 +566,24 @@ pub enum Step {
     Cleaned {
         node: NodeId,
     },
-    /// A drill goes on. Where that switches power, its log index is the token of the effect.
+    /// Advance a drill. If the step switches power, its log index is the token of the effect.
     Drill {
         node: NodeId,
         step: DrillStep,
     },
-    /// The agent of a node found other hardware than is recorded.
+    /// A node's agent found hardware that differs from the record.
     Discover {
         node: NodeId,
         found: Box<Capabilities>,
     },
-    /// What the outlets of this fencing level, described as `device`, read while the node was heard.
+    /// The state read from the outlets of this fencing level, configured as `device`, while the node was sending heartbeats.
     Wired {
         node: NodeId,
         level: usize,
         device: Box<FenceDevice>,
         wiring: Wiring,
     },
-    // How level 1 writes `Operate` (`level.rs`).
+    // The level 1 encodings of `Operate` (`level.rs`).
     Intend {
         plan: PlanId,
         action: Action,
@@ -596,10 +603,10 @@ pub enum Step {
     },
 }
 
-/// What an operation is done for.
+/// The failover, node or backup that an operation belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Owner {
+pub enum OperationOwner {
     Failover(PlanId),
     Node(NodeId),
     /// A backup of this instance; the action names which.
@@ -609,7 +616,7 @@ pub enum Owner {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DrillStep {
-    /// This policy orders one.
+    /// This policy schedules a drill.
     Schedule(PolicyId),
     SwitchOn,
     SwitchOff(DrillResult),
@@ -621,21 +628,21 @@ pub enum DrillStep {
 pub enum DrillResult {
     Passed(String),
     Failed(String),
-    /// Says nothing about the spare.
+    /// The drill is inconclusive.
     Aborted(String),
 }
 
 impl Command {
-    /// The command itself, without the force behind it.
+    /// Returns the command without its `Forced` wrapper.
     pub fn unforced(&self) -> &Command {
         if let Command::Forced { order, .. } = self { order } else { self }
     }
 
-    /// True for orders that may take cover away.
+    /// Whether the command can reduce coverage.
     pub(crate) fn can_be_forced(&self) -> bool {
         match self {
-            Command::Describe(_)
-            | Command::Piece { .. }
+            Command::ApplyInventory(_)
+            | Command::Chunk { .. }
             | Command::SetPolicy { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }
@@ -659,10 +666,10 @@ impl Command {
             | Command::Cancel { .. }
             | Command::Approve { .. }
             | Command::Release { .. }
-            | Command::ByHand { .. }
+            | Command::ManualPower { .. }
             | Command::Drill { .. }
             | Command::Withdraw { .. }
-            | Command::Distrust { .. }
+            | Command::MarkUnverified { .. }
             | Command::Adopt { .. }
             | Command::Access(_)
             | Command::Retire { .. }
@@ -711,7 +718,7 @@ impl Step {
 /// What an applied command did.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// For the history and for people, oldest first.
+    /// The events for the history, oldest first.
     pub events: Vec<Event>,
 }
 
@@ -728,7 +735,7 @@ pub struct Event {
     /// What happened, for programs (`docs/events.md`). Empty if release f055d52 recorded it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub code: String,
-    /// What belongs to the code. It tells a tenant nothing that the text, its instances and its failovers do not.
+    /// Structured data for `code`. It reveals nothing to a tenant beyond the text and the tenant's own instances and failovers.
     #[serde(default, skip_serializing_if = "Values::is_empty")]
     pub values: Values,
 }

@@ -1,63 +1,63 @@
-//! What a policy gives up first when no spare fits.
+//! The preferences that a policy drops when no spare fits.
 //!
-//! Why it exists: another rack is better than the same one, and the same one is better than none. What it never does: give up
-//! what the instance itself needs.
+//! A spare in another rack is better than one in the same rack, which is better than none. The instance's own requirements are never
+//! relaxed.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A key of `[spares]` that is a wish, not a need.
+/// A key of `[spares]` that is a preference rather than a requirement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub enum Concession {
-    /// `strikes_max`: hardware that failed again and again will do.
+pub enum Relaxation {
+    /// `strikes_max`: accept hardware that has failed repeatedly.
     Strikes,
-    /// `labels`: a spare of another pool will do.
+    /// `labels`: accept a spare from another pool.
     Labels,
-    /// `differs_in`: a spare in the same failure domain will do.
+    /// `differs_in`: accept a spare in the same failure domain.
     DiffersIn,
 }
 
-const WORDS: [(Concession, &str); 3] =
-    [(Concession::Strikes, "strikes"), (Concession::Labels, "labels"), (Concession::DiffersIn, "differs_in")];
+const NAMES: [(Relaxation, &str); 3] =
+    [(Relaxation::Strikes, "strikes"), (Relaxation::Labels, "labels"), (Relaxation::DiffersIn, "differs_in")];
 
-/// Why a text is not a concession.
+/// The error for an unknown relaxation name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a rule that can be given up; did you mean {nearest:?}?")]
-pub struct BadConcession {
+pub struct BadRelaxation {
     text: String,
     nearest: String,
 }
 
-impl TryFrom<String> for Concession {
-    type Error = BadConcession;
-    fn try_from(text: String) -> Result<Self, BadConcession> {
-        let found = WORDS.iter().find(|(_, word)| *word == text);
-        found.map(|(concession, _)| *concession).ok_or_else(|| {
-            let nearest = crate::text::most_like(&text, WORDS.iter().map(|(_, word)| *word));
+impl TryFrom<String> for Relaxation {
+    type Error = BadRelaxation;
+    fn try_from(text: String) -> Result<Self, BadRelaxation> {
+        let found = NAMES.iter().find(|(_, word)| *word == text);
+        found.map(|(relaxation, _)| *relaxation).ok_or_else(|| {
+            let nearest = crate::text::most_like(&text, NAMES.iter().map(|(_, word)| *word));
             let nearest = nearest.unwrap_or_default().to_owned();
-            BadConcession { text: text.chars().take(80).collect(), nearest }
+            BadRelaxation { text: text.chars().take(80).collect(), nearest }
         })
     }
 }
-impl From<Concession> for String {
-    fn from(concession: Concession) -> String {
-        concession.to_string()
+impl From<Relaxation> for String {
+    fn from(relaxation: Relaxation) -> String {
+        relaxation.to_string()
     }
 }
-impl fmt::Display for Concession {
+impl fmt::Display for Relaxation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Concession::Strikes => "strikes",
-            Concession::Labels => "labels",
-            Concession::DiffersIn => "differs_in",
+            Relaxation::Strikes => "strikes",
+            Relaxation::Labels => "labels",
+            Relaxation::DiffersIn => "differs_in",
         })
     }
 }
 
-/// The words of some concessions: `strikes, differs_in`.
-pub fn given_up(concessions: &[Concession]) -> String {
-    concessions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+/// Formats relaxations as a list: `strikes, differs_in`.
+pub fn format_relaxations(relaxations: &[Relaxation]) -> String {
+    relaxations.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -65,12 +65,12 @@ mod tests {
     use super::*;
     use crate::command::Command;
     use crate::policy::Policy;
-    use crate::preview::tests::{LATER, commit, decided, fallen, gates};
+    use crate::preview::tests::{LATER, commit, decided, gates, with_failed_node};
 
     #[test]
     fn each_is_written_as_it_is_read() {
-        for (_, word) in WORDS {
-            assert_eq!(Concession::try_from(word.to_owned()).unwrap().to_string(), word);
+        for (_, word) in NAMES {
+            assert_eq!(Relaxation::try_from(word.to_owned()).unwrap().to_string(), word);
         }
     }
 
@@ -78,15 +78,16 @@ mod tests {
     fn a_decision_that_gave_something_up_says_so() {
         let text = "[[node]]\nname = \"s2\"\ndomains = { rack = \"r1\" }\nports = [{ provider = \"sw\", port = \"s2\" }]\n\
                     [[node.fencing]]\ndriver = \"ipmi\"\naddress = \"s2:623\"\nuser = \"u\"\npassword = \"sealed\"\n";
-        let mut engine = fallen(&[("spares.differs_in", "rack"), ("spares.give_up", "labels,differs_in")]);
-        commit(&mut engine, Command::Describe(Box::new(toml::from_str(text).unwrap())));
-        let told = gates(&engine, LATER);
-        assert_eq!(told, ["wishes: no spare fits without giving up differs_in"]);
+        let mut engine =
+            with_failed_node(&[("spares.differs_in", "rack"), ("spares.give_up", "labels,differs_in")]);
+        commit(&mut engine, Command::ApplyInventory(Box::new(toml::from_str(text).unwrap())));
+        let findings = gates(&engine, LATER);
+        assert_eq!(findings, ["wishes: no spare fits without giving up differs_in"]);
         let others = decided(&engine, LATER).unwrap().runners_up;
         let also = "fits, but shares 1 failure domain with n1, giving up differs_in";
         assert_eq!(others, [("s2".parse().unwrap(), also.to_owned())]);
         let text = text.replace("r1", "r2");
-        commit(&mut engine, Command::Describe(Box::new(toml::from_str(&text).unwrap())));
+        commit(&mut engine, Command::ApplyInventory(Box::new(toml::from_str(&text).unwrap())));
         assert_eq!(gates(&engine, LATER), [""; 0], "one fits");
     }
 

@@ -1,15 +1,15 @@
-//! What may change in the description of a node or an instance while a failover involves it. Part of `apply`.
+//! Which parts of a node's or instance's configuration may change while a failover involves it. Part of `apply`.
 //!
-//! A wrong password or a volume that no longer exists must be correctable, or the failover never ends. But no step that is done may
-//! come to stand for something else, and nothing may be added that the old node was not cut off from.
+//! A wrong password or a volume that no longer exists must be correctable, or the failover never ends. But a change must not alter what
+//! a completed step refers to, or add anything that the old node was not cut off from.
 
 use crate::plan::{Phase, Plan};
 use crate::state::ClusterState;
 use vocabulary::{Action, FenceDevice, Instance, Level, Node};
 
 impl ClusterState {
-    /// Why the node cannot be described so now.
-    pub(crate) fn node_is_fixed(&self, plan: &Plan, old: &Node, new: &Node) -> Option<String> {
+    /// The reason that the node's configuration cannot change like this now, if any.
+    pub(crate) fn node_change_blocker(&self, plan: &Plan, old: &Node, new: &Node) -> Option<String> {
         let did = |is: &dyn Fn(&Action) -> bool| {
             plan.intents.iter().any(|it| it.is_done() && *it.action.node() == old.name && is(&it.action))
         };
@@ -43,8 +43,13 @@ impl ClusterState {
         self.first_fixed(plan, &fixed)
     }
 
-    pub(crate) fn instance_is_fixed(&self, plan: &Plan, old: &Instance, new: &Instance) -> Option<String> {
-        // After a holder's release, or once the proof is complete, nothing is cut off any more.
+    pub(crate) fn instance_change_blocker(
+        &self,
+        plan: &Plan,
+        old: &Instance,
+        new: &Instance,
+    ) -> Option<String> {
+        // After a holder's release, or once the proof is complete, no further isolation step runs.
         let is_cut_off = plan.phase >= Phase::Moving || plan.service_stop().is_some();
         let provider = |it: &Instance| it.boot.as_ref().map(|boot| boot.provider.clone());
         let is_boot_set =

@@ -1,21 +1,22 @@
-//! Who would take over, and which losses are covered, before anything is lost.
+//! Forecasts which spare would take over each instance, and which failure domains could be lost.
 //!
-//! Why it exists: a spare that does not fit is found out when it is needed, unless somebody asks before. The questions are
-//! those that a failover would ask, in the same words. What it never does: reserve or promise; the next moment may differ.
+//! Without a forecast, an unsuitable spare is discovered only when it is needed. This module runs the same checks as a failover and
+//! gives the same reasons. It reserves and guarantees nothing: the result can change at any time.
 
-use crate::brake::Standing;
-use crate::concession::Concession;
+use crate::brake::FailureCounts;
+use crate::concession::Relaxation;
 use crate::doubt::is_mass_silence;
 use crate::fence_readiness::{FenceReadiness, start_blocker};
-use crate::gates::{self, Case, Trigger};
-use crate::ladder::Rung;
+use crate::gates::{self, GateInput, Trigger};
+use crate::ladder::RelaxationLevel;
 use crate::memory::{BRAKE_WINDOW, LastPower, Presence};
 use crate::placement::{
-    Candidate, Preference, Wish, candidates, choose, choose_named, elsewhere, misfit, preference, takes_part,
+    PlacementRequest, Preference, SpareCandidate, candidates, choose, choose_named, in_other_failover,
+    location_misfit, misfit, preference,
 };
 use crate::plan::{Intent, Verdict, unrevocable};
 use crate::policy::{Mode, Spares};
-use crate::readiness::Checked;
+use crate::readiness::CheckResult;
 use crate::risk::{LastResort, Risk, safest};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use crate::view::{NodeView, View};
@@ -24,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{Check, Instance, Power};
 
 /// What would happen to every instance if its node were lost now, and to all of them if a failure domain were.
@@ -33,21 +34,21 @@ pub struct Coverage {
     pub instances: BTreeMap<InstanceId, Cover>,
     /// Each failure domain in which an instance runs, as `rack/r1`.
     pub losses: BTreeMap<String, Loss>,
-    /// What failovers would need of providers and is not fine, or of which nobody can tell.
+    /// The provider checks needed for failovers that failed or were inconclusive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub troubles: Vec<Checked>,
+    pub troubles: Vec<CheckResult>,
     /// The nodes whose fence check found something, except those in maintenance.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fences: BTreeMap<NodeId, FenceReadiness>,
-    /// Covered instances that have only spares that may not start.
+    /// Covered instances whose only spares might fail to start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub last_resorts: BTreeMap<InstanceId, LastResort>,
-    /// The shared volumes and addresses for which an instance's failover needs power seen off.
+    /// The shared volumes and addresses for which an instance's failover needs a confirmed power-off.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needs_power_off: BTreeMap<InstanceId, Vec<String>>,
-    /// Instances whose spare would be powered on, but not told what to become.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub untold: BTreeSet<InstanceId>,
+    /// Instances whose spare would be powered on, but not configured to run the instance.
+    #[serde(rename = "untold", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub power_on_only: BTreeSet<InstanceId>,
     /// Instances that are stopped on purpose. They need no spare, and are in none of the above.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped: BTreeSet<InstanceId>,
@@ -59,35 +60,35 @@ pub struct Coverage {
 pub enum Cover {
     /// This spare would take over.
     Spare(NodeId),
-    /// This spare would take over, for none has all that the policy wishes.
+    /// This spare would take over, because none meets all of the policy's preferences.
     Lesser {
         spare: NodeId,
-        /// What the policy gives up.
-        gives_up: Vec<Concession>,
+        /// The preferences that are relaxed.
+        gives_up: Vec<Relaxation>,
     },
     /// It is being moved by this failover.
     Moving(PlanId),
-    /// It would not come back by itself.
+    /// The instance would not recover automatically.
     Uncovered(Waiting),
 }
 
 /// What would happen if everything in a failure domain were lost at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
-    /// The spare of each instance that runs there; `None`: none is left for it, or it is uncovered by itself.
+    /// The spare for each instance in the domain. `None` if no spare is left for it, or if it is uncovered even when it fails alone.
     pub spares: BTreeMap<InstanceId, Option<NodeId>>,
-    /// What the policy gives up, of each instance that gets a lesser spare.
+    /// The relaxed preferences of each instance that gets a lesser spare.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub gives_up: BTreeMap<InstanceId, Vec<Concession>>,
-    /// Why nothing would be done at all.
-    pub held: Option<Held>,
+    pub gives_up: BTreeMap<InstanceId, Vec<Relaxation>>,
+    /// Why no failover would start at all.
+    pub held: Option<HoldReason>,
 }
 
-/// Why a loss would be left to people.
+/// Why the loss of a domain would be left to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Held {
-    /// The brake of this policy holds.
+pub enum HoldReason {
+    /// A `brakes` limit of this policy would be exceeded.
     Brake {
         policy: PolicyId,
         key: String,
@@ -95,8 +96,9 @@ pub enum Held {
         failed: u32,
         max: u32,
     },
-    /// So many nodes would be silent that the members doubt themselves.
-    Doubt {
+    /// So many nodes would be silent that the members would abstain.
+    #[serde(rename = "doubt")]
+    Abstention {
         /// Nodes that would be silent.
         silent: u32,
         /// Nodes that are watched.
@@ -104,68 +106,74 @@ pub enum Held {
     },
 }
 
-impl std::fmt::Display for Held {
+impl std::fmt::Display for HoldReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Held::Brake { policy, key, failed, max } => {
+            HoldReason::Brake { policy, key, failed, max } => {
                 write!(
                     f,
                     "{failed} nodes would be down at once; automatic fencing stops above {max} ({key} in policy {policy})"
                 )
             }
-            Held::Doubt { silent, watched } => crate::waiting::would_doubt(f, *silent, *watched),
+            HoldReason::Abstention { silent, watched } => {
+                crate::waiting::write_would_abstain(f, *silent, *watched)
+            }
         }
     }
 }
 
 impl Loss {
-    /// True if every instance would come back by itself.
+    /// Whether every instance would recover automatically.
     pub fn is_covered(&self) -> bool {
         self.held.is_none() && self.spares.values().all(Option::is_some)
     }
 }
 
 impl Coverage {
-    /// Of this state, by the newest readings of the member that acts.
+    /// Computes the coverage of this state from the leader's latest readings.
     pub fn of(state: &ClusterState, view: &View) -> Coverage {
         let is_recent = |intent: &Intent| view.at.since(intent.at) < BRAKE_WINDOW;
         // Any other silence is judged within moments.
         let has_shut_down = |node: &NodeId| {
-            let is_gasp = |sight| matches!(sight, &vocabulary::Sight::Gasped(_));
-            let record = state.nodes.get(node).filter(|it| it.verdict == Verdict::Gray);
-            record.is_some_and(|it| it.evidence.members.values().any(is_gasp))
+            let is_down_report =
+                |observation| matches!(observation, &vocabulary::Observation::ReportedDown(_));
+            let record = state.nodes.get(node).filter(|it| it.verdict == Verdict::Degraded);
+            record.is_some_and(|it| it.evidence.members.values().any(is_down_report))
         };
-        let standing = Standing::among(state.nodes.values(), state, &is_recent, &has_shut_down);
-        Coverage::by(state, view, &standing, view.would_doubt.as_ref())
+        let counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &has_shut_down);
+        Coverage::compute(state, view, &counts, view.would_abstain.as_ref())
     }
 
-    /// The same as if no node had failed or been fenced: the limits pass, and an operator's order does not change them.
+    /// Like `of`, but as if no node had failed or been fenced: the limits are temporary, and an operator's order does not change them.
     pub(crate) fn without_limits(state: &ClusterState, view: &View) -> Coverage {
-        Coverage::by(state, view, &Standing::default(), None)
+        Coverage::compute(state, view, &FailureCounts::default(), None)
     }
 
-    fn by(state: &ClusterState, view: &View, standing: &Standing, doubt: Option<&Waiting>) -> Coverage {
-        let troubles = Troubles::of(view);
+    fn compute(
+        state: &ClusterState,
+        view: &View,
+        counts: &FailureCounts,
+        abstention: Option<&Waiting>,
+    ) -> Coverage {
+        let troubles = FailedChecks::of(view);
         let candidates = troubles.candidates(state, view);
         let policies = state.policies.iter();
-        let ladders = policies.map(|(name, record)| (name.clone(), record.policy.spares.ladder())).collect();
+        let relaxation_levels =
+            policies.map(|(name, record)| (name.clone(), record.policy.spares.relaxation_levels())).collect();
         let may_be_on = |node: &NodeId| {
-            view.nodes
-                .get(node)
-                .is_some_and(|it| it.heard().is_some() || matches!(it.power, Some((Some(Power::On), _))))
+            view.nodes.get(node).is_some_and(|it| {
+                it.heartbeat_epoch().is_some() || matches!(it.power, Some((Some(Power::On), _)))
+            })
         };
         let paused = state.unisolated_and_running(may_be_on).filter_map(|(plan, old)| {
             let home = &state.instances.get(plan.decision.instance.as_ref()?)?.node;
             Some((home.clone(), Waiting::OldNodeOn { node: old.node.name.clone() }))
         });
         let blocked = paused.chain(view.needed.clone()).collect();
-        let (ladders, troubles, candidates) = (&ladders, &troubles, candidates.as_slice());
-        Survey { state, now: view.at, ladders, candidates, troubles, classes: vec![] }.take(
-            view.fence_faults(state),
-            &blocked,
-            standing,
-            doubt,
-        )
+        let (relaxation_levels, troubles, candidates) =
+            (&relaxation_levels, &troubles, candidates.as_slice());
+        CoverageBuilder { state, now: view.at, relaxation_levels, candidates, troubles, classes: vec![] }
+            .build(view.fence_faults(state), &blocked, counts, abstention)
     }
 
     /// The spare that `hactl instance move` would take now.
@@ -182,72 +190,77 @@ impl Coverage {
         let (from, policy) =
             state.nodes.get(&record.node).zip(state.policies.get(&record.policy)).ok_or(none(vec![]))?;
         let (instance, policy) = (&record.instance, &policy.policy);
-        let wish = Wish { instance, spares: &policy.spares, from, kexecs: state.kexecs(instance, policy) };
-        let candidates = Troubles::of(view).candidates(state, view);
+        let request = PlacementRequest {
+            instance,
+            spares: &policy.spares,
+            from,
+            kexecs: state.kexecs(instance, policy),
+        };
+        let candidates = FailedChecks::of(view).candidates(state, view);
         let choice = match to {
-            Some(to) => choose_named(state, &candidates, &wish, to),
-            None => choose(state, &candidates, &wish),
+            Some(to) => choose_named(state, &candidates, &request, to),
+            None => choose(state, &candidates, &request),
         };
         choice.map(|choice| choice.spare).map_err(none)
     }
 
-    /// Instances that would not come back by themselves.
+    /// The instances that would not recover automatically.
     pub fn uncovered(&self) -> impl Iterator<Item = (&InstanceId, &Waiting)> {
         self.instances.iter().filter_map(|(name, cover)| match cover {
-            Cover::Uncovered(why) => Some((name, why)),
+            Cover::Uncovered(reason) => Some((name, reason)),
             Cover::Spare(_) | Cover::Lesser { .. } | Cover::Moving(_) => None,
         })
     }
 }
 
-/// What a view knows of providers that is not fine, by what was asked.
-pub(crate) struct Troubles(BTreeMap<Arc<Check>, Checked>);
+/// A view's provider checks that did not pass, indexed by check.
+pub(crate) struct FailedChecks(BTreeMap<Arc<Check>, CheckResult>);
 
-impl Troubles {
+impl FailedChecks {
     pub(crate) fn of(view: &View) -> Self {
-        Troubles(view.troubles().map(|it| (Arc::clone(&it.check), it.clone())).collect())
+        FailedChecks(view.troubles().map(|it| (Arc::clone(&it.check), it.clone())).collect())
     }
 
-    /// All spares, by what the member that acts knows of them.
-    pub(crate) fn candidates<'a>(&self, state: &'a ClusterState, view: &View) -> Vec<Candidate<'a>> {
+    /// All spares, with the leader's readings of them.
+    pub(crate) fn candidates<'a>(&self, state: &'a ClusterState, view: &View) -> Vec<SpareCandidate<'a>> {
         let presence = |node: &NodeId| {
             let node = view.nodes.get(node);
             let power = node.and_then(|node| node.power);
-            let power = power.map_or(LastPower::NeverAsked, |(power, _)| LastPower::of(power));
+            let power = power.map_or(LastPower::NeverRead, |(power, _)| LastPower::of(power));
             let fence_fault = node.and_then(|node| start_blocker(&node.fence.as_ref()?.levels));
             let boot_risk = node.and_then(|node| Risk::of_boot(&node.fence.as_ref()?.levels));
-            let is_heard = node.is_some_and(|node| node.heard().is_some());
+            let is_seen = node.is_some_and(|node| node.heartbeat_epoch().is_some());
             Presence {
                 power,
                 fence_fault,
                 boot_risk,
-                is_heard,
-                waits_hot: node.is_some_and(NodeView::waits_hot),
+                is_seen,
+                waits_hot: node.is_some_and(NodeView::is_hot_standby),
             }
         };
-        candidates(state, presence, &|check| self.about(check), view.at)
+        candidates(state, presence, &|check| self.get(check), view.at)
     }
 
-    fn about(&self, check: &Check) -> Option<Checked> {
+    fn get(&self, check: &Check) -> Option<CheckResult> {
         self.0.get(check).cloned()
     }
 }
 
-/// Instances that need the same, and the spares that fit them wherever they run, by name.
-struct Class<'a> {
+/// Instances with the same requirements, and the spares (in name order) that fit them regardless of their current node.
+struct RequirementClass<'a> {
     instance: &'a Instance,
     spares: &'a Spares,
-    fitting: Rc<[&'a Candidate<'a>]>,
+    fitting: Rc<[&'a SpareCandidate<'a>]>,
 }
 
-struct Survey<'a> {
+struct CoverageBuilder<'a> {
     state: &'a ClusterState,
     now: Wall,
-    /// The wishes of each policy.
-    ladders: &'a BTreeMap<PolicyId, Vec<Rung>>,
-    candidates: &'a [Candidate<'a>],
-    troubles: &'a Troubles,
-    classes: Vec<Class<'a>>,
+    /// The relaxation levels of each policy.
+    relaxation_levels: &'a BTreeMap<PolicyId, Vec<RelaxationLevel>>,
+    candidates: &'a [SpareCandidate<'a>],
+    troubles: &'a FailedChecks,
+    classes: Vec<RequirementClass<'a>>,
 }
 
 /// Kind and name of a failure domain.
@@ -255,21 +268,21 @@ type Domain<'a> = (&'a str, &'a str);
 
 /// How many nodes are watched and how many of them have failed: in the cluster, and in each domain.
 #[derive(Default)]
-struct Census<'a> {
+struct NodeCounts<'a> {
     watched: u32,
     failed: u32,
     watched_in: BTreeMap<Domain<'a>, u32>,
     failed_in: BTreeMap<Domain<'a>, u32>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> CoverageBuilder<'a> {
     /// `blocked`: nodes whose failover would wait for another node or a member.
-    fn take(
+    fn build(
         mut self,
         fences: BTreeMap<NodeId, FenceReadiness>,
         blocked: &BTreeMap<NodeId, Waiting>,
-        standing: &Standing,
-        doubt: Option<&Waiting>,
+        counts: &FailureCounts,
+        abstention: Option<&Waiting>,
     ) -> Coverage {
         let troubles = self.troubles.0.values().cloned().collect();
         let mut coverage = Coverage { troubles, fences, ..Coverage::default() };
@@ -283,8 +296,9 @@ impl<'a> Survey<'a> {
             }
             let unrevoked = unrevocable(&self.state.providers, &record.instance);
             coverage.needs_power_off.extend((!unrevoked.is_empty()).then(|| (name.clone(), unrevoked)));
-            let is_told = record.instance.is_told_to_spare() || self.state.protects_disk(record);
-            coverage.untold.extend((!is_told).then(|| name.clone()));
+            let configures_spare =
+                record.instance.is_provisioned_on_spare() || self.state.protects_disk(record);
+            coverage.power_on_only.extend((!configures_spare).then(|| name.clone()));
             if let Some(plan) = self.state.plan_of_instance(name) {
                 coverage.instances.insert(name.clone(), Cover::Moving(plan.id));
                 continue;
@@ -292,23 +306,23 @@ impl<'a> Survey<'a> {
             for (kind, domain) in &from.node.domains {
                 domains.entry((kind, domain)).or_default().push((record, from));
             }
-            let trouble = |check: &Check| self.troubles.about(check);
+            let trouble = |check: &Check| self.troubles.get(check);
             let levels = coverage.fences.get(&record.node).map_or(&[][..], |it| &it.levels);
-            let cover = match self.closed_gate(record, from, standing).or_else(|| doubt.cloned()) {
-                Some(why) if !why.is_limit() => Cover::Uncovered(why),
+            let cover = match self.closed_gate(record, from, counts).or_else(|| abstention.cloned()) {
+                Some(reason) if !reason.is_limit() => Cover::Uncovered(reason),
                 limit => {
                     let obstacle = (self.state.disk_obstacle(record, self.now))
                         .or_else(|| blocked.get(&record.node).cloned())
                         .or_else(|| gates::failing_step(self.state, record, from, Some(levels), &trouble));
                     let last_resorts = &mut coverage.last_resorts;
-                    // A limit passes by itself, so what needs a person is said first.
+                    // A limit clears by itself, so an obstacle that needs an operator is reported first.
                     match (
                         obstacle.map_or_else(|| self.cover(record, from, last_resorts), Cover::Uncovered),
                         limit,
                     ) {
-                        (Cover::Spare(_) | Cover::Lesser { .. }, Some(why)) => {
+                        (Cover::Spare(_) | Cover::Lesser { .. }, Some(reason)) => {
                             last_resorts.remove(name);
-                            Cover::Uncovered(why)
+                            Cover::Uncovered(reason)
                         }
                         (cover, _) => cover,
                     }
@@ -316,36 +330,37 @@ impl<'a> Survey<'a> {
             };
             coverage.instances.insert(name.clone(), cover);
         }
-        let census = Census::of(self.state);
+        let node_counts = NodeCounts::of(self.state);
         for (domain, instances) in domains {
-            let held = held(self.state, domain, &instances, &census);
+            let held = hold_reason(self.state, domain, &instances, &node_counts);
             let loss = Loss { held, ..self.place_all(domain, &instances, &coverage) };
             coverage.losses.insert(format!("{}/{}", domain.0, domain.1), loss);
         }
         coverage
     }
 
-    /// What the planner would say if the node failed now.
+    /// The reason that the planner would give for waiting if the node failed now.
     fn closed_gate(
         &self,
         record: &InstanceRecord,
         from: &NodeRecord,
-        standing: &Standing,
+        counts: &FailureCounts,
     ) -> Option<Waiting> {
         let (state, node) = (self.state, record.node.clone());
         let brakes = &state.policies.get(&record.policy)?.policy.brakes;
         let (trigger, instance) = (Trigger::Failure, Some(record));
         let closed =
-            gates::pass(&Case { state, standing, trigger, instance, from, brakes, is_forecast: true }).err();
+            gates::pass(&GateInput { state, counts, trigger, instance, from, brakes, is_forecast: true })
+                .err();
         match (closed, &from.withheld) {
-            (why @ Some(Waiting::Maintenance { .. }), _) => why,
+            (reason @ Some(Waiting::Maintenance { .. }), _) => reason,
             _ if from.verdict == Verdict::Unknown => Some(Waiting::NeverHeard),
             _ if record.pause.is_some() => Some(Waiting::FirstHeartbeat { node, epoch: record.epoch }),
-            // It ends when the verdict changes, so it holds only for a node that has failed or is fenced.
-            (_, Some(why @ Waiting::CalledOff { .. })) if from.verdict != Verdict::Healthy => {
-                Some(why.clone())
+            // A cancellation ends when the verdict changes, so it applies only to a node that has failed or is fenced.
+            (_, Some(reason @ Waiting::CalledOff { .. })) if from.verdict != Verdict::Healthy => {
+                Some(reason.clone())
             }
-            (why, _) => why,
+            (reason, _) => reason,
         }
     }
 
@@ -359,8 +374,12 @@ impl<'a> Survey<'a> {
         let Some(policy) = self.state.policies.get(&record.policy).map(|record| &record.policy) else {
             return Cover::Uncovered(Waiting::NoFittingSpare { missing: vec![] });
         };
-        let wish =
-            Wish { instance, spares: &policy.spares, from, kexecs: self.state.kexecs(instance, policy) };
+        let request = PlacementRequest {
+            instance,
+            spares: &policy.spares,
+            from,
+            kexecs: self.state.kexecs(instance, policy),
+        };
         let hour = policy.acting.hour(self.now);
         let (best, mode) = (self.best(record, from, |_| true), policy.acting.mode_in(&hour));
         if let Some((Preference { risk: Some(risk), node, .. }, _)) = best
@@ -378,7 +397,7 @@ impl<'a> Survey<'a> {
                 Cover::Uncovered(shadow.during(&hour))
             }
             (None, _) => {
-                let missing = choose(self.state, self.candidates, &wish).err().unwrap_or_default();
+                let missing = choose(self.state, self.candidates, &request).err().unwrap_or_default();
                 Cover::Uncovered(Waiting::NoFittingSpare { missing })
             }
         }
@@ -414,30 +433,36 @@ impl<'a> Survey<'a> {
         loss
     }
 
-    /// The spare that the planner would choose among those that are left, and what it would give up for it.
+    /// The remaining spare that the planner would choose, and the relaxations that it needs.
     fn best(
         &mut self,
         record: &'a InstanceRecord,
         from: &'a NodeRecord,
         is_left: impl Fn(&NodeRecord) -> bool,
-    ) -> Option<(Preference<'a>, &'a [Concession])> {
+    ) -> Option<(Preference<'a>, &'a [Relaxation])> {
         let kexecs = self.state.kexecs(&record.instance, &self.state.policies.get(&record.policy)?.policy);
-        let choices = self.ladders.get(&record.policy)?.iter().filter_map(|Rung { gives_up, spares }| {
-            let wish = Wish { instance: &record.instance, spares, from, kexecs };
-            Some((self.best_by(&wish, &is_left)?, gives_up.as_slice()))
-        });
+        let choices = self.relaxation_levels.get(&record.policy)?.iter().filter_map(
+            |RelaxationLevel { gives_up, spares }| {
+                let request = PlacementRequest { instance: &record.instance, spares, from, kexecs };
+                Some((self.best_by(&request, &is_left)?, gives_up.as_slice()))
+            },
+        );
         safest(choices, |(spare, _)| spare.risk)
     }
 
-    fn best_by(&mut self, wish: &Wish<'a>, is_left: &impl Fn(&NodeRecord) -> bool) -> Option<Preference<'a>> {
+    fn best_by(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        is_left: &impl Fn(&NodeRecord) -> bool,
+    ) -> Option<Preference<'a>> {
         let mut found: Option<Preference> = None;
-        for spare in self.fitting(wish.instance, wish.spares).iter() {
-            if !is_left(spare.record) || elsewhere(wish, spare).is_some() {
+        for spare in self.fitting(request.instance, request.spares).iter() {
+            if !is_left(spare.record) || location_misfit(request, spare).is_some() {
                 continue;
             }
-            let preference = preference(wish, spare);
+            let preference = preference(request, spare);
             found = Some(found.map_or(preference, |best| best.min(preference)));
-            // The hot ones come first, then by name: no later one is better.
+            // Candidates are sorted hot first, then by name, so no later one is better.
             if preference.is_best() {
                 break;
             }
@@ -445,50 +470,51 @@ impl<'a> Survey<'a> {
         found
     }
 
-    fn fitting(&mut self, instance: &'a Instance, spares: &'a Spares) -> Rc<[&'a Candidate<'a>]> {
-        let same = |class: &&Class| class.instance.needs_the_same_as(instance) && class.spares == spares;
+    fn fitting(&mut self, instance: &'a Instance, spares: &'a Spares) -> Rc<[&'a SpareCandidate<'a>]> {
+        let same =
+            |class: &&RequirementClass| class.instance.needs_the_same_as(instance) && class.spares == spares;
         if let Some(class) = self.classes.iter().find(same) {
             return Rc::clone(&class.fitting);
         }
-        let fits = |spare: &&Candidate| {
-            misfit(instance, spares, spare).is_none() && takes_part(spare, None).is_none()
+        let fits = |spare: &&SpareCandidate| {
+            misfit(instance, spares, spare).is_none() && in_other_failover(spare, None).is_none()
         };
-        let fitting: Rc<[&Candidate]> = self.candidates.iter().filter(fits).collect();
-        self.classes.push(Class { instance, spares, fitting: Rc::clone(&fitting) });
+        let fitting: Rc<[&SpareCandidate]> = self.candidates.iter().filter(fits).collect();
+        self.classes.push(RequirementClass { instance, spares, fitting: Rc::clone(&fitting) });
         fitting
     }
 }
 
-/// Whether anything would be done at all. What was fenced within ten minutes counts too when it happens; it is left out
-/// here, because it passes.
-fn held(
+/// Why no failover would start if the domain were lost. In a real loss, nodes fenced in the last ten minutes count too; they are
+/// ignored here because that is temporary.
+fn hold_reason(
     state: &ClusterState,
     domain: Domain,
     instances: &[(&InstanceRecord, &NodeRecord)],
-    census: &Census,
-) -> Option<Held> {
+    node_counts: &NodeCounts,
+) -> Option<HoldReason> {
     let count = |of: &BTreeMap<Domain, u32>| of.get(&domain).copied().unwrap_or(0);
-    let (silent, already) = (count(&census.watched_in), count(&census.failed_in));
-    if is_mass_silence(silent, census.watched) {
-        return Some(Held::Doubt { silent, watched: census.watched });
+    let (silent, already) = (count(&node_counts.watched_in), count(&node_counts.failed_in));
+    if is_mass_silence(silent, node_counts.watched) {
+        return Some(HoldReason::Abstention { silent, watched: node_counts.watched });
     }
-    let inside = silent + already;
-    let all = inside + census.failed - already;
+    let in_domain = silent + already;
+    let all = in_domain + node_counts.failed - already;
     instances.iter().find_map(|(record, _)| {
         let (policy, record) = state.policies.get_key_value(&record.policy)?;
         let brakes = &record.policy.brakes;
         let held = |key: &str, failed, max| {
             let key = format!("brakes.{key}");
-            (failed > max).then(|| Held::Brake { policy: policy.clone(), key, failed, max })
+            (failed > max).then(|| HoldReason::Brake { policy: policy.clone(), key, failed, max })
         };
-        held("hold_above_failed_per_domain", inside, brakes.hold_above_failed_per_domain)
+        held("hold_above_failed_per_domain", in_domain, brakes.hold_above_failed_per_domain)
             .or_else(|| held("hold_above_failed", all, brakes.hold_above_failed))
     })
 }
 
-impl<'a> Census<'a> {
+impl<'a> NodeCounts<'a> {
     fn of(state: &'a ClusterState) -> Self {
-        let mut census = Census::default();
+        let mut node_counts = NodeCounts::default();
         for record in state.nodes.values().filter(|record| !state.may_be_silent(record)) {
             let is_failed = matches!(record.verdict, Verdict::Failed(_));
             let (watched, failed) = match record.state {
@@ -498,14 +524,14 @@ impl<'a> Census<'a> {
                 NodeState::Reserved { .. } => (false, is_failed),
                 NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => (false, false),
             };
-            census.watched += u32::from(watched);
-            census.failed += u32::from(failed);
+            node_counts.watched += u32::from(watched);
+            node_counts.failed += u32::from(failed);
             for (kind, name) in &record.node.domains {
-                *census.watched_in.entry((kind, name)).or_default() += u32::from(watched);
-                *census.failed_in.entry((kind, name)).or_default() += u32::from(failed);
+                *node_counts.watched_in.entry((kind, name)).or_default() += u32::from(watched);
+                *node_counts.failed_in.entry((kind, name)).or_default() += u32::from(failed);
             }
         }
-        census
+        node_counts
     }
 }
 
@@ -513,19 +539,19 @@ impl<'a> Census<'a> {
 pub(crate) mod tests {
     use super::*;
     use crate::command::{Command, Documents, Proposal, Step};
-    use crate::concession::given_up;
+    use crate::concession::format_relaxations;
     use crate::placement::Choice;
     use crate::plan::{Cause, Evidence};
     use crate::readiness::lacks;
     use proptest::prelude::*;
-    use vocabulary::{CANNOT_TELL_MAX, Finding, SwitchPort};
+    use vocabulary::{Finding, INCONCLUSIVE_MAX, SwitchPort};
 
     /// A cluster whose nodes are all healthy: `n*` carry an instance each, `s*` are spares.
     fn cluster(documents: &str) -> ClusterState {
         let mut state = ClusterState::default();
         let documents: Documents = toml::from_str(documents).unwrap();
         let active: Vec<NodeId> = documents.instances.iter().map(|instance| instance.node.clone()).collect();
-        apply(&mut state, Command::Describe(Box::new(documents)));
+        apply(&mut state, Command::ApplyInventory(Box::new(documents)));
         apply(&mut state, Command::TookOver { member: MemberId(1), boot: BootId(1) });
         for node in active {
             judge(&mut state, &node, Verdict::Healthy);
@@ -559,17 +585,18 @@ pub(crate) mod tests {
     pub(crate) const PROVIDER: &str =
         "[[provider]]\nname = \"sw\"\nkind = \"rack\"\nurl = \"http://h\"\ntoken = \"sealed\"\n";
 
-    fn told(coverage: &Coverage) -> Vec<String> {
+    fn summary(coverage: &Coverage) -> Vec<String> {
         let cover = |cover: &Cover| match cover {
             Cover::Spare(node) => node.to_string(),
-            Cover::Lesser { spare, gives_up } => format!("{spare} without {}", given_up(gives_up)),
+            Cover::Lesser { spare, gives_up } => format!("{spare} without {}", format_relaxations(gives_up)),
             Cover::Moving(plan) => format!("moving by {plan}"),
-            Cover::Uncovered(why) => format!("uncovered: {why}"),
+            Cover::Uncovered(reason) => format!("uncovered: {reason}"),
         };
         let one = coverage.instances.iter().map(|(name, covered)| format!("{name}: {}", cover(covered)));
         let loss = |(domain, loss): (&String, &Loss)| {
             let spare = |(name, spare): (&InstanceId, &Option<NodeId>)| {
-                let without = loss.gives_up.get(name).map(|words| format!(" without {}", given_up(words)));
+                let without =
+                    loss.gives_up.get(name).map(|names| format!(" without {}", format_relaxations(names)));
                 let spare = spare.as_ref().map_or("none", NodeId::as_str);
                 format!(" {name}->{spare}{}", without.unwrap_or_default())
             };
@@ -586,7 +613,7 @@ pub(crate) mod tests {
             + &instance("db", "n1", "")
             + &instance("web", "n2", "");
         let coverage = Coverage::of(&cluster(&text), &View::default());
-        assert_eq!(told(&coverage), ["db: s1", "web: s1", "rack/r1: db->s1 web->none"]);
+        assert_eq!(summary(&coverage), ["db: s1", "web: s1", "rack/r1: db->s1 web->none"]);
         assert!(!coverage.losses["rack/r1"].is_covered());
     }
 
@@ -603,9 +630,9 @@ pub(crate) mod tests {
         };
         apply(&mut state, maintain("n2"));
         let view = View::default();
-        let told = |state: &ClusterState| told(&Coverage::of(state, &view));
+        let summarize = |state: &ClusterState| summary(&Coverage::of(state, &view));
         assert_eq!(
-            told(&state),
+            summarize(&state),
             [
                 "db: uncovered: no spare fits; s1: label gpu=yes is missing",
                 "web: uncovered: n2 is in maintenance (DIMMs); automatic failover is off",
@@ -626,10 +653,10 @@ pub(crate) mod tests {
         let mut state = cluster(&text);
         let view = View::default();
         let held = |state: &ClusterState, rack: &str| Coverage::of(state, &view).losses[rack].held.clone();
-        assert_eq!(held(&state, "rack/r1"), Some(Held::Doubt { silent: 5, watched: 9 }));
+        assert_eq!(held(&state, "rack/r1"), Some(HoldReason::Abstention { silent: 5, watched: 9 }));
         let key = |key: &str, failed, max| {
             let policy = "quick".parse().unwrap();
-            Some(Held::Brake { policy, key: format!("brakes.{key}"), failed, max })
+            Some(HoldReason::Brake { policy, key: format!("brakes.{key}"), failed, max })
         };
         assert_eq!(held(&state, "rack/r2"), key("hold_above_failed_per_domain", 4, 3));
         let maintain =
@@ -640,30 +667,30 @@ pub(crate) mod tests {
         assert_eq!(held(&state, "rack/r2"), key("hold_above_failed", 4, 3));
     }
 
-    /// What was found of a node's port: each finding, young and old.
-    fn checked(node: &str, finding: u8) -> Option<Checked> {
+    /// A check result for a node's port: each kind of finding, recent and old.
+    fn checked(node: &str, finding: u8) -> Option<CheckResult> {
         let (provider, port) = ("sw".parse().unwrap(), node.to_owned());
         let check = Arc::new(Check::Port(SwitchPort { provider, port }));
-        let words = || "it says so".to_owned();
+        let names = || "it says so".to_owned();
         let (finding, lasting) = match finding {
-            0 => (Finding::Absent(words()), Millis(0)),
-            1 => (Finding::Faulty(words()), Millis(0)),
-            2 => (Finding::CannotTell(words()), CANNOT_TELL_MAX),
-            3 => (Finding::CannotTell(words()), Millis(CANNOT_TELL_MAX.0 + 1)),
-            4 => (Finding::Fine, CANNOT_TELL_MAX),
+            0 => (Finding::Absent(names()), Millis(0)),
+            1 => (Finding::Faulty(names()), Millis(0)),
+            2 => (Finding::Inconclusive(names()), INCONCLUSIVE_MAX),
+            3 => (Finding::Inconclusive(names()), Millis(INCONCLUSIVE_MAX.0 + 1)),
+            4 => (Finding::Fine, INCONCLUSIVE_MAX),
             _ => return None,
         };
-        Some(Checked { check, finding, age: Millis(0), lasting })
+        Some(CheckResult { check, finding, age: Millis(0), lasting })
     }
 
     proptest! {
-        /// What is said beforehand is what the planner would choose.
+        /// The forecast matches what the planner would choose.
         #[test]
         fn the_cover_is_the_planners_choice(
             nodes in proptest::collection::vec((0..4u8, 0..3u8, any::<bool>(), 0..2u8, 0..8u8), 1..24),
             (differs, pool, strikes_max) in (any::<bool>(), any::<bool>(), any::<bool>()),
             struck in proptest::collection::vec(any::<bool>(), 24),
-            give_up in Just(vec![Concession::Strikes, Concession::Labels, Concession::DiffersIn]).prop_shuffle(),
+            give_up in Just(vec![Relaxation::Strikes, Relaxation::Labels, Relaxation::DiffersIn]).prop_shuffle(),
             gives_up in 0..4usize,
         ) {
             let mut text = PROVIDER.to_owned();
@@ -691,15 +718,15 @@ pub(crate) mod tests {
             let coverage = Coverage::of(&state, &view);
             let trouble = |check: &Check| view.troubles().find(|it| *it.check == *check).cloned();
             let all = || candidates(&state, |_| crate::placement::UNSEEN, &trouble, Wall(0));
-            let chosen = |record: &InstanceRecord, candidates: &[Candidate]| {
+            let chosen = |record: &InstanceRecord, candidates: &[SpareCandidate]| {
                 let (instance, from) = (&record.instance, &state.nodes[&record.node]);
                 let spares = &state.policies[&record.policy].policy.spares;
-                choose(&state, candidates, &Wish { instance, spares, from, kexecs: false })
+                choose(&state, candidates, &PlacementRequest { instance, spares, from, kexecs: false })
             };
             for record in state.instances.values() {
                 let (instance, from) = (&record.instance, &state.nodes[&record.node]);
                 let expected = match (lacks(instance, &from.node, &trouble), chosen(record, &all())) {
-                    (Some(why), _) => Cover::Uncovered(why),
+                    (Some(reason), _) => Cover::Uncovered(reason),
                     (None, Ok(Choice { spare, gives_up, .. })) if gives_up.is_empty() => Cover::Spare(spare),
                     (None, Ok(Choice { spare, gives_up, .. })) => Cover::Lesser { spare, gives_up },
                     (None, Err(missing)) => Cover::Uncovered(Waiting::NoFittingSpare { missing }),
@@ -709,7 +736,7 @@ pub(crate) mod tests {
                 let taken: Vec<_> = loss.spares.values().flatten().collect();
                 prop_assert_eq!(taken.iter().collect::<BTreeSet<_>>().len(), taken.len(), "one each");
             }
-            // A whole rack at once: one after the other, each among the spares elsewhere that are left.
+            // When a whole rack is lost, its instances are placed in turn on the remaining spares in other racks.
             for (domain, loss) in &coverage.losses {
                 let rack = domain.trim_start_matches("rack/");
                 let mut left = all();
@@ -718,7 +745,7 @@ pub(crate) mod tests {
                     let is_covered = !matches!(coverage.instances[name], Cover::Uncovered(_));
                     let choice = chosen(&state.instances[name], &left).ok().filter(|_| is_covered);
                     prop_assert_eq!(spare.as_ref(), choice.as_ref().map(|choice| &choice.spare));
-                    let gives_up = choice.map(|choice| choice.gives_up).filter(|words| !words.is_empty());
+                    let gives_up = choice.map(|choice| choice.gives_up).filter(|names| !names.is_empty());
                     prop_assert_eq!(loss.gives_up.get(name), gives_up.as_ref());
                     left.retain(|other| Some(&other.record.node.name) != spare.as_ref());
                 }

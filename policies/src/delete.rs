@@ -1,47 +1,51 @@
-//! How things leave the inventory: nodes, instances, providers. Part of `apply`: total, deterministic, no clock.
+//! Removes nodes, instances and providers from the inventory. Part of `apply`: total, deterministic, no clock.
 //!
-//! Why it exists: hardware is scrapped and services end, and what is gone must not be counted on. What is deleted leaves
-//! nothing behind that could hit whoever gets its name, its BMC or its volumes next: a node goes only when it is a spare,
-//! which it is not before every older command against it has drained (R5). What it never does: touch the world. What runs
-//! goes on running, and has the volumes and ports that it had; only a held instance is stopped, by its holder.
+//! A deleted object must leave nothing behind that could affect the next user of its name, BMC or volumes. So only a spare node can be
+//! deleted, and a node becomes a spare only after every older command against it has drained (R5). Deleting never touches devices:
+//! whatever runs keeps running, with its volumes and ports. Only a held instance is stopped, by its holder.
 
-use crate::apply::{Story, instance_key, node_key, not_there};
+use crate::apply::{Events, instance_key, node_key, not_found};
 use crate::command::{Object, Rejected};
 use crate::plan::Verdict;
 use crate::state::{ClusterState, NodeState, Order};
 use serde_json::json;
 use vocabulary::Node;
-use vocabulary::words::*;
+use vocabulary::*;
 
-/// Users of a provider that a refusal names.
+/// Maximum number of a provider's users named in a rejection.
 const USERS_NAMED_MAX: usize = 3;
 
 impl ClusterState {
-    /// Takes something out of the inventory. Failovers in the history go on naming it.
-    pub(crate) fn delete(&mut self, story: &mut Story, what: &Object, order: Order) -> Result<(), Rejected> {
+    /// Removes an object from the inventory. Failovers in the history still refer to it.
+    pub(crate) fn delete(
+        &mut self,
+        events: &mut Events,
+        what: &Object,
+        order: Order,
+    ) -> Result<(), Rejected> {
         let Order { by, reason, .. } = &order;
         let text = format!("{by} deleted {what}: {reason}");
         let values = json!({ "by": by, "object": what.to_string(), "reason": reason });
         match what {
             Object::Node(node) => {
                 self.delete_node(node)?;
-                story.tell(&[node_key(node)], "deleted", values, text);
+                events.push(&[node_key(node)], "deleted", values, text);
             }
             Object::Instance(instance) => {
-                let (node, freed) = self.delete_instance(instance, order, story.index)?;
+                let (node, freed) = self.delete_instance(instance, order, events.index)?;
                 let about = [instance_key(instance), node_key(&node)];
-                story.tell(&about, "deleted", values, text);
-                story.tell(&about, "node_freed", json!({ "node": node }), freed);
+                events.push(&about, "deleted", values, text);
+                events.push(&about, "node_freed", json!({ "node": node }), freed);
             }
             Object::Provider(provider) => {
                 self.delete_provider(provider)?;
-                story.tell(&[what.to_string()], "deleted", values, text);
+                events.push(&[what.to_string()], "deleted", values, text);
             }
         }
         Ok(())
     }
 
-    /// Only a spare can go: nothing runs for it, and nothing older can hit it any more.
+    /// Only a spare can be deleted: it runs no instance, and no older command can still affect it.
     fn delete_node(&mut self, name: &NodeId) -> Result<(), Rejected> {
         let record = self.node(name)?;
         let in_use = |why: String| Err(Rejected::InUse { what: node_key(name), why });
@@ -79,15 +83,15 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Forgets the protection of an instance. Its node still runs it, with its volumes: it is cordoned, so that it is taken
-    /// for no other before a human has looked after it, and is no spare before older commands have drained.
+    /// Stops protecting an instance. Its node still runs it, with its volumes, so the node is cordoned until an operator has dealt with
+    /// it, and becomes a spare only after older commands have drained.
     fn delete_instance(
         &mut self,
         name: &InstanceId,
         order: Order,
         index: LogIndex,
     ) -> Result<(NodeId, String), Rejected> {
-        let known = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let known = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let (node, epoch, old) = (known.node.clone(), known.epoch, known.instance.clone());
         let record = self.node_mut(&node)?;
         record.withheld = None;
@@ -124,7 +128,7 @@ impl ClusterState {
 
     fn delete_provider(&mut self, name: &ProviderId) -> Result<(), Rejected> {
         if !self.providers.contains_key(name) {
-            return Err(not_there("provider", name));
+            return Err(not_found("provider", name));
         }
         let nodes = self.nodes.values().filter(|record| {
             let Node { ports, standby, fencing, .. } = &*record.node;

@@ -1,28 +1,28 @@
-//! `hactl apply`: documents into state, all or nothing. Checks what can be checked without asking the world.
+//! `hactl apply`: applies documents to the state, all or nothing. Checks whatever can be checked without contacting devices.
 
-use crate::apply::{Story, not_there};
+use crate::apply::{Events, not_found};
 use crate::command::{Documents, Event, Rejected};
 use crate::flatten::{differing, flatten};
-use crate::placement::unlike;
+use crate::placement::port_mismatch;
 use crate::plan::{Evidence, Verdict};
 use crate::state::*;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use vocabulary::plural::counted;
-use vocabulary::words::*;
+use vocabulary::counted;
+use vocabulary::*;
 use vocabulary::{
     Boot, FenceDevice, Image, Instance, Network, Node, ProviderKind, SwitchPort, Vlans, is_uuid,
 };
 
 /// Longest serial number. SMBIOS strings have at most 64 bytes in most firmware; printed ones are shorter.
 const SERIAL_MAX: usize = 64;
-/// Changed keys that an event names in its text, and in its values. A provider can have thousands.
+/// Maximum number of changed keys in an event's text, and in its values. A provider can have thousands.
 const KEYS_IN_TEXT_MAX: usize = 10;
 const KEYS_IN_VALUES_MAX: usize = 200;
 
 impl NodeRecord {
-    /// Of a node that was described just now.
+    /// Creates the record of a newly configured node.
     pub(crate) fn new(node: Node) -> Self {
         NodeRecord {
             node: Arc::new(node),
@@ -38,7 +38,7 @@ impl NodeRecord {
             strikes: vec![],
             takeover: None,
             confirmed_off: None,
-            errands: vec![],
+            operations: vec![],
             found: None,
             wirings: vec![],
             drill: None,
@@ -54,8 +54,8 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// Takes the documents. On an error the caller drops the half-changed copy.
-    pub(crate) fn describe(
+    /// Applies the documents. On an error the caller must drop this partly changed copy of the state.
+    pub(crate) fn apply_inventory(
         &mut self,
         index: LogIndex,
         at: Wall,
@@ -63,33 +63,33 @@ impl ClusterState {
         documents: &Documents,
     ) -> Result<Vec<Event>, Rejected> {
         self.check_sizes(documents)?;
-        let (mut story, has_keys) = (Story::new(index, at), self.level >= vocabulary::Level::SERVICES);
-        let mut tell = |about: String, keys: Option<Vec<String>>| {
-            tell_described(&mut story, by, &about, keys.map(|keys| if has_keys { keys } else { vec![] }));
+        let (mut events, has_keys) = (Events::new(index, at), self.level >= vocabulary::Level::SERVICES);
+        let mut push_event = |about: String, keys: Option<Vec<String>>| {
+            push_object_event(&mut events, by, &about, keys.map(|keys| if has_keys { keys } else { vec![] }));
         };
         for document in &documents.policies {
             let keys =
                 self.policies.get(&document.name).map(|old| changed_keys(&old.policy, &document.policy));
             let order = Order::new(by, "applied with other documents", at);
             self.revise(&document.name, &document.policy, index, order)?;
-            tell(format!("policy/{}", document.name), keys);
+            push_event(format!("policy/{}", document.name), keys);
         }
         for provider in &documents.providers {
             let what = || format!("provider/{}", provider.name);
             provider.kind.check().map_err(|why| Rejected::BadValue { what: what(), why })?;
             self.check_volumes_stay(provider)?;
             let old = self.providers.insert(provider.name.clone(), provider.clone());
-            tell(what(), old.map(|old| changed_keys(&old, provider)));
+            push_event(what(), old.map(|old| changed_keys(&old, provider)));
         }
         let changed_bmcs = self.with_changed_bmcs(&documents.nodes);
         for node in &documents.nodes {
             let keys = self.nodes.get(&node.name).map(|old| changed_keys(&*old.node, node));
-            self.describe_node(node)?;
-            tell(format!("node/{}", node.name), keys);
+            self.apply_node(node)?;
+            push_event(format!("node/{}", node.name), keys);
         }
         for instance in &documents.instances {
             // A document changes neither of these.
-            let kept = |old: &Instance| Instance {
+            let merged = |old: &Instance| Instance {
                 node: old.node.clone(),
                 disk: old.disk.clone(),
                 ..instance.clone()
@@ -97,10 +97,10 @@ impl ClusterState {
             let keys = self
                 .instances
                 .get(&instance.name)
-                .map(|old| changed_keys(&*old.instance, &kept(&old.instance)));
-            self.describe_instance(instance, index)?;
+                .map(|old| changed_keys(&*old.instance, &merged(&old.instance)));
+            self.apply_instance(instance, index)?;
             self.note_key_known(&instance.name);
-            tell(format!("instance/{}", instance.name), keys);
+            push_event(format!("instance/{}", instance.name), keys);
         }
         // Afterwards, because the same documents may give the instance to another project.
         for node in &documents.nodes {
@@ -126,22 +126,22 @@ impl ClusterState {
                 now: most as u64,
                 max: OBJECTS_MAX as u64,
             }),
-            Some(_) | None => Ok(story.events),
+            Some(_) | None => Ok(events.list),
         }
     }
 
-    fn describe_node(&mut self, node: &Node) -> Result<(), Rejected> {
+    fn apply_node(&mut self, node: &Node) -> Result<(), Rejected> {
         check_node(node)?;
         for port in &node.ports {
             if !self.providers.contains_key(&port.provider) {
-                return Err(not_there("provider", &port.provider));
+                return Err(not_found("provider", &port.provider));
             }
         }
         self.check_standby(node)?;
         self.check_clouds(node)?;
         let known = self.nodes.get(&node.name).zip(self.plan_of_node(&node.name));
         let is_in_failover = known.is_some();
-        if let Some(why) = known.and_then(|(old, plan)| self.node_is_fixed(plan, &old.node, node)) {
+        if let Some(why) = known.and_then(|(old, plan)| self.node_change_blocker(plan, &old.node, node)) {
             return Err(Rejected::InUse { what: format!("node/{}", node.name), why });
         }
         let networks = self.instance_on(&node.name).map_or(&[][..], |record| &record.instance.networks);
@@ -153,7 +153,7 @@ impl ClusterState {
                 counted(node.ports.len(), "port")
             ));
         }
-        if let Some(why) = unlike(networks, &node.ports, &self.providers) {
+        if let Some(why) = port_mismatch(networks, &node.ports, &self.providers) {
             return bad(why);
         }
         if let Some(record) = self.nodes.get_mut(&node.name) {
@@ -161,12 +161,12 @@ impl ClusterState {
                 (record.agent_name, record.key_known_to) = (None, BTreeSet::new());
             }
             if *record.node != *node && !is_in_failover {
-                record.no_drill()?;
-                // Its addresses may be new: what we saw under the old ones counts no longer.
+                record.check_no_drill()?;
+                // Its addresses may have changed, so earlier observations no longer apply.
                 record.verdict = Verdict::Unknown;
                 record.http_failing = None;
             }
-            // What has reported under the old key may be another installation.
+            // Reports signed with the old key may have come from another installation.
             if let Some(holder) = record.holder.as_mut().filter(|_| record.node.agent_key != node.agent_key) {
                 holder.is_silent = true;
             }
@@ -178,10 +178,10 @@ impl ClusterState {
         Ok(())
     }
 
-    /// A hot spare boots like any node, and its agent has to tell that it waits. A cloud deploys the image only for a local disk.
+    /// A hot spare boots like any node, and its agent must report that it is waiting. A cloud deploys the image only for a local disk.
     fn check_standby(&self, node: &Node) -> Result<(), Rejected> {
         let Some(Boot { provider, image }) = &node.standby else { return Ok(()) };
-        let provider = self.providers.get(provider).ok_or_else(|| not_there("provider", provider))?;
+        let provider = self.providers.get(provider).ok_or_else(|| not_found("provider", provider))?;
         let served = provider.kind.boot_service().map(|(_, images)| images.get(image));
         let why = match (&provider.kind, served) {
             // Members of the first release refuse it.
@@ -214,12 +214,12 @@ impl ClusterState {
         Err(Rejected::BadValue { what: format!("node/{}", node.name), why })
     }
 
-    /// A node is fenced through clouds that there are, and a cloud whose ports it has knows it.
+    /// Checks that the clouds that fence the node exist, and that each cloud that provides one of its ports knows the node.
     fn check_clouds(&self, node: &Node) -> Result<(), Rejected> {
         let bad = |why: String| Err(Rejected::BadValue { what: format!("node/{}", node.name), why });
         for SwitchPort { provider: name, port } in &node.ports {
             let Some(provider) = self.providers.get(name) else { continue };
-            match (&provider.kind, node.known_to(provider)) {
+            match (&provider.kind, node.name_at(provider)) {
                 (ProviderKind::Openstack { .. }, None) => {
                     return bad(format!(
                         "port {port} belongs to {name}, so the node needs an `ironic` fence device with that provider"
@@ -234,7 +234,7 @@ impl ClusterState {
             }
         }
         for name in node.fencing.iter().filter_map(FenceDevice::cloud) {
-            let provider = self.providers.get(name).ok_or_else(|| not_there("provider", name))?;
+            let provider = self.providers.get(name).ok_or_else(|| not_found("provider", name))?;
             if !matches!(provider.kind, ProviderKind::Openstack { .. }) {
                 return bad(format!("fencing: provider {name} must be of kind `openstack`"));
             }
@@ -242,7 +242,7 @@ impl ClusterState {
         Ok(())
     }
 
-    fn describe_instance(&mut self, instance: &Instance, index: LogIndex) -> Result<(), Rejected> {
+    fn apply_instance(&mut self, instance: &Instance, index: LogIndex) -> Result<(), Rejected> {
         let what = format!("instance/{}", instance.name);
         let bad = |why: String| Rejected::BadValue { what: what.clone(), why };
         let tables = [&instance.needs, &instance.labels].map(BTreeMap::len);
@@ -270,19 +270,19 @@ impl ClusterState {
             return Err(bad(format!("vif {vif:?} is not a UUID; see `openstack port show NAME -c id`")));
         }
         if let Some(named) = instance.policy.as_ref().filter(|named| !self.policies.contains_key(*named)) {
-            return Err(not_there("policy", named));
+            return Err(not_found("policy", named));
         }
         let providers =
             instance.volumes.iter().map(|v| &v.provider).chain(instance.boot.iter().map(|b| &b.provider));
         for provider in providers {
             if !self.providers.contains_key(provider) {
-                return Err(not_there("provider", provider));
+                return Err(not_found("provider", provider));
             }
         }
         let known = self.instances.get(&instance.name);
         let moving = known.zip(self.plan_of_instance(&instance.name));
         if let Some(why) =
-            moving.and_then(|(old, plan)| self.instance_is_fixed(plan, &old.instance, instance))
+            moving.and_then(|(old, plan)| self.instance_change_blocker(plan, &old.instance, instance))
         {
             return Err(Rejected::InUse { what, why });
         }
@@ -294,10 +294,10 @@ impl ClusterState {
                 node.node.name
             )));
         }
-        if let Some(why) = unlike(&instance.networks, &node.node.ports, &self.providers) {
+        if let Some(why) = port_mismatch(&instance.networks, &node.node.ports, &self.providers) {
             return Err(bad(format!("{}: {why}", node.node.name)));
         }
-        node.no_drill()?;
+        node.check_no_drill()?;
         if known.is_none() && node.state != NodeState::Spare {
             let (node, found) = (instance.node.clone(), node.state.to_string());
             return Err(Rejected::WrongState { node, found, wanted: "spare".to_owned() });
@@ -319,7 +319,7 @@ impl ClusterState {
             self.note_removed_parts(&node, &old, index);
             return Ok(());
         }
-        // Boot services and agents remember the epochs of a name; those of one that was deleted are not used again.
+        // Boot services and agents remember epochs by instance name, so a deleted instance's epochs are never reused.
         let max = u64::MAX;
         let too_many = || Rejected::TooMany { what: "placements of all instances".to_owned(), now: max, max };
         let epoch = Epoch(self.epochs_gone.0.checked_add(1).ok_or_else(too_many)?);
@@ -331,7 +331,7 @@ impl ClusterState {
             node: instance.node.clone(),
             epoch,
             evacuate: None,
-            // Until all documents are taken and the policies are selected.
+            // A placeholder until all documents are applied and the policies are selected.
             policy: instance.policy.clone().unwrap_or_default(),
             backups: vec![],
             copy: None,
@@ -403,8 +403,8 @@ fn changed_keys<T: serde::Serialize>(old: &T, new: &T) -> Vec<String> {
     differing(&old, &new).into_iter().cloned().collect()
 }
 
-/// `keys` is `None` for a new object. Their values are not told: they may be secrets.
-fn tell_described(story: &mut Story, by: &str, about: &str, keys: Option<Vec<String>>) {
+/// `keys` is `None` for a new object. The event omits the values, which may be secrets.
+fn push_object_event(events: &mut Events, by: &str, about: &str, keys: Option<Vec<String>>) {
     let word = if keys.is_none() { "created" } else { "changed" };
     let (values, named) = match keys.filter(|keys| !keys.is_empty()) {
         None => (json!({ "by": by, "object": about }), String::new()),
@@ -413,7 +413,7 @@ fn tell_described(story: &mut Story, by: &str, about: &str, keys: Option<Vec<Str
             format!(": {}", first_of(keys, KEYS_IN_TEXT_MAX).join(", ")),
         ),
     };
-    story.tell(&[about.to_owned()], word, values, format!("{by} {word} {about}{named}"));
+    events.push(&[about.to_owned()], word, values, format!("{by} {word} {about}{named}"));
 }
 
 pub(crate) fn check_node(node: &Node) -> Result<(), Rejected> {
@@ -469,10 +469,10 @@ pub(crate) mod tests {
     use super::*;
     use crate::command::{Command, Proposal};
 
-    /// The state of a new cluster with these documents, or why they were refused.
+    /// Returns the state of a new cluster with these documents, or the rejection.
     pub(crate) fn described(text: &str) -> Result<ClusterState, String> {
         let documents: Documents = toml::from_str(text).map_err(|error| error.to_string())?;
-        let command = Command::Describe(Box::new(documents));
+        let command = Command::ApplyInventory(Box::new(documents));
         let mut state = ClusterState::default();
         let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command };
         state.apply(LogIndex(1), &proposal).map_err(|rejected| rejected.to_string())?;
@@ -487,8 +487,8 @@ pub(crate) mod tests {
         let ipmi = "fencing = [{ driver = \"ipmi\", address = \"b:623\", user = \"u\", password = \"p\" }]\n";
         described(&document(&format!("{key}{ipmi}"))).unwrap();
         for more in [key, ipmi] {
-            let told = described(&document(more)).unwrap_err();
-            assert!(told.contains("needs an agent to reset the timer, and an IPMI BMC"), "{told}");
+            let rejection = described(&document(more)).unwrap_err();
+            assert!(rejection.contains("needs an agent to reset the timer, and an IPMI BMC"), "{rejection}");
         }
     }
 
@@ -507,8 +507,8 @@ pub(crate) mod tests {
             ("{ vlan = 10, tagged = [4095] }", "vlan 4095 is out of range (1 to 4094)"),
             ("{ vlan = 0 }", "vlan 0 is out of range (1 to 4094)"),
         ] {
-            let told = described(&document(network)).unwrap_err();
-            assert!(told.contains(why), "{told}");
+            let rejection = described(&document(network)).unwrap_err();
+            assert!(rejection.contains(why), "{rejection}");
         }
     }
 
@@ -546,8 +546,8 @@ pub(crate) mod tests {
                 "Ironic does not report the guid",
             ),
         ] {
-            let told = described(&document(keystone, &node, networks)).unwrap_err();
-            assert!(told.contains(why), "{told}");
+            let rejection = described(&document(keystone, &node, networks)).unwrap_err();
+            assert!(rejection.contains(why), "{rejection}");
         }
     }
 }

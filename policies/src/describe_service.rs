@@ -1,4 +1,4 @@
-//! What `hactl apply` checks of held instances and shared volumes.
+//! Validates held instances and shared volumes for `hactl apply`.
 
 use crate::apply::{instance_key, node_key};
 use crate::command::Rejected;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use vocabulary::{Instance, Milestone, Node, Provider, ProviderKind, SharedVolume, Volume, check_service};
 
 impl ClusterState {
-    /// Looks at all instances, because a provider or a node may have changed.
+    /// Checks all instances, because a provider or a node may have changed.
     pub(crate) fn check_services(&self) -> Result<(), Rejected> {
         let mut claims: BTreeMap<String, String> = BTreeMap::new();
         let mut claim = |what: String, second: String| match claims.insert(what.clone(), second.clone()) {
@@ -34,7 +34,7 @@ impl ClusterState {
             }
         }
         for (name, record) in &self.nodes {
-            for what in probed(&record.node).map(|address| format!("address {address}")) {
+            for what in probe_addresses(&record.node).map(|address| format!("address {address}")) {
                 if let Some(first) = claims.remove(&what) {
                     return Err(Rejected::Conflict {
                         what,
@@ -126,8 +126,8 @@ impl ClusterState {
     }
 }
 
-/// The addresses by which members tell whether the node's kernel runs. `probe.http` may name the service.
-fn probed(node: &Node) -> impl Iterator<Item = IpAddr> {
+/// The addresses that members probe to see whether the node's kernel runs. `probe.http` is left out: it may point at the service.
+fn probe_addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
     let tcp = node.probe.tcp.as_ref().and_then(|it| it.parse::<SocketAddr>().ok()).map(|it| it.ip());
     tcp.into_iter().chain(node.probe.icmp.as_ref().and_then(|it| it.parse().ok()))
 }
@@ -155,7 +155,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn describe(text: &str) -> Command {
-        Command::Describe(Box::new(toml::from_str(text).unwrap()))
+        Command::ApplyInventory(Box::new(toml::from_str(text).unwrap()))
     }
 
     pub(crate) fn site(text: &str) -> Result<ClusterState, String> {
@@ -199,7 +199,7 @@ pub(crate) mod tests {
             "node = [{ name = 'n1', links.lan = 'eth0' }]",
             "node = [{ name = 'n1' }]\ninstance = [{ name = 'a', node = 'n1', units = ['a.service'] }]",
         ] {
-            let piece = Command::Piece {
+            let piece = Command::Chunk {
                 after: None,
                 documents: std::sync::Arc::new(toml::from_str(text).unwrap()),
                 last: false,

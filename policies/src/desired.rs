@@ -1,32 +1,32 @@
 //! Whether an instance should run. Part of `apply`.
 //!
-//! It runs unless it has a *pause*: it was stopped on purpose, or is starting again. A paused instance does not fail over, and the
-//! silence of its node means nothing. Below level 3 the pause is stored as a maintenance of the node.
+//! An instance runs unless it has a *pause*: it was stopped on purpose, or is starting again. A paused instance does not fail over, and
+//! its node is allowed to be silent. Below level 3 the pause is stored as a maintenance of the node.
 
-use crate::apply::{Story, instance_key, node_key, not_there, wrong_state};
-use crate::command::{Hand, Pause, Rejected};
+use crate::apply::{Events, instance_key, node_key, not_found, wrong_state};
+use crate::command::{Pause, PowerAction, Rejected};
 use crate::plan::{Intent, Verdict};
-use crate::service_health::Condition;
+use crate::service_health::ServiceCondition;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde_json::json;
-use vocabulary::words::*;
-use vocabulary::{Action, Level, Sight};
+use vocabulary::*;
+use vocabulary::{Action, Level, Observation};
 
 impl NodeRecord {
-    /// An operator's order to leave it alone.
+    /// The operator's maintenance order for this node, if any.
     pub fn maintenance(&self) -> Option<&Order> {
         self.maintenance.as_ref().filter(|order| order.pause.is_none())
     }
 
     /// The shutdown command that this stop has led to, unless another command has followed.
     pub(crate) fn shutdown_for(&self, stop: &Order) -> Option<&Intent> {
-        let last = self.errands.last().map(|errand| &errand.intent);
+        let last = self.operations.last().map(|operation| &operation.intent);
         last.filter(|it| matches!(it.action, Action::ShutDown { .. }) && it.at >= stop.at)
     }
 
-    /// True if its verdict shows a running system other than a hot spare's.
+    /// Whether the verdict shows a running system other than a hot spare's standby image.
     pub(crate) fn is_seen_running(&self) -> bool {
-        self.verdict == Verdict::Healthy && !self.evidence.members.values().any(Sight::waits_hot)
+        self.verdict == Verdict::Healthy && !self.evidence.members.values().any(Observation::is_hot_spare)
     }
 }
 
@@ -37,7 +37,7 @@ impl ClusterState {
         record.pause.as_ref().or_else(|| of_node().filter(|_| self.level < Level::SERVICES))
     }
 
-    /// The same, of the node's instance.
+    /// Like `pause_of`, for the node's instance.
     pub fn pause_on(&self, node: &NodeId) -> Option<Pause> {
         self.pause_of(self.instance_on(node)?)?.pause
     }
@@ -46,12 +46,12 @@ impl ClusterState {
         self.pause_of(record).is_some_and(|order| order.pause == Some(Pause::ShutDown))
     }
 
-    /// True if it is stopped although the last order was to start it. No other stop is the cluster's own.
+    /// Whether the instance is stopped because its start expired. That is the only stop that the cluster orders itself.
     pub fn has_expired_start(&self, record: &InstanceRecord) -> bool {
         self.is_stopped(record) && self.pause_of(record).is_some_and(Order::is_own)
     }
 
-    /// True if the node may be off because somebody wants that.
+    /// Whether the node may be off on purpose.
     pub fn may_be_silent(&self, record: &NodeRecord) -> bool {
         record.maintenance.is_some()
             || matches!(record.state, NodeState::Active { .. }) && self.pause_on(&record.node.name).is_some()
@@ -60,32 +60,32 @@ impl ClusterState {
     /// A held instance is stopped by its holder, any other by shutting its node down.
     pub(crate) fn stop(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         name: &InstanceId,
         order: &Order,
     ) -> Result<(), Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let node = self.node(&record.node)?;
         let shuts_down = !record.instance.is_held() && matches!(node.state, NodeState::Active { .. });
-        self.set_pause(story, name, Pause::ShutDown, order, shuts_down.then_some(Hand::ShutDown))
+        self.set_pause(events, name, Pause::ShutDown, order, shuts_down.then_some(PowerAction::ShutDown))
     }
 
-    /// On a fenced node, a failover follows.
+    /// Starts a stopped instance. If its node is fenced, a failover follows.
     pub(crate) fn start(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         name: &InstanceId,
         order: Order,
     ) -> Result<(), Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         if self.pause_of(record).is_none() {
-            let why = "it is not stopped; if it hangs, run `hactl instance evacuate`".to_owned();
-            return Err(Rejected::InUse { what: instance_key(name), why });
+            let error = "it is not stopped; if it hangs, run `hactl instance evacuate`".to_owned();
+            return Err(Rejected::InUse { what: instance_key(name), why: error });
         }
         let powers_on = self.start_powers_on(record);
         let limit = self.policies.get(&record.policy).map_or(0, |it| it.policy.takeover.start_deadline.0);
-        let order = Order { until: Some(Wall(story.at.0.saturating_add(limit))), ..order };
-        self.set_pause(story, name, Pause::Starting, &order, powers_on.then_some(Hand::PowerOn))
+        let order = Order { until: Some(Wall(events.at.0.saturating_add(limit))), ..order };
+        self.set_pause(events, name, Pause::Starting, &order, powers_on.then_some(PowerAction::PowerOn))
     }
 
     pub(crate) fn start_powers_on(&self, record: &InstanceRecord) -> bool {
@@ -97,32 +97,34 @@ impl ClusterState {
 
     fn set_pause(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         name: &InstanceId,
         pause: Pause,
         order: &Order,
-        hand: Option<Hand>,
+        power_action: Option<PowerAction>,
     ) -> Result<(), Rejected> {
-        let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
+        let record = self.instances.get_mut(name).ok_or_else(|| not_found("instance", name))?;
         let node = record.node.clone();
         let old = record.pause.replace(Order { pause: Some(pause), ..order.clone() });
         let command = Order { until: None, ..order.clone() };
-        if let Err(why) = hand.map_or(Ok(()), |hand| self.by_hand(story, &node, hand, command)) {
+        if let Err(error) = power_action
+            .map_or(Ok(()), |power_action| self.manual_power(events, &node, power_action, command))
+        {
             self.instances.get_mut(name).into_iter().for_each(|record| record.pause.clone_from(&old));
-            return Err(why);
+            return Err(error);
         }
         let record = self.node_mut(&node)?;
         (record.withheld, record.approved) = (None, None);
         let held = self.instances.get(name).filter(|record| record.instance.is_held());
         let service = held.and_then(|record| self.service_health(record)).map(|health| health.condition);
-        tell_pause(story, (name, &node), pause, service, order);
+        push_pause_event(events, (name, &node), pause, service, order);
         Ok(())
     }
 
-    /// The same without a power command.
+    /// Records a pause without sending a power command.
     pub(crate) fn pause(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
         pause: Pause,
         order: Order,
@@ -132,9 +134,9 @@ impl ClusterState {
             return Err(wrong_state(record, "the node of an instance"));
         };
         if self.level >= Level::SERVICES {
-            return self.set_pause(story, &instance, pause, &order, None);
+            return self.set_pause(events, &instance, pause, &order, None);
         }
-        tell_pause(story, (&instance, node), pause, None, &order);
+        push_pause_event(events, (&instance, node), pause, None, &order);
         self.node_mut(node)?.maintenance = Some(Order { pause: Some(pause), ..order });
         Ok(())
     }
@@ -151,7 +153,7 @@ impl ClusterState {
         Some(name)
     }
 
-    /// Removes the pause of the node's instance if `is_over` says so.
+    /// Removes the pause of the node's instance if `is_over` returns true for it.
     pub(crate) fn end_pause(&mut self, node: &NodeId, is_over: impl Fn(&Order) -> bool) -> Option<Order> {
         let is_it = |order: &mut Order| order.pause.is_some() && is_over(order);
         let name = self.instance_on(node).filter(|it| it.pause.is_some()).map(|it| it.instance.name.clone());
@@ -161,18 +163,18 @@ impl ClusterState {
         }
     }
 
-    pub(crate) fn started(&mut self, story: &mut Story, node: &NodeId) -> Result<(), Rejected> {
+    pub(crate) fn started(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
         if self.end_pause(node, |order| order.pause == Some(Pause::Starting)).is_none() {
             return Err(wrong_state(self.node(node)?, "starting"));
         }
         let instance = self.instance_on(node).map(|record| &record.instance.name);
         let about = Vec::from_iter(instance.map(instance_key).into_iter().chain([node_key(node)]));
         let values = json!({ "instance": instance, "node": node });
-        story.tell(&about, "started", values, format!("{node} is up, and its instance is protected again"));
+        events.push(&about, "started", values, format!("{node} is up, and its instance is protected again"));
         Ok(())
     }
 
-    /// The node's instance is known to have run there, so it may fail over.
+    /// Clears `is_new` once the node's instance is known to have run there, so that it may fail over.
     pub(crate) fn note_running(&mut self, node: &NodeId) {
         let Some(record) = self.instance_on(node).filter(|record| record.is_new) else { return };
         let runs = |home: &NodeRecord| match record.instance.is_held() {
@@ -187,11 +189,11 @@ impl ClusterState {
 }
 
 /// `service`: the condition of a held instance just after the order.
-fn tell_pause(
-    story: &mut Story,
+fn push_pause_event(
+    events: &mut Events,
     (instance, node): (&InstanceId, &NodeId),
     pause: Pause,
-    service: Option<Condition>,
+    service: Option<ServiceCondition>,
     order: &Order,
 ) {
     let Order { by, reason, until, .. } = order;
@@ -201,7 +203,7 @@ fn tell_pause(
         }
         Pause::Starting => format!("{by} started {instance}; it is protected again once it is up: {reason}"),
     };
-    story.tell(
+    events.push(
         &[instance_key(instance), node_key(node)],
         "protection_paused",
         json!({ "by": by, "instance": instance, "node": node, "pause": pause, "service": service, "reason": reason, "until": until }),

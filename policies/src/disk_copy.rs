@@ -1,31 +1,31 @@
 //! The copy of an instance's local disk: its stages, and what a failover may start from (`docs/local-disks.md`). Part of `apply`.
 //!
 //! While a copy is whole, its node acknowledges no write that the volume lacks, so revoking the volume fences the disk too (R3).
-//! The node goes on alone only after [`CopyStage::Apart`] is committed, and that never happens while a failover is decided.
+//! The node continues without the copy only after [`CopyStage::Apart`] is committed, which never happens once a failover is decided.
 
-use crate::apply::{Story, instance_key, node_key, not_there};
+use crate::apply::{Events, instance_key, node_key, not_found};
 use crate::command::Rejected;
-use crate::plan::{Decision, Older, Phase, Rollback, Verdict};
+use crate::plan::{Decision, Phase, RecoveryPoint, Rollback, Verdict};
 use crate::state::{ClusterState, DiskCopy, InstanceRecord, NodeRecord, NodeState, Order};
 use crate::text::printable;
 use crate::waiting::Waiting;
 use serde_json::json;
 use std::sync::Arc;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{
-    Action, CopyStage, DiskAnswer, DiskOrders, DiskReport, DiskVolume, Mirror, SnapshotName, Volume,
+    Action, CopyStage, DiskOrders, DiskReport, DiskResponse, DiskVolume, Mirror, SnapshotName, Volume,
 };
 
-/// Characters of an instance's name in its volume's, which has 36 at most.
+/// How many characters of the instance's name go into the volume's name, which is limited to 36.
 const NAME_PART_MAX: usize = 16;
-/// The pause before a round's backup that failed is tried again.
+/// The delay before a round's failed backup is retried.
 const BACKUP_RETRY: Millis = Millis(10_000);
 
-/// What a guard's report leads to.
-enum Change {
-    /// The copy is as this from now on; `None`: it is given up.
+/// The effect of a guard's report.
+enum CopyChange {
+    /// The new state of the copy; `None` if the copy is abandoned.
     Copy(Option<DiskCopy>),
-    /// A round is due, and the volume's last state must be kept first.
+    /// A round is due, and the volume's last state must be backed up first.
     BackUp,
 }
 
@@ -35,7 +35,7 @@ impl ClusterState {
         self.policies.get(&record.policy)?.policy.disks.loss_max
     }
 
-    /// True also while a copy outlives the policy's key.
+    /// Also true while a copy remains after `disks.loss_max` was removed from the policy.
     pub(crate) fn protects_disk(&self, record: &InstanceRecord) -> bool {
         record.copy.is_some() || self.loss_max(record).is_some()
     }
@@ -45,20 +45,22 @@ impl ClusterState {
         self.loss_max(record).filter(|loss_max| *loss_max > Millis(0))
     }
 
-    /// What a node's guard is told.
-    pub fn disk_answer(&self, node: &NodeId) -> DiskAnswer {
+    /// The response to a node's guard.
+    pub fn disk_response(&self, node: &NodeId) -> DiskResponse {
         if self.unverified().is_some() {
-            return DiskAnswer::Waits("the cluster's data may be out of date; run `hactl verify`".to_owned());
+            return DiskResponse::Waits(
+                "the cluster's data may be out of date; run `hactl verify`".to_owned(),
+            );
         }
         let Some(home) = self.nodes.get(node) else {
-            return DiskAnswer::Waits(format!("there is no node {node}"));
+            return DiskResponse::Waits(format!("there is no node {node}"));
         };
         let Some(record) = self.served_by(home) else {
-            let halts = || DiskAnswer::Halts(format!("{node} is {}", home.state));
-            return home.offered_to().map_or_else(halts, DiskAnswer::Offers);
+            let halts = || DiskResponse::Halts(format!("{node} is {}", home.state));
+            return home.offered_to().map_or_else(halts, DiskResponse::Offers);
         };
         let copy = record.copy.as_deref();
-        DiskAnswer::Runs(DiskOrders {
+        DiskResponse::Runs(DiskOrders {
             instance: record.instance.name.clone(),
             epoch: record.epoch,
             version: copy.map_or(LogIndex(0), |copy| copy.version),
@@ -79,18 +81,24 @@ impl ClusterState {
     }
 
     /// True if the report would change something, and so is worth an entry in the log.
-    pub fn is_disk_news(&self, node: &NodeId, report: &DiskReport, now: Wall) -> bool {
+    pub fn is_disk_report_new(&self, node: &NodeId, report: &DiskReport, now: Wall) -> bool {
         self.disk_change(node, report, LogIndex(self.applied.0.saturating_add(1)), now).is_some()
     }
 
-    fn disk_change(&self, node: &NodeId, report: &DiskReport, index: LogIndex, at: Wall) -> Option<Change> {
+    fn disk_change(
+        &self,
+        node: &NodeId,
+        report: &DiskReport,
+        index: LogIndex,
+        at: Wall,
+    ) -> Option<CopyChange> {
         let record = self.served_by(self.nodes.get(node)?).filter(|record| record.epoch == report.epoch)?;
         if self.unverified().is_some() || self.plan_of_node(node).is_some() {
             return None;
         }
         let Some(copy) = record.copy.as_deref() else {
             let first = self.first_copy(record, report, index, at)?;
-            return Some(Change::Copy(Some(first)));
+            return Some(CopyChange::Copy(Some(first)));
         };
         if copy.version != report.version {
             return None;
@@ -99,19 +107,19 @@ impl ClusterState {
             report.trouble.as_deref().map(|text| printable(&text.chars().take(TEXT_MAX).collect::<String>()));
         let mut seen = DiskCopy { percent: None, trouble, ..copy.clone() };
         let policy = self.policies.get(&record.policy).map(|it| &it.policy.disks);
-        seen.take_checks(report, policy.map_or(&[], |it| &it.verify_windows), index, at);
+        seen.record_checks(report, policy.map_or(&[], |it| &it.verify_windows), index, at);
         let enter = |stage, older| DiskCopy { stage, older, version: index, since: at, ..seen.clone() };
-        let until_now = Some(Older { as_of: at, snapshot: None });
+        let until_now = Some(RecoveryPoint { as_of: at, snapshot: None });
         let splits = self.rounds(record).is_some() && record.evacuate.is_none() && seen.verifying.is_none();
         let next = match (copy.stage, report.mirror) {
-            (_, Mirror::Unguarded) if self.loss_max(record).is_none() => return Some(Change::Copy(None)),
+            (_, Mirror::Unguarded) if self.loss_max(record).is_none() => return Some(CopyChange::Copy(None)),
             (_, Mirror::Unguarded) if copy.was_whole || copy.stage != CopyStage::Apart => {
                 let void = enter(CopyStage::Apart, None);
                 DiskCopy { was_whole: false, began: record.epoch, verified: None, ..void }
             }
             (CopyStage::Whole, Mirror::Stalled) => enter(CopyStage::Apart, until_now),
             (CopyStage::Whole, Mirror::InSync) if splits => enter(CopyStage::Apart, until_now),
-            // The log is behind what happened, as after a restore of the cluster.
+            // The log is out of date, for example after a restore of the cluster.
             (CopyStage::Whole, Mirror::Detached | Mirror::Ready | Mirror::Copying { .. }) => {
                 enter(CopyStage::Apart, None)
             }
@@ -119,17 +127,17 @@ impl ClusterState {
                 DiskCopy { was_whole: true, ..enter(CopyStage::Whole, None) }
             }
             (CopyStage::Copying, Mirror::Stalled | Mirror::Detached) => enter(CopyStage::Apart, copy.older),
-            (CopyStage::Apart, Mirror::Ready) => match self.join(record, copy, at) {
-                Join::Keeping(older) => enter(CopyStage::Copying, older),
-                Join::BackUpFirst => return Some(Change::BackUp),
-                Join::NotYet => seen,
+            (CopyStage::Apart, Mirror::Ready) => match self.decide_resync(record, copy, at) {
+                Resync::Start(older) => enter(CopyStage::Copying, older),
+                Resync::BackUpFirst => return Some(CopyChange::BackUp),
+                Resync::NotYet => seen,
             },
             (_, Mirror::Copying { percent } | Mirror::Filling { percent }) => {
                 DiskCopy { percent: Some(percent.min(100)), ..seen }
             }
             (_, _) => seen,
         };
-        (next != *copy).then_some(Change::Copy(Some(next)))
+        (next != *copy).then_some(CopyChange::Copy(Some(next)))
     }
 
     fn first_copy(
@@ -140,7 +148,7 @@ impl ClusterState {
         at: Wall,
     ) -> Option<DiskCopy> {
         self.loss_max(record).filter(|_| report.mirror != Mirror::Unguarded)?;
-        // The index keeps a later instance of this name away from the volume.
+        // The index keeps a later instance with the same name from using this volume.
         let name: String = record.instance.name.as_str().chars().take(NAME_PART_MAX).collect();
         let volume = format!("{name}-disk-{}", index.0).parse().ok()?;
         Some(DiskCopy {
@@ -160,78 +168,81 @@ impl ClusterState {
         })
     }
 
-    /// Whether a volume that answers may be brought up to date, which destroys the state that it has.
-    fn join(&self, record: &InstanceRecord, copy: &DiskCopy, at: Wall) -> Join {
+    /// Decides whether a reachable volume may be resynchronized, which overwrites its current state.
+    fn decide_resync(&self, record: &InstanceRecord, copy: &DiskCopy, at: Wall) -> Resync {
         if record.backing_up().is_some() || record.instance.disk.is_none() {
-            return Join::NotYet;
+            return Resync::NotYet;
         }
-        let (Some(loss_max), Some(Older { as_of, snapshot: None })) = (self.rounds(record), copy.older)
+        let (Some(loss_max), Some(RecoveryPoint { as_of, snapshot: None })) =
+            (self.rounds(record), copy.older)
         else {
-            return Join::Keeping(copy.older.filter(|older| older.snapshot.is_some()));
+            return Resync::Start(copy.older.filter(|older| older.snapshot.is_some()));
         };
         let last = record.backups.last().filter(|backup| backup.id.0 > copy.version.0);
         let is_due = record.evacuate.is_some() || at.since(as_of).0 >= loss_max.0 / 2;
         match last {
-            _ if !is_due => Join::NotYet,
-            Some(backup) if backup.kept() == backup.actions.len() => {
-                Join::Keeping(Some(Older { as_of, snapshot: Some(SnapshotName::Backup(backup.id)) }))
+            _ if !is_due => Resync::NotYet,
+            Some(backup) if backup.completed() == backup.actions.len() => {
+                Resync::Start(Some(RecoveryPoint { as_of, snapshot: Some(SnapshotName::Backup(backup.id)) }))
             }
-            Some(backup) if at.since(backup.order.at) < BACKUP_RETRY => Join::NotYet,
-            Some(_) | None => Join::BackUpFirst,
+            Some(backup) if at.since(backup.order.at) < BACKUP_RETRY => Resync::NotYet,
+            Some(_) | None => Resync::BackUpFirst,
         }
     }
 
-    pub(crate) fn take_disk_report(
+    pub(crate) fn apply_disk_report(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
         report: &DiskReport,
     ) -> Result<(), Rejected> {
-        let Some(change) = self.disk_change(node, report, story.index, story.at) else { return Ok(()) };
+        let Some(change) = self.disk_change(node, report, events.index, events.at) else { return Ok(()) };
         let name =
-            self.instance_on(node).ok_or_else(|| not_there("instance on", node))?.instance.name.clone();
+            self.instance_on(node).ok_or_else(|| not_found("instance on", node))?.instance.name.clone();
         let copy = match change {
-            Change::BackUp => return self.back_up(story, Order::CLUSTER, &name, "before a round of copying"),
-            Change::Copy(copy) => copy,
+            CopyChange::BackUp => {
+                return self.back_up(events, Order::CLUSTER, &name, "before a round of copying");
+            }
+            CopyChange::Copy(copy) => copy,
         };
-        let record = self.instances.get_mut(&name).ok_or_else(|| not_there("instance", &name))?;
+        let record = self.instances.get_mut(&name).ok_or_else(|| not_found("instance", &name))?;
         if copy.is_none() {
             Arc::make_mut(&mut record.instance).disk = None;
         }
-        let is_staged = copy.as_ref().is_none_or(|copy| copy.version == story.index);
-        let told = copy.as_ref().map_or_else(|| "given up".to_owned(), ToString::to_string);
+        let is_staged = copy.as_ref().is_none_or(|copy| copy.version == events.index);
+        let description = copy.as_ref().map_or_else(|| "given up".to_owned(), ToString::to_string);
         let before = std::mem::replace(&mut record.copy, copy.map(Box::new));
         let is_other_loss = before.zip(record.copy.as_ref()).is_some_and(|(before, copy)| {
-            copy.tell_checks(&before, story, &name, node);
+            copy.push_check_events(&before, events, &name, node);
             copy.unprotected != before.unprotected
         });
         if is_staged {
             let stage = record.copy.as_ref().map(|copy| copy.stage);
-            story.tell(
+            events.push(
                 &[instance_key(&name), node_key(node)],
                 "disk_copy_changed",
                 json!({ "instance": name, "node": node, "stage": stage }),
-                format!("the copy of {name}'s disk is {told}"),
+                format!("the copy of {name}'s disk is {description}"),
             );
         }
         if is_staged || is_other_loss {
-            // It was given for another loss.
+            // The approval was for a different data loss.
             self.node_mut(node)?.approved = None;
         }
         Ok(())
     }
 
-    /// What makes the volume of a copy that has none yet.
-    pub(crate) fn volume_maker(&self, home: &NodeRecord) -> Option<Action> {
+    /// The action that creates the copy's volume, if it has none yet.
+    pub(crate) fn make_volume_action(&self, home: &NodeRecord) -> Option<Action> {
         let record = self.served_by(home).filter(|record| record.lacks_disk_volume())?;
         let DiskCopy { volume: Volume { provider, volume }, size, .. } = record.copy.as_deref()?.clone();
         Some(Action::MakeVolume { node: home.node.name.clone(), provider, volume, size })
     }
 
-    /// From now on it moves with the instance like any other volume. `id`: a cloud chooses its own.
+    /// Records the created volume, which from now on moves with the instance like any other. A cloud chooses the `id` itself.
     pub(crate) fn volume_made(&mut self, action: &Action, id: &str) {
         let home = self.nodes.get(action.node());
-        let home = home.filter(|home| self.volume_maker(home).as_ref() == Some(action));
+        let home = home.filter(|home| self.make_volume_action(home).as_ref() == Some(action));
         let name = home.and_then(|home| self.served_by(home)).map(|record| record.instance.name.clone());
         if let Some(record) = name.and_then(|name| self.instances.get_mut(&name))
             && let (Some(copy), Ok(id)) = (&mut record.copy, id.parse())
@@ -242,7 +253,7 @@ impl ClusterState {
         }
     }
 
-    /// The older state that the instance would go on from if its node failed at that time, and whether the policy accepts the loss.
+    /// The older state that the instance would restart from if its node failed at `failed`, and whether the policy accepts the loss.
     ///
     /// # Errors
     /// [`Waiting::NoDiskCopy`] if there is nothing to start from.
@@ -250,7 +261,7 @@ impl ClusterState {
         &self,
         record: &InstanceRecord,
         failed: Option<Wall>,
-    ) -> Result<Option<(Older, bool)>, Waiting> {
+    ) -> Result<Option<(RecoveryPoint, bool)>, Waiting> {
         let copy = match record.copy.as_deref() {
             None if self.loss_max(record).is_none() => return Ok(None),
             Some(copy) if copy.stage == CopyStage::Whole => return Ok(None),
@@ -263,7 +274,7 @@ impl ClusterState {
         Ok(Some((older, self.rounds(record).zip(failed).is_some_and(is_within))))
     }
 
-    /// Why the instance would not come back by itself if its node failed now.
+    /// Why the instance would not recover automatically if its node failed now.
     pub fn disk_obstacle(&self, record: &InstanceRecord, now: Wall) -> Option<Waiting> {
         match self.fallback(record, Some(now)) {
             Ok(None | Some((_, true))) => unprotected(record),
@@ -272,10 +283,10 @@ impl ClusterState {
         }
     }
 
-    /// What a move of the instance that begins now would lose.
+    /// The data that would be lost if a move of the instance began now.
     pub(crate) fn rollback(&self, record: &InstanceRecord) -> Result<Option<Rollback>, Waiting> {
         let instance = &record.instance;
-        // A spare that is given up may not have got the restored volumes.
+        // An abandoned spare may not have received the restored volumes.
         if let Some(plan) = self.plan_of_instance(&instance.name).filter(|plan| plan.phase == Phase::Moving) {
             return Ok(plan.decision.rollback.clone());
         }
@@ -293,7 +304,7 @@ impl ClusterState {
         unapproved.map_or_else(|| Ok(fallback.map(|(older, _)| Rollback::Disk(older))), Err)
     }
 
-    /// A leader may have decided just as the node got leave to go on alone.
+    /// Rejects a decision that raced with the node being allowed to continue without its copy.
     pub(crate) fn check_rollback(&self, decision: &Decision) -> Result<(), Rejected> {
         let Some(record) = decision.instance.as_ref().and_then(|name| self.instances.get(name)) else {
             return Ok(());
@@ -305,7 +316,7 @@ impl ClusterState {
         Err(Rejected::BadValue { what: instance_key(&record.instance.name), why })
     }
 
-    /// Where the copy of the instance's disk is made.
+    /// The provider that stores the copy of the instance's disk.
     fn disk_provider(&self, record: &InstanceRecord) -> Result<&ProviderId, String> {
         let named = self.policies.get(&record.policy).and_then(|it| it.policy.disks.provider.as_ref());
         let able = self.providers.values().filter(|it| it.kind.manages_volumes());
@@ -349,14 +360,14 @@ impl ClusterState {
     }
 }
 
-enum Join {
+enum Resync {
     NotYet,
     BackUpFirst,
-    /// With what a failover can start from meanwhile.
-    Keeping(Option<Older>),
+    /// Resynchronize now. Holds the state that a failover can start from meanwhile.
+    Start(Option<RecoveryPoint>),
 }
 
-fn behind(record: &InstanceRecord, older: Older) -> Waiting {
+fn behind(record: &InstanceRecord, older: RecoveryPoint) -> Waiting {
     Waiting::DiskBehind { instance: record.instance.name.clone(), as_of: older.as_of }
 }
 
@@ -366,9 +377,9 @@ fn unprotected(record: &InstanceRecord) -> Option<Waiting> {
 }
 
 impl DiskCopy {
-    /// The instance has a new node, for which the volume is all there is.
-    pub(crate) fn move_on(&mut self, story: &Story) {
-        (self.stage, self.version, self.since) = (CopyStage::Whole, story.index, story.at);
+    /// Resets the copy after a move: on the new node, the volume holds the only data.
+    pub(crate) fn reset_after_move(&mut self, events: &Events) {
+        (self.stage, self.version, self.since) = (CopyStage::Whole, events.index, events.at);
         (self.was_whole, self.older, self.percent, self.trouble) = (true, None, Some(0), None);
         (self.unprotected, self.verifying, self.verified) = (vec![], None, None);
     }

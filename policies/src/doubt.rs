@@ -1,137 +1,139 @@
-//! When a member distrusts its own hearing, and when that ends.
+//! When a member abstains because it suspects its own connectivity, and when that ends.
 //!
-//! A member in doubt casts no vote, so nodes that stay silent for good must not keep its doubt alive: nothing would ever be judged
-//! again. A node that is judged failed explains its own silence. Spares can start a doubt and cannot prolong it, because people
-//! switch them off. Only silence of most nodes that carry instances lasts until they are heard or an operator acts.
+//! An abstaining member casts no vote, so permanently silent nodes must not prolong the abstention: no node would ever be judged again.
+//! The silence of a node that is judged failed is expected. Spares can start an abstention but cannot prolong it, because operators
+//! power them off. Only the silence of most active nodes keeps it going, until they are back or an operator acts.
 
 use crate::plan::Verdict;
-use crate::waiting::DOUBT_SETTLES;
+use crate::waiting::ABSTENTION_SETTLE_TIME;
 use std::collections::BTreeMap;
-use vocabulary::{Mono, NodeId, SelfDoubt};
+use vocabulary::{Abstention, Mono, NodeId};
 
-/// A member doubts itself when more than half of its nodes, and at least this many, are silent for it. Lower: two
-/// nodes that die together make a small cluster doubt itself. Higher: a member that lost its network reports deaths.
-const DOUBT_SILENT_MIN: u32 = 3;
+/// A member abstains when more than half of its nodes, and at least this many, are silent. Lower: two nodes that die together make a
+/// small cluster abstain. Higher: a member that lost its network reports nodes as dead.
+const ABSTAIN_SILENT_MIN: u32 = 3;
 
-/// What a node that should be alive says about a member's hearing.
+/// Whether this member receives heartbeats from a node that should be alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Witness {
-    ActiveHeard,
+pub(crate) enum Liveness {
+    ActiveAlive,
     ActiveSilent,
-    SpareHeard,
+    SpareAlive,
     SpareSilent,
     /// Silent, and judged failed.
     Failed,
 }
 
-impl Witness {
-    /// `None` for a node that nobody ever heard: it shows neither that the member hears nor that it is deaf.
-    /// `is_silent(true)` includes never having heard it.
+impl Liveness {
+    /// Returns `None` for a node that no member has ever seen: it is no evidence about this member's connectivity. `is_silent(true)`
+    /// also counts a node that this member has never seen.
     pub(crate) fn of(is_spare: bool, verdict: &Verdict, is_silent: impl Fn(bool) -> bool) -> Option<Self> {
         Some(match (is_spare, is_silent(true)) {
             (_, true) if *verdict == Verdict::Unknown && !is_silent(false) => return None,
-            (_, true) if matches!(verdict, Verdict::Failed(_)) => Witness::Failed,
-            (false, false) => Witness::ActiveHeard,
-            (false, true) => Witness::ActiveSilent,
-            (true, false) => Witness::SpareHeard,
-            (true, true) => Witness::SpareSilent,
+            (_, true) if matches!(verdict, Verdict::Failed(_)) => Liveness::Failed,
+            (false, false) => Liveness::ActiveAlive,
+            (false, true) => Liveness::ActiveSilent,
+            (true, false) => Liveness::SpareAlive,
+            (true, true) => Liveness::SpareSilent,
         })
     }
 }
 
-/// How many witnesses of each kind a member has.
+/// The number of nodes with each `Liveness`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Tally {
-    active_heard: u32,
+pub(crate) struct LivenessCounts {
+    active_alive: u32,
     active_silent: u32,
-    spare_heard: u32,
+    spare_alive: u32,
     spare_silent: u32,
     failed: u32,
 }
 
-impl Tally {
-    pub(crate) fn of(&mut self, witness: Witness) -> &mut u32 {
-        match witness {
-            Witness::ActiveHeard => &mut self.active_heard,
-            Witness::ActiveSilent => &mut self.active_silent,
-            Witness::SpareHeard => &mut self.spare_heard,
-            Witness::SpareSilent => &mut self.spare_silent,
-            Witness::Failed => &mut self.failed,
+impl LivenessCounts {
+    pub(crate) fn count_mut(&mut self, liveness: Liveness) -> &mut u32 {
+        match liveness {
+            Liveness::ActiveAlive => &mut self.active_alive,
+            Liveness::ActiveSilent => &mut self.active_silent,
+            Liveness::SpareAlive => &mut self.spare_alive,
+            Liveness::SpareSilent => &mut self.spare_silent,
+            Liveness::Failed => &mut self.failed,
         }
     }
 }
 
-/// The tally, kept node by node.
+/// Each node's liveness, with incrementally updated counts.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Witnesses {
-    nodes: BTreeMap<NodeId, Witness>,
-    tally: Tally,
+pub(crate) struct LivenessTable {
+    nodes: BTreeMap<NodeId, Liveness>,
+    counts: LivenessCounts,
 }
 
-impl Witnesses {
-    pub(crate) fn set(&mut self, node: &NodeId, witness: Option<Witness>) {
+impl LivenessTable {
+    pub(crate) fn set(&mut self, node: &NodeId, liveness: Option<Liveness>) {
         if let Some(old) = self.nodes.remove(node) {
-            *self.tally.of(old) -= 1;
+            *self.counts.count_mut(old) -= 1;
         }
-        if let Some(new) = witness {
+        if let Some(new) = liveness {
             self.nodes.insert(node.clone(), new);
-            *self.tally.of(new) += 1;
+            *self.counts.count_mut(new) += 1;
         }
     }
 
-    pub(crate) fn of(&self, node: &NodeId) -> Option<Witness> {
+    pub(crate) fn get(&self, node: &NodeId) -> Option<Liveness> {
         self.nodes.get(node).copied()
     }
 
-    pub(crate) fn tally(&self) -> Tally {
-        self.tally
+    pub(crate) fn counts(&self) -> LivenessCounts {
+        self.counts
     }
 }
 
-/// True if losing so many nodes at once makes a member doubt itself.
+/// Whether losing this many nodes at once makes a member abstain.
 pub(crate) fn is_mass_silence(silent: u32, watched: u32) -> bool {
-    silent * 2 > watched && silent >= DOUBT_SILENT_MIN
+    silent * 2 > watched && silent >= ABSTAIN_SILENT_MIN
 }
 
-/// What a member remembers of mass silence.
+/// Tracks a member's abstention because of mass silence.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MassSilence {
-    /// When the doubt ends unless it is prolonged; `None`: there is none.
+    /// When the abstention ends unless it is prolonged; `None` if the member is not abstaining.
     until: Option<Mono>,
-    /// Most nodes were silent at the last look. One silence starts one doubt.
-    lasts: bool,
+    /// Whether most nodes were silent at the last update. One period of silence starts only one abstention.
+    is_ongoing: bool,
 }
 
 impl MassSilence {
-    /// How many nodes would be silent, and of how many, if one more active node's silence made the doubt last.
-    pub(crate) fn after_one_more(mut self, mut tally: Tally, now: Mono) -> Option<(u32, u32)> {
-        tally.active_heard = tally.active_heard.checked_sub(1)?;
-        tally.active_silent += 1;
-        self.doubt(tally, now);
-        let SelfDoubt::MostNodesSilent { silent, watched } = self.doubt(tally, now + DOUBT_SETTLES)? else {
+    /// Returns the numbers of silent and watched nodes if one more silent active node would cause a lasting abstention.
+    pub(crate) fn after_one_more(mut self, mut counts: LivenessCounts, now: Mono) -> Option<(u32, u32)> {
+        counts.active_alive = counts.active_alive.checked_sub(1)?;
+        counts.active_silent += 1;
+        self.abstention(counts, now);
+        let Abstention::MostNodesSilent { silent, watched } =
+            self.abstention(counts, now + ABSTENTION_SETTLE_TIME)?
+        else {
             return None;
         };
         Some((silent, watched))
     }
 
-    /// Whether the member doubts itself now.
-    pub(crate) fn doubt(&mut self, tally: Tally, now: Mono) -> Option<SelfDoubt> {
-        let heard = tally.active_heard + tally.spare_heard;
-        let unexplained = tally.active_silent + tally.spare_silent;
-        let silent = unexplained + tally.failed;
-        // Doubt ends when most nodes are heard, not when a fence leaves fewer that could be silent.
-        let most = unexplained > heard && (self.until.is_some() || silent >= DOUBT_SILENT_MIN);
-        let begins = !self.lasts && self.until.is_none();
-        let is_deaf = heard == 0 || tally.active_silent > tally.active_heard;
-        if most && (begins || is_deaf) {
-            self.until = Some(now + DOUBT_SETTLES);
+    /// Updates the state, and returns the member's current abstention, if any.
+    pub(crate) fn abstention(&mut self, counts: LivenessCounts, now: Mono) -> Option<Abstention> {
+        let alive = counts.active_alive + counts.spare_alive;
+        let unexplained = counts.active_silent + counts.spare_silent;
+        let silent = unexplained + counts.failed;
+        // The abstention ends when most nodes are alive, not when a fence reduces the number that could be silent.
+        let most = unexplained > alive && (self.until.is_some() || silent >= ABSTAIN_SILENT_MIN);
+        let begins = !self.is_ongoing && self.until.is_none();
+        let is_cut_off = alive == 0 || counts.active_silent > counts.active_alive;
+        if most && (begins || is_cut_off) {
+            self.until = Some(now + ABSTENTION_SETTLE_TIME);
         }
-        self.lasts = most;
+        self.is_ongoing = most;
         self.until = self.until.filter(|until| silent > 0 && now < *until);
-        let watched = silent + heard;
+        let watched = silent + alive;
         self.until.map(|_| match most {
-            true => SelfDoubt::MostNodesSilent { silent, watched },
-            false => SelfDoubt::NotAllBack { silent, watched },
+            true => Abstention::MostNodesSilent { silent, watched },
+            false => Abstention::NotAllBack { silent, watched },
         })
     }
 }

@@ -1,33 +1,36 @@
-//! What a cloud has, against what is described here: what is new, what is other, what is gone.
+//! Compares a cloud with the inventory, and lists the objects that are new, changed or gone.
 //!
-//! Why it exists: whoever deploys, rewires or scraps a node through its cloud does not tell us, and a failover by an old description
-//! moves the wrong volume. What it never does: read a cloud, or change a description. A difference is told; a person takes it.
+//! Nodes can be deployed, rewired or removed through their cloud without the cluster knowing, and a failover based on an outdated
+//! inventory moves the wrong volume. This module neither reads the cloud nor changes the inventory: it reports differences, and an
+//! operator applies them.
 
 use crate::command::Documents;
 use crate::describe::check_node;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::words::*;
-use vocabulary::{Capabilities, Instance, Load, Network, Node, Remark, Survey, Surveyed, SwitchPort, Volume};
+use vocabulary::*;
+use vocabulary::{
+    Capabilities, CloudSurvey, Instance, Network, Node, NodeUsage, Remark, SurveyedNode, SwitchPort, Volume,
+};
 
-/// A cloud and a cluster, compared.
+/// The result of comparing a cloud with the inventory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Differences {
-    /// Each object that is not the same in both.
-    pub lines: Vec<Difference>,
-    /// What would describe that which is new.
+    /// The objects that differ.
+    pub lines: Vec<ObjectDrift>,
+    /// Documents that would add the new objects.
     pub additions: Documents,
-    /// What is described already, as the cloud has it now. What only we know is kept.
+    /// Documents that would update the existing objects to match the cloud. Fields that the cloud does not know are preserved.
     pub changes: Documents,
-    /// The cloud's nodes that nobody has described and that are not proposed either, with the reason.
+    /// The cloud's nodes that are neither in the inventory nor proposed as additions, with the reason.
     pub left_out: Vec<Remark>,
-    /// What was not compared, or not understood.
+    /// Objects that were not compared or not understood.
     pub notes: Vec<Remark>,
 }
 
-/// An object that is not the same in both.
+/// An object that differs between the cloud and the inventory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub struct ObjectDrift {
     /// `node/n1`, `instance/web`.
     pub object: String,
     pub drift: Drift,
@@ -36,44 +39,44 @@ pub struct Difference {
 /// How an object differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Drift {
-    /// Nobody has described it.
+    /// The object is not in the inventory.
     New,
-    /// It is described, and otherwise.
-    Changed(Vec<Field>),
-    /// It is described, and the cloud has it no more.
+    /// The object is in the inventory with different values.
+    Changed(Vec<FieldDrift>),
+    /// The object is in the inventory, but no longer in the cloud.
     Gone,
 }
 
 /// A key that differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Field {
+pub struct FieldDrift {
     /// The key, as in a document.
     pub key: &'static str,
-    /// What is described; empty: nothing.
+    /// The value in the inventory; empty if there is none.
     pub ours: String,
-    /// What the cloud has; empty: nothing.
+    /// The value in the cloud; empty if there is none.
     pub theirs: String,
 }
 
 impl Differences {
-    /// How many objects that are described are other at the cloud, or gone. What is new is none: not every node of a cloud is to
-    /// be protected.
+    /// The number of configured objects that differ from the cloud or are gone. New objects do not count: not every node of a cloud
+    /// needs protection.
     pub fn drifted(&self) -> usize {
         self.lines.iter().filter(|line| line.drift != Drift::New).count()
     }
 }
 
 impl Differences {
-    /// Compares the cloud with what is described. What takes part in a failover is not compared: it is on its way.
-    pub fn between(survey: &Survey, state: &ClusterState) -> Differences {
-        let described =
+    /// Compares the cloud with the inventory. Objects in a running failover are skipped, because they are changing.
+    pub fn between(survey: &CloudSurvey, state: &ClusterState) -> Differences {
+        let configured =
             state.nodes.values().filter_map(|record| Some((record.node.at_cloud(&survey.provider)?, record)));
-        let mut comparison = Comparison {
+        let mut comparison = DriftScan {
             survey,
             state,
-            described: described.collect(),
+            configured: configured.collect(),
             holders: holders(state),
-            met: BTreeSet::new(),
+            matched: BTreeSet::new(),
             found: Differences { notes: survey.notes.clone(), ..Differences::default() },
         };
         for surveyed in &survey.nodes {
@@ -84,7 +87,7 @@ impl Differences {
     }
 }
 
-/// Which instance has a VIF or a volume. Both are had by one only, so they tell an instance that has moved.
+/// Maps each VIF and volume to its instance. Each belongs to one instance only, so it identifies an instance that has moved.
 fn holders(state: &ClusterState) -> BTreeMap<Claim<'_>, &InstanceRecord> {
     let records = state.instances.values();
     records.flat_map(|record| claims(&record.instance).map(move |claim| (claim, record))).collect()
@@ -101,33 +104,35 @@ fn claims(instance: &Instance) -> impl Iterator<Item = Claim<'_>> {
     vifs.chain(instance.volumes.iter().map(Claim::Volume))
 }
 
-struct Comparison<'a> {
-    survey: &'a Survey,
+struct DriftScan<'a> {
+    survey: &'a CloudSurvey,
     state: &'a ClusterState,
-    /// By their ids at the cloud.
-    described: BTreeMap<&'a str, &'a NodeRecord>,
+    /// The configured nodes, by their ids at the cloud.
+    configured: BTreeMap<&'a str, &'a NodeRecord>,
     holders: BTreeMap<Claim<'a>, &'a InstanceRecord>,
-    met: BTreeSet<&'a InstanceId>,
+    matched: BTreeSet<&'a InstanceId>,
     found: Differences,
 }
 
-impl<'a> Comparison<'a> {
-    fn node(&mut self, surveyed: &'a Surveyed) {
+impl<'a> DriftScan<'a> {
+    fn node(&mut self, surveyed: &'a SurveyedNode) {
         let theirs = &surveyed.node;
-        let record = theirs.at_cloud(&self.survey.provider).and_then(|id| self.described.get(id).copied());
+        let record = theirs.at_cloud(&self.survey.provider).and_then(|id| self.configured.get(id).copied());
         let name = match (record, &surveyed.load) {
             (Some(record), _) => {
-                self.described_node(record, theirs);
+                self.compare_node(record, theirs);
                 &record.node.name
             }
-            (None, Load::Free(why) | Load::Unclear(why)) => return self.leave_out(&theirs.name, why.clone()),
-            (None, Load::Runs(_) | Load::Spare) => {
-                if let Some(why) = self.unfit(theirs) {
-                    self.leave_out(&theirs.name, why);
-                    if let Load::Runs(instance) = &surveyed.load
+            (None, NodeUsage::Free(reason) | NodeUsage::Unclear(reason)) => {
+                return self.leave_out(&theirs.name, reason.clone());
+            }
+            (None, NodeUsage::Runs(_) | NodeUsage::Spare) => {
+                if let Some(reason) = self.unfit(theirs) {
+                    self.leave_out(&theirs.name, reason);
+                    if let NodeUsage::Runs(instance) = &surveyed.load
                         && let Some(ours) = self.holder(instance)
                     {
-                        self.described_instance(ours, &theirs.name, instance);
+                        self.compare_instance(ours, &theirs.name, instance);
                     }
                     return;
                 }
@@ -137,20 +142,20 @@ impl<'a> Comparison<'a> {
             }
         };
         match &surveyed.load {
-            Load::Runs(instance) => self.instance(name, record, instance),
-            Load::Unclear(why) if record.is_some() => {
-                self.remark(format!("node/{name}"), format!("its instance was not compared: {why}"));
+            NodeUsage::Runs(instance) => self.instance(name, record, instance),
+            NodeUsage::Unclear(reason) if record.is_some() => {
+                self.remark(format!("node/{name}"), format!("its instance was not compared: {reason}"));
             }
-            Load::Spare | Load::Free(_) | Load::Unclear(_) => {}
+            NodeUsage::Spare | NodeUsage::Free(_) | NodeUsage::Unclear(_) => {}
         }
     }
 
-    /// The instance that is described and has something of this one.
+    /// The configured instance that shares a VIF or volume with this one.
     fn holder(&self, instance: &Instance) -> Option<&'a InstanceRecord> {
         claims(instance).find_map(|claim| self.holders.get(&claim).copied())
     }
 
-    /// Why a node that is new cannot be described as it is.
+    /// Why a new node cannot be added to the inventory as it is.
     fn unfit(&self, node: &Node) -> Option<String> {
         if self.state.nodes.contains_key(&node.name) {
             let provider = &self.survey.provider;
@@ -159,10 +164,10 @@ impl<'a> Comparison<'a> {
                 node.name
             ));
         }
-        check_node(node).err().map(|why| why.to_string())
+        check_node(node).err().map(|reason| reason.to_string())
     }
 
-    fn described_node(&mut self, record: &NodeRecord, theirs: &Node) {
+    fn compare_node(&mut self, record: &NodeRecord, theirs: &Node) {
         let ours = &record.node;
         let object = format!("node/{}", ours.name);
         if let Some(plan) = self.state.plan_of_node(&ours.name) {
@@ -173,7 +178,7 @@ impl<'a> Comparison<'a> {
         let merged = Node {
             ports: merged(&ours.ports, &theirs.ports, |port| port.provider == *provider),
             initiator: theirs.initiator.clone().or_else(|| ours.initiator.clone()),
-            capabilities: as_told(&ours.capabilities, &theirs.capabilities),
+            capabilities: merge_capabilities(&ours.capabilities, &theirs.capabilities),
             ..(**ours).clone()
         };
         let names = |ports: &[SwitchPort]| {
@@ -181,8 +186,8 @@ impl<'a> Comparison<'a> {
         };
         let mut fields = vec![];
         differ(&mut fields, "ports", listed(names(&ours.ports)), listed(names(&merged.ports)));
-        let told = |text: &Option<String>| text.clone().unwrap_or_default();
-        differ(&mut fields, "initiator", told(&ours.initiator), told(&merged.initiator));
+        let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
+        differ(&mut fields, "initiator", or_empty(&ours.initiator), or_empty(&merged.initiator));
         for ((key, ours), (_, theirs)) in
             capabilities(&ours.capabilities).into_iter().zip(capabilities(&merged.capabilities))
         {
@@ -194,13 +199,13 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// An instance that the cloud has on the node that we call so.
+    /// Compares an instance that the cloud reports on `node`, given by its name in the inventory.
     fn instance(&mut self, node: &NodeId, record: Option<&NodeRecord>, theirs: &Instance) {
         if let Some(ours) = self.holder(theirs) {
-            return self.described_instance(ours, node, theirs);
+            return self.compare_instance(ours, node, theirs);
         }
         let object = format!("instance/{}", theirs.name);
-        let why = match record.map(|record| &record.state) {
+        let reason = match record.map(|record| &record.state) {
             _ if self.state.instances.contains_key(&theirs.name) => Some(format!(
                 "the inventory has another instance with this name; the one on {node} shares no port or volume with it"
             )),
@@ -209,8 +214,8 @@ impl<'a> Comparison<'a> {
                 Some(format!("{node} is {state} here, but the cloud reports another instance on it"))
             }
         };
-        match why {
-            Some(why) => self.remark(object, why),
+        match reason {
+            Some(reason) => self.remark(object, reason),
             None => {
                 self.found.additions.instances.push(Instance { node: node.clone(), ..theirs.clone() });
                 self.note_line(object, Drift::New);
@@ -218,10 +223,10 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn described_instance(&mut self, record: &'a InstanceRecord, node: &NodeId, theirs: &Instance) {
+    fn compare_instance(&mut self, record: &'a InstanceRecord, node: &NodeId, theirs: &Instance) {
         let ours = &record.instance;
         let object = format!("instance/{}", ours.name);
-        if !self.met.insert(&ours.name) {
+        if !self.matched.insert(&ours.name) {
             return self
                 .remark(object, format!("the cloud also reports some of its ports or volumes on {node}"));
         }
@@ -232,7 +237,7 @@ impl<'a> Comparison<'a> {
         let others = ours.volumes.iter().filter(|volume| volume.provider != *provider);
         let merged = Instance {
             networks: merged(&ours.networks, &theirs.networks, |network| network.vif().is_some()),
-            // Their order means something: the first is the one that it starts from.
+            // The order matters: the instance boots from the first volume.
             volumes: theirs.volumes.iter().chain(others).cloned().collect(),
             tenant: theirs.tenant.clone().or_else(|| ours.tenant.clone()),
             // With a local disk, what the cloud has deployed only starts the copy.
@@ -256,25 +261,25 @@ impl<'a> Comparison<'a> {
         if !fields.is_empty() {
             self.found.changes.instances.push(merged);
         }
-        // It moves by a failover or not at all: no description changes that.
+        // Only a failover changes an instance's node; a document cannot.
         differ(&mut fields, "node", record.node.to_string(), node.to_string());
         if !fields.is_empty() {
             self.note_line(object, Drift::Changed(fields));
         }
     }
 
-    /// What is described and was not met.
+    /// Records the configured objects that were not found in the cloud.
     fn gone(&mut self) {
-        let ids: BTreeMap<&str, &Load> = self
+        let ids: BTreeMap<&str, &NodeUsage> = self
             .survey
             .nodes
             .iter()
             .filter_map(|it| Some((it.node.at_cloud(&self.survey.provider)?, &it.load)))
             .collect();
-        let described = std::mem::take(&mut self.described);
+        let configured = std::mem::take(&mut self.configured);
         let at: BTreeMap<&NodeId, &str> =
-            described.iter().map(|(id, record)| (&record.node.name, *id)).collect();
-        for (id, record) in &described {
+            configured.iter().map(|(id, record)| (&record.node.name, *id)).collect();
+        for (id, record) in &configured {
             let object = format!("node/{}", record.node.name);
             if self.survey.unread.contains(*id) {
                 self.remark(object, "it exists in the cloud, but its details could not be read".to_owned());
@@ -284,9 +289,11 @@ impl<'a> Comparison<'a> {
         }
         for record in self.state.instances.values() {
             let (name, has) = (&record.instance.name, claims(&record.instance).next().is_some());
-            let Some(id) = at.get(&record.node).filter(|_| has && !self.met.contains(name)) else { continue };
+            let Some(id) = at.get(&record.node).filter(|_| has && !self.matched.contains(name)) else {
+                continue;
+            };
             let is_unclear =
-                matches!(ids.get(id), Some(Load::Unclear(_))) || self.survey.unread.contains(*id);
+                matches!(ids.get(id), Some(NodeUsage::Unclear(_))) || self.survey.unread.contains(*id);
             if !is_unclear && self.state.plan_of_instance(name).is_none() {
                 self.note_line(format!("instance/{name}"), Drift::Gone);
             }
@@ -294,7 +301,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn note_line(&mut self, object: String, drift: Drift) {
-        self.found.lines.push(Difference { object, drift });
+        self.found.lines.push(ObjectDrift { object, drift });
     }
 
     fn leave_out(&mut self, name: &NodeId, text: String) {
@@ -306,25 +313,25 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Why an instance that is new cannot be described.
+/// Why a new instance cannot be added to the inventory.
 fn too_long(instance: &Instance) -> Option<String> {
     let longest = instance.networks.len().max(instance.volumes.len());
     (longest > LIST_MAX).then(|| format!("it has {longest} networks or volumes, more than {LIST_MAX}"))
 }
 
-/// Ours in our order without those of the cloud's that it has no more, and then the ones that are new.
+/// Returns our items in their order, without those that the cloud has dropped, followed by the cloud's new items.
 fn merged<T: Clone + PartialEq>(ours: &[T], theirs: &[T], is_clouds: impl Fn(&T) -> bool) -> Vec<T> {
-    let kept = ours.iter().filter(|item| !is_clouds(item) || theirs.contains(item));
-    kept.chain(theirs.iter().filter(|item| !ours.contains(item))).cloned().collect()
+    let retained = ours.iter().filter(|item| !is_clouds(item) || theirs.contains(item));
+    retained.chain(theirs.iter().filter(|item| !ours.contains(item))).cloned().collect()
 }
 
-/// What the cloud tells, and what is described where it tells nothing.
-fn as_told(ours: &Capabilities, theirs: &Capabilities) -> Capabilities {
+/// The cloud's capabilities, falling back to the configured ones where it reports none.
+fn merge_capabilities(ours: &Capabilities, theirs: &Capabilities) -> Capabilities {
     let traits = if theirs.traits.is_empty() { &ours.traits } else { &theirs.traits }.clone();
     Capabilities { traits, ..theirs.or(ours) }
 }
 
-/// Each key of the capabilities, with its value in words.
+/// Each key of the capabilities, with its formatted value.
 fn capabilities(of: &Capabilities) -> Vec<(&'static str, String)> {
     let Capabilities {
         cpu_arch,
@@ -362,8 +369,8 @@ fn listed(items: impl IntoIterator<Item = String>) -> String {
     items.into_iter().collect::<Vec<_>>().join(", ")
 }
 
-fn differ(fields: &mut Vec<Field>, key: &'static str, ours: String, theirs: String) {
+fn differ(fields: &mut Vec<FieldDrift>, key: &'static str, ours: String, theirs: String) {
     if ours != theirs {
-        fields.push(Field { key, ours, theirs });
+        fields.push(FieldDrift { key, ours, theirs });
     }
 }

@@ -1,5 +1,5 @@
-//! The seam between brain and body: an input in, outputs out. One per member; only the leader's proposes and acts.
-//! Owns the member's copy of the committed state and everything it believes. Never does anything itself.
+//! The engine: it takes inputs from the runtime and returns outputs for it to execute. Each member has one; only the leader's proposes
+//! and acts. It owns the member's copy of the committed state and its observations, and does no I/O.
 
 mod audit;
 mod capability;
@@ -11,78 +11,78 @@ mod report;
 mod senders;
 mod services;
 
-pub use capability::Incapable;
+pub use capability::IncapableReason;
 
-use crate::command::{Command, Object, Owner, Proposal, Step};
-use crate::doubt::{MassSilence, Witnesses};
+use crate::command::{Command, Object, OperationOwner, Proposal, Step};
+use crate::doubt::{LivenessTable, MassSilence};
 use crate::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::judge::{Judgement, without_probe_after};
 use crate::ledger::Operation;
-use crate::means::{FenceLevel, Means};
-use crate::memory::{Memory, PowerReading};
+use crate::means::{ExecutionTarget, FenceLevel};
+use crate::memory::{LeaderState, PowerReading};
 use crate::pace::pause_after;
 use crate::plan::{Phase, Plan, Verdict};
-use crate::planner::{Desk, Wishes, plan};
+use crate::planner::{PlanContext, PlanOutput, plan};
 use crate::proposals::{Proposals, topics};
 use crate::quorum::Quorum;
-use crate::readiness::{Checked, Checks};
+use crate::readiness::{CheckResult, Checks};
 use crate::schedule::Schedule;
-use crate::sights::Sights;
+use crate::sights::Observations;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::waiting::{Subject, Waiting};
-use crate::watch::{Change, Limits};
-use crate::wiring::rounds::Rounds;
+use crate::watch::{WatchChange, WatchLimits};
+use crate::wiring::rounds::OutletChecks;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{
-    Action, Capabilities, Check, Contact, DeviceCheck, Effect, Finding, HolderReport, HttpUrl, Initiators,
-    Level, Outcome, Power, Probe, Provider, Refusal, Report, Seen, Target,
+    Action, Capabilities, Check, Confirmation, Contact, DeviceCheck, Effect, Finding, HolderReport, HttpUrl,
+    Initiators, Level, Outcome, Power, Probe, Provider, ReachTarget, Refusal, Report,
 };
 
-/// How often each member reports, even if nothing changed: a third of the age at which a report counts no longer.
+/// How often each member reports, even if nothing changed: a third of the age at which a report expires.
 pub const REPORT_EVERY: Millis = Millis(1000);
 /// How often a leader reads each BMC's power. Slow enough for BMCs that take a second to answer.
 pub const POWER_POLL: Millis = Millis(10_000);
-/// The same for a fenced node that only power keeps from its volumes. Far less than a server's firmware needs to start, and the
-/// shortest pause that Ironic recommends between commands to a BMC (`min_command_interval`).
+/// The poll interval for a fenced node that only power keeps from its volumes. Far less than a server's firmware needs to start, and
+/// the shortest pause that Ironic recommends between commands to a BMC (`min_command_interval`).
 const POWER_POLL_UNISOLATED: Millis = Millis(5_000);
 
-/// The pause before a shutdown that was not sent is sent again.
+/// The delay before retrying a shutdown that could not be sent.
 const SEND_AGAIN: Millis = Millis(1_000);
 
-/// What the body tells the brain.
+/// An event that the runtime passes to the engine.
 #[derive(Debug)]
 pub enum Input {
-    /// Time has passed. Given every few ten milliseconds; all deadlines are seen here.
+    /// Time has passed. Sent every few tens of milliseconds; all deadlines are checked on a tick.
     Tick,
     /// An entry was committed and applied by the store.
     Applied { index: LogIndex, proposal: Proposal },
     /// The store's state was replaced by a snapshot (or is the first one after the start).
     Installed(Box<ClusterState>),
-    /// Who leads, as the store knows.
+    /// The current leader, according to the store.
     Leader { leader: Option<MemberId> },
     /// The voters of the cluster.
     Voters(Vec<MemberId>),
     /// The members that are part of no quorum: their data is out of date, or their disk hangs.
     Unfit(Vec<MemberId>),
-    /// The other voters that say they could lead.
+    /// The other voters that report that they could lead.
     Capable(Vec<MemberId>),
     /// This leader's heartbeats reach a majority, but its entries do not.
     CannotCommit,
-    /// How an attempt to use a device went. A reading or a finding implies an answer.
-    Contact { target: Target, contact: Contact },
+    /// The result of an attempt to contact a device. A reading or a finding implies that the device responded.
+    Contact { target: ReachTarget, contact: Contact },
     /// A holder has polled this member, which does not lead.
     HolderPolled,
-    /// A machine with this boot id sends heartbeats as the node, beside the one that is heard.
+    /// A second machine, with this boot id, sends heartbeats as the node.
     SecondSender { node: NodeId, boot: BootId, address: Option<core::net::IpAddr> },
     /// The highest level that every member, voter or not, is known to support.
     Supported(Level),
-    /// News of the watch table.
-    Changed { node: NodeId, change: Change },
-    /// The kernel of a node was asked.
-    Asked {
+    /// A node's entry in the watch table has changed.
+    Changed { node: NodeId, change: WatchChange },
+    /// A probe of the node's kernel has finished.
+    ProbeDone {
         node: NodeId,
-        /// True if any question was answered; a fault is no sign of death.
+        /// True if any probe got a reply. A probe fault is no evidence that the node is dead.
         answers: Result<bool, vocabulary::ProbeFault>,
     },
     /// Whether this member is permitted to ping.
@@ -90,112 +90,108 @@ pub enum Input {
     /// A node's power was read.
     PowerRead {
         node: NodeId,
-        /// The reading; `None`: no answer.
+        /// The reading; `None` if the BMC did not respond.
         power: Option<Power>,
-        /// Time since the BMC was asked: the reading may be that old.
+        /// Time since the request was sent: the reading may be that old.
         took: Millis,
     },
-    /// The answer to [`Output::ReadOutlets`], without those that did not answer; `None`: none did.
+    /// The result of [`Output::ReadOutlets`], without the outlets that did not respond; `None` if none did.
     OutletsRead { ticket: u64, outlets: Option<Vec<Power>>, took: Millis },
-    /// A provider was asked beforehand for what a failover will need.
-    Checked {
-        check: Check,
-        /// What was found.
-        finding: Finding,
-    },
+    /// An advance check of a provider has finished.
+    ProviderChecked { check: Check, finding: Finding },
     /// An operator wants a node's fence devices checked.
     FenceCheckOrdered { node: NodeId },
     /// A node's fence devices were checked, one result for each level.
     FenceChecked { node: NodeId, levels: Vec<DeviceCheck> },
-    /// A node's agent told what hardware it found.
-    Found { node: NodeId, found: Box<Capabilities> },
+    /// A node's agent has reported its hardware.
+    HardwareReported { node: NodeId, found: Box<Capabilities> },
     /// A node's holder has sent an authentic report.
     Holder { node: NodeId, report: Box<HolderReport> },
-    /// The answer to [`Output::ProbeHttp`], unless this member could not ask.
+    /// The result of [`Output::ProbeHttp`]. Not sent if this member could not run the probe.
     HttpProbed { node: NodeId, answers: bool },
     /// Another member's report.
     Report(Report),
     /// An effect has ended.
     Ended { token: LogIndex, outcome: Outcome },
-    /// A proposal was answered: applied, rejected, or lost. Nothing more is said; the log tells what happened.
-    Answered {
+    /// A proposal has finished: it was applied, rejected or lost. The log shows which.
+    ProposalDone {
         ticket: u64,
-        /// Where it stands in the log, if it got there: the matter is open until that entry was applied here.
+        /// Its log index, if it has one. The proposal stays pending until this member has applied that entry.
         index: Option<LogIndex>,
     },
 }
 
 impl Input {
-    /// True for what moves a failover or an order on. The brakes and the operators limit how often that happens.
+    /// Whether the input advances a failover or an order. The `brakes` limits and the operators bound how often that happens.
     fn is_urgent(&self) -> bool {
         matches!(self, Input::Applied { proposal, .. } if topics(&proposal.command).next().is_none())
             || matches!(self, Input::Ended { .. } | Input::Installed(_) | Input::Leader { .. })
     }
 }
 
-/// What the brain wants of the body. Each is whole: carrying it out needs no look at the state.
+/// A request from the engine to the runtime. Each is self-contained: executing it needs no access to the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Put this into the log.
+    /// Propose this command to the log.
     Propose {
-        /// For [`Input::Answered`].
+        /// Returned in [`Input::ProposalDone`].
         ticket: u64,
         command: Command,
     },
-    /// Carry this out, with the lease checked, within this time.
+    /// Check the lease and execute this effect within `limit`.
     Execute {
         effect: Effect,
         limit: Millis,
-        /// A refusal is the effect's outcome.
-        means: Result<Means, Refusal>,
+        /// What to execute the effect against. A refusal becomes the effect's outcome.
+        target: Result<ExecutionTarget, Refusal>,
     },
     /// Hand the leadership over to this member.
     HandOver(MemberId),
-    /// Fall silent, so that the others elect a leader.
+    /// Stop sending heartbeats, so that the other members elect a leader.
     Resign,
     /// Do not stand for election, for this reason; `None`: stand again.
-    Incapable(Option<Incapable>),
-    /// Ask the node's kernel.
-    Ask(Ask),
-    /// Ask the service of a node that has an agent.
+    Incapable(Option<IncapableReason>),
+    /// Probe the node's kernel.
+    Probe(ProbeRequest),
+    /// Probe the service of a node that has an agent.
     ProbeHttp { node: NodeId, url: HttpUrl },
     /// Read the node's power.
     ReadPower(FenceLevel),
-    /// Read each outlet of this fencing level, which is of the driver `agent`. Must be answered.
+    /// Read each outlet of this fencing level, whose driver is `agent`. The runtime must always reply.
     ReadOutlets { at: FenceLevel, ticket: u64 },
-    /// Ask a provider for what a failover will need. Changes nothing, and nothing waits for it.
+    /// Check in advance that a provider has what a failover will need. Changes nothing, and nothing waits for it.
     Check { check: Check, provider: Box<Provider>, expected: Initiators },
     /// Try the node's fence devices without switching anything.
     CheckFence { node: NodeId, levels: Vec<FenceLevel>, by_operator: bool },
     /// Send this report to all other members.
     Broadcast(Report),
     /// Watch this node, with these limits. Replaces earlier ones.
-    Watch { node: NodeId, limits: Limits, by: WatchedBy },
-    /// Watch it no longer.
+    Watch { node: NodeId, limits: WatchLimits, by: WatchedBy },
+    /// Stop watching this node.
     Unwatch { node: NodeId },
 }
 
 /// A round of probes to a silent node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct ProbeRequest {
     pub node: NodeId,
     pub probe: Box<Probe>,
     /// The BMC whose watchdog is read too.
     pub watchdog: Option<FenceLevel>,
-    /// For how long this member has not heard it.
+    /// Time since this member last saw the node.
     pub silent: Millis,
-    /// How often at the most.
+    /// Maximum number of probes.
     pub count: u32,
-    /// Pause between two questions.
+    /// Pause between two probes.
     pub interval: Millis,
-    /// False if nothing waits for the answer: the node is fenced, or was never seen alive and is not being started.
+    /// False if nothing waits for the result: the node is fenced, or was never seen alive and is not being started.
     pub urgent: bool,
 }
 
-/// How a node is watched. With another key it must be watched anew: its heartbeats would not be believed.
+/// How a node is watched. A new key needs a new watch, or the node's heartbeats would be rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Watched {
-    limits: Limits,
+struct WatchSpec {
+    limits: WatchLimits,
     by: WatchedBy,
 }
 
@@ -207,38 +203,38 @@ pub enum WatchedBy {
     Probes { probe: Box<Probe>, pause: Millis },
 }
 
-/// The brain of one member.
+/// The decision-making state machine of one member.
 #[derive(Clone, Debug)]
 pub struct Engine {
     me: MemberId,
     boot: BootId,
     domain: String,
     state: ClusterState,
-    /// Who leads, as the store knows.
+    /// The current leader, according to the store.
     leader: Option<MemberId>,
-    /// Our leadership, from our committed `TookOver` until we hear of another's (R10).
+    /// This member's leadership epoch, from its committed `TookOver` until it learns of another member's (R10).
     leads: Option<LeaderEpoch>,
-    memory: Memory,
-    sights: Sights,
-    sent: report::Sent,
-    witnesses: Witnesses,
+    leader_state: LeaderState,
+    observations: Observations,
+    sent: report::ReportState,
+    liveness: LivenessTable,
     mass_silence: MassSilence,
-    watched: BTreeMap<NodeId, Watched>,
+    watched: BTreeMap<NodeId, WatchSpec>,
     proposals: Proposals,
-    outlets: Rounds,
+    outlets: OutletChecks,
     polls: Schedule,
-    services: services::Services,
+    services: services::ServiceTracker,
     capability: capability::Capability,
     second_senders: senders::SecondSenders,
-    /// After a pass with much work, observations wait until then (`pace.rs`).
+    /// After an expensive pass, the next pass for observations waits until this time (`pace.rs`).
     next_pass: Mono,
     audit: audit::Audit,
     waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
 
 impl Engine {
-    /// A brain that knows nothing yet. `domain`: the failure domain this member stands in; `boot`: drawn at random for
-    /// each start of the process.
+    /// Creates an engine with empty state. `domain` is this member's failure domain; `boot` is chosen at random on each start of the
+    /// process.
     pub fn new(me: MemberId, boot: BootId, domain: &str) -> Self {
         Engine {
             me,
@@ -247,16 +243,16 @@ impl Engine {
             state: ClusterState::default(),
             leader: None,
             leads: None,
-            memory: Memory::default(),
-            sights: Sights::default(),
-            sent: report::Sent::default(),
-            witnesses: Witnesses::default(),
+            leader_state: LeaderState::default(),
+            observations: Observations::default(),
+            sent: report::ReportState::default(),
+            liveness: LivenessTable::default(),
             mass_silence: MassSilence::default(),
             watched: BTreeMap::new(),
             proposals: Proposals::default(),
-            outlets: Rounds::default(),
+            outlets: OutletChecks::default(),
             polls: Schedule::default(),
-            services: services::Services::default(),
+            services: services::ServiceTracker::default(),
             capability: capability::Capability::default(),
             second_senders: senders::SecondSenders::default(),
             next_pass: Mono(0),
@@ -275,16 +271,16 @@ impl Engine {
         self.leads
     }
 
-    /// Takes one input and says what to do.
+    /// Handles one input and returns the outputs to execute.
     pub fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
         let mut outputs = vec![];
         let is_urgent = input.is_urgent();
-        self.take(now, input, &mut outputs);
+        self.record_input(now, input, &mut outputs);
         self.assess(now.mono, &mut outputs);
         self.report(now.mono, &mut outputs);
         let passes = is_urgent || now.mono >= self.next_pass;
         if passes {
-            self.tend_outlets(now, &mut outputs);
+            self.reconcile_outlets(now, &mut outputs);
         }
         self.lead(now, passes, &mut outputs);
         if passes {
@@ -293,22 +289,22 @@ impl Engine {
         outputs
     }
 
-    /// Takes an observation and leaves the decision to the next [`Engine::handle`], as a busy leader does (`pace.rs`).
+    /// Records an observation and defers the decision to the next [`Engine::handle`], as a busy leader does (`pace.rs`).
     pub fn observe(&mut self, now: Now, input: Input) -> Vec<Output> {
         let mut outputs = vec![];
-        self.take(now, input, &mut outputs);
+        self.record_input(now, input, &mut outputs);
         outputs
     }
 
-    fn take(&mut self, clocks @ Now { mono: now, .. }: Now, input: Input, outputs: &mut Vec<Output>) {
+    fn record_input(&mut self, clocks @ Now { mono: now, .. }: Now, input: Input, outputs: &mut Vec<Output>) {
         match input {
             Input::Tick => {
                 self.proposals.tick(now);
-                for (token, _) in self.memory.unsent.extract_if(.., |_, again| now >= *again) {
-                    self.memory.in_flight.remove(&token);
+                for (token, _) in self.leader_state.unsent.extract_if(.., |_, again| now >= *again) {
+                    self.leader_state.in_flight.remove(&token);
                 }
-                for node in self.sights.due_again(now) {
-                    self.ask(node, now, outputs);
+                for node in self.observations.due_probes(now) {
+                    self.probe(node, now, outputs);
                 }
             }
             Input::Applied { index, proposal } => self.applied(now, index, &proposal, outputs),
@@ -317,20 +313,20 @@ impl Engine {
             Input::Leader { leader } => {
                 self.leader = leader;
                 if leader != Some(self.me) {
-                    self.lead_no_more();
+                    self.stop_leading();
                     self.waiting.clear();
                 }
                 self.proposals.forget();
-                self.follow_all(now, outputs);
+                self.sync_all_nodes(now, outputs);
             }
             Input::Voters(voters) => {
-                self.memory.voters = voters.into_iter().collect();
-                let voters = &self.memory.voters;
-                self.memory.reports.retain(|member, _| voters.contains(member) || *member == self.me);
-                self.memory.missed.retain(|member| voters.contains(member));
-                self.memory.heard.retain(|member, _| voters.contains(member));
+                self.leader_state.voters = voters.into_iter().collect();
+                let voters = &self.leader_state.voters;
+                self.leader_state.reports.retain(|member, _| voters.contains(member) || *member == self.me);
+                self.leader_state.missed.retain(|member| voters.contains(member));
+                self.leader_state.last_received.retain(|member, _| voters.contains(member));
             }
-            Input::Unfit(members) => self.memory.unfit = members.into_iter().collect(),
+            Input::Unfit(members) => self.leader_state.unfit = members.into_iter().collect(),
             Input::Capable(members) => self.capability.capable = members,
             Input::CannotCommit => self.capability.commit_failed = Some(now),
             Input::Contact { target, contact } => self.capability.targets.record(target, contact, now),
@@ -338,59 +334,61 @@ impl Engine {
             Input::SecondSender { node, boot, address } => {
                 self.second_sender(node, (boot, address), now, outputs);
             }
-            Input::Supported(level) => self.memory.supported = level,
+            Input::Supported(level) => self.leader_state.supported = level,
             Input::Changed { node, change } => {
                 let Some(record) = self.state.nodes.get(&node) else { return };
                 let has_probe = !record.node.probe.is_empty();
-                if let Change::Heard { boot, .. } = change {
-                    self.second_senders.heard(&node, boot);
+                if let WatchChange::Alive { boot, .. } = change {
+                    self.second_senders.record_boot(&node, boot);
                 }
-                if self.sights.change(&node, &change, has_probe, now) {
-                    self.ask(node.clone(), now, outputs);
+                if self.observations.change(&node, &change, has_probe, now) {
+                    self.probe(node.clone(), now, outputs);
                 }
-                self.witnesses.set(&node, self.witness(&node));
+                self.liveness.set(&node, self.liveness_of(&node));
                 self.await_holder(&node, now);
-                if let Change::Silent { .. } | Change::LastGasp(_) = change
+                if let WatchChange::Silent { .. } | WatchChange::DownReport(_) = change
                     && let Some(member) = self.state.member_on(&node).filter(|member| *member != self.me)
                 {
-                    self.memory.outdate(member, now);
+                    self.leader_state.expire_report(member, now);
                 }
-                if self.sights.heard_in(&node).is_none() && self.leads().is_some() {
+                if self.observations.alive_epoch(&node).is_none() && self.leads().is_some() {
                     self.read_power(&node, now, outputs);
                 }
             }
-            Input::Asked { node, answers } => {
+            Input::ProbeDone { node, answers } => {
                 let without_after = answers.err().and_then(|fault| {
                     let (_, policy) = self.state.policy_of_node(&node)?;
                     without_probe_after(self.state.nodes.get(&node)?, &policy.policy.detection, fault)
                 });
-                self.sights.answered(&node, answers, without_after, now);
+                self.observations.record_probe(&node, answers, without_after, now);
             }
-            Input::MayPing(may) => self.sights.probe_faults.ping_denied = !may,
+            Input::MayPing(may) => self.observations.probe_faults.ping_denied = !may,
             Input::PowerRead { node, power, took } => {
                 if power.is_some() {
-                    self.capability.targets.answered(Target::FenceDevice(node.clone()), now);
+                    self.capability.targets.record_success(ReachTarget::FenceDevice(node.clone()), now);
                 }
-                // Of one that was deleted meanwhile, nobody wants to know.
+                // Ignore a node that has been deleted meanwhile.
                 if self.state.nodes.contains_key(&node) {
-                    self.memory.take_power(node, power, took, now);
+                    self.leader_state.record_power(node, power, took, now);
                 }
             }
-            Input::Checked { check, finding } => {
-                if !matches!(finding, Finding::CannotTell(_)) {
-                    self.capability.targets.answered(Target::Provider(check.provider().clone()), now);
+            Input::ProviderChecked { check, finding } => {
+                if !matches!(finding, Finding::Inconclusive(_)) {
+                    self.capability
+                        .targets
+                        .record_success(ReachTarget::Provider(check.provider().clone()), now);
                 }
-                self.memory.checks.answered(&check, finding, now);
+                self.leader_state.checks.record_finding(&check, finding, now);
             }
-            Input::FenceCheckOrdered { node } => self.memory.fences.order(&node),
+            Input::FenceCheckOrdered { node } => self.leader_state.fences.order(&node),
             Input::FenceChecked { node, levels } => self.fence_checked(clocks, &node, levels),
-            Input::Found { node, found } => {
+            Input::HardwareReported { node, found } => {
                 let known = self.state.nodes.get(&node).map(|record| record.found.as_ref());
                 if known == Some(Some(&found)) {
-                    self.memory.found.remove(&node);
+                    self.leader_state.found.remove(&node);
                 } else if known.is_some() && found.check().is_ok() {
-                    // Only what could be committed, and of known nodes: the list stays as short as theirs.
-                    self.memory.found.insert(node, found);
+                    // Store only valid reports of known nodes, so that the map is bounded by the number of nodes.
+                    self.leader_state.found.insert(node, found);
                 }
             }
             Input::Holder { node, report } => {
@@ -399,39 +397,42 @@ impl Engine {
             }
             Input::HttpProbed { node, answers } => self.http_probed(node, answers, now),
             Input::Report(report) => {
-                if self.memory.voters.contains(&report.member) && report.member != self.me {
-                    // A member that has just started can neither judge nor stand for election before it has an answer.
-                    let is_new =
-                        self.memory.heard.get(&report.member).is_none_or(|it| it.boot != report.written.boot);
+                if self.leader_state.voters.contains(&report.member) && report.member != self.me {
+                    // A member that has just started can neither judge nor stand for election until it gets a report back.
+                    let is_new = self
+                        .leader_state
+                        .last_received
+                        .get(&report.member)
+                        .is_none_or(|it| it.boot != report.written.boot);
                     if is_new || report.series.missed.contains(&self.me) {
-                        self.sent.want_whole();
+                        self.sent.request_full();
                     }
-                    self.memory.take_report(report, self.me, self.boot, now);
+                    self.leader_state.record_report(report, self.me, self.boot, now);
                 }
             }
             Input::OutletsRead { ticket, outlets, took } => {
                 self.outlets_read(clocks, ticket, outlets.as_deref(), took);
             }
-            Input::Ended { token, outcome } => self.gate(now, token, outcome),
-            Input::Answered { ticket, index } => {
-                self.proposals.answered(ticket, index, self.state.applied, now);
+            Input::Ended { token, outcome } => self.effect_ended(now, token, outcome),
+            Input::ProposalDone { ticket, index } => {
+                self.proposals.on_response(ticket, index, self.state.applied, now);
             }
         }
     }
 
-    fn ask(&self, node: NodeId, now: Mono, outputs: &mut Vec<Output>) {
+    fn probe(&self, node: NodeId, now: Mono, outputs: &mut Vec<Output>) {
         let Some((_, policy)) = self.state.policy_of_node(&node) else { return };
         let rules = &policy.policy.detection;
         let (count, interval) = (rules.reprobe_count, rules.reprobe_interval);
-        let silent = self.sights.silent_for(&node, now);
+        let silent = self.observations.silent_for(&node, now);
         let Some(record) = self.state.nodes.get(&node) else { return };
         let probe = Box::new(record.node.probe.clone());
         let watchdog = probe.bmc_watchdog.then(|| self.state.fence_level(&record.node, 0));
-        let has_lived = record.verdict != Verdict::Unknown || self.sights.fell_silent(&node);
+        let has_lived = record.verdict != Verdict::Unknown || self.observations.fell_silent(&node);
         let urgent = has_lived && is_expected_alive(&self.state, record)
             || record.drilling().is_some()
             || self.state.plan_of_node(&node).is_some();
-        outputs.push(Output::Ask(Ask { node, probe, watchdog, silent, count, interval, urgent }));
+        outputs.push(Output::Probe(ProbeRequest { node, probe, watchdog, silent, count, interval, urgent }));
     }
 
     fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
@@ -442,20 +443,20 @@ impl Engine {
         }
     }
 
-    /// The outcome is kept until it is in the log; a proposal may be lost.
+    /// Stores the outcome until it is in the log, because a proposal may be lost.
     fn ended(&mut self, now: Mono, token: LogIndex, outcome: Outcome) {
         self.learn_power(token, &outcome, now);
         if self.is_sent_again(token, &outcome, now) {
-            self.memory.unsent.insert(token, now + SEND_AGAIN);
+            self.leader_state.unsent.insert(token, now + SEND_AGAIN);
         } else if self.state.is_open(token) {
-            self.memory.in_flight.insert(token, Some(outcome));
+            self.leader_state.in_flight.insert(token, Some(outcome));
         } else {
-            self.memory.in_flight.remove(&token);
+            self.leader_state.in_flight.remove(&token);
         }
     }
 
-    /// True for a shutdown that was not sent for a reason that may pass, while there is time for it. Recording that would end the
-    /// step, and a running system would lose its power without notice.
+    /// Whether to retry a shutdown that was not sent because of a transient error, while its deadline allows. Recording the refusal
+    /// would end the step, and a running system would lose its power without notice.
     fn is_sent_again(&self, token: LogIndex, outcome: &Outcome, now: Mono) -> bool {
         let is_shutdown =
             |it: &Operation| matches!(it.intent.action, Action::ShutDown { .. }) && it.intent.end.is_none();
@@ -464,38 +465,43 @@ impl Engine {
             (Some(plan), Outcome::Refused(Refusal::LeaseEnded | Refusal::Unreachable(_))) => {
                 plan.decision.shutdown.filter(|_| plan.phase == Phase::Stopping)
             }
-            // Whoever waits for a command of their own is told at once that the BMC is away.
+            // For a manual command, only a lost lease is retried: the caller learns at once that the BMC is unreachable.
             (None, Outcome::Refused(Refusal::LeaseEnded)) if self.leads == Some(operation.intent.leader) => {
                 self.state.policy_of_operation(&operation).map(|policy| policy.takeover.shutdown_deadline)
             }
             (_, Outcome::Refused(_) | Outcome::Done(_) | Outcome::Unknown(_)) => None,
         };
-        limit.is_some_and(|limit| self.memory.age(token, now) < limit)
+        limit.is_some_and(|limit| self.leader_state.age(token, now) < limit)
     }
 
-    /// What a fence or a start has read is newer than what the last poll read.
+    /// Records the power state read by a fence or a start, which is newer than the last poll.
     fn learn_power(&mut self, token: LogIndex, outcome: &Outcome, now: Mono) {
         let power = match outcome {
-            Outcome::Done(Seen::OffTwice { .. }) => Power::Off,
-            Outcome::Done(Seen::On) => Power::On,
-            Outcome::Done(Seen::ReadBack(_) | Seen::Asked(_) | Seen::Diagnosed(_) | Seen::Accepted)
+            Outcome::Done(Confirmation::OffTwice { .. }) => Power::Off,
+            Outcome::Done(Confirmation::On) => Power::On,
+            Outcome::Done(
+                Confirmation::ReadBack(_)
+                | Confirmation::Asked(_)
+                | Confirmation::Diagnosed(_)
+                | Confirmation::Accepted,
+            )
             | Outcome::Refused(_)
             | Outcome::Unknown(_) => {
                 return;
             }
         };
         if let Some(Operation { intent, .. }) = self.state.operation(token) {
-            self.memory.take_power(intent.action.node().clone(), Some(power), Millis(0), now);
+            self.leader_state.record_power(intent.action.node().clone(), Some(power), Millis(0), now);
         }
     }
 
-    /// Proposes a command unless the same one, or one about the same thing, is on its way.
+    /// Proposes a command unless the same one, or one on the same subject, is pending.
     fn propose(&mut self, command: Command, outputs: &mut Vec<Output>) {
         let Some(ticket) = self.proposals.admit(&command) else { return };
         outputs.push(Output::Propose { ticket, command });
     }
 
-    /// Why nothing more happens, as of the last input.
+    /// What each subject is waiting for, as of the last input.
     pub fn waiting(&self) -> &BTreeMap<Subject, Vec<Waiting>> {
         &self.waiting
     }
@@ -510,60 +516,60 @@ impl Engine {
     }
 
     pub(crate) fn reports(&self) -> impl Iterator<Item = (&Report, Mono)> {
-        self.memory.reports.values().map(|(report, at)| (report, *at))
+        self.leader_state.reports.values().map(|(report, at)| (report, *at))
     }
 
     pub(crate) fn power_readings(&self) -> impl Iterator<Item = (&NodeId, &PowerReading)> {
-        self.memory.powers.iter()
+        self.leader_state.powers.iter()
     }
 
     pub(crate) fn fence_readiness(&self, now: Mono) -> impl Iterator<Item = (&NodeId, FenceReadiness)> {
-        self.memory.fences.readiness(now)
+        self.leader_state.fences.readiness(now)
     }
 
-    pub(crate) fn checks(&self, now: Mono) -> Vec<Checked> {
-        self.memory.checks.all(now)
+    pub(crate) fn checks(&self, now: Mono) -> Vec<CheckResult> {
+        self.leader_state.checks.all(now)
     }
 
-    /// What providers said to a leader is told by leaders only.
-    fn lead_no_more(&mut self) {
+    /// Ends this member's leadership and drops its check results, which only a leader reports.
+    fn stop_leading(&mut self) {
         self.leads = None;
-        self.memory.checks = Checks::default();
-        self.memory.fences = FenceChecks::default();
+        self.leader_state.checks = Checks::default();
+        self.leader_state.fences = FenceChecks::default();
     }
 
-    /// For a copy that is only asked what it would do.
+    /// Only for a copy of the engine that is used for a dry run.
     pub(crate) fn state_mut(&mut self) -> &mut ClusterState {
         &mut self.state
     }
 
-    /// For a copy likewise.
+    /// Only for a dry run, like `state_mut`.
     pub(crate) fn reports_mut(&mut self) -> impl Iterator<Item = &mut Report> {
-        self.memory.reports.values_mut().map(|(report, _)| report)
+        self.leader_state.reports.values_mut().map(|(report, _)| report)
     }
 
-    /// What it would judge now, if it led.
+    /// The verdicts that this member would propose now if it were the leader.
     pub(crate) fn judge_now(&mut self, now: Mono) -> Vec<Command> {
-        self.memory.unjudged = self.state.nodes.keys().cloned().collect();
-        self.judge_news(self.leads.unwrap_or_default(), now, &mut BTreeMap::new())
+        self.leader_state.unjudged = self.state.nodes.keys().cloned().collect();
+        self.judge_pending(self.leads.unwrap_or_default(), now, &mut BTreeMap::new())
     }
 
-    /// What it would plan now, if it led.
-    pub(crate) fn plan_now(&self, now: Now) -> Wishes {
-        plan(&self.desk(self.leads.unwrap_or_default(), BTreeSet::new(), now))
+    /// The planner's output now if this member were the leader.
+    pub(crate) fn plan_now(&self, now: Now) -> PlanOutput {
+        plan(&self.plan_context(self.leads.unwrap_or_default(), BTreeSet::new(), now))
     }
 
     /// The nodes whose member the quorum needs, each with the reason.
     pub(crate) fn needed_nodes(&self, now: Mono) -> BTreeMap<NodeId, Waiting> {
         let Some(leader) = self.leads else { return BTreeMap::new() };
-        let quorum = Quorum { state: &self.state, memory: &self.memory, leader, now };
+        let quorum = Quorum { state: &self.state, leader_state: &self.leader_state, leader, now };
         let needed = |node: &NodeId| Some((node.clone(), quorum.without(node).err()?));
         self.state.member_nodes().into_values().filter_map(needed).collect()
     }
 
-    pub(crate) fn would_doubt(&self, now: Mono) -> Option<Waiting> {
-        let (silent, watched) = self.mass_silence.after_one_more(self.witnesses.tally(), now)?;
-        Some(Waiting::WouldDoubt { silent, watched })
+    pub(crate) fn would_abstain(&self, now: Mono) -> Option<Waiting> {
+        let (silent, watched) = self.mass_silence.after_one_more(self.liveness.counts(), now)?;
+        Some(Waiting::WouldAbstain { silent, watched })
     }
 
     pub(crate) fn me(&self) -> MemberId {
@@ -576,8 +582,7 @@ fn is_polled(record: &NodeRecord) -> bool {
     record.node.fencing.first().is_some_and(|device| !device.is_agent() || record.must_stay_off())
 }
 
-/// True for a node whose silence means something: it carries an instance, and no plan has begun to cut it off or is
-/// starting it.
+/// Whether silence from this node indicates a failure: it carries an instance, and no plan has begun to cut it off or is starting it.
 fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
     let carries = match &record.state {
         NodeState::Active { .. } => true,
@@ -601,12 +606,12 @@ mod tests {
     use super::*;
     use crate::command::Documents;
 
-    /// The nodes that are watched anew after `n1` was described with this agent key.
+    /// Configures `n1` with this agent key, and returns the nodes that get a new watch.
     fn described(engine: &mut Engine, index: u64, key: Option<&str>) -> Vec<NodeId> {
         let key = key.map_or(String::new(), |key| format!("agent_key = {key:?}\n"));
         let text = format!("[[node]]\nname = \"n1\"\n{key}probe = {{ tcp = \"127.0.0.1:22\" }}\n");
         let documents: Documents = toml::from_str(&text).unwrap();
-        let command = Command::Describe(Box::new(documents));
+        let command = Command::ApplyInventory(Box::new(documents));
         let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
         let outputs = engine.handle(Now::default(), Input::Applied { index: LogIndex(index), proposal });
         let watched = |output| if let Output::Watch { node, .. } = output { Some(node) } else { None };
@@ -631,8 +636,8 @@ mod tests {
         let mut read = |at, took, power| {
             let input = Input::PowerRead { node: n1.clone(), power: Some(power), took: Millis(took) };
             engine.handle(Now { mono: Mono(at), ..Now::default() }, input);
-            engine.memory.judged_at = Mono(at);
-            (engine.memory.powers[&n1].power.unwrap(), engine.memory.power(&n1))
+            engine.leader_state.judged_at = Mono(at);
+            (engine.leader_state.powers[&n1].power.unwrap(), engine.leader_state.power(&n1))
         };
         assert_eq!(read(10_000, 2001, Power::Off), (Power::Off, None));
         assert_eq!(read(20_000, 5000, Power::On), (Power::On, Some(Power::On)));
@@ -648,15 +653,15 @@ mod tests {
         let read =
             |power| Input::PowerRead { node: "n1".parse().unwrap(), power: Some(power), took: Millis(0) };
         engine.handle(Now::default(), read(Power::On));
-        assert!(engine.memory.powers.contains_key(&n1));
+        assert!(engine.leader_state.powers.contains_key(&n1));
         let command = Command::Delete { what: Object::Node(n1.clone()), reason: "scrapped".to_owned() };
         let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
         let outputs = engine.handle(Now::default(), Input::Applied { index: LogIndex(2), proposal });
         assert!(outputs.contains(&Output::Unwatch { node: n1.clone() }), "{outputs:?}");
-        // An answer that comes too late is about nobody.
+        // A late reading for a deleted node is ignored.
         engine.handle(Now::default(), read(Power::Off));
-        assert!(engine.memory.powers.is_empty());
+        assert!(engine.leader_state.powers.is_empty());
         assert_eq!(described(&mut engine, 3, Some("sealed:a")), vec![n1.clone()]);
-        assert!(engine.memory.powers.is_empty());
+        assert!(engine.leader_state.powers.is_empty());
     }
 }

@@ -1,28 +1,28 @@
 //! Whether each node could be fenced: when the leader checks its devices, and what follows from the results.
 //!
-//! A result is a belief and is lost with the leadership. It never stops a fence from being tried.
+//! Results are local to the leader and are lost with the leadership. They never stop a fence from being tried.
 
 mod speed;
 
 use crate::pace::pause_after;
 use crate::policy::After;
-use crate::readiness::{REASONS_MAX, Trouble, isolated, spread};
+use crate::readiness::{REASONS_MAX, TroubleLookup, isolated, spread};
 use crate::state::ClusterState;
 use crate::waiting::{Subject, Waiting};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{DeviceCheck, FenceDevice, FenceFault, FenceFinding, Finding, Node, guid_orders};
 
 /// Mean time between checks. Lower: more logins in the BMC's audit log. Higher: a change that the power poll cannot see, such as
 /// a new password behind an open session, is found later.
 const CHECK_EVERY: Millis = Millis(300_000);
-/// The same after a finding. The drivers keep their own, longer pause after a wrong password.
+/// The time between checks after a finding. The drivers keep their own, longer pause after a wrong password.
 const CHECK_AGAIN: Millis = Millis(30_000);
-/// Checks at the same time. Lower: dead BMCs hold up the others. Higher: a new leader has a burst of handshakes to compute.
+/// Maximum number of concurrent checks. Lower: dead BMCs hold up the others. Higher: a new leader has a burst of handshakes to compute.
 const IN_FLIGHT_MAX: usize = 32;
-/// The same for nodes with fence agents, each of which is a Python process.
+/// Maximum number of concurrent checks of nodes with fence agents, each of which is a Python process.
 const AGENTS_IN_FLIGHT_MAX: usize = 2;
 /// Shortest time between two comparisons of all nodes' results.
 const COMPARE_EVERY: Millis = Millis(250);
@@ -39,7 +39,7 @@ pub struct FenceReadiness {
     /// One for each fencing level; empty until the first check has ended.
     pub levels: Arc<[DeviceCheck]>,
     pub age: Millis,
-    /// The first check, or one that an operator asked for, has not ended.
+    /// Whether the first check, or one that an operator requested, is still pending.
     pub pending: bool,
 }
 
@@ -65,8 +65,8 @@ fn blocker(levels: &[DeviceCheck]) -> Option<FenceFault> {
     levels.first()?.blocker().filter(|_| levels.iter().all(|level| level.blocker().is_some()))
 }
 
-/// Why a spare could not be started, which is done at its first level. If the power was not read, the power poll decides: it
-/// is more recent.
+/// Why a spare could not be powered on through its first fencing level. If the check did not read the power, the more recent power poll
+/// decides.
 pub(crate) fn start_blocker(levels: &[DeviceCheck]) -> Option<FenceFault> {
     let lasts = [FenceFault::Wiring, FenceFault::Identity, FenceFault::Permission, FenceFault::SharedAddress];
     levels.first().filter(|level| level.power.is_some())?.blocker().filter(|fault| lasts.contains(fault))
@@ -77,7 +77,7 @@ pub(crate) fn unfenceable(
     state: &ClusterState,
     node: &NodeId,
     levels: &[DeviceCheck],
-    trouble: Trouble,
+    trouble: TroubleLookup,
 ) -> Option<Waiting> {
     let fault = blocker(levels)?;
     let instance = &state.instance_on(node)?.instance;
@@ -95,7 +95,7 @@ pub(crate) fn unfenceable(
 /// A leader's checks and their results.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FenceChecks {
-    nodes: BTreeMap<NodeId, Entry>,
+    nodes: BTreeMap<NodeId, FenceCheckEntry>,
     queue: BTreeSet<(Mono, NodeId)>,
     in_flight: BTreeSet<NodeId>,
     /// Nodes with no level that works.
@@ -105,43 +105,50 @@ pub(crate) struct FenceChecks {
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct FenceCheckEntry {
     node: Arc<Node>,
     due: Mono,
-    turn: Turn,
-    /// As the devices answered, and when.
-    answer: (Vec<DeviceCheck>, Mono),
-    /// The same with what the comparison with other nodes found.
+    progress: CheckProgress,
+    /// The devices' raw results, and when they arrived.
+    result: (Vec<DeviceCheck>, Mono),
+    /// The results plus the findings from the comparison with other nodes.
     levels: Arc<[DeviceCheck]>,
 }
 
-impl Entry {
+impl FenceCheckEntry {
     fn has_agents(&self) -> bool {
         self.node.fencing.iter().any(FenceDevice::is_agent)
     }
 }
 
-/// How far a check is that somebody waits for.
+/// The progress of a check that a caller waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
-    Wanted { by_operator: bool },
+enum CheckProgress {
+    Requested { by_operator: bool },
     Running,
-    Answered,
+    AwaitingComparison,
     Done,
 }
 
 impl FenceChecks {
-    /// Follows the inventory. Devices that are new or changed are checked at once.
-    pub(crate) fn describe(&mut self, state: &ClusterState, now: Mono) {
-        self.nodes.retain(|name, Entry { node, .. }| {
+    /// Syncs with the inventory. Devices that are new or changed are checked at once.
+    pub(crate) fn sync_inventory(&mut self, state: &ClusterState, now: Mono) {
+        self.nodes.retain(|name, FenceCheckEntry { node, .. }| {
             let record = state.nodes.get(name);
             record.is_some_and(|it| it.node.fencing == node.fencing && it.node.identity == node.identity)
         });
         self.queue.retain(|(_, name)| self.nodes.contains_key(name));
         for (name, record) in state.nodes.iter().filter(|(_, record)| !record.node.fencing.is_empty()) {
             if !self.nodes.contains_key(name) {
-                let (node, turn) = (Arc::clone(&record.node), Turn::Wanted { by_operator: false });
-                let entry = Entry { node, due: now, turn, answer: (vec![], now), levels: Arc::default() };
+                let (node, progress) =
+                    (Arc::clone(&record.node), CheckProgress::Requested { by_operator: false });
+                let entry = FenceCheckEntry {
+                    node,
+                    due: now,
+                    progress,
+                    result: (vec![], now),
+                    levels: Arc::default(),
+                };
                 self.nodes.insert(name.clone(), entry);
                 self.schedule(name, now);
             }
@@ -149,7 +156,7 @@ impl FenceChecks {
         self.compare_soon(now);
     }
 
-    /// What the results mean depends on the policy of each node, which may have changed.
+    /// Schedules a comparison: the findings depend on each node's policy, which may have changed.
     pub(crate) fn compare_soon(&mut self, now: Mono) {
         self.compare_at.get_or_insert(now + COMPARE_EVERY);
     }
@@ -157,11 +164,11 @@ impl FenceChecks {
     /// `hactl node check`: goes to the head of the queue.
     pub(crate) fn order(&mut self, node: &NodeId) {
         let Some(entry) = self.nodes.get_mut(node) else { return };
-        entry.turn = Turn::Wanted { by_operator: true };
+        entry.progress = CheckProgress::Requested { by_operator: true };
         self.schedule(node, Mono(0));
     }
 
-    /// Moves the node's next check. One that is running schedules the next when it ends.
+    /// Reschedules the node's next check. A running check schedules the next one when it ends.
     pub(crate) fn schedule(&mut self, node: &NodeId, at: Mono) {
         let Some(entry) = self.nodes.get_mut(node).filter(|_| !self.in_flight.contains(node)) else { return };
         self.queue.remove(&(entry.due, node.clone()));
@@ -177,21 +184,21 @@ impl FenceChecks {
         let mut due = vec![];
         while self.in_flight.len() < IN_FLIGHT_MAX && self.queue.first().is_some_and(|(at, _)| *at <= now) {
             let Some((_, node)) = self.queue.pop_first() else { break };
-            let has_agents = |node: &&NodeId| self.nodes.get(*node).is_some_and(Entry::has_agents);
+            let has_agents = |node: &&NodeId| self.nodes.get(*node).is_some_and(FenceCheckEntry::has_agents);
             if has_agents(&&node) && self.in_flight.iter().filter(has_agents).count() >= AGENTS_IN_FLIGHT_MAX
             {
                 self.schedule(&node, now + COMPARE_EVERY);
                 continue;
             }
             let Some(entry) = self.nodes.get_mut(&node) else { continue };
-            let by_operator = entry.turn == Turn::Wanted { by_operator: true };
-            // A failover has the BMC to itself.
+            let by_operator = entry.progress == CheckProgress::Requested { by_operator: true };
+            // A failover needs exclusive use of the BMC.
             if !by_operator && state.plan_of_node(&node).is_some() {
                 self.schedule(&node, now + CHECK_AGAIN);
                 continue;
             }
-            if entry.turn != Turn::Done {
-                entry.turn = Turn::Running;
+            if entry.progress != CheckProgress::Done {
+                entry.progress = CheckProgress::Running;
             }
             self.in_flight.insert(node.clone());
             due.push((node, by_operator));
@@ -199,23 +206,23 @@ impl FenceChecks {
         due
     }
 
-    pub(crate) fn answered(&mut self, node: &NodeId, levels: Vec<DeviceCheck>, now: Mono) {
+    pub(crate) fn record_result(&mut self, node: &NodeId, levels: Vec<DeviceCheck>, now: Mono) {
         let compare_at = now + COMPARE_EVERY + pause_after(self.nodes.len() * 5);
         let (true, Some(entry)) = (self.in_flight.remove(node), self.nodes.get_mut(node)) else { return };
-        match entry.turn {
-            // It began before the description changed, or before the operator asked.
-            Turn::Wanted { .. } => return self.schedule(node, Mono(0)),
-            Turn::Running => entry.turn = Turn::Answered,
-            Turn::Answered | Turn::Done => {}
+        match entry.progress {
+            // The check began before the configuration changed, or before the operator's request.
+            CheckProgress::Requested { .. } => return self.schedule(node, Mono(0)),
+            CheckProgress::Running => entry.progress = CheckProgress::AwaitingComparison,
+            CheckProgress::AwaitingComparison | CheckProgress::Done => {}
         }
-        if entry.turn == Turn::Answered || entry.answer.0 != levels {
+        if entry.progress == CheckProgress::AwaitingComparison || entry.result.0 != levels {
             self.compare_at.get_or_insert(compare_at);
         }
         let is_fine = levels.iter().all(|level| level.findings.is_empty());
-        // Fence agents keep no pause after a wrong password, for they cannot tell one. So only one check comes early.
-        let is_same = entry.answer.0.iter().map(|it| &it.findings).eq(levels.iter().map(|it| &it.findings));
+        // Fence agents cannot detect a wrong password, so they do not back off. Repeat their check early only once.
+        let is_same = entry.result.0.iter().map(|it| &it.findings).eq(levels.iter().map(|it| &it.findings));
         let rests = is_fine || entry.has_agents() && is_same;
-        entry.answer = (levels, now);
+        entry.result = (levels, now);
         self.schedule(node, now + if rests { spread(node.as_str(), CHECK_EVERY) } else { CHECK_AGAIN });
     }
 
@@ -224,20 +231,20 @@ impl FenceChecks {
         let deadlines = speed::Deadlines::of(state);
         let mut owners: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
         for (name, entry) in &self.nodes {
-            for mark in entry.answer.0.iter().flat_map(|level| level.peer.iter().chain(&level.guid)) {
-                owners.entry(mark.clone()).or_default().insert(name.clone());
+            for identifier in entry.result.0.iter().flat_map(|level| level.peer.iter().chain(&level.guid)) {
+                owners.entry(identifier.clone()).or_default().insert(name.clone());
             }
         }
         for (name, entry) in &mut self.nodes {
-            let other = |mark: &String| owners.get(mark)?.iter().find(|other| *other != name);
-            let mut levels = entry.answer.0.clone();
+            let other = |identifier: &String| owners.get(identifier)?.iter().find(|other| *other != name);
+            let mut levels = entry.result.0.clone();
             for (number, level) in levels.iter_mut().enumerate() {
                 level.findings.extend(deadlines.missed(name, number, level));
                 level.findings.extend(shared(&entry.node, level, other));
             }
             entry.levels = levels.into();
-            if entry.turn == Turn::Answered {
-                entry.turn = Turn::Done;
+            if entry.progress == CheckProgress::AwaitingComparison {
+                entry.progress = CheckProgress::Done;
             }
         }
         let blocked = self.nodes.iter().filter(|(_, entry)| blocker(&entry.levels).is_some());
@@ -250,21 +257,23 @@ impl FenceChecks {
 
     /// In the order of names.
     pub(crate) fn readiness(&self, now: Mono) -> impl Iterator<Item = (&NodeId, FenceReadiness)> {
-        self.nodes.iter().map(move |(node, Entry { levels, answer: (_, at), turn, .. })| {
-            let (levels, pending) = (Arc::clone(levels), *turn != Turn::Done);
-            (node, FenceReadiness { levels, age: now.since(*at), pending })
-        })
+        self.nodes.iter().map(
+            move |(node, FenceCheckEntry { levels, result: (_, at), progress: turn, .. })| {
+                let (levels, pending) = (Arc::clone(levels), *turn != CheckProgress::Done);
+                (node, FenceReadiness { levels, age: now.since(*at), pending })
+            },
+        )
     }
 
     /// The instances that would not fail over. A running failover gives its own reasons.
     pub(crate) fn reasons(
         &self,
         state: &ClusterState,
-        trouble: Trouble,
+        trouble: TroubleLookup,
     ) -> impl Iterator<Item = (Subject, Waiting)> {
         self.blocked.iter().filter(|node| state.plan_of_node(node).is_none()).filter_map(move |node| {
-            let why = unfenceable(state, node, self.levels(node), trouble)?;
-            Some((Subject::Instance(state.instance_on(node)?.instance.name.clone()), why))
+            let reason = unfenceable(state, node, self.levels(node), trouble)?;
+            Some((Subject::Instance(state.instance_on(node)?.instance.name.clone()), reason))
         })
     }
 }
@@ -277,7 +286,7 @@ fn shared<'a>(
 ) -> Option<FenceFinding> {
     if let Some((peer, other)) = level.peer.as_ref().and_then(|peer| Some((peer, other(peer)?))) {
         let finding = FenceFinding::blocking(FenceFault::SharedAddress, &format!("{other} also uses {peer}"));
-        // With a described GUID, the identity check tells whose BMC it is.
+        // With a configured GUID, the identity check shows which node the BMC belongs to.
         return Some(FenceFinding { blocks: node.identity.guid.is_none(), ..finding });
     }
     let guid = level.guid.as_ref()?;
@@ -303,7 +312,7 @@ mod tests {
 
     fn started(state: &ClusterState) -> (FenceChecks, Vec<NodeId>) {
         let mut checks = FenceChecks::default();
-        checks.describe(state, Mono(0));
+        checks.sync_inventory(state, Mono(0));
         let due = checks.due(state, Mono(0)).into_iter().map(|(node, _)| node).collect();
         (checks, due)
     }
@@ -320,12 +329,12 @@ mod tests {
         let state = nodes(IN_FLIGHT_MAX + 1, "p");
         let (mut checks, due) = started(&state);
         assert_eq!(due.len(), IN_FLIGHT_MAX);
-        checks.answered(&due[0], vec![DeviceCheck::default()], Mono(0));
+        checks.record_result(&due[0], vec![DeviceCheck::default()], Mono(0));
         checks.order(&due[0]);
         assert_eq!(checks.due(&state, Mono(1)), [(due[0].clone(), true)]);
-        checks.answered(&due[0], vec![DeviceCheck::default()], Mono(1));
-        checks.answered(&due[1], vec![wrong_password()], Mono(1));
-        checks.answered(&due[2], vec![DeviceCheck::default()], Mono(1));
+        checks.record_result(&due[0], vec![DeviceCheck::default()], Mono(1));
+        checks.record_result(&due[1], vec![wrong_password()], Mono(1));
+        checks.record_result(&due[2], vec![DeviceCheck::default()], Mono(1));
         assert_eq!(checks.due(&state, Mono(2)).len(), 1, "the one that had to wait");
         assert_eq!(checks.due(&state, Mono(CHECK_EVERY.0 / 2)), [(due[1].clone(), false)]);
         assert_eq!(checks.due(&state, Mono(CHECK_EVERY.0 * 2)).len(), 1);
@@ -335,8 +344,8 @@ mod tests {
     fn an_answer_about_the_old_password_is_dropped() {
         let (mut checks, due) = started(&nodes(1, "old"));
         let state = nodes(1, "new");
-        checks.describe(&state, Mono(1));
-        checks.answered(&due[0], vec![wrong_password()], Mono(2));
+        checks.sync_inventory(&state, Mono(1));
+        checks.record_result(&due[0], vec![wrong_password()], Mono(2));
         assert_eq!(checks.due(&state, Mono(1000)).len(), 1);
         let (_, readiness) = checks.readiness(Mono(1000)).next().unwrap();
         assert!(readiness.pending && readiness.summary().is_none());
@@ -356,14 +365,14 @@ mod tests {
         let (mut checks, due) = started(&under("cautious"));
         for (node, seconds) in due.iter().zip([5, 6, 11, 11]) {
             let (fence_needs, start_needs) = (Millis::secs(seconds), Millis::secs(seconds));
-            checks.answered(
+            checks.record_result(
                 node,
                 vec![DeviceCheck { fence_needs, start_needs, ..DeviceCheck::default() }],
                 Mono(0),
             );
         }
         let mut found = |policy| {
-            checks.describe(&under(policy), Mono(0));
+            checks.sync_inventory(&under(policy), Mono(0));
             assert_eq!(checks.due(&under(policy), Mono(1000)), [], "no device is asked again");
             let findings = due.iter().flat_map(|node| &checks.levels(node)[0].findings);
             findings.map(|it| format!("{}: {}", it.blocks, it.detail)).collect::<Vec<_>>()
@@ -393,7 +402,7 @@ mod tests {
         let guids =
             ["00112233445566778899aabbccddeeff", "ffeeddccbbaa99887766554433221100", default, default];
         for (node, guid) in due.iter().zip(guids) {
-            checks.answered(
+            checks.record_result(
                 node,
                 vec![DeviceCheck { guid: Some(guid.into()), ..DeviceCheck::default() }],
                 Mono(0),

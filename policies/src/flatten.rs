@@ -21,7 +21,7 @@ pub fn differing<'a, T: PartialEq>(
 }
 
 fn collect(path: &str, value: &Value, keys: &mut BTreeMap<String, Value>) {
-    // A key is repeated in the path of everything below it. `apply` refuses a longer name of a table.
+    // A key is repeated in the path of everything below it, so shorten it. `apply` rejects longer table names.
     let below = |key: &str, value: &Value| {
         let key = if value.is_object() { shortened(key, TEXT_MAX) } else { key.into() };
         if path.is_empty() { key.into_owned() } else { format!("{path}.{key}") }

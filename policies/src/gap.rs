@@ -1,8 +1,8 @@
-//! What an order would leave without cover, before it is given.
+//! Predicts the coverage that an order would remove.
 //!
-//! Why it exists: a cordon, a maintenance, a drain or a deletion takes a spare away, and who gives it looks at the node and not at
-//! those whom it protects. The same functions that tell the coverage are asked twice, on copies: without the order and with
-//! it. What it never does: refuse; whoever gives the order may give it all the same.
+//! A cordon, maintenance, drain or deletion takes a spare away, and the operator may not think of the instances that it protects.
+//! Coverage is computed twice, on copies of the state: without the order and with it. This module never rejects an order: the operator
+//! may still force it.
 
 use crate::command::{Command, Proposal, Rejected};
 use crate::coverage::{Cover, Coverage, Loss};
@@ -15,28 +15,28 @@ use std::collections::BTreeMap;
 use std::fmt;
 use vocabulary::NodeId;
 
-/// An instance or failure domain that is covered now and would not be any more.
+/// An instance or failure domain that is covered now, but would not be after the order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gap {
-    /// Which: `instance/web`, or a failure domain as in the coverage, `rack/r1`.
+pub struct CoverageLoss {
+    /// `instance/web`, or a failure domain as named in the coverage, such as `rack/r1`.
     pub about: String,
     /// Why it would not be covered.
     pub why: String,
 }
 
-impl fmt::Display for Gap {
+impl fmt::Display for CoverageLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.about, self.why)
     }
 }
 
-/// What this command would leave without cover. What has none already is not told again; what is new needs a moment until it
-/// was heard, and that is no gap; and a node in maintenance is not protected because somebody said so.
+/// The coverage that this command would remove. Not reported: what is already uncovered, new nodes that have not been seen yet, and
+/// nodes in maintenance, which are unprotected on purpose.
 ///
 /// An order that would be refused leaves everything as it is.
-pub fn gaps(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<Gap> {
+pub fn coverage_losses(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<CoverageLoss> {
     let mut before = state.clone();
-    presume_heard(&mut before, state);
+    assume_seen(&mut before, state);
     let mut after = before.clone();
     let applied: Result<_, Rejected> =
         after.apply(crate::LogIndex(state.applied.0.saturating_add(1)), proposal);
@@ -45,9 +45,9 @@ pub fn gaps(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<Gap> 
     }
     let covered = Coverage::without_limits(&before, view);
     if let Command::Drain { node, .. } = proposal.command.unforced() {
-        carry_over(&mut after, node, &covered);
+        simulate_drain(&mut after, node, &covered);
     }
-    presume_heard(&mut after, &before);
+    assume_seen(&mut after, &before);
     let (before, after) = (covered, Coverage::without_limits(&after, view));
     let mut gaps = vec![];
     for (name, cover) in &after.instances {
@@ -56,12 +56,12 @@ pub fn gaps(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<Gap> 
             && was_covered
             && !is_intended(cover)
         {
-            gaps.push(Gap { about: format!("instance/{name}"), why: why.to_string() });
+            gaps.push(CoverageLoss { about: format!("instance/{name}"), why: why.to_string() });
         }
     }
     let losses = after.losses.iter().filter_map(|(domain, loss)| {
-        let why = loss_made(before.losses.get(domain)?, loss, &after.instances)?;
-        Some(Gap { about: domain.clone(), why })
+        let why = newly_uncovered(before.losses.get(domain)?, loss, &after.instances)?;
+        Some(CoverageLoss { about: domain.clone(), why })
     });
     gaps.extend(losses);
     gaps
@@ -78,9 +78,13 @@ fn is_intended(cover: &Cover) -> bool {
     matches!(cover, Cover::Uncovered(Waiting::Maintenance { .. } | Waiting::NoDiskCopy { .. }))
 }
 
-/// Why the loss of a domain would not be covered any more; `None` if it still would be, or was not before. An instance that
-/// is uncovered by itself is told as such.
-fn loss_made(before: &Loss, after: &Loss, covers: &BTreeMap<crate::InstanceId, Cover>) -> Option<String> {
+/// Why the loss of a domain would no longer be covered; `None` if it still would be, or was not before. An instance that is uncovered
+/// even when it fails alone is reported separately.
+fn newly_uncovered(
+    before: &Loss,
+    after: &Loss,
+    covers: &BTreeMap<crate::InstanceId, Cover>,
+) -> Option<String> {
     if let (None, Some(held)) = (&before.held, &after.held) {
         return Some(held.to_string());
     }
@@ -97,9 +101,9 @@ fn loss_made(before: &Loss, after: &Loss, covers: &BTreeMap<crate::InstanceId, C
     })
 }
 
-/// A drain is asked about as it will be when it is over: the instance runs on the spare that covers it, and its old node,
-/// which the drain cordons, is none. An evacuation or a fence is not: who orders one has no time to be asked.
-fn carry_over(state: &mut ClusterState, drained: &NodeId, before: &Coverage) {
+/// Simulates the completed drain: the instance runs on the spare that covers it, and its old node is cordoned. Evacuations and fences
+/// are not simulated, because they are too urgent for a confirmation.
+fn simulate_drain(state: &mut ClusterState, drained: &NodeId, before: &Coverage) {
     let Some(from) = state.nodes.get_mut(drained) else { return };
     let NodeState::Active { instance } = from.state.clone() else { return };
     let cover = before.instances.get(&instance);
@@ -113,8 +117,8 @@ fn carry_over(state: &mut ClusterState, drained: &NodeId, before: &Coverage) {
     }
 }
 
-/// What is described anew was not heard yet, which is no lasting gap: it is taken for what it was before, or for healthy.
-fn presume_heard(state: &mut ClusterState, before: &ClusterState) {
+/// A newly configured node has not been seen yet, which is temporary: assume its previous verdict, or healthy.
+fn assume_seen(state: &mut ClusterState, before: &ClusterState) {
     for record in state.nodes.values_mut() {
         let name = &record.node.name;
         let is_active = matches!(record.state, NodeState::Active { .. });
@@ -143,10 +147,10 @@ mod tests {
 
     fn described(parts: &[String]) -> Command {
         let documents: Documents = toml::from_str(&parts.concat()).unwrap();
-        Command::Describe(Box::new(documents))
+        Command::ApplyInventory(Box::new(documents))
     }
 
-    /// `web` and `db` in rack r1, `s1` and `s2` in r2; nobody was heard yet.
+    /// `web` and `db` in rack r1, `s1` and `s2` in r2; no node has been seen yet.
     fn cluster() -> ClusterState {
         let mut state = ClusterState::default();
         let nodes = [node("n1", "r1"), node("n2", "r1"), node("s1", "r2"), node("s2", "r2")].concat();
@@ -156,8 +160,8 @@ mod tests {
         state
     }
 
-    fn told(state: &ClusterState, command: Command) -> Vec<String> {
-        gaps(state, &View::default(), &proposal(command)).iter().map(ToString::to_string).collect()
+    fn loss_messages(state: &ClusterState, command: Command) -> Vec<String> {
+        coverage_losses(state, &View::default(), &proposal(command)).iter().map(ToString::to_string).collect()
     }
 
     fn cordon(node: &str) -> Command {
@@ -172,21 +176,21 @@ mod tests {
     fn only_what_was_covered_is_a_gap() {
         let mut state = cluster();
         let domain = "rack/r1: losing it would leave no spare for web";
-        assert_eq!(told(&state, cordon("s1")), [domain]);
+        assert_eq!(loss_messages(&state, cordon("s1")), [domain]);
         let delete = |name: &str| Command::Delete {
             what: Object::Node(name.parse().unwrap()),
             reason: "scrapped".to_owned(),
         };
-        assert_eq!(told(&state, delete("s1")), [domain]);
-        assert_eq!(told(&state, delete("n1")), [""; 0], "refused, for it carries web");
+        assert_eq!(loss_messages(&state, delete("s1")), [domain]);
+        assert_eq!(loss_messages(&state, delete("n1")), [""; 0], "refused, for it carries web");
         apply(&mut state, cordon("s1"));
         let missing = "no spare fits; s1: cordoned; s2: cordoned";
         assert_eq!(
-            told(&state, cordon("s2")),
+            loss_messages(&state, cordon("s2")),
             [format!("instance/db: {missing}"), format!("instance/web: {missing}")]
         );
         apply(&mut state, cordon("s2"));
-        assert_eq!(told(&state, delete("s2")), [""; 0], "nothing was covered any more");
+        assert_eq!(loss_messages(&state, delete("s2")), [""; 0], "nothing was covered any more");
     }
 
     #[test]
@@ -197,14 +201,18 @@ mod tests {
             reason: "new DIMMs".to_owned(),
             shutdown: Millis(1000),
         };
-        assert_eq!(told(&state, drain("n1")), [""; 0], "s2 is left for both");
+        assert_eq!(loss_messages(&state, drain("n1")), [""; 0], "s2 is left for both");
         apply(&mut state, cordon("s2"));
         let missing = "no spare fits; n1: cordoned; s2: cordoned";
         assert_eq!(
-            told(&state, drain("n1")),
+            loss_messages(&state, drain("n1")),
             [format!("instance/db: {missing}"), format!("instance/web: {missing}")]
         );
-        assert_eq!(told(&state, drain("s1")).len(), 2, "a spare that is drained is one that is cordoned");
+        assert_eq!(
+            loss_messages(&state, drain("s1")).len(),
+            2,
+            "a spare that is drained is one that is cordoned"
+        );
     }
 
     #[test]
@@ -215,20 +223,24 @@ mod tests {
             reason: Some("new DIMMs".to_owned()),
             until: None,
         };
-        assert_eq!(told(&state, maintain("n1")), [""; 0], "that web is left alone is the order itself");
-        assert_eq!(told(&state, maintain("s1")).len(), 1);
-        // Described anew, n1 is not judged yet.
+        assert_eq!(
+            loss_messages(&state, maintain("n1")),
+            [""; 0],
+            "that web is left alone is the order itself"
+        );
+        assert_eq!(loss_messages(&state, maintain("s1")).len(), 1);
+        // After it is reconfigured, n1 has no verdict yet.
         let moved = node("n1", "r1").replace("10.0.0.1", "10.0.0.9");
-        assert_eq!(told(&state, described(&[moved])), [""; 0]);
+        assert_eq!(loss_messages(&state, described(&[moved])), [""; 0]);
         let elsewhere = [node("n3", "r3"), instance("app", "n3", "")];
-        assert_eq!(told(&state, described(&elsewhere)), [""; 0]);
-        // In the same rack it takes the spare on which another one counted.
+        assert_eq!(loss_messages(&state, described(&elsewhere)), [""; 0]);
+        // In the same rack, it takes the spare that another instance relied on.
         let mut state = ClusterState::default();
         let nodes = [node("n1", "r1"), node("s1", "r2")].concat();
         apply(&mut state, described(&[PROVIDER.to_owned(), nodes, instance("web", "n1", "")]));
         let second = [node("n3", "r1"), instance("app", "n3", "")];
         let domain = "rack/r1: losing it would leave no spare for web";
-        assert_eq!(told(&state, described(&second)), [domain]);
+        assert_eq!(loss_messages(&state, described(&second)), [domain]);
     }
 
     #[test]
@@ -244,9 +256,9 @@ mod tests {
             assert_eq!(state, before);
         }
         let applied = state.apply(crate::LogIndex(9), &proposal(forced(cordon("s1")))).unwrap();
-        let told: Vec<&str> = applied.events.iter().map(|event| event.text.as_str()).collect();
+        let messages: Vec<&str> = applied.events.iter().map(|event| event.text.as_str()).collect();
         assert_eq!(
-            told,
+            messages,
             ["test cordoned s1", "test forced this change, although it reduces coverage: web: x"]
         );
         assert!(applied.events.iter().all(|event| event.about == ["node/s1"]));
@@ -258,7 +270,10 @@ mod tests {
         let name: crate::PolicyId = "quick".parse().unwrap();
         let policy = state.policies[&name].policy.with([("acting.mode", "shadow")]).unwrap();
         let set = Command::SetPolicy { name, policy: Box::new(policy), check: None, reason: String::new() };
-        let told = told(&state, set);
-        assert!(told.len() == 2 && told.iter().all(|gap| gap.contains("shadow mode")), "{told:?}");
+        let messages = loss_messages(&state, set);
+        assert!(
+            messages.len() == 2 && messages.iter().all(|gap| gap.contains("shadow mode")),
+            "{messages:?}"
+        );
     }
 }

@@ -1,25 +1,25 @@
-//! Held instances in the replicated state: what each node's holder is told, and what its reports change.
+//! Held instances in the replicated state: the order for each node's holder, and the effects of its reports.
 //!
-//! The order is a function of the committed state, so at most one node is told to hold an instance. An earlier order may still be
-//! in force on another node until that is fenced or has reported a release; `leftovers.rs` covers orders that no failover ends.
+//! The order is a function of the committed state, so at most one node is ordered to hold an instance. An earlier order may still be in
+//! force on another node until that is fenced or has reported a release; `leftovers.rs` covers orders that no failover ends.
 
-use crate::apply::{Story, instance_key, node_key, plan_keys};
+use crate::apply::{Events, instance_key, node_key, plan_keys};
 use crate::command::Rejected;
 use crate::plan::{Phase, Plan};
 use crate::state::{ClusterState, HolderRecord, InstanceRecord, NodeRecord, NodeState, Verification};
 use serde_json::json;
 use vocabulary::*;
 
-/// A service that has run for this long may be moved again if it fails. Lower: one that fails daily wanders between nodes.
+/// A service that has run for this long may be moved again if it fails. Lower: one that fails daily keeps moving between nodes.
 const MOVE_AGAIN: Millis = Millis(24 * 3_600_000);
 
 impl NodeRecord {
-    /// What its holder has last reported to have.
+    /// What the node's holder last reported holding.
     pub fn holding(&self) -> Option<&Holding> {
         self.holder.as_ref()?.status.holding.as_ref()
     }
 
-    /// The same, if it is this placement of the instance.
+    /// Like `holding`, but only if it is this instance in its current epoch.
     pub fn holding_of(&self, record: &InstanceRecord) -> Option<&Holding> {
         self.holding().filter(|it| it.instance == record.instance.name && it.epoch == record.epoch)
     }
@@ -34,7 +34,7 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// What the node's holder is told. `status` is what it has just reported, which may not be committed yet.
+    /// The order for the node's holder. `status` is what it has just reported, which may not be committed yet.
     pub fn holder_order(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
         let wait = |why: &str| HolderOrder::Wait { why: why.to_owned() };
         let Some(record) = self.nodes.get(node) else { return wait("the node is not in the inventory") };
@@ -44,7 +44,7 @@ impl ClusterState {
         if self.unverified().is_some() || self.is_behind(status) {
             return wait("the cluster's data may be out of date; run `hactl verify`");
         }
-        // So a node without a record has never been told anything.
+        // This guarantees that a node without a holder record has never received an order.
         if record.holder.is_none() {
             return wait("its first report is being recorded");
         }
@@ -52,7 +52,7 @@ impl ClusterState {
         let stop = plan.and_then(Plan::service_stop).filter(|stop| stop.action.node() == node);
         let placed = match &record.state {
             NodeState::Active { instance } if stop.is_none() => self.instances.get(instance),
-            // If the fence cannot be completed, nobody would start what a release had stopped.
+            // Do not release: if the fence cannot be completed, nothing would restart the service.
             NodeState::Fencing { .. } if stop.is_none() => return wait("the node is being fenced"),
             NodeState::Spare | NodeState::Reserved { .. } => {
                 let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
@@ -79,15 +79,15 @@ impl ClusterState {
             return wait(&why.to_string());
         }
         let policy = self.policies.get(&placed.policy).filter(|_| record.maintenance.is_none());
-        HolderOrder::Hold(Box::new(Assignment {
+        HolderOrder::Hold(Box::new(ServiceAssignment {
             epoch: placed.epoch,
             service: self.service_on(placed, &record.node),
             supervision: policy.map(|it| it.policy.services.supervision()),
         }))
     }
 
-    /// True if the move asks the old node's holder to stop the service, in place of a shutdown. What was begun stays what it was,
-    /// even if a holder reports for the first time meanwhile (R1).
+    /// Whether the move has the old node's holder stop the service, instead of a shutdown. Once begun, the method does not change, even
+    /// if a holder reports for the first time meanwhile (R1).
     pub fn is_stopped_by_holder(&self, plan: &Plan) -> bool {
         let is_to_begin = plan.decision.shutdown.is_some() && plan.intents.is_empty();
         plan.service_stop().is_some()
@@ -131,16 +131,16 @@ impl ClusterState {
     }
 
     /// True if committing the report would change anything.
-    pub(crate) fn is_holder_news(&self, node: &NodeId, report: &HolderReport) -> bool {
+    pub(crate) fn is_holder_report_new(&self, node: &NodeId, report: &HolderReport) -> bool {
         self.nodes.get(node).is_some_and(|record| {
             record.holder.as_ref().is_none_or(|known| known.is_silent || known.status != report.status)
                 || record.leftovers_after(report.seen, report.status.holding.as_ref()) != record.leftovers
         })
     }
 
-    pub(crate) fn take_holder_report(
+    pub(crate) fn apply_holder_report(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
         seen: LogIndex,
         status: &HolderStatus,
@@ -148,34 +148,34 @@ impl ClusterState {
         status.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
         let record = self.node_mut(node)?;
         let old = record.holder.take();
-        let stage = |status: &HolderStatus| status.holding.as_ref().map(|it| (it.epoch, it.state.word()));
+        let stage = |status: &HolderStatus| status.holding.as_ref().map(|it| (it.epoch, it.state.name()));
         let since =
-            old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(story.at, |old| old.since);
+            old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(events.at, |old| old.since);
         let in_maintenance = record.maintenance.is_some();
         record.holder =
             Some(Box::new(HolderRecord { status: status.clone(), since, is_silent: false, in_maintenance }));
         record.leftovers = record.leftovers_after(seen, status.holding.as_ref());
-        let was = |wanted: &str| {
-            old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word)| word == wanted))
+        let was = |expected: &str| {
+            old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word)| word == expected))
         };
         if was("failed").is_some() && !record.has_failed_service() {
             (record.withheld, record.approved) = (None, None);
         }
-        if was("running").is_some_and(|old| story.at.since(old.since) >= MOVE_AGAIN)
+        if was("running").is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
             && let Some(placed) = status.holding.as_ref().and_then(|it| self.instances.get_mut(&it.instance))
         {
             placed.was_moved = false;
         }
-        self.note_foreign_parts(node, story.index);
+        self.note_foreign_parts(node, events.index);
         self.note_running(node);
-        tell_changes(story, node, old.as_deref(), status);
-        self.advance_plan(story, node, status)
+        push_holder_events(events, node, old.as_deref(), status);
+        self.advance_plan(events, node, status)
     }
 
     /// Records the milestones of a take-over, and ends the step that waits for this report.
     fn advance_plan(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
         status: &HolderStatus,
     ) -> Result<(), Rejected> {
@@ -186,8 +186,9 @@ impl ClusterState {
             else {
                 return Ok(());
             };
-            let seen = Seen::ReadBack("units stopped, addresses removed, volumes unmounted".to_owned());
-            return self.resolve(story, token, &Outcome::Done(seen));
+            let seen =
+                Confirmation::ReadBack("units stopped, addresses removed, volumes unmounted".to_owned());
+            return self.resolve(events, token, &Outcome::Done(seen));
         };
         let started = Action::StartService {
             node: node.clone(),
@@ -202,9 +203,9 @@ impl ClusterState {
         for milestone in
             Milestone::ALL.into_iter().filter(|it| known < Some(*it) && Some(*it) <= holding.reached)
         {
-            plan.milestones.push((milestone, story.at));
+            plan.milestones.push((milestone, events.at));
             let values = json!({ "failover": id, "node": node, "milestone": milestone });
-            story.tell(
+            events.push(
                 &plan_keys(plan),
                 "milestone_reached",
                 values,
@@ -214,33 +215,33 @@ impl ClusterState {
         if holding.reached < Some(Milestone::UnitsStarted) {
             return Ok(());
         }
-        let seen = Seen::ReadBack("volumes mounted, addresses added, units started".to_owned());
-        self.end_service_start(story, id, &Outcome::Done(seen))
+        let seen = Confirmation::ReadBack("volumes mounted, addresses added, units started".to_owned());
+        self.end_service_start(events, id, &Outcome::Done(seen))
     }
 
     /// Does nothing if the step is not open.
     pub(crate) fn end_service_start(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         plan: PlanId,
         outcome: &Outcome,
     ) -> Result<(), Rejected> {
         let start = self.plans.get(&plan).and_then(Plan::service_start).filter(|it| it.end.is_none());
-        start.map(|it| it.token).map_or(Ok(()), |token| self.resolve(story, token, outcome))
+        start.map(|it| it.token).map_or(Ok(()), |token| self.resolve(events, token, outcome))
     }
 
-    pub(crate) fn mark_holder_silent(&mut self, story: &mut Story, node: &NodeId) -> Result<(), Rejected> {
+    pub(crate) fn mark_holder_silent(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
         if let Some(holder) = self.node_mut(node)?.holder.as_mut().filter(|holder| !holder.is_silent) {
             holder.is_silent = true;
             let text = format!("the holder of {node} is silent, although the node sends heartbeats");
-            story.tell(&[node_key(node)], "holder_silent", json!({ "node": node }), text);
+            events.push(&[node_key(node)], "holder_silent", json!({ "node": node }), text);
         }
         Ok(())
     }
 
-    pub(crate) fn take_http_probe(
+    pub(crate) fn apply_http_probe(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
         answers: bool,
     ) -> Result<(), Rejected> {
@@ -248,11 +249,11 @@ impl ClusterState {
         if answers == record.http_failing.is_none() {
             return Ok(());
         }
-        record.http_failing = (!answers).then_some(story.at);
+        record.http_failing = (!answers).then_some(events.at);
         let instance = self.instance_on(node).map(|record| &record.instance.name);
         let about = Vec::from_iter(instance.map(instance_key).into_iter().chain([node_key(node)]));
         let text = format!("the HTTP probe of {node} {}", if answers { "passes again" } else { "fails" });
-        story.tell(
+        events.push(
             &about,
             "http_probed",
             json!({ "node": node, "instance": instance, "answers": answers }),
@@ -262,9 +263,9 @@ impl ClusterState {
     }
 }
 
-fn tell_changes(story: &mut Story, node: &NodeId, old: Option<&HolderRecord>, new: &HolderStatus) {
+fn push_holder_events(events: &mut Events, node: &NodeId, old: Option<&HolderRecord>, new: &HolderStatus) {
     if old.is_none_or(|old| old.is_silent) {
-        story.tell(
+        events.push(
             &[node_key(node)],
             "holder_heard",
             json!({ "node": node }),
@@ -273,22 +274,22 @@ fn tell_changes(story: &mut Story, node: &NodeId, old: Option<&HolderRecord>, ne
     }
     let before = old.and_then(|old| old.status.holding.as_ref());
     let same = |a: &Holding, b: &Holding| (&a.instance, a.epoch) == (&b.instance, b.epoch);
-    let mut tell = |holding: &Holding, state: Option<&ServiceState>| {
+    let mut push_event = |holding: &Holding, state: Option<&ServiceState>| {
         let Holding { instance, epoch, .. } = holding;
-        let (word, why) = state.map_or(("stopped", None), |state| (state.word(), state.trouble()));
+        let (word, why) = state.map_or(("stopped", None), |state| (state.name(), state.trouble()));
         let values = json!({ "instance": instance, "node": node, "epoch": epoch, "state": word, "why": why });
         let text = format!("{instance} on {node} is {}", state.map_or(word.to_owned(), ToString::to_string));
-        story.tell(&[instance_key(instance), node_key(node)], "service_changed", values, text);
+        events.push(&[instance_key(instance), node_key(node)], "service_changed", values, text);
     };
     if let Some(gone) = before.filter(|before| new.holding.as_ref().is_none_or(|now| !same(before, now))) {
-        tell(gone, None);
+        push_event(gone, None);
     }
     if let Some(now) =
         new.holding.as_ref().filter(|now| before.is_none_or(|it| !same(it, now) || it.state != now.state))
     {
-        tell(now, Some(&now.state));
+        push_event(now, Some(&now.state));
     }
-    for (instance, Prepared { lacks }) in &new.prepared {
+    for (instance, SpareReadiness { lacks }) in &new.prepared {
         let known = old.and_then(|old| old.status.prepared.get(instance)).map_or(&[][..], |it| &it.lacks);
         if known != lacks {
             let text = match lacks.is_empty() {
@@ -296,7 +297,7 @@ fn tell_changes(story: &mut Story, node: &NodeId, old: Option<&HolderRecord>, ne
                 false => format!("spare {node} is not ready for {instance}: {}", lacks.join("; ")),
             };
             let values = json!({ "node": node, "instance": instance, "lacks": lacks });
-            story.tell(&[node_key(node)], "spare_checked", values, text);
+            events.push(&[node_key(node)], "spare_checked", values, text);
         }
     }
 }
@@ -347,8 +348,8 @@ mod tests {
         assert!(state.is_behind(&holds(2)));
         assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Wait { .. }));
         assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));
-        // An operator arms the old state as it is: the other node lets go first.
-        apply(&mut state, Command::Distrust { reason: "old".to_owned() }).unwrap();
+        // An operator arms the outdated state unchanged: the other node must release first.
+        apply(&mut state, Command::MarkUnverified { reason: "old".to_owned() }).unwrap();
         apply(&mut state, Command::Arm { reason: "checked".to_owned() }).unwrap();
         assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Release { .. }));
         assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));

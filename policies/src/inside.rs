@@ -6,7 +6,7 @@ use crate::apply::{instance_key, node_key};
 use crate::command::Rejected;
 use crate::state::ClusterState;
 use std::collections::BTreeMap;
-use vocabulary::words::*;
+use vocabulary::*;
 
 impl ClusterState {
     /// The member on the node's own system, or inside the instance that it carries.
@@ -14,16 +14,16 @@ impl ClusterState {
         self.nodes.get(node)?.node.member.or_else(|| self.instance_on(node)?.instance.member)
     }
 
-    /// The node of each member that runs on one. Looks at every node and instance.
+    /// The node of each colocated member. Scans every node and instance.
     pub fn member_nodes(&self) -> BTreeMap<MemberId, &NodeId> {
-        let inside =
+        let colocated =
             self.instances.values().filter_map(|record| Some((record.instance.member?, &record.node)));
-        inside
+        colocated
             .chain(self.nodes.iter().filter_map(|(name, record)| Some((record.node.member?, name))))
             .collect()
     }
 
-    /// Looks at all instances, because a provider may have become a boot service.
+    /// Checks all instances, because a provider may have become a boot service.
     pub(crate) fn check_members(&self) -> Result<(), Rejected> {
         let mut nodes = BTreeMap::new();
         for (name, record) in &self.nodes {
@@ -88,7 +88,7 @@ mod tests {
     fn two_members_in_one_instance_are_refused_with_the_reason() {
         let text =
             "node = [{ name = \"n1\" }]\ninstance = [{ name = \"a\", node = \"n1\", member = [1, 2] }]";
-        let told = described(text).unwrap_err();
-        assert!(told.contains("two members in one instance or node would fail together"), "{told}");
+        let rejection = described(text).unwrap_err();
+        assert!(rejection.contains("two members in one instance or node would fail together"), "{rejection}");
     }
 }

@@ -3,7 +3,7 @@
 //! They are recorded with their issuer, so that they end when the issuer's rights do.
 
 use crate::access::{Access, AccessChange, Invitation, JOIN_CODE_TTL_MAX, JoinCode};
-use crate::apply::Story;
+use crate::apply::Events;
 use crate::command::Rejected;
 use crate::state::{ClusterState, OBJECTS_MAX};
 use crate::users::has_room;
@@ -12,7 +12,7 @@ use serde_json::json;
 use std::sync::Arc;
 use vocabulary::{Level, MemberId, NodeId, Wall};
 
-/// Open invitations. A cluster has at most seven voters.
+/// Maximum number of open invitations. A cluster has at most seven voters.
 const INVITATIONS_MAX: usize = 100;
 
 impl ClusterState {
@@ -31,7 +31,7 @@ impl ClusterState {
 
     pub(crate) fn change_access(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         by: &str,
         change: &AccessChange,
     ) -> Result<(), Rejected> {
@@ -44,14 +44,14 @@ impl ClusterState {
             AccessChange::Add { .. } | AccessChange::EndSessions { .. } => None,
             AccessChange::Invite { member, address, until } => {
                 let invitation = Invitation { address: address.clone(), by: by.to_owned(), until: *until };
-                return self.invite(story, *member, invitation);
+                return self.invite(events, *member, invitation);
             }
             AccessChange::Joined { member } => {
                 Arc::make_mut(&mut self.access).invitations.remove(member);
                 return Ok(());
             }
             AccessChange::Withdraw { member, reason } => {
-                self.withdraw_invitation(story, by, *member, reason);
+                self.withdraw_invitation(events, by, *member, reason);
                 return Ok(());
             }
             AccessChange::JoinCode { node, expires } => {
@@ -61,20 +61,20 @@ impl ClusterState {
                     by: by.to_owned(),
                     is_withdrawn: false,
                 };
-                return Arc::make_mut(&mut self.access).record(code, story.at);
+                return Arc::make_mut(&mut self.access).record(code, events.at);
             }
         };
-        Arc::make_mut(&mut self.access).change_users(story, by, change)?;
+        Arc::make_mut(&mut self.access).change_users(events, by, change)?;
         if let Some(issuer) = loses_rights {
-            self.withdraw_issued_by(story, by, &issuer);
+            self.withdraw_issued_by(events, by, &issuer);
         }
         Ok(())
     }
 
-    pub(crate) fn retire(&mut self, story: &mut Story, by: &str, member: MemberId) {
+    pub(crate) fn retire(&mut self, events: &mut Events, by: &str, member: MemberId) {
         self.retired.insert(member);
         Arc::make_mut(&mut self.access).invitations.remove(&member);
-        self.withdraw_issued_by(story, by, &format!("member-{}", member.0));
+        self.withdraw_issued_by(events, by, &format!("member-{}", member.0));
     }
 
     /// Earlier levels record no join codes, and some may still be valid.
@@ -87,7 +87,7 @@ impl ClusterState {
 
     fn invite(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         member: MemberId,
         invitation: Invitation,
     ) -> Result<(), Rejected> {
@@ -98,7 +98,7 @@ impl ClusterState {
         let others = self.access.invitations.keys().filter(|id| **id != member).count();
         has_room("open invitations", others, INVITATIONS_MAX)?;
         let Invitation { address, by, until } = &invitation;
-        story.tell(
+        events.push(
             &[format!("member/{member}")],
             "invited",
             json!({ "by": by, "member": member, "until": until }),
@@ -109,12 +109,12 @@ impl ClusterState {
     }
 
     /// Retires the id, because members know each other's certificates only by name.
-    fn withdraw_invitation(&mut self, story: &mut Story, by: &str, member: MemberId, reason: &str) {
+    fn withdraw_invitation(&mut self, events: &mut Events, by: &str, member: MemberId, reason: &str) {
         let access = Arc::make_mut(&mut self.access);
         access.invitations.remove(&member);
         access.withdrawn.insert(member);
         self.retired.insert(member);
-        story.tell(
+        events.push(
             &[format!("member/{member}")],
             "invitation_withdrawn",
             json!({ "by": by, "member": member, "reason": reason }),
@@ -122,25 +122,25 @@ impl ClusterState {
         );
     }
 
-    fn withdraw_issued_by(&mut self, story: &mut Story, by: &str, issuer: &str) {
+    fn withdraw_issued_by(&mut self, events: &mut Events, by: &str, issuer: &str) {
         let access = Arc::make_mut(&mut self.access);
-        // Any of them may be this issuer's.
+        // Any unrecorded code may be this issuer's.
         access.unrecorded_codes_until = None;
         access.join_codes.iter_mut().filter(|it| it.by == issuer).for_each(|it| it.is_withdrawn = true);
         let invited = access.invitations.iter().filter(|(_, it)| it.by == issuer).map(|(id, _)| *id);
         for member in Vec::from_iter(invited) {
-            self.withdraw_invitation(story, by, member, &format!("{issuer} has lost its rights"));
+            self.withdraw_invitation(events, by, member, &format!("{issuer} has lost its rights"));
         }
     }
 }
 
 impl Access {
-    /// The latest expiry up to `wanted` for a new code. Codes with the same node and expiry are the same code, so this skips
-    /// those of other issuers and withdrawn ones.
-    pub fn free_expiry(&self, node: &NodeId, by: &str, wanted: Wall) -> Wall {
+    /// The last free expiry up to `latest` for a new code. Codes with the same node and expiry are the same code, so this skips those
+    /// of other issuers and withdrawn ones.
+    pub fn free_expiry(&self, node: &NodeId, by: &str, latest: Wall) -> Wall {
         let is_taken = |it: &&JoinCode| it.node == *node && (it.is_withdrawn || it.by != by);
         let taken = Vec::from_iter(self.join_codes.iter().filter(is_taken).map(|it| it.expires));
-        let mut seconds = (0..=wanted.0 / 1000).rev().map(|second| Wall(second * 1000));
+        let mut seconds = (0..=latest.0 / 1000).rev().map(|second| Wall(second * 1000));
         seconds.find(|expires| !taken.contains(expires)).unwrap_or(Wall(0))
     }
 

@@ -1,83 +1,82 @@
-//! From what members see to what the cluster believes. One node at a time, a pure function.
+//! Computes a node's verdict from the members' observations. A pure function, one node at a time.
 
-use crate::memory::{Memory, REPORT_AGE_MAX};
+use crate::memory::{LeaderState, REPORT_AGE_MAX};
 use crate::plan::{Cause, Evidence, Verdict};
 use crate::policy::Detection;
 use crate::state::{ClusterState, NodeRecord};
 use crate::waiting::Waiting;
 use std::collections::BTreeSet;
-use vocabulary::words::*;
-use vocabulary::{LastGasp, Meaning, Power, ProbeFault, Report, Sight};
+use vocabulary::*;
+use vocabulary::{DownReport, Observation, ObservedHealth, Power, ProbeFault, Report};
 
-/// True if the node shows a sign of life that `counts`, and too few members see none for them to judge it failed: it
-/// would otherwise be given up at the moment in which it has begun to serve. Hearing is evidence even to a member that
-/// doubts itself; not hearing is not.
+/// Whether some member has an observation that `counts` as a sign of life, and too few have none to judge the node failed. Otherwise
+/// the node could be abandoned just as it starts to serve. An abstaining member's sign of life counts; its silence does not.
 pub(crate) fn is_alive_for_enough(
     node: &NodeId,
-    counts: impl Fn(&Sight) -> bool,
+    counts: impl Fn(&Observation) -> bool,
     rules: &Detection,
-    memory: &Memory,
+    leader_state: &LeaderState,
     now: Mono,
 ) -> bool {
     let (mut alive, mut blind) = (0, 0);
-    for report in memory.fresh_reports(now) {
-        match (report.sights.get(node).is_some_and(&counts), &report.doubt) {
+    for report in leader_state.fresh_reports(now) {
+        match (report.observations.get(node).is_some_and(&counts), &report.abstention) {
             (true, _) => alive += 1,
             (false, None) => blind += 1,
             (false, Some(_)) => {}
         }
     }
-    alive > 0 && blind < rules.members_min.unwrap_or(memory.majority())
+    alive > 0 && blind < rules.members_min.unwrap_or(leader_state.majority())
 }
 
-/// True for a node that was starting and is up. Its verdict and the members' reports may date from before it was off, so they
-/// count only once that silence would have been reported. Of a node that nobody watches, only the power is known.
+/// Whether a starting node is up. Its verdict and the members' reports may date from before it was off, so they count only once that
+/// silence would have been reported. For an unwatched node, only the power state is known.
 pub(crate) fn has_started(
     state: &ClusterState,
     record: &NodeRecord,
     is_watched: bool,
-    memory: &Memory,
+    leader_state: &LeaderState,
     now: Now,
 ) -> bool {
     let node = &record.node.name;
     let starting = state.instance_on(node).and_then(|it| state.pause_of(it)).filter(|order| order.is_start());
-    let Some(order) = starting.filter(|_| !record.is_ordered()) else { return false };
+    let Some(order) = starting.filter(|_| !record.has_open_operation()) else { return false };
     if !is_watched {
-        return memory.powers.get(node).is_some_and(|reading| reading.power == Some(Power::On));
+        return leader_state.powers.get(node).is_some_and(|reading| reading.power == Some(Power::On));
     }
     let is_news = record.judged > order.at
         || record.holder.as_ref().is_some_and(|it| it.since > order.at) && record.holding().is_some()
         || state.policy_of_node(node).is_some_and(|(_, it)| {
             now.wall.since(order.at).0 > it.policy.detection.suspect_after.0 + REPORT_AGE_MAX.0
         });
-    is_news && record.verdict == Verdict::Healthy && memory.is_heard(node, now.mono)
+    is_news && record.verdict == Verdict::Healthy && leader_state.is_seen(node, now.mono)
 }
 
-/// What follows from the members' sights of one node.
+/// The conclusion from the members' observations of one node.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Judgement {
     /// The new verdict; `None`: the old one stands.
     pub(crate) verdict: Option<Verdict>,
     /// Why the node is not (yet) failed, if something is wrong with it.
     pub(crate) waiting: Option<Waiting>,
-    /// True while enough members see it gray, whatever the verdict.
-    pub(crate) is_gray: bool,
+    /// True while enough members see the node as degraded, whatever the verdict.
+    pub(crate) is_degraded: bool,
     pub(crate) evidence: Evidence,
 }
 
 impl Judgement {
-    /// Remembers since when the node is gray; its slower deadline counts from there.
-    pub(crate) fn remember_gray(&self, node: &NodeId, memory: &mut Memory, now: Mono) {
-        if self.is_gray {
-            memory.gray_since.entry(node.clone()).or_insert(now);
+    /// Records when the node became degraded; the longer timeout counts from then.
+    pub(crate) fn track_degraded(&self, node: &NodeId, leader_state: &mut LeaderState, now: Mono) {
+        if self.is_degraded {
+            leader_state.degraded_since.entry(node.clone()).or_insert(now);
         } else if self.waiting.is_none() {
-            memory.gray_since.remove(node);
+            leader_state.degraded_since.remove(node);
         }
     }
 }
 
-/// After how much silence a node is judged by heartbeats alone. It has as long as if its kernel answered, for only its agent
-/// may be down. Without an agent the broken probe is all there is, and silence means nothing.
+/// How much silence it takes to judge a node by heartbeats alone when its probe is broken. It gets as long as if its kernel replied,
+/// because only its agent may be down. Without an agent, the broken probe is the only signal, so silence proves nothing.
 pub(crate) fn without_probe_after(
     record: &NodeRecord,
     rules: &Detection,
@@ -86,149 +85,159 @@ pub(crate) fn without_probe_after(
     (record.node.agent_key.is_some() && !fault.explains_silence()).then_some(rules.gray_after)
 }
 
-/// Why members that do not hear the node cast no vote.
-fn why_unclear(record: &NodeRecord, rules: &Detection, memory: &Memory, now: Mono) -> Waiting {
+/// Why the members that do not see the node cast no vote.
+fn unclear_reason(record: &NodeRecord, rules: &Detection, leader_state: &LeaderState, now: Mono) -> Waiting {
     if record.verdict == Verdict::Unknown {
         return Waiting::NeverHeard;
     }
-    let faults = memory
+    let faults = leader_state
         .fresh_reports(now)
         .filter_map(|report| report.probe_faults.nodes.get(&record.node.name).copied());
     match faults.max_by_key(|fault| fault.explains_silence()) {
         Some(fault) => Waiting::CannotProbe { fault, after: without_probe_after(record, rules, fault) },
-        None => Waiting::AskingKernel,
+        None => Waiting::Probing,
     }
 }
 
-/// True for the usual cases, in which [`judge`] changes nothing however much time passes: a healthy node that every member hears
-/// who does not doubt itself, and a spare that may be off and that none hears.
-pub(crate) fn is_settled(record: &NodeRecord, memory: &Memory, now: Mono) -> bool {
+/// True for the usual cases, in which [`judge`] changes nothing however much time passes: a healthy node that every non-abstaining
+/// member sees, and a spare that may be off and that no member sees.
+pub(crate) fn is_settled(record: &NodeRecord, leader_state: &LeaderState, now: Mono) -> bool {
     let node = &record.node.name;
-    let hears =
-        |report: &Report| report.sights.get(node).is_some_and(|it| it.meaning(true) == Meaning::Lives);
-    let is_heard = memory.fresh_reports(now).any(hears);
+    let sees_alive = |report: &Report| {
+        report.observations.get(node).is_some_and(|it| it.health(true) == ObservedHealth::Alive)
+    };
+    let is_seen = leader_state.fresh_reports(now).any(sees_alive);
     if record.may_be_off() {
-        return !is_heard;
+        return !is_seen;
     }
     record.verdict == Verdict::Healthy
-        && is_heard
+        && is_seen
         && !record.has_silent_holder()
-        && memory.fresh_reports(now).all(|report| report.doubt.is_some() || hears(report))
-        && !memory.gray_since.contains_key(node)
+        && leader_state.fresh_reports(now).all(|report| report.abstention.is_some() || sees_alive(report))
+        && !leader_state.degraded_since.contains_key(node)
 }
 
-/// Judges one node that is expected to be alive. `inside`: the member that runs on it. `expected`: in any other epoch it is degraded.
+/// Judges one node that is expected to be alive. `colocated` is the member that runs on it. In any epoch other than `expected`, the
+/// node is degraded.
 pub(crate) fn judge(
     record: &NodeRecord,
-    inside: Option<MemberId>,
+    colocated: Option<MemberId>,
     expected: Option<Epoch>,
     rules: &Detection,
-    memory: &Memory,
+    leader_state: &LeaderState,
     now: Mono,
 ) -> Judgement {
     let node = &record.node.name;
-    // What the cluster once believed alive counts as known even to a member that has just started.
+    // A node that has ever had a verdict counts as known, even to a member that has just started.
     let known = !matches!(record.verdict, Verdict::Unknown);
-    let needed = rules.members_min.unwrap_or(memory.majority());
+    let needed = rules.members_min.unwrap_or(leader_state.majority());
     // A member that is silent with its node cannot vote on it, so neither its vote nor its failure domain is waited for.
-    let is_silent = |member: &MemberId| memory.fresh_reports(now).all(|report| report.member != *member);
-    let lost = inside.filter(|member| memory.voters.contains(member)).filter(is_silent);
-    let others = u32::try_from(memory.voters.len().saturating_sub(1)).unwrap_or(u32::MAX);
-    let needed = if lost.is_some() { needed.min(others.max(memory.majority())) } else { needed };
-    // What a database says of its power is no evidence.
-    let power = memory.power(node).filter(|_| !record.node.is_power_hearsay());
+    let is_silent =
+        |member: &MemberId| leader_state.fresh_reports(now).all(|report| report.member != *member);
+    let lost = colocated.filter(|member| leader_state.voters.contains(member)).filter(is_silent);
+    let others = u32::try_from(leader_state.voters.len().saturating_sub(1)).unwrap_or(u32::MAX);
+    let needed = if lost.is_some() { needed.min(others.max(leader_state.majority())) } else { needed };
+    // A power state from a database is no evidence.
+    let power = leader_state.power(node).filter(|_| !record.node.is_power_cached());
     let power =
-        power.filter(|power| *power == Power::On || record.is_off_evidence(memory.is_heard(node, now)));
+        power.filter(|power| *power == Power::On || record.is_off_evidence(leader_state.is_seen(node, now)));
     let mut evidence = Evidence { power, needed, ..Evidence::default() };
-    let (mut dead, mut limps, mut lives, mut unclear) = (0, 0, 0, 0);
-    let last_report = lost.and_then(|member| memory.reports.get(&member));
+    let (mut dead, mut degraded, mut lives, mut unclear) = (0, 0, 0, 0);
+    let last_report = lost.and_then(|member| leader_state.reports.get(&member));
     let mut domains = BTreeSet::from_iter(last_report.map(|(report, _)| report.domain.as_str()));
     let mut panicked = false;
-    for (member, (report, at)) in &memory.reports {
+    for (member, (report, at)) in &leader_state.reports {
         if now.since(*at) > REPORT_AGE_MAX {
             continue;
         }
-        if let Some(doubt) = &report.doubt {
-            evidence.doubts.insert(*member, doubt.clone());
-            // Hearing is evidence even to a member that doubts itself; not hearing is not.
-            let heard = report.sights.get(node).filter(|sight| sight.meaning(known) == Meaning::Lives);
-            if let Some(sight) = heard {
-                evidence.members.insert(*member, sight.clone());
+        if let Some(abstention) = &report.abstention {
+            evidence.abstentions.insert(*member, abstention.clone());
+            // An abstaining member's sign of life counts; its silence does not.
+            let seen = report
+                .observations
+                .get(node)
+                .filter(|observation| observation.health(known) == ObservedHealth::Alive);
+            if let Some(observation) = seen {
+                evidence.members.insert(*member, observation.clone());
                 lives += 1;
             }
             continue;
         }
-        let Some(sight) = report.sights.get(node) else { continue };
-        evidence.members.insert(*member, sight.clone());
-        // Another member hears it, so its agent may just not know this one's address.
-        if known && matches!(sight, Sight::Silent { never: true, .. }) && memory.is_heard(node, now) {
+        let Some(observation) = report.observations.get(node) else { continue };
+        evidence.members.insert(*member, observation.clone());
+        // Another member sees the node, so its agent may just not know this member's address.
+        if known
+            && matches!(observation, Observation::Silent { never: true, .. })
+            && leader_state.is_seen(node, now)
+        {
             continue;
         }
-        let counts_from = memory.counts_from(node, sight, rules);
-        let mut meaning = sight.meaning(known);
-        // Written before the node began to live as it does now, or too soon after.
-        if meaning == Meaning::Dead && *at < counts_from {
-            meaning = Meaning::Unclear;
+        let counts_from = leader_state.counts_from(node, observation, rules);
+        let mut meaning = observation.health(known);
+        // The report is from before the node's current run began, or too soon after.
+        if meaning == ObservedHealth::Dead && *at < counts_from {
+            meaning = ObservedHealth::Unclear;
         }
-        if matches!(sight, Sight::Alive { epoch, .. } if expected.is_some_and(|expected| expected != *epoch))
+        if matches!(observation, Observation::Alive { epoch, .. } if expected.is_some_and(|expected| expected != *epoch))
         {
-            meaning = Meaning::Limps;
+            meaning = ObservedHealth::Degraded;
         }
         match meaning {
-            Meaning::Dead => {
+            ObservedHealth::Dead => {
                 dead += 1;
                 domains.insert(report.domain.as_str());
-                panicked |= *sight == Sight::Gasped(LastGasp::Panic);
+                panicked |= *observation == Observation::ReportedDown(DownReport::Panic);
             }
-            Meaning::Limps => limps += 1,
-            Meaning::Lives => lives += 1,
-            Meaning::Unclear => unclear += 1,
+            ObservedHealth::Degraded => degraded += 1,
+            ObservedHealth::Alive => lives += 1,
+            ObservedHealth::Unclear => unclear += 1,
         }
     }
     evidence.dead = dead;
     let domains = u32::try_from(domains.len()).unwrap_or(u32::MAX);
-    let doubting = u32::try_from(evidence.doubts.len()).unwrap_or(u32::MAX);
-    let doubt = evidence.doubts.iter().next().map(|(member, doubt)| format!("{member}: {doubt}"));
+    let abstaining = u32::try_from(evidence.abstentions.len()).unwrap_or(u32::MAX);
+    let abstention =
+        evidence.abstentions.iter().next().map(|(member, abstention)| format!("{member}: {abstention}"));
     let is_off =
-        evidence.power == Some(Power::Off) && known && lives == 0 && dead + limps + unclear >= needed;
-    let mut is_gray = false;
+        evidence.power == Some(Power::Off) && known && lives == 0 && dead + degraded + unclear >= needed;
+    let mut is_degraded = false;
     let (verdict, waiting) = if is_off {
         (Some(Verdict::Failed(Cause::PowerOff)), None)
     } else if dead >= needed && domains < rules.domains_min {
         (None, Some(Waiting::DomainsTooFew { domains, needed: rules.domains_min }))
     } else if dead >= needed {
-        (Some(Verdict::Failed(if panicked { Cause::Gasped } else { Cause::Silent })), None)
-    } else if dead + limps >= needed {
-        is_gray = true;
-        let since = memory.gray_since.get(node).copied().unwrap_or(now);
+        (Some(Verdict::Failed(if panicked { Cause::ReportedDown } else { Cause::Silent })), None)
+    } else if dead + degraded >= needed {
+        is_degraded = true;
+        let since = leader_state.degraded_since.get(node).copied().unwrap_or(now);
         if now.since(since) >= rules.gray_after {
-            (Some(Verdict::Failed(Cause::GrayTooLong)), None)
+            (Some(Verdict::Failed(Cause::DegradedTooLong)), None)
         } else {
-            (Some(Verdict::Gray), Some(Waiting::Gray { after: rules.gray_after }))
+            (Some(Verdict::Degraded), Some(Waiting::Degraded { after: rules.gray_after }))
         }
-    } else if unclear > 0 && dead + limps + unclear >= needed {
-        (None, Some(why_unclear(record, rules, memory, now)))
-    } else if let Some(why) = doubt.filter(|_| lives == 0 && dead + limps + unclear < needed) {
-        (None, Some(Waiting::MembersDoubt { doubting, needed, why }))
-    } else if dead + limps > 0 {
-        // Those who do not hear it are too few; if most hear it, it is not failed, whatever it was before.
-        let heard = (lives >= memory.majority()).then_some(Verdict::Healthy);
-        (heard, Some(Waiting::MembersDisagree { dead: dead + limps, needed }))
+    } else if unclear > 0 && dead + degraded + unclear >= needed {
+        (None, Some(unclear_reason(record, rules, leader_state, now)))
+    } else if let Some(why) = abstention.filter(|_| lives == 0 && dead + degraded + unclear < needed) {
+        (None, Some(Waiting::MembersAbstain { abstaining, needed, why }))
+    } else if dead + degraded > 0 {
+        // Too few members miss the node. If a majority sees it, it is healthy, whatever its previous verdict.
+        let seen = (lives >= leader_state.majority()).then_some(Verdict::Healthy);
+        (seen, Some(Waiting::MembersDisagree { dead: dead + degraded, needed }))
     } else if lives > 0 {
         (Some(Verdict::Healthy), None)
     } else {
-        (None, (unclear > 0).then(|| why_unclear(record, rules, memory, now)))
+        (None, (unclear > 0).then(|| unclear_reason(record, rules, leader_state, now)))
     };
     // A failed node stays failed for the reason that was found first: readings come and go.
-    let news = |verdict: &Verdict| match (&record.verdict, verdict) {
+    let is_change = |verdict: &Verdict| match (&record.verdict, verdict) {
         (Verdict::Failed(_), Verdict::Failed(_)) => false,
-        // Only a new leader, whose clock of gray nodes begins anew, comes to this.
-        (Verdict::Failed(Cause::GrayTooLong), Verdict::Gray) => false,
-        // Its farewell is older than the reading, which has only aged.
-        (Verdict::Failed(Cause::PowerOff), Verdict::Gray) => {
-            !evidence.members.values().all(|sight| matches!(sight, Sight::Gasped(_)))
+        // Only happens on a new leader, whose timers for degraded nodes start again.
+        (Verdict::Failed(Cause::DegradedTooLong), Verdict::Degraded) => false,
+        // The down report predates the power-off reading, which has merely expired.
+        (Verdict::Failed(Cause::PowerOff), Verdict::Degraded) => {
+            !evidence.members.values().all(|observation| matches!(observation, Observation::ReportedDown(_)))
         }
         (old, new) => old != new,
     };
-    Judgement { verdict: verdict.filter(news), waiting, is_gray, evidence }
+    Judgement { verdict: verdict.filter(is_change), waiting, is_degraded, evidence }
 }

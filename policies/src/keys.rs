@@ -1,82 +1,86 @@
-//! Every key of a policy document: what it is, how it is typed, what it means. The one list of them.
+//! The single list of all keys of a policy document, with their types and meanings.
 //!
-//! Why it exists: `hactl policy set`, its refusals and the table in `docs/CONFIGURATION.md` must speak of the same keys; the
-//! table is written from here by a test. What it never does: know which values are good; [`Policy::validate`] does.
+//! `hactl policy set`, its error messages and the table in `docs/CONFIGURATION.md` must agree on the keys; a test generates the table
+//! from this list. Values are not validated here: [`Policy::validate`] does that.
 //!
 //! [`Policy::validate`]: crate::Policy::validate
 
-/// What a key holds, and how people type it.
+/// The type of a key's value, and its syntax on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ValueKind {
     /// A length of time: `250ms`, `2s`, `10m`, `1h`, `7d`.
     Time,
-    /// The same, or `never`.
+    /// A length of time, or `never`.
     TimeOrNever,
     Count,
     /// `true` or `false`.
-    Truth,
-    /// One word of a few.
-    Word,
-    /// Words: `rack,pdu`.
-    Words,
+    Bool,
+    /// One of a fixed set of words.
+    Choice,
+    /// A comma-separated list: `rack,pdu`.
+    List,
     /// Names with values: `pool=gold,gpu=yes`.
     Pairs,
     /// Hours on days: `Mon,Wed 08:00-18:00, Sat 22:00-02:00`.
     Windows,
 }
 
-impl Kind {
-    /// In words, for the table.
-    pub fn told(self) -> &'static str {
+impl ValueKind {
+    /// The type's name in the documentation table.
+    pub fn label(self) -> &'static str {
         match self {
-            Kind::Time => "time",
-            Kind::TimeOrNever => "time, or `never`",
-            Kind::Count => "number",
-            Kind::Truth => "`true`, `false`",
-            Kind::Word => "word",
-            Kind::Words => "list",
-            Kind::Pairs => "pairs",
-            Kind::Windows => "windows",
+            ValueKind::Time => "time",
+            ValueKind::TimeOrNever => "time, or `never`",
+            ValueKind::Count => "number",
+            ValueKind::Bool => "`true`, `false`",
+            ValueKind::Choice => "word",
+            ValueKind::List => "list",
+            ValueKind::Pairs => "pairs",
+            ValueKind::Windows => "windows",
         }
     }
 
-    /// How nothing is written where a document leaves the key out.
-    pub fn nothing(self) -> &'static str {
+    /// The text shown for a key that a document leaves out.
+    pub fn unset_text(self) -> &'static str {
         match self {
-            Kind::Words | Kind::Windows => "[]",
-            Kind::Pairs => "{}",
-            Kind::Time | Kind::TimeOrNever | Kind::Count | Kind::Truth | Kind::Word => "absent",
+            ValueKind::List | ValueKind::Windows => "[]",
+            ValueKind::Pairs => "{}",
+            ValueKind::Time
+            | ValueKind::TimeOrNever
+            | ValueKind::Count
+            | ValueKind::Bool
+            | ValueKind::Choice => "absent",
         }
     }
 
-    /// A value as people type it; lists and tables as TOML, too. What cannot be read stays a text, and is refused as one
-    /// where something else is wanted.
-    pub(crate) fn typed(self, text: &str) -> toml::Value {
-        let words = || text.split(',').map(str::trim).filter(|word| !word.is_empty());
+    /// Parses a command-line value; lists and tables may also be TOML. Input that cannot be parsed stays a string, and is rejected
+    /// later if another type is expected.
+    pub(crate) fn parse(self, text: &str) -> toml::Value {
+        let items = || text.split(',').map(str::trim).filter(|word| !word.is_empty());
         let number = || text.parse::<i64>().ok().map(toml::Value::Integer);
-        let truth = || text.parse::<bool>().ok().map(toml::Value::Boolean);
+        let boolean = || text.parse::<bool>().ok().map(toml::Value::Boolean);
         let read = match self {
-            Kind::Count => number(),
-            Kind::Truth => truth(),
-            Kind::Words | Kind::Pairs | Kind::Windows if text.starts_with(['[', '{']) => {
+            ValueKind::Count => number(),
+            ValueKind::Bool => boolean(),
+            ValueKind::List | ValueKind::Pairs | ValueKind::Windows if text.starts_with(['[', '{']) => {
                 let written = toml::from_str::<toml::Table>(&format!("value = {text}"));
                 written.ok().and_then(|mut table| table.remove("value"))
             }
-            Kind::Windows => Some(windows(text).into()),
-            Kind::Words => Some(words().map(str::to_owned).collect::<Vec<_>>().into()),
-            Kind::Pairs => {
+            ValueKind::Windows => Some(windows(text).into()),
+            ValueKind::List => Some(items().map(str::to_owned).collect::<Vec<_>>().into()),
+            ValueKind::Pairs => {
                 // A word without `=` becomes a key without a value, and is refused as such.
-                let pairs = words().map(|word| word.split_once('=').unwrap_or((word, "")));
+                let pairs = items().map(|word| word.split_once('=').unwrap_or((word, "")));
                 let pairs = pairs.map(|(key, value)| (key.trim().into(), value.trim().into()));
                 Some(toml::Value::Table(pairs.collect()))
             }
-            Kind::Time | Kind::TimeOrNever | Kind::Word => None,
+            ValueKind::Time | ValueKind::TimeOrNever | ValueKind::Choice => None,
         };
         read.unwrap_or_else(|| text.into())
     }
 }
 
-/// The comma separates windows, and days within one: a window ends with its hours.
+/// Splits a list of windows. Commas separate both windows and the days within one, so a window ends with its hours.
 fn windows(text: &str) -> Vec<String> {
     let mut windows: Vec<String> = vec![];
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -90,238 +94,253 @@ fn windows(text: &str) -> Vec<String> {
 
 /// A key of a policy document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Key {
+pub struct PolicyKey {
     /// `section.key`
     pub name: &'static str,
-    /// What it holds.
-    pub kind: Kind,
-    /// Whether a document may leave it out where no default takes its place; an empty value then removes it.
+    pub kind: ValueKind,
+    /// Whether a document may leave the key out without a default taking its place. An empty value then removes it.
     pub optional: bool,
-    /// In a few words; the reasons for each value stand at its field.
+    /// A short description. The rationale for each value is documented on its field.
     pub meaning: &'static str,
 }
 
-const fn key(name: &'static str, kind: Kind, meaning: &'static str) -> Key {
-    Key { name, kind, optional: false, meaning }
+const fn key(name: &'static str, kind: ValueKind, meaning: &'static str) -> PolicyKey {
+    PolicyKey { name, kind, optional: false, meaning }
 }
 
-const fn optional(name: &'static str, kind: Kind, meaning: &'static str) -> Key {
-    Key { name, kind, optional: true, meaning }
+const fn optional(name: &'static str, kind: ValueKind, meaning: &'static str) -> PolicyKey {
+    PolicyKey { name, kind, optional: true, meaning }
 }
 
 /// Every key, section by section.
-pub const KEYS: &[Key] = &[
+pub const KEYS: &[PolicyKey] = &[
     key(
         "applies.tenants",
-        Kind::Words,
+        ValueKind::List,
         "protects these tenants' instances that name no policy; if both `applies` keys are empty, it selects none",
     ),
-    key("applies.labels", Kind::Pairs, "labels that those instances must all have (`tier=gold`)"),
+    key("applies.labels", ValueKind::Pairs, "labels that those instances must all have (`tier=gold`)"),
     key(
         "detection.suspect_after",
-        Kind::Time,
+        ValueKind::Time,
         "time without a heartbeat or probe reply before a member suspects a node",
     ),
     optional(
         "detection.probe_interval",
-        Kind::Time,
+        ValueKind::Time,
         "probe interval and timeout for a node without an agent; unset: a third of `suspect_after`; at most half of it",
     ),
     key(
         "detection.reprobe_count",
-        Kind::Count,
+        ValueKind::Count,
         "unanswered probes before a suspected node counts as unreachable",
     ),
-    key("detection.reprobe_interval", Kind::Time, "time between those probes"),
+    key("detection.reprobe_interval", ValueKind::Time, "time between those probes"),
     key(
         "detection.gray_after",
-        Kind::Time,
+        ValueKind::Time,
         "how long a node may stay degraded (such as reachable, but without heartbeats) before it counts as failed",
     ),
     key(
         "detection.write_stale_after",
-        Kind::Time,
+        ValueKind::Time,
         "a node that sends heartbeats is degraded once its last acknowledged write is this old",
     ),
     optional(
         "detection.members_min",
-        Kind::Count,
+        ValueKind::Count,
         "members that must report the node down; unset: a majority of the voters",
     ),
-    key("detection.domains_min", Kind::Count, "failure domains that those members must span"),
+    key("detection.domains_min", ValueKind::Count, "failure domains that those members must span"),
     optional(
         "detection.paths_min",
-        Kind::Count,
+        ValueKind::Count,
         "a node is degraded if its heartbeats arrive on fewer paths than this, provided it has used that many; unset: one",
     ),
     key(
         "fencing.isolation_alone",
-        Kind::TimeOrNever,
+        ValueKind::TimeOrNever,
         "how long to try powering off before storage and network isolation alone completes the fence",
     ),
     key(
         "fencing.power_alone",
-        Kind::Truth,
+        ValueKind::Bool,
         "a confirmed power-off completes the fence if there is no volume or port to isolate",
     ),
     key(
         "fencing.diagnose_max",
-        Kind::Time,
+        ValueKind::Time,
         "time allowed for reading the failure cause from the BMC before power-off (volumes and ports are isolated meanwhile); \
          `0ms`: skip",
     ),
     key(
         "fencing.crash_dump_max",
-        Kind::Time,
+        ValueKind::Time,
         "time a silent node gets to write a crash dump after an NMI, before power-off (volumes and ports are isolated meanwhile); \
          `0ms`: send no NMI",
     ),
-    key("fencing.level_deadline", Kind::Time, "timeout for one fencing level, after which the next is tried"),
-    key("fencing.retry_after", Kind::Time, "delay before a failed step is retried"),
+    key(
+        "fencing.level_deadline",
+        ValueKind::Time,
+        "timeout for one fencing level, after which the next is tried",
+    ),
+    key("fencing.retry_after", ValueKind::Time, "delay before a failed step is retried"),
     key(
         "fencing.power_effect_max",
-        Kind::Time,
+        ValueKind::Time,
         "longest time a power command can take to have its effect after it is sent",
     ),
     key(
         "fencing.provider_effect_max",
-        Kind::Time,
+        ValueKind::Time,
         "longest time a storage, switch or boot command can take to have its effect",
     ),
-    key("takeover.step_deadline", Kind::Time, "timeout for one step"),
+    key("takeover.step_deadline", ValueKind::Time, "timeout for one step"),
     key(
         "takeover.snapshot_max",
-        Kind::Time,
+        ValueKind::Time,
         "how long to wait for a snapshot of each volume before attaching it to the spare; `0ms`: no snapshots",
     ),
     key(
         "takeover.snapshots_kept",
-        Kind::Count,
+        ValueKind::Count,
         "failover snapshots (`ha-fN`) kept per volume; the device deletes older ones when it creates a new one",
     ),
     key(
         "takeover.shutdown_deadline",
-        Kind::Time,
+        ValueKind::Time,
         "time a drained node gets to shut down before it is fenced, unless the drain command sets one",
     ),
     key(
         "takeover.kexec_max",
-        Kind::Time,
+        ValueKind::Time,
         "time a hot spare gets to send a heartbeat after kexec into the instance, before it is power-cycled; `0ms`: power-cycle at once",
     ),
     key(
         "takeover.start_deadline",
-        Kind::Time,
+        ValueKind::Time,
         "timeout from power-on to the first heartbeat, after which the failover gives up on the spare",
     ),
-    key("brakes.fences_in_flight_max", Kind::Count, "limit on concurrent fences, cluster-wide"),
+    key("brakes.fences_in_flight_max", ValueKind::Count, "limit on concurrent fences, cluster-wide"),
     key(
         "brakes.fences_per_10min_max",
-        Kind::Count,
+        ValueKind::Count,
         "limit on fences started within ten minutes, cluster-wide",
     ),
     key(
         "brakes.hold_above_failed",
-        Kind::Count,
+        ValueKind::Count,
         "automatic fencing is on hold while more than this many nodes have failed",
     ),
     key(
         "brakes.hold_above_failed_per_domain",
-        Kind::Count,
+        ValueKind::Count,
         "automatic fencing is on hold while more than this many nodes have failed in one failure domain",
     ),
     key(
         "spares.differs_in",
-        Kind::Words,
+        ValueKind::List,
         "kinds of failure domain (`rack,pdu`) that the spare must not share with the failed node",
     ),
-    key("spares.labels", Kind::Pairs, "labels that a spare must have (`pool=gold`)"),
+    key("spares.labels", ValueKind::Pairs, "labels that a spare must have (`pool=gold`)"),
     optional(
         "spares.strikes_max",
-        Kind::Count,
+        ValueKind::Count,
         "most strikes a spare may have within `strikes_within`; a strike is a fence after it failed or did not start; unset: no limit",
     ),
-    key("spares.strikes_within", Kind::Time, "how long a strike counts"),
+    key("spares.strikes_within", ValueKind::Time, "how long a strike counts"),
     key(
         "spares.give_up",
-        Kind::Words,
+        ValueKind::List,
         "rules to relax if no spare fits (`strikes`, `labels`, `differs_in`): the first is dropped, then the first two, and so on",
     ),
     key(
         "spares.mac",
-        Kind::Word,
+        ValueKind::Choice,
         "`any` (default): a cloud may give the instance the MAC address of the spare's NIC; `keep`: the address must not change, so no spare fits an instance with a `vif`",
     ),
     key(
         "spares.drill_windows",
-        Kind::Windows,
+        ValueKind::Windows,
         "quiet hours, in UTC, in which the spares with `spares.labels` are drilled one at a time (`Sun 02:00-04:00`); none: never",
     ),
-    optional("spares.drill_every", Kind::Time, "minimum time between two drills of one spare; unset: `7d`"),
+    optional(
+        "spares.drill_every",
+        ValueKind::Time,
+        "minimum time between two drills of one spare; unset: `7d`",
+    ),
     key(
         "acting.mode",
-        Kind::Word,
+        ValueKind::Choice,
         "`automatic`: failovers start by themselves; `approval`: they wait for `hactl failover approve`; `shadow`: they are recorded but never started",
     ),
     key(
         "acting.unapproved_after",
-        Kind::TimeOrNever,
+        ValueKind::TimeOrNever,
         "start a failover anyway after it has waited this long for approval",
     ),
     key(
         "acting.windows",
-        Kind::Windows,
+        ValueKind::Windows,
         "hours in which `mode` applies, in UTC by the leader's clock (`Mon..Fri 08:00-18:00, Sat 22:00-02:00`, `00:00-06:00`); none: always",
     ),
     optional(
         "acting.outside",
-        Kind::Word,
+        ValueKind::Choice,
         "mode outside the windows, stricter than `mode`: `approval` (default) or `shadow`",
     ),
     key(
         "backups.kept",
-        Kind::Count,
+        ValueKind::Count,
         "backups (`ha-bN`, `hactl instance backup`) kept per volume; \
          the device deletes older ones once a new one exists; `0` (default): backups are disabled",
     ),
-    key("backups.deadline", Kind::Time, "timeout for the backup of one volume; unset: `2m`"),
-    optional("backups.every", Kind::Time, "time between two backups of an instance; unset: only on request"),
+    key("backups.deadline", ValueKind::Time, "timeout for the backup of one volume; unset: `2m`"),
+    optional(
+        "backups.every",
+        ValueKind::Time,
+        "time between two backups of an instance; unset: only on request",
+    ),
     optional(
         "disks.loss_max",
-        Kind::Time,
+        ValueKind::Time,
         "how much of the local disk a failover may lose; `0s`: writes wait for its copy on a volume; \
          more: the copy is renewed in rounds; unset: local disks stay behind",
     ),
     optional(
         "disks.provider",
-        Kind::Word,
+        ValueKind::Choice,
         "provider for new copies of disks; unset: the only one of kind `iscsi` or `openstack`",
     ),
     key(
         "disks.verify_windows",
-        Kind::Windows,
+        ValueKind::Windows,
         "quiet hours, in UTC, in each of which a comparison of disk and copy begins (`Sun 02:00-04:00`); none: only on request",
     ),
     optional(
         "services.restarts_max",
-        Kind::Count,
+        ValueKind::Count,
         "restarts of a failed service in place before it is alerted; unset: `3`",
     ),
-    optional("services.restarts_within", Kind::Time, "period in which those restarts count; unset: `10m`"),
-    optional("services.start_max", Kind::Time, "time until a starting service must answer; unset: `1h`"),
-    key("services.move", Kind::Truth, "move a service once if restarts do not help; unset: `false`"),
+    optional(
+        "services.restarts_within",
+        ValueKind::Time,
+        "period in which those restarts count; unset: `10m`",
+    ),
+    optional("services.start_max", ValueKind::Time, "time until a starting service must answer; unset: `1h`"),
+    key("services.move", ValueKind::Bool, "move a service once if restarts do not help; unset: `false`"),
     key(
         "services.power_on",
-        Kind::Truth,
+        ValueKind::Bool,
         "after a power cut, power on the nodes that ran before, and wait `takeover.start_deadline` for each; unset: `false`",
     ),
 ];
 
-pub(crate) fn find(name: &str) -> Option<&'static Key> {
+pub(crate) fn find(name: &str) -> Option<&'static PolicyKey> {
     KEYS.iter().find(|key| key.name == name)
 }
 
-/// What is said of a key that does not exist.
+/// The error message for an unknown key.
 pub(crate) fn unknown(name: &str) -> String {
     let name = crate::text::shortened(name, crate::text::HINT_BYTES_MAX);
     match crate::text::most_like(&name, KEYS.iter().map(|key| key.name)) {
@@ -337,7 +356,7 @@ mod tests {
 
     const MARKS: (&str, &str) = ("<!-- policy keys: made by a test -->\n", "<!-- end of policy keys -->");
 
-    /// The table as it stands in the documentation.
+    /// The table as it appears in the documentation.
     fn table() -> String {
         let presets: Vec<_> =
             Policy::presets().into_iter().map(|(name, policy)| (name, policy.flat())).collect();
@@ -346,12 +365,12 @@ mod tests {
             "| key | type |{names} meaning |\n| --- | --- |{} --- |\n",
             " --- |".repeat(presets.len())
         );
-        for Key { name, kind, meaning, .. } in KEYS {
+        for PolicyKey { name, kind, meaning, .. } in KEYS {
             let value = |preset: &std::collections::BTreeMap<String, String>| {
-                preset.get(*name).cloned().unwrap_or_else(|| kind.nothing().to_owned())
+                preset.get(*name).cloned().unwrap_or_else(|| kind.unset_text().to_owned())
             };
             let values: String = presets.iter().map(|(_, preset)| format!(" {} |", value(preset))).collect();
-            table.push_str(&format!("| `{name}` | {} |{values} {meaning} |\n", kind.told()));
+            table.push_str(&format!("| `{name}` | {} |{values} {meaning} |\n", kind.label()));
         }
         table
     }
@@ -371,11 +390,11 @@ mod tests {
 
     #[test]
     fn each_kind_is_typed_as_it_is_meant() {
-        assert_eq!(Kind::Count.typed("5"), 5.into());
-        assert_eq!(Kind::Word.typed("5"), "5".into());
-        assert_eq!(Kind::Truth.typed("yes"), "yes".into());
-        assert_eq!(Kind::Words.typed("[\"a\"]"), Kind::Words.typed(" a ,"));
-        assert_eq!(Kind::Pairs.typed("{ a = \"1\" }"), Kind::Pairs.typed("a=1"));
-        assert_eq!(Kind::Words.typed("[a"), "[a".into());
+        assert_eq!(ValueKind::Count.parse("5"), 5.into());
+        assert_eq!(ValueKind::Choice.parse("5"), "5".into());
+        assert_eq!(ValueKind::Bool.parse("yes"), "yes".into());
+        assert_eq!(ValueKind::List.parse("[\"a\"]"), ValueKind::List.parse(" a ,"));
+        assert_eq!(ValueKind::Pairs.parse("{ a = \"1\" }"), ValueKind::Pairs.parse("a=1"));
+        assert_eq!(ValueKind::List.parse("[a"), "[a".into());
     }
 }

@@ -1,39 +1,39 @@
-//! What is left of a policy's wishes for a spare when no spare has them all.
+//! The levels by which a policy's spare preferences are relaxed when no spare meets them all.
 
-use crate::concession::Concession;
+use crate::concession::Relaxation;
 use crate::policy::Spares;
 
-/// What is left of the wishes after some were given up.
-pub(crate) struct Rung {
-    pub(crate) gives_up: Vec<Concession>,
+/// The preferences that remain after those in `gives_up` are dropped.
+pub(crate) struct RelaxationLevel {
+    pub(crate) gives_up: Vec<Relaxation>,
     pub(crate) spares: Spares,
 }
 
 impl Spares {
-    /// The wishes, first all of them, then fewer and fewer. What is not wished cannot be given up.
-    pub(crate) fn ladder(&self) -> Vec<Rung> {
+    /// The relaxation levels, strictest first. Relaxing a preference that is not set adds no level.
+    pub(crate) fn relaxation_levels(&self) -> Vec<RelaxationLevel> {
         let mut spares = Spares { give_up: vec![], ..self.clone() };
-        let mut ladder = vec![Rung { gives_up: vec![], spares: spares.clone() }];
+        let mut levels = vec![RelaxationLevel { gives_up: vec![], spares: spares.clone() }];
         let mut gives_up = vec![];
-        for concession in &self.give_up {
+        for relaxation in &self.give_up {
             let before = spares.clone();
-            match concession {
-                Concession::Strikes => spares.strikes_max = None,
-                Concession::Labels => spares.labels.clear(),
-                Concession::DiffersIn => spares.differs_in.clear(),
+            match relaxation {
+                Relaxation::Strikes => spares.strikes_max = None,
+                Relaxation::Labels => spares.labels.clear(),
+                Relaxation::DiffersIn => spares.differs_in.clear(),
             }
             if spares != before {
-                gives_up.push(*concession);
-                ladder.push(Rung { gives_up: gives_up.clone(), spares: spares.clone() });
+                gives_up.push(*relaxation);
+                levels.push(RelaxationLevel { gives_up: gives_up.clone(), spares: spares.clone() });
             }
         }
-        ladder
+        levels
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::concession::given_up;
+    use crate::concession::format_relaxations;
     use crate::policy::Policy;
 
     #[test]
@@ -41,11 +41,11 @@ mod tests {
         let policy = Policy::presets().remove(1).1;
         let policy = policy.with([("spares.differs_in", "rack"), ("spares.labels", "pool=gold")]).unwrap();
         let policy = policy.with([("spares.give_up", "strikes,differs_in,labels")]).unwrap();
-        let ladder = policy.spares.ladder();
-        let told: Vec<String> = ladder.iter().map(|rung| given_up(&rung.gives_up)).collect();
-        assert_eq!(told, ["", "differs_in", "differs_in, labels"]);
+        let levels = policy.spares.relaxation_levels();
+        let names: Vec<String> = levels.iter().map(|level| format_relaxations(&level.gives_up)).collect();
+        assert_eq!(names, ["", "differs_in", "differs_in, labels"]);
         let left: Vec<_> =
-            ladder.iter().map(|r| (r.spares.differs_in.len(), r.spares.labels.len())).collect();
+            levels.iter().map(|r| (r.spares.differs_in.len(), r.spares.labels.len())).collect();
         assert_eq!(left, [(1, 1), (0, 1), (0, 0)]);
     }
 }

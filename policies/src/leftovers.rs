@@ -1,4 +1,4 @@
-//! Volumes and addresses that a node may still have although no instance gives them to it: the instance was changed or deleted.
+//! Volumes and addresses that a node may still hold after its instance was changed or deleted.
 //!
 //! No other node gets them until this one has reported that they are gone, or has been powered off.
 
@@ -18,7 +18,7 @@ fn parts(instance: &Instance) -> Parts {
 }
 
 impl Leftovers {
-    /// The first of them that the instance has too.
+    /// The first leftover volume or address that the instance also uses.
     fn shared_with(&self, instance: &Instance) -> Option<String> {
         let volume = instance.volumes.iter().find(|it| self.volumes.contains(it));
         let address =
@@ -28,7 +28,7 @@ impl Leftovers {
 }
 
 impl NodeRecord {
-    /// What remains after a report. One that was made before the holder knew of the change clears nothing.
+    /// The leftovers that remain after a report. A report from before the holder knew of the change clears nothing.
     pub(crate) fn leftovers_after(
         &self,
         seen: LogIndex,
@@ -46,7 +46,7 @@ impl NodeRecord {
         matches!(&self.state, NodeState::Quarantined { proof, .. } if proof.leaves_nothing_held())
     }
 
-    /// For a node that is known to have nothing.
+    /// Clears the record for a node that is known to hold nothing.
     pub(crate) fn forget_holding(&mut self) {
         self.leftovers = None;
         if let Some(holder) = &mut self.holder {
@@ -61,7 +61,7 @@ impl ClusterState {
         self.add_leftovers(node, parts(old), since);
     }
 
-    /// Notes what the node reports beyond its instance. A node that was fenced is covered by that proof.
+    /// Records volumes and addresses that the node reports but its instance does not have. A fenced node is covered by its proof.
     pub(crate) fn note_foreign_parts(&mut self, node: &NodeId, since: LogIndex) {
         let in_service =
             |record: &&NodeRecord| matches!(record.state, NodeState::Spare | NodeState::Active { .. });
@@ -88,13 +88,13 @@ impl ClusterState {
 
     /// Why the instance's node may not take it yet.
     pub(crate) fn held_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
-        held_by(self.nodes.restless(), record)
+        held_by(self.nodes.to_reconcile(), record)
     }
 
-    /// Refuses the description of an instance with something that another node may still have.
-    pub(crate) fn check_leftovers(&self, described: &[Instance]) -> Result<(), Rejected> {
+    /// Rejects an instance that is configured with a volume or address that another node may still hold.
+    pub(crate) fn check_leftovers(&self, configured: &[Instance]) -> Result<(), Rejected> {
         let nodes = Vec::from_iter(self.nodes.values().filter(|record| record.leftovers.is_some()));
-        for record in described.iter().filter_map(|it| self.instances.get(&it.name)) {
+        for record in configured.iter().filter_map(|it| self.instances.get(&it.name)) {
             if let Some(why) = held_by(nodes.iter().copied(), record) {
                 let why = format!(
                     "{why}. To move it between instances, remove it in one step and add it in the next"

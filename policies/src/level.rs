@@ -1,33 +1,32 @@
-//! What needs which cluster level.
+//! The cluster level that each command requires.
 //!
-//! Why it exists: members of two releases apply one log, and must reach the same state. So nothing enters the log that one of
-//! them could not read, and a rule of `apply` changes only behind `state.level` (`docs/upgrading.md`).
-//! What it never does: lower the level.
+//! Members of two releases apply one log and must reach the same state. So nothing enters the log that one of them could not read, and
+//! a rule of `apply` changes only behind `state.level` (`docs/upgrading.md`). The level is never lowered.
 
-use crate::apply::Story;
-use crate::command::{Command, Documents, Hand, Owner, Rejected, Request, Step};
+use crate::apply::Events;
+use crate::command::{Command, Documents, OperationOwner, PowerAction, Rejected, Request, Step};
 use crate::plan::Plan;
 use crate::policy::Policy;
 use crate::revise::POLICIES_MAX;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
-use crate::steps::errand::{CLAIM, CLEAN, POWER_OFF, Row};
+use crate::steps::errand::{CLAIM, CLEAN, OperationRule, POWER_OFF};
 use crate::waiting::Waiting;
 use crate::watch::GAP_MIN;
 use crate::withdraw::ORDER_WAIT_MAX;
 use vocabulary::{
-    Action, Doubt, FenceDevice, InstanceId, Level, LogIndex, Millis, NodeId, Outcome, Provider, ProviderKind,
-    Seen, Wall,
+    Action, Confirmation, FenceDevice, InstanceId, Level, LogIndex, Millis, NodeId, Outcome, Provider,
+    ProviderKind, UnknownReason, Wall,
 };
 
 impl Command {
     /// The lowest level at which this may be proposed.
-    pub fn needs(&self) -> Level {
+    pub fn required_level(&self) -> Level {
         match self {
-            Command::Describe(documents) => documents.needs(),
-            Command::Forced { order, .. } => order.needs(),
-            Command::Lead { step, .. } => step.needs(),
-            Command::Access(change) => change.needs(),
-            Command::SetPolicy { policy, .. } => policy.needs(),
+            Command::ApplyInventory(documents) => documents.required_level(),
+            Command::Forced { order, .. } => order.required_level(),
+            Command::Lead { step, .. } => step.required_level(),
+            Command::Access(change) => change.required_level(),
+            Command::SetPolicy { policy, .. } => policy.required_level(),
             Command::Disk { report, .. } if report.checks.is_some() => Level::SERVICES,
             Command::Stop { .. }
             | Command::VerifyDisk { .. }
@@ -38,12 +37,12 @@ impl Command {
             | Command::Abort { .. }
             | Command::Move { .. }
             | Command::Withdraw { request: Request::Move(_), .. } => Level::SERVICES,
-            Command::Piece { documents, .. } => documents.needs().max(Level::PROOFS),
-            Command::ByHand { hand: Hand::ShutDown, .. }
+            Command::Chunk { documents, .. } => documents.required_level().max(Level::PROOFS),
+            Command::ManualPower { action: PowerAction::ShutDown, .. }
             | Command::Drill { .. }
             | Command::Pause { .. }
             | Command::Withdraw { .. }
-            | Command::Distrust { .. }
+            | Command::MarkUnverified { .. }
             | Command::Adopt { .. }
             | Command::Restore { .. }
             | Command::OfferDisk { .. }
@@ -63,7 +62,7 @@ impl Command {
             | Command::Cancel { .. }
             | Command::Approve { .. }
             | Command::Release { .. }
-            | Command::ByHand { .. }
+            | Command::ManualPower { .. }
             | Command::Backup { .. }
             | Command::TookOver { .. } => Level::FIRST,
         }
@@ -71,7 +70,7 @@ impl Command {
 }
 
 impl Policy {
-    fn needs(&self) -> Level {
+    fn required_level(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
         if !self.services.is_default() || !self.disks.verify_windows.is_empty() {
@@ -85,7 +84,7 @@ impl Policy {
 }
 
 impl Step {
-    pub(crate) fn needs(&self) -> Level {
+    pub(crate) fn required_level(&self) -> Level {
         match self {
             Step::Withhold {
                 why:
@@ -94,14 +93,14 @@ impl Step {
                     | Waiting::UnprotectedMounts { .. },
                 ..
             }
-            | Step::Expire { .. }
+            | Step::ExpireOrder { .. }
             | Step::Finalize { .. }
             | Step::Fail { .. }
             | Step::Holder { .. }
             | Step::HolderSilent { .. }
             | Step::HttpProbed { .. } => Level::SERVICES,
-            Step::Batch(steps) => steps.iter().map(Step::needs).fold(Level::PROOFS, Level::max),
-            Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. }
+            Step::Batch(steps) => steps.iter().map(Step::required_level).fold(Level::PROOFS, Level::max),
+            Step::Resolve { outcome: Outcome::Done(Confirmation::Asked(_)), .. }
             | Step::Operate { .. }
             | Step::Started { .. }
             | Step::Wired { .. }
@@ -116,8 +115,8 @@ impl Step {
             | Step::Resolve { .. }
             | Step::Place { .. }
             | Step::Finish { .. }
-            | Step::Stick { .. }
-            | Step::Lapse { .. }
+            | Step::MarkStuck { .. }
+            | Step::Expire { .. }
             | Step::CutAgain { .. }
             | Step::Claim { .. }
             | Step::Clean { .. }
@@ -129,7 +128,7 @@ impl Step {
 
 impl Documents {
     /// The lowest level that has every key and value of these documents.
-    fn needs(&self) -> Level {
+    fn required_level(&self) -> Level {
         let has_agents = self
             .nodes
             .iter()
@@ -150,32 +149,32 @@ impl Documents {
         } else {
             Level::FIRST
         };
-        self.policies.iter().map(|it| it.policy.needs()).fold(level, Level::max)
+        self.policies.iter().map(|it| it.policy.required_level()).fold(level, Level::max)
     }
 }
 
 impl ClusterState {
-    /// Adds the preset of level 2, unless operators have used its name.
-    pub(crate) fn raise(&mut self, story: &mut Story, level: Level) {
+    /// Raises the cluster level. Adds the preset policy of level 2, unless operators have used its name.
+    pub(crate) fn raise(&mut self, events: &mut Events, level: Level) {
         let has_room = self.level.is_first() && self.policies.len() < POLICIES_MAX;
         let preset =
             Policy::quiet().filter(|(name, _)| has_room && self.policy_even_if_deleted(name).is_none());
         if let Some((name, policy)) = preset {
-            let order = Order::new("preset", "cluster level 2", story.at);
+            let order = Order::new("preset", "cluster level 2", events.at);
             self.policies.insert(name, PolicyRecord { policy, version: LogIndex(0), order });
         }
         let is_new = self.level < Level::SERVICES && level >= Level::SERVICES;
         self.level = level;
         if is_new {
-            self.adopt_level_3(story);
+            self.migrate_to_level_3(events);
         }
     }
 
-    /// Gives what earlier releases have stored the meaning that it had there.
-    fn adopt_level_3(&mut self, story: &mut Story) {
-        let until = Some(Wall(story.at.0.saturating_add(ORDER_WAIT_MAX.0)));
+    /// Migrates state stored by earlier releases, so that it keeps its meaning at level 3.
+    fn migrate_to_level_3(&mut self, events: &mut Events) {
+        let until = Some(Wall(events.at.0.saturating_add(ORDER_WAIT_MAX.0)));
         self.keep_proofs_of_nodes_fenced_again();
-        self.allow_unrecorded_join_codes(story.at);
+        self.allow_unrecorded_join_codes(events.at);
         self.note_keys_known_so_far();
         let is_changed =
             |it: &&NodeRecord| it.maintenance.is_some() || it.fence_order.is_some() || it.proof().is_some();
@@ -195,19 +194,19 @@ impl ClusterState {
             if let NodeState::Fencing { earlier, .. } = &mut record.state {
                 earlier.take_if(|proof| !proof.holds_only_while_off());
             }
-            // One that a move has left on a fenced node ends.
+            // A pause that a move has left on a fenced node is dropped.
             let pause = record.maintenance.take_if(|order| order.pause.is_some());
             if let NodeState::Active { instance } = &record.state {
                 self.instances.get_mut(instance).into_iter().for_each(|it| it.pause.clone_from(&pause));
             }
         }
-        let ordered = self.instances.restless().filter(|it| it.evacuate.is_some());
+        let ordered = self.instances.to_reconcile().filter(|it| it.evacuate.is_some());
         for name in Vec::from_iter(ordered.map(|it| it.instance.name.clone())) {
             let waiting = self.instances.get_mut(&name).and_then(|it| it.evacuate.as_mut());
             waiting.into_iter().for_each(|it| it.order.until = until);
         }
         if self.unverified().is_some() {
-            self.end_drills(story, "the cluster's records may be out of date");
+            self.end_drills(events, "the cluster's records may be out of date");
         }
     }
 
@@ -241,27 +240,27 @@ impl ClusterState {
             .filter(|_| proof.isolates_nothing())
     }
 
-    /// The entry that begins an operation, in a form that every member reads. Level 1 has one for each kind.
-    pub(crate) fn spelled(&self, owner: Owner, action: Action) -> Step {
+    /// Builds the step that begins an operation, in a form that every member can read. Level 1 has a separate step for each kind.
+    pub(crate) fn operation_step(&self, owner: OperationOwner, action: Action) -> Step {
         match (self.level.is_first(), owner, action) {
-            (true, Owner::Failover(plan), action) => Step::Intend { plan, action },
-            (true, Owner::Backup(instance), action) => Step::Keep { instance, action },
-            (true, Owner::Node(node), Action::PowerOff { .. }) => Step::CutAgain { node },
-            (true, Owner::Node(node), Action::Claim { .. }) => Step::Claim { node },
-            (true, Owner::Node(node), Action::Clean { .. }) => Step::Clean { node },
+            (true, OperationOwner::Failover(plan), action) => Step::Intend { plan, action },
+            (true, OperationOwner::Backup(instance), action) => Step::Keep { instance, action },
+            (true, OperationOwner::Node(node), Action::PowerOff { .. }) => Step::CutAgain { node },
+            (true, OperationOwner::Node(node), Action::Claim { .. }) => Step::Claim { node },
+            (true, OperationOwner::Node(node), Action::Clean { .. }) => Step::Clean { node },
             (_, owner, action) => Step::Operate { owner, action },
         }
     }
 
-    /// The reverse: such an entry of level 1 as a [`Step::Operate`].
-    pub(crate) fn respelled(&self, step: &Step, at: Wall) -> Result<Step, Rejected> {
-        let due = |row: &Row, node: &NodeId| {
-            (row.due)(self, self.node(node)?, at).map(|due| (Owner::Node(node.clone()), due.action))
+    /// The reverse of `operation_step`: converts a level 1 step to a [`Step::Operate`].
+    pub(crate) fn normalize_step(&self, step: &Step, at: Wall) -> Result<Step, Rejected> {
+        let due = |row: &OperationRule, node: &NodeId| {
+            (row.due)(self, self.node(node)?, at).map(|due| (OperationOwner::Node(node.clone()), due.action))
         };
         #[expect(clippy::wildcard_enum_match_arm, reason = "level 1 gets no new entries")]
         let (owner, action) = match step {
-            Step::Intend { plan, action } => (Owner::Failover(*plan), action.clone()),
-            Step::Keep { instance, action } => (Owner::Backup(instance.clone()), action.clone()),
+            Step::Intend { plan, action } => (OperationOwner::Failover(*plan), action.clone()),
+            Step::Keep { instance, action } => (OperationOwner::Backup(instance.clone()), action.clone()),
             Step::CutAgain { node } => due(&POWER_OFF, node)?,
             Step::Claim { node } => due(&CLAIM, node)?,
             Step::Clean { node } => due(&CLEAN, node)?,
@@ -270,20 +269,20 @@ impl ClusterState {
         Ok(Step::Operate { owner, action })
     }
 
-    /// The outcome in a form that every member reads. Level 1 has no word for an isolation that proves nothing, and would
-    /// accept it without power. So there it counts as done only once power is off; until then it is tried again.
+    /// The outcome in a form that every member can read. Level 1 cannot express an unproven isolation, and would accept it without a
+    /// power-off. So at level 1 it counts as done only once power is off, and is retried until then.
     pub(crate) fn recordable(&self, token: LogIndex, outcome: Outcome) -> Outcome {
-        let (Outcome::Done(Seen::Asked(words)), Level::FIRST) = (&outcome, self.level) else {
+        let (Outcome::Done(Confirmation::Asked(message)), Level::FIRST) = (&outcome, self.level) else {
             return outcome;
         };
         let is_off = self.plans.owner_of(token).is_some_and(|plan| {
             let from = self.nodes.get(&plan.decision.from);
             plan.powered_off().is_some() || from.is_some_and(|from| from.confirmed_off.is_some())
         });
-        let words = format!("{words} (cannot be verified: power must be off)");
+        let message = format!("{message} (cannot be verified: power must be off)");
         match is_off {
-            true => Outcome::Done(Seen::ReadBack(words)),
-            false => Outcome::Unknown(Doubt::NotSeen { waited: Millis(0), last: words }),
+            true => Outcome::Done(Confirmation::ReadBack(message)),
+            false => Outcome::Unknown(UnknownReason::NotSeen { waited: Millis(0), last: message }),
         }
     }
 }
@@ -298,7 +297,7 @@ mod tests {
             let device = format!("{{ agent = '{agent}', parameters = {{ ip = 'pdu', plug = '1' }} }}");
             let node =
                 format!("[[node]]\nname = 'n1'\nfencing = [{{ driver = 'agent', devices = [{device}] }}]");
-            assert_eq!(toml::from_str::<Documents>(&node).unwrap().needs(), level, "{agent}");
+            assert_eq!(toml::from_str::<Documents>(&node).unwrap().required_level(), level, "{agent}");
         }
     }
 }

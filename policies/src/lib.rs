@@ -1,14 +1,14 @@
-//! The brain of the failover supervisor.
+//! The decision engine of the failover supervisor.
 //!
-//! What this is: the replicated state machine, the failure judge, the planner, the brakes.
-//! Why it exists: everything that decides is here, so that it can be read, replayed and checked without a machine.
-//! What it never does: no async, clock, network, files, randomness, logging. Time and ids are arguments.
+//! This crate contains the replicated state machine, the failure detector, the planner and the fencing limits. All decisions are made
+//! here, so that they can be read, replayed and tested without hardware. It uses no async, clock, network, files, randomness or
+//! logging: time and ids are arguments.
 //!
 //! ```text
 //! sample -> observe -> judge -> [log] -> plan -> [log] -> effects -> execute -> outcome -> [log]
 //! ```
 //!
-//! The seam to the body is [`Engine::handle`]: an [`Input`] in, [`Output`]s out. State changes only in
+//! The runtime calls [`Engine::handle`] with an [`Input`] and executes the returned [`Output`]s. State changes only in
 //! [`ClusterState::apply`].
 
 #![deny(clippy::wildcard_enum_match_arm)]
@@ -105,31 +105,31 @@ pub use applies::Applies;
 pub use command::*;
 pub use concession::*;
 pub use console_text::hide_console_text;
-pub use coverage::{Cover, Coverage, Held, Loss};
-pub use drift::{Difference, Differences, Drift, Field};
-pub use engine::{Ask, Engine, Incapable, Input, Output, WatchedBy};
+pub use coverage::{Cover, Coverage, HoldReason, Loss};
+pub use drift::{Differences, Drift, FieldDrift, ObjectDrift};
+pub use engine::{Engine, IncapableReason, Input, Output, ProbeRequest, WatchedBy};
 pub use fence_readiness::FenceReadiness;
-pub use gap::{Gap, gaps};
-pub use keys::{KEYS, Key, Kind};
+pub use gap::{CoverageLoss, coverage_losses};
+pub use keys::{KEYS, PolicyKey, ValueKind};
 pub use ledger::Operation;
-pub use means::{FenceLevel, Means};
+pub use means::{ExecutionTarget, FenceLevel};
 pub use memory::REPORT_AGE_MAX;
 pub use order_status::{OrderStatus, OrderTracker};
 pub use plan::*;
 pub use policy::*;
-pub use preview::{Changed, Fate, LossTold, Preview};
-pub use readiness::{CHECK_EVERY, Checked};
-pub use revise::{POLICIES_MAX, VERSIONS_KEPT_MAX};
+pub use preview::{BeforeAfter, FenceDecision, LossSummary, Preview};
+pub use readiness::{CHECK_EVERY, CheckResult};
+pub use revise::{POLICIES_MAX, VERSIONS_RETAINED_MAX};
 pub use risk::{LastResort, Risk};
 pub use select::*;
-pub use service_health::{Condition, ServiceHealth};
+pub use service_health::{ServiceCondition, ServiceHealth};
 pub use spares::{SpareUse, spare_uses};
 pub use state::*;
-pub use unable::Unable;
+pub use unable::LintFinding;
 pub use values::Values;
-pub use verification::{Verified, Verifying};
+pub use verification::{PendingVerification, VerificationResult};
 pub use view::*;
 pub use vocabulary::*;
 pub use waiting::*;
-pub use window::{BadWindow, Hour, Window};
+pub use window::{BadWindow, Window, WindowPosition};
 pub use withdraw::ORDER_WAIT_MAX;

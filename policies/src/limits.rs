@@ -1,7 +1,7 @@
 //! Size limits for every string, list and table of a document, also for keys that have no limit of their own.
 //!
-//! They walk the serialized form, so a new key is covered from its first day. They apply from cluster level 3, and never
-//! to a value that is stored already.
+//! The check walks the serialized form, so new keys are covered automatically. The limits apply from cluster level 3, and never to a
+//! value that is already stored.
 
 use crate::command::{Documents, Rejected};
 use crate::state::ClusterState;
@@ -97,7 +97,7 @@ mod tests {
     use vocabulary::{LogIndex, Wall};
 
     fn apply(state: &mut ClusterState, text: &str) -> Result<(), String> {
-        let command = Command::Describe(Box::new(toml::from_str(text).unwrap()));
+        let command = Command::ApplyInventory(Box::new(toml::from_str(text).unwrap()));
         let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop).map_err(|why| why.to_string())
     }

@@ -1,8 +1,8 @@
-//! What the body needs to carry an output out, taken from the state when the output is decided.
+//! The data that the runtime needs to execute an output, copied from the state when the output is decided.
 
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use std::sync::Arc;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{Action, Initiators, Instance, Node, Provider, Refusal, Wiring};
 
 /// One fencing level of a node.
@@ -14,9 +14,9 @@ pub struct FenceLevel {
     pub cloud: Option<Box<Provider>>,
 }
 
-/// What carries an action out.
+/// The fence device or provider that executes an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Means {
+pub enum ExecutionTarget {
     Power(FenceLevel),
     Provider {
         provider: Box<Provider>,
@@ -42,19 +42,19 @@ impl ClusterState {
         provider.ok_or_else(|| Refusal::NotConfigured(format!("provider {name}")))
     }
 
-    pub(crate) fn means(&self, action: &Action, now: Wall) -> Result<Means, Refusal> {
+    pub(crate) fn execution_target(&self, action: &Action, now: Wall) -> Result<ExecutionTarget, Refusal> {
         let name = action.node();
         let record = self.nodes.get(name).ok_or_else(|| Refusal::NotConfigured(format!("node {name}")))?;
         // Outlets that are known not to power this node may power another.
-        let switch = |level| match record.distrust(level, now) {
-            Some(why) if record.wiring(level) == Wiring::Wrong => Err(Refusal::NotConfigured(why)),
-            Some(_) | None => Ok(Means::Power(self.fence_level(&record.node, level))),
+        let switch = |level| match record.untrusted_reason(level, now) {
+            Some(reason) if record.wiring(level) == Wiring::Wrong => Err(Refusal::NotConfigured(reason)),
+            Some(_) | None => Ok(ExecutionTarget::Power(self.fence_level(&record.node, level))),
         };
         match action {
             Action::StopService { .. } | Action::StartService { .. } => {
                 Err(Refusal::NotConfigured(format!("only a holder can {action}")))
             }
-            Action::Diagnose { .. } => Ok(Means::Power(self.fence_level(&record.node, 0))),
+            Action::Diagnose { .. } => Ok(ExecutionTarget::Power(self.fence_level(&record.node, 0))),
             Action::PowerOff { level, .. } => switch(*level),
             Action::ShutDown { .. } | Action::PowerOn { .. } | Action::Interrupt { .. } => switch(0),
             Action::Revoke { provider, .. }
@@ -69,16 +69,19 @@ impl ClusterState {
             | Action::Clean { provider, .. }
             | Action::SetBoot { provider, .. } => {
                 let provider = self.provider(provider)?;
-                Ok(Means::Provider { known_as: record.node.known_to(&provider).map(str::to_owned), provider })
+                Ok(ExecutionTarget::Provider {
+                    known_as: record.node.name_at(&provider).map(str::to_owned),
+                    provider,
+                })
             }
         }
     }
 
-    /// Whom the inventory expects at the instance's volumes. Nobody while a failover moves them.
+    /// The initiators that the inventory expects at the instance's volumes. None while a failover moves them.
     pub(crate) fn initiators(&self, record: &InstanceRecord, provider: &Provider) -> Initiators {
         let active = self.nodes.get(&record.node).filter(|it| matches!(it.state, NodeState::Active { .. }));
         let Some(active) = active else { return Initiators::default() };
-        let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.known_to(provider)?.to_owned()));
+        let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.name_at(provider)?.to_owned()));
         let pool = self.policies.get(&record.policy).map(|it| &it.policy.spares.labels);
         let in_pool = |it: &&NodeRecord| pool.into_iter().flatten().all(|label| has(it, label));
         let spares = self.nodes.spares().filter(|it| could_take(it, &record.instance)).filter(in_pool);
@@ -86,7 +89,7 @@ impl ClusterState {
     }
 }
 
-/// By its description alone: its health may change before a failover.
+/// Whether the spare fits by configuration alone; its health may change before a failover.
 fn could_take(spare: &NodeRecord, instance: &Instance) -> bool {
     !spare.cordoned
         && instance.needs.iter().all(|label| has(spare, label))

@@ -1,5 +1,5 @@
-//! What a leader knows beside the committed state: reports, readings, and when it saw what on its own clock.
-//! All of it can be lost: a new leader begins with nothing and is only slower (R5), never less safe.
+//! The leader's volatile state: reports, readings, and timestamps on its own clock. All of it may be lost: a new leader starts empty
+//! and is only slower (R5), never less safe.
 
 use crate::command::Step;
 use crate::fence_readiness::{FenceChecks, start_blocker};
@@ -9,119 +9,119 @@ use crate::readiness::Checks;
 use crate::risk::Risk;
 use crate::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, FenceFault, Level, Outcome, Power, Report, Sight, Stamp};
+use vocabulary::*;
+use vocabulary::{Action, Capabilities, FenceFault, Level, Observation, Outcome, Power, Report, Stamp};
 
-/// A report that is older than this is no opinion. Members report once a second and at each change.
+/// A report older than this is ignored. Members report once a second and on each change.
 pub const REPORT_AGE_MAX: Millis = Millis(3000);
 /// A BMC reading older than this is no evidence.
 pub(crate) const POWER_AGE_MAX: Millis = Millis(2000);
 /// The window of the brake `fences_per_10min_max`, and of counting fenced nodes as failed.
 pub(crate) const BRAKE_WINDOW: Millis = Millis(600_000);
 
-/// Pause between two records of one node's hardware. Lower: a port that loses its link again and again, or an agent gone
-/// mad, fills the log. Higher: a repaired node is a spare later. Agents tell every five minutes.
+/// Minimum time between two commits of one node's hardware. Lower: a flapping link or a faulty agent fills the log. Higher: a repaired
+/// node becomes a usable spare later. Agents report every five minutes.
 pub(crate) const DISCOVER_PAUSE: Millis = Millis(60_000);
 
-/// The newest answer of a BMC.
+/// The result of the latest power read from a BMC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastPower {
-    NeverAsked,
-    Mute,
+    NeverRead,
+    NoReply,
     Read(Power),
 }
 
-/// One answer of a BMC. It was true at some moment between `asked` and `came`, which may be many seconds apart.
+/// One response of a BMC. It was true at some time between `requested` and `received`, which may be many seconds apart.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PowerReading {
-    /// `None`: it did not answer.
+    /// `None` if the BMC did not respond.
     pub(crate) power: Option<Power>,
-    pub(crate) asked: Mono,
-    pub(crate) came: Mono,
+    pub(crate) requested: Mono,
+    pub(crate) received: Mono,
 }
 
 impl PowerReading {
-    /// The power, if it is fresh enough to act on. "Off" helps to judge a node failed, so its age counts from the question.
-    /// "On" only gets a fenced node switched off again, which has to work with a slow BMC too.
+    /// The power state, if it is fresh enough to act on. "Off" helps to judge a node failed, so its age counts from the request. "On"
+    /// only gets a fenced node powered off again, which must work with a slow BMC too.
     fn fresh(&self, now: Mono) -> Option<Power> {
         let since = match self.power? {
-            Power::Off => self.asked,
-            Power::On => self.came,
+            Power::Off => self.requested,
+            Power::On => self.received,
         };
         self.power.filter(|_| now.since(since) <= POWER_AGE_MAX)
     }
 }
 
-/// What is seen of a node that may become a spare.
+/// The current observations of a potential spare.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Presence {
     pub(crate) power: LastPower,
-    /// Some member hears it wait as a hot spare. One is enough: if it is wrong, the spare is started cold.
+    /// Whether some member sees it waiting as a hot spare. One is enough: if that is wrong, the spare is started cold.
     pub(crate) waits_hot: bool,
-    /// Some member hears it.
-    pub(crate) is_heard: bool,
+    /// Whether some member sees it alive.
+    pub(crate) is_seen: bool,
     /// Why its fence device could not start it.
     pub(crate) fence_fault: Option<FenceFault>,
     pub(crate) boot_risk: Option<Risk>,
 }
 
 impl LastPower {
-    /// From an answer; `None`: there was none.
-    pub(crate) fn of(answer: Option<Power>) -> Self {
-        answer.map_or(LastPower::Mute, LastPower::Read)
+    /// Converts a reading; `None` means that the BMC did not respond.
+    pub(crate) fn of(reading: Option<Power>) -> Self {
+        reading.map_or(LastPower::NoReply, LastPower::Read)
     }
 }
 
-/// Leader-local beliefs and times.
+/// Observations and timestamps that are not replicated.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct LeaderState {
     /// The voters of the Raft cluster.
     pub(crate) voters: BTreeSet<MemberId>,
     /// Members that report, but whose data is out of date: they are part of no quorum.
     pub(crate) unfit: BTreeSet<MemberId>,
     /// The highest level that every member supports.
     pub(crate) supported: Level,
-    /// The newest report of each member, our own included, and a moment of ours after which it was written.
+    /// The newest report of each member, including this one, and a local time after which it was written.
     pub(crate) reports: BTreeMap<MemberId, (Report, Mono)>,
-    /// When the newest report of each other member was written, for it to be given back.
-    pub(crate) heard: BTreeMap<MemberId, Stamp>,
-    /// Members that send differences from a whole report that we do not have.
+    /// The stamp of each other member's newest report, which is echoed back to it.
+    pub(crate) last_received: BTreeMap<MemberId, Stamp>,
+    /// Members that send deltas against a full report that this member does not have.
     pub(crate) missed: BTreeSet<MemberId>,
-    /// Nodes with news, and those whose judgement can change as time passes. All others are settled.
+    /// Nodes that have changed, and those whose judgement can change as time passes. All others are settled.
     pub(crate) unjudged: BTreeSet<NodeId>,
-    /// The members whose reports counted at the last pass, each with whether it doubted itself.
-    pub(crate) jury: Vec<(MemberId, bool)>,
-    /// The newest answer of each BMC.
+    /// The members whose reports counted at the last pass, each with whether it abstained.
+    pub(crate) last_reporters: Vec<(MemberId, bool)>,
+    /// The newest reading from each BMC.
     pub(crate) powers: BTreeMap<NodeId, PowerReading>,
     /// The nodes that last read off under this leadership.
     pub(crate) off: BTreeSet<NodeId>,
-    /// The moment of the last pass, from which [`Memory::power`] counts the age of a reading.
+    /// The moment of the last pass, from which [`LeaderState::power`] counts the age of a reading.
     pub(crate) judged_at: Mono,
     /// When each node was last found to be alive: judged healthy, or seen to have taken over.
     pub(crate) alive_since: BTreeMap<NodeId, Mono>,
-    /// When each node that is judged failed was first known here to be so.
+    /// When this member first learned of each failed node's verdict.
     pub(crate) failed_since: BTreeMap<NodeId, Mono>,
-    /// Since when enough members see a node gray.
-    pub(crate) gray_since: BTreeMap<NodeId, Mono>,
+    /// Since when enough members have seen each node as degraded.
+    pub(crate) degraded_since: BTreeMap<NodeId, Mono>,
     /// When each intent was applied here, and when its end was.
     pub(crate) intents: BTreeMap<LogIndex, (Mono, Option<Mono>)>,
-    /// Operations that the log may not call final yet, and when they are looked at next.
+    /// Operations that the log may not have marked final yet. `finalize_at` is the time of the next check.
     pub(crate) not_final: BTreeSet<LogIndex>,
     pub(crate) finalize_at: Mono,
     /// Shutdowns that were not sent, each with when it is sent again. Until then they count as in flight.
     pub(crate) unsent: BTreeMap<LogIndex, Mono>,
     /// The present phase of each plan, and when it was entered, as applied here.
     pub(crate) phases: BTreeMap<PlanId, (Phase, Mono)>,
-    /// Effects that this process is carrying out (`None`) or that have ended without the log knowing it yet. They
-    /// outlast a leadership: whoever leads again must not send a second copy beside one that still runs.
+    /// Effects that this process is executing (`None`), or whose outcome is not in the log yet. They outlast a leadership: a re-elected
+    /// leader must not send a duplicate of one that still runs.
     pub(crate) in_flight: BTreeMap<LogIndex, Option<Outcome>>,
-    /// Hardware that agents told of and that the log may not know yet.
+    /// Hardware that agents have reported and that may not be in the log yet.
     pub(crate) found: BTreeMap<NodeId, Box<Capabilities>>,
     /// When a node's hardware was last committed, as applied here.
     pub(crate) discovered: BTreeMap<NodeId, Mono>,
-    /// What providers say beforehand of what a failover will need. Lost with the leadership.
+    /// Results of the advance checks of providers. Lost with the leadership.
     pub(crate) checks: Checks,
-    /// The same for fence devices.
+    /// Results of the advance checks of fence devices. Also lost with the leadership.
     pub(crate) fences: FenceChecks,
     /// The last moment at which a hold kept this leader from acting.
     pub(crate) held: Option<Mono>,
@@ -133,7 +133,7 @@ pub(crate) struct Memory {
     pub(crate) orders_since: Mono,
 }
 
-impl Memory {
+impl LeaderState {
     /// More than half of the voters.
     pub(crate) fn majority(&self) -> u32 {
         u32::try_from(self.voters.len() / 2 + 1).unwrap_or(u32::MAX)
@@ -144,80 +144,83 @@ impl Memory {
         !self.unfit.contains(&member) && self.fresh_reports(now).any(|report| report.member == member)
     }
 
-    /// The member's node has fallen silent: what it has reported counts no longer. If it lives, its next report does.
-    pub(crate) fn outdate(&mut self, member: MemberId, now: Mono) {
+    /// Expires the report of a member whose node has gone silent. If the member is alive, its next report counts again.
+    pub(crate) fn expire_report(&mut self, member: MemberId, now: Mono) {
         if let Some((_, at)) = self.reports.get_mut(&member) {
             *at = Mono(now.0.saturating_sub(REPORT_AGE_MAX.0 + 1)).min(*at);
         }
     }
 
-    /// Takes another member's report. How old it is only a moment of ours tells that its writer knew of; without one it
-    /// may be as old as it likes, and is no opinion.
-    pub(crate) fn take_report(&mut self, report: Report, me: MemberId, boot: BootId, now: Mono) {
+    /// Records another member's report. Its age is bounded only by the local stamp that it echoes; a report without one may be
+    /// arbitrarily old, and is ignored.
+    pub(crate) fn record_report(&mut self, report: Report, me: MemberId, boot: BootId, now: Mono) {
         let (member, written) = (report.member, report.written);
         let overtaken = |known: &Stamp| known.boot == written.boot && known.moment > written.moment;
-        if self.heard.get(&member).is_some_and(overtaken) {
+        if self.last_received.get(&member).is_some_and(overtaken) {
             return;
         }
-        self.heard.insert(member, written);
+        self.last_received.insert(member, written);
         let ours = report.heard.get(&me).filter(|ours| ours.boot == boot && ours.moment <= now.0);
         match ours.map(|ours| Mono(ours.moment)) {
-            Some(after) if report.series.partial => self.take_partial(report, after),
-            Some(after) => self.take_whole(report, after),
+            Some(after) if report.series.partial => self.record_partial(report, after),
+            Some(after) => self.record_full(report, after),
             None => drop(self.reports.remove(&member)),
         }
     }
 
-    fn take_whole(&mut self, report: Report, after: Mono) {
-        match self.reports.get(&report.member).map(|(old, _)| &old.sights) {
-            Some(old) if old.keys().eq(report.sights.keys()) => {
-                let changed = old.iter().zip(report.sights.values()).filter(|((_, old), new)| old != new);
+    fn record_full(&mut self, report: Report, after: Mono) {
+        match self.reports.get(&report.member).map(|(old, _)| &old.observations) {
+            Some(old) if old.keys().eq(report.observations.keys()) => {
+                let changed =
+                    old.iter().zip(report.observations.values()).filter(|((_, old), new)| old != new);
                 self.unjudged.extend(changed.map(|((node, _), _)| node.clone()));
             }
             // Every node is judged again.
-            Some(_) | None => self.jury.clear(),
+            Some(_) | None => self.last_reporters.clear(),
         }
         self.missed.remove(&report.member);
         self.reports.insert(report.member, (report, after));
     }
 
-    /// Without the whole report of its series it counts as lost.
-    fn take_partial(&mut self, mut report: Report, after: Mono) {
+    /// Applies a delta. Without the full report of its series, it counts as lost.
+    fn record_partial(&mut self, mut report: Report, after: Mono) {
         let series = |it: &Report| (it.written.boot, it.series.number);
         let known = self.reports.get_mut(&report.member).filter(|(old, _)| series(old) == series(&report));
         let Some(known) = known else {
             self.missed.insert(report.member);
             return;
         };
-        for (node, sight) in std::mem::replace(&mut report.sights, std::mem::take(&mut known.0.sights)) {
-            if report.sights.insert(node.clone(), sight.clone()) != Some(sight) {
+        for (node, observation) in
+            std::mem::replace(&mut report.observations, std::mem::take(&mut known.0.observations))
+        {
+            if report.observations.insert(node.clone(), observation.clone()) != Some(observation) {
                 self.unjudged.insert(node);
             }
         }
         *known = (report, after);
     }
 
-    /// Begins a pass: takes the nodes that it must judge. That is all of them if other members' reports count than at the last one.
+    /// Begins a pass and takes the nodes to judge: all of them if the set of reporting members has changed since the last pass.
     pub(crate) fn take_unjudged(&mut self, state: &ClusterState, now: Mono) -> BTreeSet<NodeId> {
         self.judged_at = now;
-        let jury = || self.fresh_reports(now).map(|report| (report.member, report.doubt.is_some()));
-        if !jury().eq(self.jury.iter().copied()) {
-            self.jury = jury().collect();
+        let reporters = || self.fresh_reports(now).map(|report| (report.member, report.abstention.is_some()));
+        if !reporters().eq(self.last_reporters.iter().copied()) {
+            self.last_reporters = reporters().collect();
             self.unjudged = state.nodes.keys().cloned().collect();
         }
         std::mem::take(&mut self.unjudged)
     }
 
-    /// Drops what is about nodes that are not kept; not since when which reports count, for old ones may yet arrive.
-    pub(crate) fn keep_only(&mut self, keep: impl Fn(&NodeId) -> bool) {
+    /// Drops the data of nodes that `keep` rejects, except `alive_since`, because old reports may still arrive.
+    pub(crate) fn retain_nodes(&mut self, keep: impl Fn(&NodeId) -> bool) {
         for (report, _) in self.reports.values_mut() {
-            report.sights.retain(|node, _| keep(node));
+            report.observations.retain(|node, _| keep(node));
         }
         self.powers.retain(|node, _| keep(node));
         self.off.retain(&keep);
         self.unjudged.retain(&keep);
         self.failed_since.retain(|node, _| keep(node));
-        self.gray_since.retain(|node, _| keep(node));
+        self.degraded_since.retain(|node, _| keep(node));
         self.found.retain(|node, _| keep(node));
         self.discovered.retain(|node, _| keep(node));
     }
@@ -229,7 +232,7 @@ impl Memory {
                 self.alive_since.insert(node.clone(), now);
                 self.failed_since.remove(node);
             }
-            Verdict::Unknown | Verdict::Gray => drop(self.failed_since.remove(node)),
+            Verdict::Unknown | Verdict::Degraded => drop(self.failed_since.remove(node)),
         }
     }
 
@@ -238,8 +241,8 @@ impl Memory {
         self.failed_since.get(node).map_or(Millis(0), |since| now.since(*since))
     }
 
-    /// What agents have found and the state does not say yet.
-    pub(crate) fn news_of_hardware(&self, state: &ClusterState, now: Mono) -> Vec<Step> {
+    /// The steps that record hardware that agents have reported and the state does not have yet.
+    pub(crate) fn hardware_updates(&self, state: &ClusterState, now: Mono) -> Vec<Step> {
         let is_news = |node: &NodeId, found: &Capabilities| {
             let record = state.nodes.get(node);
             let paused = self.discovered.get(node).is_some_and(|at| now.since(*at) < DISCOVER_PAUSE);
@@ -249,19 +252,19 @@ impl Memory {
         news.map(|(node, found)| Step::Discover { node: node.clone(), found: found.clone() }).collect()
     }
 
-    /// Takes a BMC's answer, unless one that was asked for later has overtaken it.
-    pub(crate) fn take_power(&mut self, node: NodeId, power: Option<Power>, took: Millis, now: Mono) {
-        // The BMC has gone or come back: find out why.
+    /// Records a BMC's reading, unless a reading that was requested later has already arrived.
+    pub(crate) fn record_power(&mut self, node: NodeId, power: Option<Power>, took: Millis, now: Mono) {
+        // The BMC has become unreachable or reachable again: check why.
         if self.powers.get(&node).is_some_and(|known| known.power.is_some() != power.is_some()) {
             self.fences.schedule(&node, now);
         }
-        let asked = Mono(now.0.saturating_sub(took.0));
-        if self.powers.get(&node).is_none_or(|known| known.asked <= asked) {
+        let requested = Mono(now.0.saturating_sub(took.0));
+        if self.powers.get(&node).is_none_or(|known| known.requested <= requested) {
             match power {
                 Some(Power::Off) => self.off.insert(node.clone()),
                 Some(Power::On) | None => self.off.remove(&node),
             };
-            self.powers.insert(node, PowerReading { power, asked, came: now });
+            self.powers.insert(node, PowerReading { power, requested, received: now });
         }
     }
 
@@ -270,33 +273,35 @@ impl Memory {
         self.powers.get(node)?.fresh(self.judged_at)
     }
 
-    /// From when on a report of this sight is evidence of death. What a member wrote before the node was found alive is
-    /// about its past, and silence must have lasted since then for as long as silence must.
-    pub(crate) fn counts_from(&self, node: &NodeId, sight: &Sight, rules: &Detection) -> Mono {
-        match (self.alive_since.get(node), sight) {
+    /// The time from which a report with this observation is evidence of death. Reports from before the node was last found alive do
+    /// not count, and a silence must have lasted the full `suspect_after` since then.
+    pub(crate) fn counts_from(&self, node: &NodeId, observation: &Observation, rules: &Detection) -> Mono {
+        match (self.alive_since.get(node), observation) {
             (None, _) => Mono(0),
-            (Some(since), Sight::Gasped(_)) => *since,
-            (Some(since), Sight::Alive { .. } | Sight::Silent { .. }) => *since + rules.suspect_after,
+            (Some(since), Observation::ReportedDown(_)) => *since,
+            (Some(since), Observation::Alive { .. } | Observation::Silent { .. }) => {
+                *since + rules.suspect_after
+            }
         }
     }
 
-    /// What is known of a node that may become a spare: what its BMC said last, however long ago, and whether it waits hot.
+    /// The observations of a potential spare: its BMC's last reading, however old, and whether it waits as a hot spare.
     pub(crate) fn presence(&self, node: &NodeId, now: Mono) -> Presence {
-        let power = self.powers.get(node).map_or(LastPower::NeverAsked, |last| LastPower::of(last.power));
-        let waits_hot = self.fresh_sights(node, now).any(Sight::waits_hot);
+        let power = self.powers.get(node).map_or(LastPower::NeverRead, |last| LastPower::of(last.power));
+        let waits_hot = self.fresh_observations(node, now).any(Observation::is_hot_spare);
         let boot_risk = Risk::of_boot(self.fences.levels(node));
         Presence {
             power,
             waits_hot,
-            is_heard: self.is_heard(node, now),
+            is_seen: self.is_seen(node, now),
             boot_risk,
             fence_fault: start_blocker(self.fences.levels(node)),
         }
     }
 
     /// True if some member's fresh report says that the node is alive.
-    pub(crate) fn is_heard(&self, node: &NodeId, now: Mono) -> bool {
-        self.fresh_sights(node, now).any(|sight| matches!(sight, Sight::Alive { .. }))
+    pub(crate) fn is_seen(&self, node: &NodeId, now: Mono) -> bool {
+        self.fresh_observations(node, now).any(|observation| matches!(observation, Observation::Alive { .. }))
     }
 
     /// The reports that are recent enough to count.
@@ -307,13 +312,13 @@ impl Memory {
             .map(|(report, _)| report)
     }
 
-    pub(crate) fn fresh_sights(&self, node: &NodeId, now: Mono) -> impl Iterator<Item = &Sight> {
-        self.fresh_reports(now).filter_map(|report| report.sights.get(node))
+    pub(crate) fn fresh_observations(&self, node: &NodeId, now: Mono) -> impl Iterator<Item = &Observation> {
+        self.fresh_reports(now).filter_map(|report| report.observations.get(node))
     }
 
-    /// True once no copy of this intent's effect can still take effect: it has ended, or its leader has lost the
-    /// right to send, longer ago than `effect_max` of its device class (R5). Even an effect that was seen done, or that
-    /// the device refused, may have a late duplicate on the way.
+    /// Whether no duplicate of this intent's effect can still take effect: more than its device class's `effect_max` has passed since
+    /// it ended, or since its leader lost the right to send (R5). Even an effect that was confirmed, or that the device refused, may
+    /// have a late duplicate in flight.
     pub(crate) fn is_drained(
         &self,
         intent: &Intent,
@@ -340,8 +345,8 @@ impl Memory {
         now.since(sent_until) >= effect_max(&intent.action, policy)
     }
 
-    /// True for a step within the window of the limits. One of an earlier leadership may be much older than this member's knowledge
-    /// of it, so there its stamp counts too.
+    /// Whether a step is within the window of the limits. A step of an earlier leadership may be much older than this member's record
+    /// of it, so its wall-clock stamp is checked too.
     pub(crate) fn is_recent(&self, intent: &Intent, leader: LeaderEpoch, now: Now) -> bool {
         self.age(intent.token, now.mono) < BRAKE_WINDOW
             && (intent.leader == leader || now.wall.since(intent.at) < BRAKE_WINDOW)
@@ -369,7 +374,7 @@ impl Memory {
         self.phases.get(&plan).map_or(Millis(0), |(_, since)| now.since(*since))
     }
 
-    /// The plan is in this phase, perhaps since now.
+    /// Records that the plan is in this phase, and the time if the phase is new.
     pub(crate) fn enter(&mut self, plan: PlanId, phase: Phase, now: Mono) {
         let entered = self.phases.entry(plan).or_insert((phase, now));
         if entered.0 != phase {
@@ -382,7 +387,7 @@ impl Memory {
 pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
     match action {
         Action::Diagnose { .. } | Action::Snapshot { .. } => Millis(0),
-        // A holder ignores an order that a newer one has overtaken, and one that has not heard the newer one is fenced.
+        // A holder ignores a superseded order, and a holder that has not received the newer one is fenced.
         Action::StopService { .. } | Action::StartService { .. } => Millis(0),
         Action::ShutDown { .. }
         | Action::PowerOff { .. }

@@ -1,17 +1,17 @@
 //! The local disk that an instance has left behind in a fenced node, and the order to let it be read. Part of `apply`.
 //!
-//! An offer is the one reason for which the cluster switches a quarantined node on. The node gets no volume and no port, and its
-//! system does not start. It is refused where only power keeps the node from writing (R3).
+//! An offer is the only reason for the cluster to power on a quarantined node. The node gets no volume and no port, and its system does
+//! not start. An offer is refused if only power keeps the node from writing (R3).
 
-use crate::apply::{Story, node_key, wrong_state};
+use crate::apply::{Events, node_key, wrong_state};
 use crate::command::Rejected;
 use crate::plan::Rollback;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, OldDisk, Order};
-use crate::steps::Admitted;
+use crate::steps::OperationPermit;
 use crate::window::second;
 use core::net::IpAddr;
 use std::fmt;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{Action, CopyStage, OFFER_PORT};
 
 impl OldDisk {
@@ -51,7 +51,7 @@ impl ClusterState {
     /// Records the offer, and with it the intent to switch the node on (R1).
     pub(crate) fn offer_disk(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
         to: IpAddr,
         order: Order,
@@ -60,7 +60,7 @@ impl ClusterState {
         let NodeState::Quarantined { .. } = record.state else {
             return Err(wrong_state(record, "quarantined"));
         };
-        self.no_plan_about(node)?;
+        self.check_no_plan(node)?;
         let refusals = [
             (record.old_disk.is_none(), "no protected local disk was left on it"),
             (record.must_stay_off(), "it must stay off, because its isolation is not proven"),
@@ -77,7 +77,7 @@ impl ClusterState {
         let event = format!(
             "{by} asked to power on {node} and let {to} read its old disk (NBD, port {OFFER_PORT}): {reason}"
         );
-        self.begin(story, &Action::PowerOn { node: node.clone() }, Admitted::Node { order, event })?;
+        self.begin(events, &Action::PowerOn { node: node.clone() }, OperationPermit::Node { order, event })?;
         self.node_mut(node)?.old_disk.iter_mut().for_each(|disk| disk.offered_to = Some(to));
         Ok(())
     }

@@ -1,14 +1,14 @@
-//! How the order of a log entry has ended, or how far it is. `--wait` and `/v1/orders/INDEX` report this.
+//! The progress or result of the order in a log entry, as reported by `--wait` and `/v1/orders/INDEX`.
 //!
-//! The state cannot tell it: what it shows may be the work of a later order. So the order is followed through the events after it.
+//! The state alone is not enough, because it may reflect a later order. So the order is tracked through the events that follow it.
 
 use crate::apply::{instance_key, node_key};
 use crate::command::{DrillResult, Event, Pause, Request};
-use crate::service_health::Condition;
+use crate::service_health::ServiceCondition;
 use crate::state::{ClusterState, DrillStage, NodeState};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{Action, Outcome};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct OrderTracker {
 pub enum Goal {
     /// It took effect with its entry.
     Immediate,
-    /// Evacuate, move, drain or restore. `details` tells a repetition from another order.
+    /// Evacuate, move, drain or restore. `details` distinguishes a repeat from a different order.
     Move {
         request: Request,
         details: [Option<Value>; 3],
@@ -82,7 +82,7 @@ fn goal_of(event: &Event) -> Option<Goal> {
         "drill_requested" => Some(Goal::Drill),
         "protection_paused" => Some(match value(event, "pause")? {
             Pause::ShutDown => Goal::Stop,
-            Pause::Starting => Goal::Start { is_held: value::<Condition>(event, "service").is_some() },
+            Pause::Starting => Goal::Start { is_held: value::<ServiceCondition>(event, "service").is_some() },
         }),
         _ => None,
     }
@@ -105,9 +105,11 @@ impl OrderTracker {
             return tracker;
         };
         let switches = events.iter().any(|it| it.code == "step_begun");
-        let service = value::<Condition>(event, "service");
-        let is_done = goal == Goal::Stop && !switches && service != Some(Condition::Stopping)
-            || goal == Goal::Start { is_held: true } && !switches && service == Some(Condition::Running);
+        let service = value::<ServiceCondition>(event, "service");
+        let is_done = goal == Goal::Stop && !switches && service != Some(ServiceCondition::Stopping)
+            || goal == Goal::Start { is_held: true }
+                && !switches
+                && service == Some(ServiceCondition::Running);
         tracker.end = is_done.then_some(OrderStatus::Done);
         tracker.node = event.about.iter().find_map(|it| it.strip_prefix("node/")?.parse().ok());
         (tracker.goal, tracker.instance) = (goal, value(event, "instance"));
@@ -130,7 +132,7 @@ impl OrderTracker {
         self.node.as_ref()
     }
 
-    /// The failover that carries it out, after those that it has replaced.
+    /// The failovers for this order: the replaced ones first, the current one last.
     pub fn failovers(&self) -> &[PlanId] {
         &self.failovers
     }
@@ -188,7 +190,7 @@ impl OrderTracker {
         }
     }
 
-    /// The same for events that are not about its failover.
+    /// Like `end_by_failover`, for events that are not about the order's failover.
     fn end_by(&mut self, event: &Event) -> Option<bool> {
         let (code, is_waiting) = (event.code.as_str(), self.failovers.is_empty());
         let is_here = || value(event, "node") == self.node;
@@ -208,7 +210,7 @@ impl OrderTracker {
                 if value(event, "token") == Some(self.index) =>
             {
                 let (action, outcome): (Action, _) = (value(event, "action")?, value(event, "outcome")?);
-                let is_done = matches!(outcome, Outcome::Done(seen) if action.is_shown_by(&seen));
+                let is_done = matches!(outcome, Outcome::Done(seen) if action.is_confirmed_by(&seen));
                 (!is_done || self.goal != Goal::Start { is_held: true }).then_some(is_done)
             }
             (Goal::Immediate | Goal::Backup | Goal::Power, _) => None,
@@ -246,7 +248,7 @@ impl OrderTracker {
         }
     }
 
-    /// Its name in the list of waiting orders.
+    /// The order's name in the list of pending orders.
     pub fn request(&self) -> Option<Request> {
         match &self.goal {
             Goal::Move { request, .. } => Some(request.clone()),
@@ -262,7 +264,7 @@ impl OrderTracker {
         }
     }
 
-    /// `state`: as of the last event that it was given.
+    /// `state` must be as of the last observed event.
     pub fn status(&self, state: &ClusterState) -> OrderStatus {
         use OrderStatus::{Done, Lost, Running, Waiting};
         if let Some(end) = &self.end {
@@ -294,8 +296,10 @@ impl OrderTracker {
             // A holder that went down with its node reports no stop.
             Goal::Stop if !state.is_open(self.index) => {
                 match instance.and_then(|it| state.service_health(it)).map(|it| it.condition) {
-                    Some(Condition::Stopped) if instance.is_some_and(|it| it.instance.is_held()) => Done,
-                    condition => open(condition.map(|it| it == Condition::Stopping), Running),
+                    Some(ServiceCondition::Stopped) if instance.is_some_and(|it| it.instance.is_held()) => {
+                        Done
+                    }
+                    condition => open(condition.map(|it| it == ServiceCondition::Stopping), Running),
                 }
             }
             // A node that was up before its power-on had ended has not booted, so its holder has no change to report.
@@ -305,7 +309,7 @@ impl OrderTracker {
                     && node
                         .is_some_and(|it| it.verdict == crate::Verdict::Healthy && it.judged <= *ended)
                     && let Some(health) = instance.and_then(|it| state.service_health(it))
-                    && health.condition == Condition::Running =>
+                    && health.condition == ServiceCondition::Running =>
             {
                 Done
             }

@@ -1,10 +1,10 @@
-//! What operators order of nodes, instances and failovers. Part of `apply`: total, deterministic, no clock.
+//! Operators' orders for nodes, instances and failovers. Part of `apply`: total, deterministic, no clock.
 //!
-//! Why it exists: an order is taken or refused at once and says why; what follows from it the leader decides, as of
-//! everything else. What it never does: touch the world, or undo what is past the point of no return (R6).
+//! An order is accepted at once, or rejected with a reason; the leader decides what follows from it. This module never touches devices,
+//! and never undoes anything past the point of no return (R6).
 
-use crate::apply::{Story, enter, instance_key, node_key, not_there, plan_keys, wrong_state};
-use crate::command::{Command, Hand, Rejected, Request};
+use crate::apply::{Events, enter, instance_key, node_key, not_found, plan_keys, wrong_state};
+use crate::command::{Command, PowerAction, Rejected, Request};
 use crate::gates::Trigger;
 use crate::plan::{Phase, Plan, Verdict};
 use crate::state::*;
@@ -12,26 +12,26 @@ use crate::steps::errand::admit_order;
 use crate::waiting::Waiting;
 use serde_json::json;
 use vocabulary::Level;
-use vocabulary::words::*;
+use vocabulary::*;
 
 impl ClusterState {
     pub(crate) fn arm(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         by: &str,
         armed: bool,
         reason: &str,
         until: Option<Wall>,
     ) {
         if armed && self.unverified().is_some() {
-            self.verification = Verification::Done(story.index);
+            self.verification = Verification::Done(events.index);
         }
         // Only a person can verify the state, so no timer arms it.
         let until = until.filter(|_| self.unverified().is_none());
-        let order = Order { until, ..Order::new(by, reason, story.at) };
+        let order = Order { until, ..Order::new(by, reason, events.at) };
         self.armed = Armed { armed, order };
         let word = if armed { "armed" } else { "disarmed" };
-        story.tell(
+        events.push(
             &[],
             word,
             json!({ "by": by, "reason": reason, "until": until }),
@@ -41,12 +41,12 @@ impl ClusterState {
 
     pub(crate) fn cancel(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         by: &str,
         id: PlanId,
         reason: &str,
     ) -> Result<(), Rejected> {
-        let plan = self.plans.get(&id).ok_or_else(|| not_there("failover", &id))?;
+        let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
         match plan.phase {
             Phase::Reserved => {}
             Phase::Stopping | Phase::Fencing | Phase::Moving | Phase::Starting => {
@@ -62,20 +62,25 @@ impl ClusterState {
         for given in moving.into_iter().chain(&self.node(&from)?.fence_order) {
             self.may_end(by, given)?;
         }
-        self.call_off(story, id, format!("{by} cancelled failover {id}: {reason}"))?;
-        // Else the same failover would be begun again at once.
+        self.cancel_plan(events, id, format!("{by} cancelled failover {id}: {reason}"))?;
+        // Otherwise the same failover would begin again at once.
         let record = self.node_mut(&from)?;
         record.withheld = Some(Waiting::CalledOff { by: by.to_owned(), reason: reason.to_owned() });
         Ok(())
     }
 
-    /// Ends a plan of which nothing was done yet, and the orders that led to it.
-    pub(crate) fn call_off(&mut self, story: &mut Story, id: PlanId, text: String) -> Result<(), Rejected> {
-        let at = story.at;
+    /// Cancels a plan that has taken no action yet, and the orders that led to it.
+    pub(crate) fn cancel_plan(
+        &mut self,
+        events: &mut Events,
+        id: PlanId,
+        text: String,
+    ) -> Result<(), Rejected> {
+        let at = events.at;
         let plan = self.plan_mut(id)?;
         enter(plan, Phase::Cancelled, at);
         plan.stuck = None;
-        story.tell(&plan_keys(plan), "failover_cancelled", json!({ "failover": id }), text);
+        events.push(&plan_keys(plan), "failover_cancelled", json!({ "failover": id }), text);
         let decision = plan.decision.clone();
         if let Some(record) = decision.other_node().and_then(|spare| self.nodes.get_mut(spare)) {
             record.state = NodeState::Spare;
@@ -90,21 +95,26 @@ impl ClusterState {
     }
 
     /// An operator's order about one node or instance.
-    pub(crate) fn order(&mut self, story: &mut Story, by: &str, command: &Command) -> Result<(), Rejected> {
-        let at = story.at;
+    pub(crate) fn apply_order(
+        &mut self,
+        events: &mut Events,
+        by: &str,
+        command: &Command,
+    ) -> Result<(), Rejected> {
+        let at = events.at;
         let order = |reason: &String| Order::new(by, reason, at);
         match command {
             Command::Cordon { node, on } => {
                 self.node_mut(node)?.cordoned = *on;
                 let word = if *on { "cordoned" } else { "uncordoned" };
-                story.tell(
+                events.push(
                     &[node_key(node)],
                     word,
                     json!({ "by": by, "node": node }),
                     format!("{by} {word} {node}"),
                 );
                 if !on {
-                    self.withdraw_drain(story, node);
+                    self.withdraw_drain(events, node);
                 }
             }
             Command::Maintain { node, reason, until } => {
@@ -116,23 +126,23 @@ impl ClusterState {
                     }
                     None => ("maintenance_ended", format!("{by} took {node} out of maintenance")),
                 };
-                story.tell(
+                events.push(
                     &[node_key(node)],
                     code,
                     json!({ "by": by, "node": node, "reason": reason, "until": until }),
                     text,
                 );
                 if reason.is_some() {
-                    self.leave_alone(story, node)?;
+                    self.cancel_for_maintenance(events, node)?;
                 }
             }
             Command::Pause { node, pause, reason, until } => {
-                self.pause(story, node, *pause, Order { until: *until, ..order(reason) })?;
+                self.pause(events, node, *pause, Order { until: *until, ..order(reason) })?;
             }
             Command::Evacuate { instance, reason } => {
-                let node = self.await_move(story, instance, Evacuation::new(order(reason)))?;
+                let node = self.queue_move(events, instance, Evacuation::new(order(reason)))?;
                 let about = [instance_key(instance), node_key(&node)];
-                story.tell(
+                events.push(
                     &about,
                     "evacuation_requested",
                     json!({ "by": by, "instance": instance, "node": node, "reason": reason }),
@@ -144,7 +154,7 @@ impl ClusterState {
                 record.cordoned = true;
                 let NodeState::Active { instance } = &record.state else {
                     let text = format!("{by} drained {node}, which has no instance: {reason}");
-                    story.tell(
+                    events.push(
                         &[node_key(node)],
                         "drain_requested",
                         json!({ "by": by, "instance": null, "node": node, "reason": reason }),
@@ -157,22 +167,22 @@ impl ClusterState {
                 let text = format!(
                     "{by} requested a drain of {node} to move {instance} (shutdown timeout {shutdown}): {reason}"
                 );
-                story.tell(
+                events.push(
                     &about,
                     "drain_requested",
                     json!({ "by": by, "instance": instance, "node": node, "reason": reason }),
                     text,
                 );
                 let drain = Evacuation { shutdown: Some(*shutdown), ..Evacuation::new(order(reason)) };
-                self.await_move(story, &instance, drain)?;
+                self.queue_move(events, &instance, drain)?;
             }
             Command::Move { instance, to, reason } => {
-                self.order_move(story, instance, to.as_ref(), order(reason))?;
+                self.order_move(events, instance, to.as_ref(), order(reason))?;
             }
             Command::Fence { node, reason } => {
-                let order = self.awaited(story, order(reason), self.node(node)?.fence_order.as_ref());
+                let order = self.pending_order(events, order(reason), self.node(node)?.fence_order.as_ref());
                 self.node_mut(node)?.fence_order = Some(order);
-                story.tell(
+                events.push(
                     &[node_key(node)],
                     "fence_requested",
                     json!({ "by": by, "node": node, "reason": reason }),
@@ -185,11 +195,11 @@ impl ClusterState {
                         let instance = &it.instance.name;
                         format!("; confirm once its failover has begun (see `hactl explain {instance}`)")
                     });
-                    let wanted = format!("being fenced{}", next.unwrap_or_default());
-                    return Err(wrong_state(self.node(node)?, &wanted));
+                    let expected = format!("being fenced{}", next.unwrap_or_default());
+                    return Err(wrong_state(self.node(node)?, &expected));
                 }
                 self.node_mut(node)?.confirmed_off = Some(order(reason));
-                story.tell(
+                events.push(
                     &[node_key(node)],
                     "confirmed_off",
                     json!({ "by": by, "node": node, "reason": reason }),
@@ -197,7 +207,7 @@ impl ClusterState {
                 );
             }
             Command::Approve { instance, reason } => {
-                let record = self.instances.get(instance).ok_or_else(|| not_there("instance", instance))?;
+                let record = self.instances.get(instance).ok_or_else(|| not_found("instance", instance))?;
                 let (node, is_behind) = (record.node.clone(), self.rollback(record).is_err());
                 let record = self.node_mut(&node)?;
                 match record.verdict {
@@ -207,14 +217,14 @@ impl ClusterState {
                     }
                     _ if record.has_failed_service() => record.approved = Some(order(reason)),
                     Verdict::Failed(_) => record.approved = Some(order(reason)),
-                    Verdict::Unknown | Verdict::Healthy | Verdict::Gray => {
-                        let (found, wanted) =
-                            (format!("judged {}", record.verdict.in_words()), "failed".to_owned());
-                        return Err(Rejected::WrongState { node, found, wanted });
+                    Verdict::Unknown | Verdict::Healthy | Verdict::Degraded => {
+                        let (found, expected) =
+                            (format!("judged {}", record.verdict.prose_name()), "failed".to_owned());
+                        return Err(Rejected::WrongState { node, found, wanted: expected });
                     }
                 }
                 let about = [instance_key(instance), node_key(&node)];
-                story.tell(
+                events.push(
                     &about,
                     "approved",
                     json!({ "by": by, "instance": instance, "node": node, "reason": reason }),
@@ -237,19 +247,21 @@ impl ClusterState {
                 let (plan, proof) = (Some(*plan), Some(proof.clone()));
                 record.state = NodeState::Cleaning { plan, order: order(reason), proof };
                 record.end_offer();
-                story.tell(
+                events.push(
                     &[node_key(node)],
                     "released",
                     json!({ "by": by, "node": node, "reason": reason }),
                     format!("{by} released {node}: {reason}"),
                 );
             }
-            Command::ByHand { node, hand, reason } => self.by_hand(story, node, *hand, order(reason))?,
-            Command::Drill { node, reason } => self.order_drill(story, node, order(reason), None)?,
-            Command::Backup { instance, reason } => self.back_up(story, by, instance, reason)?,
+            Command::ManualPower { node, action, reason } => {
+                self.manual_power(events, node, *action, order(reason))?;
+            }
+            Command::Drill { node, reason } => self.order_drill(events, node, order(reason), None)?,
+            Command::Backup { instance, reason } => self.back_up(events, by, instance, reason)?,
             Command::Note { .. }
-            | Command::Describe(_)
-            | Command::Piece { .. }
+            | Command::ApplyInventory(_)
+            | Command::Chunk { .. }
             | Command::SetPolicy { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }
@@ -263,7 +275,7 @@ impl ClusterState {
             | Command::Start { .. }
             | Command::Rename { .. }
             | Command::Withdraw { .. }
-            | Command::Distrust { .. }
+            | Command::MarkUnverified { .. }
             | Command::Adopt { .. }
             | Command::Access(_)
             | Command::Restore { .. }
@@ -278,20 +290,20 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(crate) fn by_hand(
+    pub(crate) fn manual_power(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
-        hand: Hand,
+        power_action: PowerAction,
         order: Order,
     ) -> Result<(), Rejected> {
-        let action = hand.action(node);
+        let action = power_action.action(node);
         let admitted = admit_order(self, &action, order)?;
-        self.begin(story, &action, admitted)
+        self.begin(events, &action, admitted)
     }
 
-    /// A maintenance holds against a failover of which nothing is done yet, unless an operator has ordered that.
-    fn leave_alone(&mut self, story: &mut Story, node: &NodeId) -> Result<(), Rejected> {
+    /// Cancels the node's failover if it has taken no action yet, unless an operator ordered it.
+    fn cancel_for_maintenance(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
         let is_held_back = |plan: &&Plan| {
             let trigger = self.carried(plan).map(|record| Trigger::of(record, &plan.decision.cause));
             self.level >= Level::SERVICES
@@ -303,17 +315,17 @@ impl ClusterState {
         let Some(id) = self.plan_of_node(node).filter(is_held_back).map(|plan| plan.id) else {
             return Ok(());
         };
-        self.call_off(story, id, format!("failover {id} cancelled: {node} is in maintenance"))
+        self.cancel_plan(events, id, format!("failover {id} cancelled: {node} is in maintenance"))
     }
 
     fn order_move(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         name: &InstanceId,
         to: Option<&NodeId>,
         order: Order,
     ) -> Result<(), Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let node = record.node.clone();
         if let Some(target) =
             to.map(|to| self.node(to)).transpose()?.filter(|it| it.state != NodeState::Spare)
@@ -323,18 +335,19 @@ impl ClusterState {
         let shutdown = self.policies.get(&record.policy).map(|it| it.policy.takeover.shutdown_deadline);
         let Order { by, reason, .. } = &order;
         let target = to.map(|to| format!(" to {to}")).unwrap_or_default();
-        story.tell(
+        events.push(
             &[instance_key(name), node_key(&node)],
             "move_requested",
             json!({ "by": by, "instance": name, "node": node, "to": to, "reason": reason }),
             format!("{by} requested a move of {name} from {node}{target}: {reason}"),
         );
         let destination = Some(to.cloned().map_or(Destination::AnySpare, Destination::Spare));
-        self.await_move(story, name, Evacuation { shutdown, destination, ..Evacuation::new(order) }).map(drop)
+        self.queue_move(events, name, Evacuation { shutdown, destination, ..Evacuation::new(order) })
+            .map(drop)
     }
 
-    /// A drain that waits (for a spare, say) ends with the cordon that came with it.
-    fn withdraw_drain(&mut self, story: &mut Story, node: &NodeId) {
+    /// Withdraws a pending drain (one that waits for a spare, say) when its cordon is lifted.
+    fn withdraw_drain(&mut self, events: &mut Events, node: &NodeId) {
         let carried = self
             .instance_on(node)
             .filter(|record| record.evacuate.as_ref().is_some_and(Evacuation::is_drain));
@@ -346,7 +359,7 @@ impl ClusterState {
             record.evacuate = None;
         }
         let about = [instance_key(&name), node_key(node)];
-        story.tell(
+        events.push(
             &about,
             "order_cancelled",
             json!({ "request": Request::Drain(node.clone()) }),

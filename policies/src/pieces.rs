@@ -1,4 +1,4 @@
-//! Documents too large for one log entry: they are staged piece by piece, and the last piece puts all of them into force.
+//! Documents that are too large for one log entry are staged in chunks. The last chunk applies all of them.
 
 use crate::command::{Documents, Rejected};
 use crate::state::{ClusterState, OBJECTS_MAX};
@@ -18,54 +18,54 @@ impl Documents {
         self.policies.extend(policies);
     }
 
-    /// Splits them into pieces of about `bytes` of JSON each. An object is never split.
-    pub fn into_pieces(self, bytes: usize) -> Vec<Documents> {
-        let mut cutter = Cutter { pieces: vec![], room: 0, bytes };
-        cutter.add(self.providers, |piece| &mut piece.providers);
-        cutter.add(self.nodes, |piece| &mut piece.nodes);
-        cutter.add(self.instances, |piece| &mut piece.instances);
-        cutter.add(self.policies, |piece| &mut piece.policies);
-        cutter.pieces
+    /// Splits the documents into chunks of about `bytes` of JSON each. An object is never split.
+    pub fn into_chunks(self, bytes: usize) -> Vec<Documents> {
+        let mut chunker = Chunker { chunks: vec![], room: 0, bytes };
+        chunker.add(self.providers, |chunk| &mut chunk.providers);
+        chunker.add(self.nodes, |chunk| &mut chunk.nodes);
+        chunker.add(self.instances, |chunk| &mut chunk.instances);
+        chunker.add(self.policies, |chunk| &mut chunk.policies);
+        chunker.chunks
     }
 }
 
-struct Cutter {
-    pieces: Vec<Documents>,
-    /// Bytes left in the last piece.
+struct Chunker {
+    chunks: Vec<Documents>,
+    /// Bytes left in the last chunk.
     room: usize,
     bytes: usize,
 }
 
-impl Cutter {
+impl Chunker {
     fn add<T: Serialize>(&mut self, objects: Vec<T>, list: impl Fn(&mut Documents) -> &mut Vec<T>) {
         for object in objects {
             let size = serde_json::to_vec(&object).map_or(usize::MAX, |json| json.len());
             if size > self.room {
-                self.pieces.push(Documents::default());
+                self.chunks.push(Documents::default());
                 self.room = self.bytes;
             }
             self.room = self.room.saturating_sub(size);
-            if let Some(piece) = self.pieces.last_mut() {
-                list(piece).push(object);
+            if let Some(chunk) = self.chunks.last_mut() {
+                list(chunk).push(object);
             }
         }
     }
 }
 
 impl ClusterState {
-    /// The staged pieces, followed by this one.
+    /// The staged chunks, followed by this one.
     pub(crate) fn staged_with(
         &self,
         after: Option<LogIndex>,
-        piece: (LogIndex, Arc<Documents>),
+        chunk: (LogIndex, Arc<Documents>),
     ) -> Result<Vec<(LogIndex, Arc<Documents>)>, Rejected> {
         let mut staged = if after.is_some() { self.staged.clone() } else { vec![] };
         if staged.last().map(|(index, _)| *index) != after {
             let why = "the leader changed while they were being stored; apply them again".to_owned();
             return Err(Rejected::BadValue { what: "the documents".to_owned(), why });
         }
-        staged.push(piece);
-        let now = staged.iter().map(|(_, piece)| piece.objects().max(1) as u64).sum();
+        staged.push(chunk);
+        let now = staged.iter().map(|(_, chunk)| chunk.objects().max(1) as u64).sum();
         let max = 4 * OBJECTS_MAX as u64;
         if now > max {
             return Err(Rejected::TooMany { what: "objects in one document".to_owned(), now, max });

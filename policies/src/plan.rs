@@ -1,4 +1,4 @@
-//! A failover: what is to be done, what was done, what was proved. Plans never change their choices; they are replaced.
+//! A failover plan: its decision, its steps so far, and its fence proof. A plan never changes its choices; it is replaced instead.
 
 use crate::policy::{After, Policy};
 use crate::waiting::Waiting;
@@ -6,14 +6,14 @@ use crate::window::second;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use vocabulary::plural::counted;
-use vocabulary::words::*;
+use vocabulary::counted;
+use vocabulary::*;
 use vocabulary::{
-    Action, Doubt, Instance, Milestone, Node, Outcome, Power, Provider, Refusal, Seen, SelfDoubt, Sight,
-    SnapshotName, Volume,
+    Abstention, Action, Confirmation, Instance, Milestone, Node, Observation, Outcome, Power, Provider,
+    Refusal, SnapshotName, UnknownReason, Volume,
 };
 
-/// The cluster's belief about a node. What we did about it is [`crate::NodeState`].
+/// The cluster's judgement of a node. The action taken on it is [`crate::NodeState`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -22,16 +22,17 @@ pub enum Verdict {
     Unknown,
     /// Enough members see it alive.
     Healthy,
-    /// Its kernel lives, but its agent is silent or its writes are stale: a slower deadline runs.
-    Gray,
+    /// Its kernel responds, but its agent is silent or its writes are stale. A longer timeout applies.
+    #[serde(rename = "gray")]
+    Degraded,
     /// Dead, for this reason.
     Failed(Cause),
 }
 
 impl Verdict {
     /// For use in a sentence, where `gray` reads "degraded".
-    pub(crate) fn in_words(&self) -> String {
-        if *self == Verdict::Gray { "degraded".to_owned() } else { self.to_string() }
+    pub(crate) fn prose_name(&self) -> String {
+        if *self == Verdict::Degraded { "degraded".to_owned() } else { self.to_string() }
     }
 }
 
@@ -40,7 +41,7 @@ impl fmt::Display for Verdict {
         match self {
             Verdict::Unknown => f.pad("unknown"),
             Verdict::Healthy => f.pad("healthy"),
-            Verdict::Gray => f.pad("gray"),
+            Verdict::Degraded => f.pad("gray"),
             Verdict::Failed(cause) => f.pad(&format!("failed: {cause}")),
         }
     }
@@ -50,13 +51,15 @@ impl fmt::Display for Verdict {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// Silent and mute for enough members.
+    /// Enough members get neither heartbeats nor probe replies.
     Silent,
     /// Its BMC reads power off while it is silent: positive proof, no waiting.
     PowerOff,
-    /// It said farewell.
-    Gasped,
-    GrayTooLong,
+    /// It sent a down report.
+    #[serde(rename = "gasped")]
+    ReportedDown,
+    #[serde(rename = "gray_too_long")]
+    DegradedTooLong,
     /// An operator ordered it.
     Ordered,
     /// It did not start in time when it took over.
@@ -70,8 +73,8 @@ impl fmt::Display for Cause {
         f.write_str(match self {
             Cause::Silent => "silent and unreachable",
             Cause::PowerOff => "silent, and its BMC reports power off",
-            Cause::Gasped => "it reported a kernel panic",
-            Cause::GrayTooLong => "reachable, but degraded for longer than detection.gray_after",
+            Cause::ReportedDown => "it reported a kernel panic",
+            Cause::DegradedTooLong => "reachable, but degraded for longer than detection.gray_after",
             Cause::Ordered => "requested by an operator",
             Cause::DidNotStart => "it did not start in time",
             Cause::ServiceFailed => "its service has failed",
@@ -79,17 +82,18 @@ impl fmt::Display for Cause {
     }
 }
 
-/// What a verdict rests on.
+/// The observations that a verdict is based on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
-    pub members: BTreeMap<MemberId, Sight>,
-    /// Members that did not trust their own eyes.
-    pub doubts: BTreeMap<MemberId, SelfDoubt>,
-    /// What its BMC read, if it answered.
+    pub members: BTreeMap<MemberId, Observation>,
+    /// The members that abstained, with their reasons.
+    #[serde(rename = "doubts")]
+    pub abstentions: BTreeMap<MemberId, Abstention>,
+    /// The power state read from the BMC, if it responded.
     pub power: Option<Power>,
-    /// How many members see it dead, and how many are needed.
+    /// How many members see the node as dead.
     pub dead: u32,
-    /// Needed for the verdict.
+    /// How many members are needed for the verdict.
     pub needed: u32,
 }
 
@@ -99,11 +103,11 @@ impl fmt::Display for Evidence {
             0 => write!(f, "no member reports it down")?,
             dead => write!(f, "reported down by {}, {} required", counted(dead, "member"), self.needed)?,
         }
-        for (member, sight) in &self.members {
-            write!(f, "; {member}: {sight}")?;
+        for (member, observation) in &self.members {
+            write!(f, "; {member}: {observation}")?;
         }
-        for (member, doubt) in &self.doubts {
-            write!(f, "; {member}: {doubt}")?;
+        for (member, reason) in &self.abstentions {
+            write!(f, "; {member}: {reason}")?;
         }
         match self.power {
             Some(Power::On) => write!(f, "; BMC: power on"),
@@ -113,7 +117,7 @@ impl fmt::Display for Evidence {
     }
 }
 
-/// One thing that was checked before a plan was made, in order.
+/// A condition that was checked before a plan was made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gate {
     /// What was checked.
@@ -124,13 +128,13 @@ pub struct Gate {
 /// The choice that a plan carries out, with all that led to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// What moves; `None`: the node is only fenced.
+    /// The instance to move; `None` if the node is only fenced.
     pub instance: Option<InstanceId>,
     pub from: NodeId,
-    /// To where; `None`: the node is only fenced. For a restore in place it is `from`.
+    /// The target node; `None` if the node is only fenced. For a restore in place it is `from`.
     pub spare: Option<NodeId>,
     pub cause: Cause,
-    /// What the verdict rests on.
+    /// The evidence for the verdict.
     pub evidence: Evidence,
     /// The policy and the log index of its version.
     pub policy: (PolicyId, LogIndex),
@@ -142,9 +146,10 @@ pub struct Decision {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown: Option<Millis>,
     /// How the spare is made to run the instance.
-    #[serde(default, skip_serializing_if = "Start::is_power_on")]
-    pub start: Start,
-    /// Set if the instance goes on from an older state. The volumes then do not stop the old node, so its power must be off.
+    #[serde(default, skip_serializing_if = "StartMethod::is_power_on")]
+    pub start: StartMethod,
+    /// Set if the instance restarts from an older state. Revoking the volumes then does not stop the old node, so its power must be
+    /// off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
     /// The instance is stopped: the spare gets everything, but does not start it.
@@ -153,7 +158,7 @@ pub struct Decision {
     /// The [`crate::Order::id`] of the order that it carries out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<LogIndex>,
-    /// That order is by the instance's owner.
+    /// Whether the instance's owner gave that order.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_owner: bool,
     /// The instance should have been running when that order was carried out, and was not.
@@ -185,14 +190,14 @@ impl Decision {
     }
 }
 
-/// The older state that an instance goes on from.
+/// The older state that an instance restarts from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rollback {
-    /// Of all its volumes, as an operator ordered.
+    /// A backup of all its volumes, as an operator ordered.
     Backup(BackupId),
-    /// Of its local disk, whose copy is behind.
-    Disk(Older),
+    /// An older state of its local disk, whose copy is behind.
+    Disk(RecoveryPoint),
 }
 
 impl fmt::Display for Rollback {
@@ -208,8 +213,8 @@ impl fmt::Display for Rollback {
 
 /// A state of a local disk that a spare could start from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Older {
-    /// It has every write that was acknowledged until then.
+pub struct RecoveryPoint {
+    /// The state contains every write that was acknowledged until this time.
     pub as_of: Wall,
     /// `None`: it is on the volume itself.
     pub snapshot: Option<SnapshotName>,
@@ -218,24 +223,24 @@ pub struct Older {
 /// How a spare is made to run an instance; the quickest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Start {
-    /// It runs its own system, and its holder is told.
+pub enum StartMethod {
+    /// The spare runs its own system, and its holder is ordered to start the service.
     Warm,
-    /// It waits hot, and its agent starts the instance's kernel; if that takes too long, as with `PowerCycle`.
+    /// The agent of a hot spare starts the instance's kernel. Falls back to `PowerCycle` on a timeout.
     Kexec,
     /// It is off, and is switched on.
     #[default]
     PowerOn,
-    /// It waits hot, and is switched off and on: nothing else would make it boot the instance.
+    /// A hot spare is powered off and on, because nothing else would make it boot the instance.
     PowerCycle,
     /// Its cloud deploys the instance on it, and switches it on.
     Deploy,
 }
 
-impl Start {
+impl StartMethod {
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
     fn is_power_on(&self) -> bool {
-        *self == Start::PowerOn
+        *self == StartMethod::PowerOn
     }
 }
 
@@ -251,14 +256,14 @@ pub struct Plan {
     /// The epoch that the instance gets with the new placement.
     pub epoch: Epoch,
     pub phase: Phase,
-    /// Set while a human is needed (or the world changes its mind): the exact missing thing.
+    /// Exactly what is missing. Set until an operator acts or the external cause clears.
     pub stuck: Option<String>,
-    /// The committed records of everything that was about to be done, oldest first.
+    /// The intents of all its steps, oldest first.
     pub intents: Vec<Intent>,
     /// Why later steps were allowed.
     pub proof: Option<FenceProof>,
     pub entered: Vec<(Phase, Wall)>,
-    /// How far the spare's holder has come, and when that was recorded. The check may pass after the plan is done.
+    /// The milestones that the spare's holder has reached, and when each was recorded. The check may pass after the plan is done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub milestones: Vec<(Milestone, Wall)>,
     /// The instance's project when the failover began. Only that project may read the console's lines in its diagnosis.
@@ -272,7 +277,7 @@ impl Plan {
         std::iter::once(&self.decision.from).chain(self.decision.other_node())
     }
 
-    /// True if it was begun for the order to move that was accepted as this entry. A repeated order has the first one's id.
+    /// Whether the plan was begun for the move order accepted at this log index. A repeated order has the first one's id.
     pub fn carries_out(&self, order: LogIndex) -> bool {
         let Decision { cause, instance, order: own, .. } = &self.decision;
         self.id.0 > order.0
@@ -300,9 +305,10 @@ impl Plan {
         self.milestones.last().map(|(milestone, _)| *milestone)
     }
 
-    /// True once the spare is known to run, so that its silence means something.
+    /// Whether the spare is known to run, so that silence indicates a failure.
     pub(crate) fn has_live_spare(&self) -> bool {
-        self.phase >= Phase::Moving && (self.decision.start == Start::Warm || !self.milestones.is_empty())
+        self.phase >= Phase::Moving
+            && (self.decision.start == StartMethod::Warm || !self.milestones.is_empty())
     }
 
     /// True while its spare is being switched off to be switched on again.
@@ -317,7 +323,7 @@ impl Plan {
         self.intents.iter().rev().find(|intent| self.restarts(&intent.action))
     }
 
-    /// The first one, from which on the spare is started cold.
+    /// The first command that powers the spare off. From then on, the spare is started cold.
     pub(crate) fn restarted_first(&self) -> Option<&Intent> {
         self.intents.iter().find(|intent| self.restarts(&intent.action))
     }
@@ -334,7 +340,7 @@ impl Plan {
         self.intents.iter().rev().find(|intent| is_off(&intent.action) && intent.is_done())
     }
 
-    /// True if what this action wishes for was seen.
+    /// Whether this action's result was confirmed.
     pub(crate) fn did(&self, action: &Action) -> bool {
         self.intents.iter().any(|intent| intent.action == *action && intent.is_done())
     }
@@ -350,7 +356,7 @@ impl Plan {
     }
 }
 
-/// How far a plan is.
+/// The progress of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -360,7 +366,7 @@ pub enum Phase {
     Stopping,
     /// The old node is being cut off.
     Fencing,
-    /// Proven; volumes, ports and boot source go to the spare.
+    /// The fence is proven; volumes, ports and boot source move to the spare.
     Moving,
     /// The spare starts.
     Starting,
@@ -368,7 +374,7 @@ pub enum Phase {
     Done,
     /// Another plan took over.
     Replaced,
-    /// Called off before anything was done.
+    /// Cancelled before any action was taken.
     Cancelled,
     /// The spare has the instance, but its service did not start.
     Failed,
@@ -434,30 +440,34 @@ pub struct Intent {
 }
 
 impl Intent {
-    /// False once it is final, and for what only reads or is never sent.
+    /// False once the intent is final, and for actions that only read or are never sent.
     pub(crate) fn may_take_effect(&self) -> bool {
         !self.is_final
             && !self.action.is_for_holder()
             && !matches!(self.action, Action::Diagnose { .. } | Action::Snapshot { .. })
     }
 
-    /// True if the wished-for state was seen.
+    /// Whether the intended state was confirmed.
     pub fn is_done(&self) -> bool {
-        matches!(&self.end, Some((Outcome::Done(seen), _)) if self.action.is_shown_by(seen))
+        matches!(&self.end, Some((Outcome::Done(seen), _)) if self.action.is_confirmed_by(seen))
     }
 
-    /// True if it is over and proves nothing ([`Seen::Asked`]).
+    /// True if it is over and proves nothing ([`Confirmation::Asked`]).
     pub fn is_unproven(&self) -> bool {
-        self.is_done() && matches!(self.end, Some((Outcome::Done(Seen::Asked(_)), _)))
+        self.is_done() && matches!(self.end, Some((Outcome::Done(Confirmation::Asked(_)), _)))
     }
 
-    /// What the BMC told of why the node died, a line each.
-    pub fn told(&self) -> &[String] {
+    /// The lines of the BMC's diagnosis of the failure.
+    pub fn diagnosis(&self) -> &[String] {
         match &self.end {
-            Some((Outcome::Done(Seen::Diagnosed(lines)), _)) => lines,
+            Some((Outcome::Done(Confirmation::Diagnosed(lines)), _)) => lines,
             Some((
                 Outcome::Done(
-                    Seen::OffTwice { .. } | Seen::On | Seen::Accepted | Seen::ReadBack(_) | Seen::Asked(_),
+                    Confirmation::OffTwice { .. }
+                    | Confirmation::On
+                    | Confirmation::Accepted
+                    | Confirmation::ReadBack(_)
+                    | Confirmation::Asked(_),
                 )
                 | Outcome::Refused(_)
                 | Outcome::Unknown(_),
@@ -467,22 +477,22 @@ impl Intent {
         }
     }
 
-    /// The refusal or doubt it ended in, as a sentence.
+    /// The error message, if the step was refused or its outcome is unknown.
     pub fn trouble(&self) -> Option<String> {
         match &self.end {
             None => None,
-            Some((Outcome::Done(seen), _)) => (!self.action.is_shown_by(seen))
+            Some((Outcome::Done(seen), _)) => (!self.action.is_confirmed_by(seen))
                 .then(|| format!("the result does not confirm the step: {seen:?}")),
             Some((Outcome::Refused(refusal), _)) => Some(Refusal::to_string(refusal)),
-            Some((Outcome::Unknown(doubt), _)) => Some(Doubt::to_string(doubt)),
+            Some((Outcome::Unknown(reason), _)) => Some(UnknownReason::to_string(reason)),
         }
     }
 }
 
-/// Which of the ways that a policy allows made the proof complete.
+/// The method, of those that a policy allows, that completed the proof.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Accepted {
+pub enum ProofMethod {
     /// Power seen off twice, volumes revoked, ports closed.
     PowerAndIsolation,
     /// Volumes revoked and ports closed; power was tried for this long and not proven.
@@ -492,40 +502,40 @@ pub enum Accepted {
     },
     /// Power seen off twice; the instance has nothing that could be revoked provably.
     PowerAlone,
-    /// An operator vouched that the node is off; volumes revoked, ports closed.
+    /// An operator confirmed that the node is off; volumes revoked, ports closed.
     OperatorAndIsolation { by: String, reason: String },
     /// The node's holder reported that it has nothing of the instance; volumes revoked, ports closed. The node stays on.
     Released,
-    /// Nothing is proven: an operator has aborted the failover. No instance is placed on this.
+    /// Nothing is proven: an operator has aborted the failover. No instance is moved on this proof.
     Aborted { by: String },
 }
 
 /// The record that the old node can touch neither network nor volumes. Only [`prove`] makes one that lets an instance move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceProof {
-    accepted: Accepted,
+    accepted: ProofMethod,
     power: Option<LogIndex>,
     isolation: Vec<LogIndex>,
-    /// Isolations that were asked for and prove nothing.
+    /// Isolations that were requested but cannot be verified.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unproven: Vec<LogIndex>,
-    /// Shared volumes, addresses or a whole instance that only the lack of power keeps from the node.
+    /// Shared volumes, addresses or a whole instance that the node is kept from only by being off.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unrevoked: Vec<String>,
 }
 
 impl FenceProof {
     pub(crate) fn aborted(by: &str) -> FenceProof {
-        let accepted = Accepted::Aborted { by: by.to_owned() };
+        let accepted = ProofMethod::Aborted { by: by.to_owned() };
         FenceProof { accepted, power: None, isolation: vec![], unproven: vec![], unrevoked: vec![] }
     }
     pub fn is_aborted(&self) -> bool {
-        matches!(self.accepted, Accepted::Aborted { .. })
+        matches!(self.accepted, ProofMethod::Aborted { .. })
     }
     pub(crate) fn isolates_nothing(&self) -> bool {
-        self.isolation.is_empty() && !self.holds_only_while_off() && self.accepted != Accepted::Released
+        self.isolation.is_empty() && !self.holds_only_while_off() && self.accepted != ProofMethod::Released
     }
-    /// The node would start the instance again from its own disk.
+    /// Records that the node would start the instance again from its own disk if it had power.
     pub(crate) fn note_nothing_isolated(&mut self, instance: &InstanceId) {
         self.unrevoked.push(format!("running {instance}"));
     }
@@ -538,13 +548,13 @@ impl FenceProof {
             self.unproven.clone_from(&earlier.unproven);
         }
     }
-    /// What made it complete.
-    pub fn accepted(&self) -> &Accepted {
+    /// The method that completed the proof.
+    pub fn accepted(&self) -> &ProofMethod {
         &self.accepted
     }
     /// False if the node may still run with its mounts and addresses, cut off from the rest.
     pub(crate) fn leaves_nothing_held(&self) -> bool {
-        !matches!(self.accepted, Accepted::IsolationAlone { .. } | Accepted::Aborted { .. })
+        !matches!(self.accepted, ProofMethod::IsolationAlone { .. } | ProofMethod::Aborted { .. })
     }
     /// True if the node might reach a volume or network again as soon as it has power.
     pub fn holds_only_while_off(&self) -> bool {
@@ -560,22 +570,22 @@ impl fmt::Display for FenceProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let isolated = counted(self.isolation.len(), "isolation step");
         match &self.accepted {
-            Accepted::PowerAndIsolation => write!(f, "power seen off twice, {isolated} verified"),
-            Accepted::IsolationAlone { tried } => {
+            ProofMethod::PowerAndIsolation => write!(f, "power seen off twice, {isolated} verified"),
+            ProofMethod::IsolationAlone { tried } => {
                 write!(f, "{isolated} verified; power-off unconfirmed after {tried}, accepted by policy")
             }
-            Accepted::PowerAlone if self.holds_only_while_off() => write!(f, "power seen off twice"),
-            Accepted::PowerAlone => write!(f, "power seen off twice; nothing to isolate"),
-            Accepted::OperatorAndIsolation { by, reason } => {
+            ProofMethod::PowerAlone if self.holds_only_while_off() => write!(f, "power seen off twice"),
+            ProofMethod::PowerAlone => write!(f, "power seen off twice; nothing to isolate"),
+            ProofMethod::OperatorAndIsolation { by, reason } => {
                 write!(f, "{by} confirmed that it is off ({reason}), {isolated} verified")
             }
-            Accepted::Aborted { by } => {
+            ProofMethod::Aborted { by } => {
                 write!(f, "nothing is proven, because {by} aborted the failover; it must stay off")
             }
-            Accepted::Released if self.isolation.is_empty() => {
+            ProofMethod::Released if self.isolation.is_empty() => {
                 write!(f, "its holder has released everything")
             }
-            Accepted::Released => write!(f, "its holder has released everything, {isolated} verified"),
+            ProofMethod::Released => write!(f, "its holder has released everything, {isolated} verified"),
         }?;
         if !self.unrevoked.is_empty() {
             write!(f, "; it stays off because nothing else keeps it from {}", self.unrevoked.join(", "))?;
@@ -596,7 +606,8 @@ pub(crate) fn is_shared(providers: &Providers, volume: &Volume) -> bool {
     providers.get(&volume.provider).is_some_and(|provider| provider.kind.shared_volumes().is_some())
 }
 
-/// What no isolation takes from the instance's node: shared volumes, and addresses that lie behind none of its networks' ports.
+/// The resources that isolation cannot revoke from the instance's node: shared volumes, and addresses that are behind none of its
+/// networks' ports.
 pub fn unrevocable(providers: &Providers, instance: &Instance) -> Vec<String> {
     let vlans = || instance.networks.iter().filter_map(|network| network.vlans());
     let is_behind_port = |vlan: Option<u16>| match vlan {
@@ -609,7 +620,7 @@ pub fn unrevocable(providers: &Providers, instance: &Instance) -> Vec<String> {
     volumes.chain(addresses.map(|it| format!("address {}", it.address.ip))).collect()
 }
 
-/// What cuts `node` off from everything that `instance` owns, power aside.
+/// The actions, other than a power-off, that cut `node` off from everything that `instance` owns.
 pub fn isolation(providers: &Providers, node: &Node, instance: Option<&Instance>) -> Vec<Action> {
     let volumes = instance.into_iter().flat_map(Instance::all_volumes);
     let volumes = volumes.filter(|volume| !is_shared(providers, volume)).map(|volume| Action::Revoke {
@@ -627,7 +638,7 @@ pub fn isolation(providers: &Providers, node: &Node, instance: Option<&Instance>
 
 /// Judges whether the outcomes so far prove that the old node is cut off (R2, R3).
 ///
-/// `tried`: how long power has been tried. `vouched`: an operator's word that it is off, and the reason.
+/// `tried` is how long the power-off has been attempted. `vouched` is the operator who confirmed that the node is off, and the reason.
 ///
 /// # Errors
 /// What is missing.
@@ -642,17 +653,17 @@ pub fn prove(
 ) -> Result<FenceProof, Waiting> {
     let done = |action: &Action| plan.intents.iter().rev().find(|i| i.action == *action && i.is_done());
     let power = plan.powered_off().map(|intent| intent.token);
-    let wanted = isolation(providers, node, instance);
-    let missing: Vec<String> = wanted.iter().filter(|a| done(a).is_none()).map(Action::to_string).collect();
+    let required = isolation(providers, node, instance);
+    let missing: Vec<String> = required.iter().filter(|a| done(a).is_none()).map(Action::to_string).collect();
     if !missing.is_empty() {
         return Err(Waiting::IsolationMissing { missing });
     }
-    let ends = || wanted.iter().filter_map(done);
+    let ends = || required.iter().filter_map(done);
     let isolation: Vec<LogIndex> = ends().filter(|i| !i.is_unproven()).map(|i| i.token).collect();
     let unproven: Vec<LogIndex> = ends().filter(|i| i.is_unproven()).map(|i| i.token).collect();
     if plan.is_released() {
         return Ok(FenceProof {
-            accepted: Accepted::Released,
+            accepted: ProofMethod::Released,
             power,
             isolation,
             unproven,
@@ -660,12 +671,12 @@ pub fn prove(
         });
     }
     let unrevoked = instance.map_or(vec![], |instance| unrevocable(providers, instance));
-    // Whoever describes shared volumes or a holder has chosen power as the fence.
-    let isolated = !wanted.is_empty()
+    // Configuring shared volumes or a holder implies power as the fence.
+    let isolated = !required.is_empty()
         || !unrevoked.is_empty()
         || policy.fencing.power_alone
         || instance.is_none_or(Instance::is_held);
-    // Where nothing is isolated, or not all of it provably, no time makes it a proof.
+    // If nothing is isolated, or not all of it verifiably, isolation alone never becomes a proof.
     let is_whole = !isolation.is_empty()
         && unproven.is_empty()
         && unrevoked.is_empty()
@@ -675,12 +686,12 @@ pub fn prove(
         (Some(_), _, _) | (None, Some(_), _) if !isolated => {
             return Err(Waiting::NothingToIsolate { node: node.name.clone() });
         }
-        (Some(_), _, _) if !isolation.is_empty() => Accepted::PowerAndIsolation,
-        (Some(_), _, _) => Accepted::PowerAlone,
+        (Some(_), _, _) if !isolation.is_empty() => ProofMethod::PowerAndIsolation,
+        (Some(_), _, _) => ProofMethod::PowerAlone,
         (None, Some((by, reason)), _) => {
-            Accepted::OperatorAndIsolation { by: by.to_owned(), reason: reason.to_owned() }
+            ProofMethod::OperatorAndIsolation { by: by.to_owned(), reason: reason.to_owned() }
         }
-        (None, None, After::Time(after)) if tried >= after => Accepted::IsolationAlone { tried },
+        (None, None, After::Time(after)) if tried >= after => ProofMethod::IsolationAlone { tried },
         (None, None, After::Time(_) | After::Never) => {
             return Err(Waiting::PowerProofMissing {
                 node: node.name.clone(),

@@ -1,5 +1,5 @@
-//! What to do next: a function of the committed state and the leader's memory. Says why, wherever it does nothing.
-//! Never acts, never remembers: a new leader that calls it goes on where the old one stopped.
+//! Decides what to do next from the committed state and the leader's state, and gives a reason wherever it waits.
+//! It has no side effects and no state of its own, so a new leader continues where the old one stopped.
 
 mod aftermath;
 mod caution;
@@ -12,148 +12,148 @@ mod power_on;
 mod service;
 mod start;
 
-use crate::brake::{Standing, at_a_time};
-use crate::command::{Command, Owner, Step};
-use crate::concession::given_up;
-use crate::gates::{self, Case, Trigger};
-use crate::memory::Memory;
-use crate::placement::{Candidate, Choice, Wish, candidates, choose, choose_named};
+use crate::brake::{FailureCounts, check_concurrency};
+use crate::command::{Command, OperationOwner, Step};
+use crate::concession::format_relaxations;
+use crate::gates::{self, GateInput, Trigger};
+use crate::memory::LeaderState;
+use crate::placement::{Choice, PlacementRequest, SpareCandidate, candidates, choose, choose_named};
 use crate::plan::*;
 use crate::policy::{Acting, After, Mode, Policy};
-use crate::records::Record;
-use crate::sights::Sights;
+use crate::records::Indexed;
+use crate::sights::Observations;
 use crate::state::{ClusterState, Destination, InstanceRecord, NodeRecord, NodeState};
 use crate::steps::contradicts;
-use crate::steps::failover::{GIVE, ISOLATE, POWER_OFF, RESTORE, Row, SHUT_DOWN};
+use crate::steps::failover::{ATTACH, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN, StepRule};
 use crate::waiting::{Subject, Waiting};
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{Action, Check, Effect, Level, Refusal};
 
-/// The pause between tries of a step grows up to this many times `retry_after`. Lower: more entries in the log for a
-/// dead device. Higher: a repaired device is noticed later.
+/// The pause between attempts of a step grows up to this many times `retry_after`. Lower: more log entries for a dead device. Higher: a
+/// repaired device is noticed later.
 const PAUSE_GROWTH_MAX: u64 = 30;
 
-/// The least time that a new leader gives a shutdown that another one asked for: two looks at a BMC. Lower: one that has
-/// just ended is not seen. Higher: the fence of a node that hangs waits longer.
-const LOOK_AGAIN: Millis = Millis(2_000);
+/// Minimum time that a new leader gives a shutdown requested by its predecessor: two BMC reads. Lower: a shutdown that has just
+/// finished is missed. Higher: a hung node is fenced later.
+const SHUTDOWN_RECHECK_MIN: Millis = Millis(2_000);
 
-/// What the planner wants, and why it wants no more.
+/// The result of one planning pass.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wishes {
+pub(crate) struct PlanOutput {
     /// Entries for the log.
     pub(crate) commands: Vec<Command>,
-    /// Committed intents that are not being carried out by this process, each with its time limit.
+    /// Committed intents that this process is not executing yet, each with its time limit.
     pub(crate) effects: Vec<(Effect, Millis)>,
     /// Committed intents that end without being sent.
     pub(crate) refused: Vec<(LogIndex, Refusal)>,
-    /// If the leader is to hand over: who can lead instead.
-    pub(crate) heirs: Vec<MemberId>,
-    /// Why nothing more happens.
+    /// If the leader must hand over: the members that can succeed it.
+    pub(crate) successors: Vec<MemberId>,
+    /// What each subject is waiting for.
     pub(crate) waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
 
-/// Everything that a decision may look at.
-pub(crate) struct Desk<'a> {
+/// The inputs of a planning pass.
+pub(crate) struct PlanContext<'a> {
     pub(crate) state: &'a ClusterState,
-    pub(crate) memory: &'a Memory,
-    pub(crate) sights: &'a Sights,
-    /// Nodes whose committed verdict is out of date: another is being proposed.
+    pub(crate) leader_state: &'a LeaderState,
+    pub(crate) observations: &'a Observations,
+    /// Nodes whose committed verdict is out of date because a new one is being proposed.
     pub(crate) rejudged: BTreeSet<NodeId>,
     pub(crate) leader: LeaderEpoch,
     pub(crate) now: Mono,
     pub(crate) wall: Wall,
-    /// What the brakes count, and the spares, once a decision has asked for them.
-    pub(crate) standing: OnceCell<Standing<'a>>,
-    pub(crate) candidates: OnceCell<Vec<Candidate<'a>>>,
-    /// How many records planning has worked on (`pace.rs`).
+    /// The failure counts for the brakes, and the spares. Both are computed on first use.
+    pub(crate) failure_counts: OnceCell<FailureCounts<'a>>,
+    pub(crate) candidates: OnceCell<Vec<SpareCandidate<'a>>>,
+    /// Number of records processed so far (`pace.rs`).
     pub(crate) work: Cell<usize>,
 }
 
-/// Plans for the whole cluster, by looking at what is restless.
-pub(crate) fn plan(desk: &Desk) -> Wishes {
-    let state = desk.state;
-    let nodes: Vec<&NodeRecord> = state.nodes.restless().collect();
+/// Plans for the whole cluster, visiting only the records that need reconciling.
+pub(crate) fn plan(context: &PlanContext) -> PlanOutput {
+    let state = context.state;
+    let nodes: Vec<&NodeRecord> = state.nodes.to_reconcile().collect();
     let homes = nodes.iter().map(|record| &record.node.name).chain(state.running().flat_map(Plan::nodes));
     let mut instances: Vec<_> = homes.filter_map(|node| state.instances.on(node)).collect();
-    instances.extend(state.instances.restless());
+    instances.extend(state.instances.to_reconcile());
     instances.sort_by_key(|record| &record.instance.name);
     instances.dedup_by_key(|record| &record.instance.name);
-    plan_for(desk, &nodes, &instances)
+    plan_for(context, &nodes, &instances)
 }
 
-/// The same by looking at everything, for the audit.
-pub(crate) fn plan_all(desk: &Desk) -> Wishes {
-    desk.standing.get_or_init(|| desk.standing_among(desk.state.nodes.values()));
-    let state = desk.state;
-    plan_for(desk, &Vec::from_iter(state.nodes.values()), &Vec::from_iter(state.instances.values()))
+/// Like [`plan`], but visits every record. Used by the audit.
+pub(crate) fn plan_all(context: &PlanContext) -> PlanOutput {
+    context.failure_counts.get_or_init(|| context.failure_counts_among(context.state.nodes.values()));
+    let state = context.state;
+    plan_for(context, &Vec::from_iter(state.nodes.values()), &Vec::from_iter(state.instances.values()))
 }
 
-fn plan_for(desk: &Desk, nodes: &[&NodeRecord], instances: &[&InstanceRecord]) -> Wishes {
-    let mut wishes = Wishes::default();
-    desk.worked(nodes.len() + instances.len());
-    if let Some(order) = desk.state.unverified() {
-        return desk.stand_still(order, nodes, instances);
+fn plan_for(context: &PlanContext, nodes: &[&NodeRecord], instances: &[&InstanceRecord]) -> PlanOutput {
+    let mut output = PlanOutput::default();
+    context.add_work(nodes.len() + instances.len());
+    if let Some(order) = context.state.unverified() {
+        return context.plan_unverified(order, nodes, instances);
     }
-    for plan in desk.state.running() {
-        desk.advance(plan, &mut wishes);
+    for plan in context.state.running() {
+        context.advance(plan, &mut output);
     }
     for record in nodes {
-        desk.node(record, &mut wishes);
+        context.plan_node(record, &mut output);
     }
-    desk.claim(&mut wishes);
+    context.claim(&mut output);
     for record in instances {
-        desk.instance(record, &mut wishes);
+        context.plan_instance(record, &mut output);
     }
-    desk.power_on(&mut wishes);
-    desk.drills(nodes, &mut wishes);
-    wishes.begin_before_handing_over();
-    wishes
+    context.power_on(&mut output);
+    context.drills(nodes, &mut output);
+    output.begin_before_handing_over();
+    output
 }
 
-impl Wishes {
-    fn lead(&mut self, leader: LeaderEpoch, step: Step) {
+impl PlanOutput {
+    fn propose(&mut self, leader: LeaderEpoch, step: Step) {
         self.commands.push(Command::Lead { leader, step });
     }
-    fn wait(&mut self, subject: Subject, why: Waiting) {
-        self.note_heirs(&why);
+    fn wait(&mut self, subject: Subject, reason: Waiting) {
+        self.note_successors(&reason);
         let reasons = self.waiting.entry(subject).or_default();
-        match (reasons.last_mut(), why) {
-            // One sentence for all that is under way.
+        match (reasons.last_mut(), reason) {
+            // Merge all in-flight steps into one reason.
             (Some(Waiting::InFlight { steps }), Waiting::InFlight { steps: more }) => steps.extend(more),
-            (_, why) => reasons.push(why),
+            (_, reason) => reasons.push(reason),
         }
     }
 }
 
-impl<'a> Desk<'a> {
-    /// A node: an order to fence it, a release that drains, or the reason why it stays as it is.
-    fn node(&self, record: &NodeRecord, wishes: &mut Wishes) {
+impl<'a> PlanContext<'a> {
+    /// Plans for a node: a fence order, a pending release, or the reason why nothing changes.
+    fn plan_node(&self, record: &NodeRecord, output: &mut PlanOutput) {
         let node = &record.node.name;
         let subject = Subject::Node(node.clone());
         match &record.state {
             NodeState::Quarantined { proof, unclean, .. } => {
-                self.quarantined(record, proof, unclean.as_deref(), wishes);
+                self.quarantined(record, proof, unclean.as_deref(), output);
             }
-            NodeState::Cleaning { .. } => self.clean(record, wishes),
+            NodeState::Cleaning { .. } => self.clean(record, output),
             NodeState::Spare if matches!(record.verdict, Verdict::Failed(_)) => {
-                wishes.wait(subject.clone(), Waiting::NothingToMove);
+                output.wait(subject.clone(), Waiting::NothingToMove);
             }
             NodeState::Spare
             | NodeState::Reserved { .. }
             | NodeState::Active { .. }
             | NodeState::Fencing { .. } => {}
         }
-        self.errands(record, wishes);
+        self.node_operations(record, output);
         let Some(_) = &record.fence_order else { return };
         if let Some(plan) = self.state.plan_of_node(node) {
-            return wishes.wait(subject, Waiting::PlanRunning { plan: plan.id });
+            return output.wait(subject, Waiting::PlanRunning { plan: plan.id });
         }
         let Some((name, policy)) = self.state.policy_of_node(node) else { return };
         let gates = self.pass_gates(Trigger::Operator, None, record, &policy.policy);
         match gates.and_then(|gates| Ok(gates.into_iter().chain(self.may_stop(node)?).collect())) {
-            Err(why) => wishes.wait(subject, why),
+            Err(reason) => output.wait(subject, reason),
             Ok(gates) => {
                 let decision = Decision {
                     instance: None,
@@ -165,28 +165,28 @@ impl<'a> Desk<'a> {
                     gates,
                     runners_up: vec![],
                     shutdown: None,
-                    start: Start::PowerOn,
+                    start: StartMethod::PowerOn,
                     rollback: None,
                     stays_stopped: false,
                     order: None,
                     by_owner: false,
                     was_down: false,
                 };
-                wishes.lead(self.leader, Step::Begin(Box::new(decision)));
+                output.propose(self.leader, Step::Begin(Box::new(decision)));
             }
         }
     }
 
-    /// An instance without a running plan: must it move?
-    fn instance(&self, record: &InstanceRecord, wishes: &mut Wishes) {
+    /// Decides whether an instance without a running plan must move.
+    fn plan_instance(&self, record: &InstanceRecord, output: &mut PlanOutput) {
         let (name, node) = (&record.instance.name, &record.node);
-        self.back_up(record, wishes);
-        self.make_disk_volume(record, wishes);
+        self.back_up(record, output);
+        self.make_disk_volume(record, output);
         if let Some(plan) = self.state.plan_of_instance(name).or_else(|| self.state.plan_of_node(node)) {
-            return wishes.wait(Subject::Instance(name.clone()), Waiting::PlanRunning { plan: plan.id });
+            return output.wait(Subject::Instance(name.clone()), Waiting::PlanRunning { plan: plan.id });
         }
         let Some(from) = self.state.nodes.get(node) else { return };
-        // Below level 3 a pause is a maintenance, and is told as one.
+        // Below level 3, a pause is stored and reported as maintenance.
         let is_fenced = matches!(from.state, NodeState::Quarantined { .. });
         if record.evacuate.is_none() && record.pause.as_ref().is_some_and(|it| !it.is_start() || !is_fenced) {
             return;
@@ -199,21 +199,21 @@ impl<'a> Desk<'a> {
         match self.decide(record, from, cause) {
             Ok(decision)
                 if decision.cause != Cause::Ordered
-                    && let Some(distrust) = self.forgotten_failover(record) =>
+                    && let Some(mark_unverified) = self.forgotten_failover(record) =>
             {
-                wishes.commands.push(distrust);
+                output.commands.push(mark_unverified);
             }
-            Ok(decision) => wishes.lead(self.leader, Step::Begin(Box::new(decision))),
-            Err(why) => {
+            Ok(decision) => output.propose(self.leader, Step::Begin(Box::new(decision))),
+            Err(reason) => {
                 // A refusal is committed once per kind; numbers in it may change without a new entry.
-                let kind = std::mem::discriminant(&why);
-                let step = Step::Withhold { node: node.clone(), why: why.clone() };
+                let kind = std::mem::discriminant(&reason);
+                let step = Step::Withhold { node: node.clone(), why: reason.clone() };
                 if from.withheld.as_ref().map(std::mem::discriminant) != Some(kind)
-                    && step.needs() <= self.state.level
+                    && step.required_level() <= self.state.level
                 {
-                    wishes.lead(self.leader, step);
+                    output.propose(self.leader, step);
                 }
-                wishes.wait(Subject::Instance(name.clone()), why);
+                output.wait(Subject::Instance(name.clone()), reason);
             }
         }
     }
@@ -228,9 +228,9 @@ impl<'a> Desk<'a> {
         let trigger = Trigger::of(record, &cause);
         let mut gates = self.pass_gates(trigger, Some(record), from, &policy.policy)?;
         if !matches!(cause, Cause::Ordered | Cause::DidNotStart)
-            && let Some(why) = self.may_be_starting(record, from)
+            && let Some(reason) = self.may_be_starting(record, from)
         {
-            return Err(why);
+            return Err(reason);
         }
         if !matches!(cause, Cause::Ordered | Cause::DidNotStart) && self.is_returning(&record.node) {
             return Err(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
@@ -241,7 +241,7 @@ impl<'a> Desk<'a> {
             self.can_finish(record, from, shutdown.is_some())?;
         }
         gates.extend(rollback.as_ref().map(|it| Gate { name: "data".to_owned(), found: it.to_string() }));
-        if let Some(epoch) = self.state.expected_epoch(from).filter(|_| cause == Cause::GrayTooLong) {
+        if let Some(epoch) = self.state.expected_epoch(from).filter(|_| cause == Cause::DegradedTooLong) {
             let found = format!(
                 "its holder is silent, so only heartbeats in epoch {epoch} would show that it still runs"
             );
@@ -254,30 +254,30 @@ impl<'a> Desk<'a> {
             gates.push(Gate { name: "instance".to_owned(), found: "down before the order".to_owned() });
         }
         let kexecs = self.state.kexecs(instance, &policy.policy) && !stays_stopped;
-        let wish = Wish { instance, spares: &policy.policy.spares, from, kexecs };
+        let request = PlacementRequest { instance, spares: &policy.policy.spares, from, kexecs };
         // Once the node has failed, any spare is better than none.
         let destination = record.evacuate.as_ref().and_then(|order| order.destination.as_ref());
         let choice = match destination.filter(|_| shutdown.is_some()) {
-            _ if self.state.stays(record) => Ok(Choice::in_place(from)),
-            Some(Destination::Spare(to)) => choose_named(self.state, self.candidates(), &wish, to),
-            Some(Destination::AnySpare) | None => choose(self.state, self.candidates(), &wish),
+            _ if self.state.restores_in_place(record) => Ok(Choice::in_place(from)),
+            Some(Destination::Spare(to)) => choose_named(self.state, self.candidates(), &request, to),
+            Some(Destination::AnySpare) | None => choose(self.state, self.candidates(), &request),
         };
         let Choice { spare, start, gives_up, runners_up, risk } =
             choice.map_err(|missing| Waiting::NoFittingSpare { missing })?;
-        if stays_stopped && start == Start::Deploy {
-            let why = "its cloud would start the instance, which is stopped; start that first".to_owned();
-            return Err(Waiting::NoFittingSpare { missing: vec![(spare, why)] });
+        if stays_stopped && start == StartMethod::Deploy {
+            let reason = "its cloud would start the instance, which is stopped; start that first".to_owned();
+            return Err(Waiting::NoFittingSpare { missing: vec![(spare, reason)] });
         }
         if !gives_up.is_empty() {
-            let found = format!("no spare fits without giving up {}", given_up(&gives_up));
+            let found = format!("no spare fits without giving up {}", format_relaxations(&gives_up));
             gates.push(Gate { name: "wishes".to_owned(), found });
         }
         gates.extend(
             risk.map(|risk| Gate { name: "last resort".to_owned(), found: format!("{spare}: {risk}") }),
         );
-        gates.extend(self.leave(&wish, &cause, &policy.policy.acting, &spare)?);
-        // Last, so that no leader hands over for a failover that cannot begin.
-        // A holder's release stops no member.
+        gates.extend(self.check_acting_mode(&request, &cause, &policy.policy.acting, &spare)?);
+        // Checked last, so that the leader does not hand over for a failover that cannot begin.
+        // A release by the holder stops no member.
         if shutdown.is_none() || !self.state.can_release(record) {
             gates.extend(self.may_stop(&from.node.name)?);
         }
@@ -309,243 +309,266 @@ impl<'a> Desk<'a> {
         from: &NodeRecord,
         policy: &Policy,
     ) -> Result<Vec<Gate>, Waiting> {
-        let (state, standing, brakes) = (self.state, self.standing(), &policy.brakes);
-        gates::pass(&Case { state, standing, trigger, instance, from, brakes, is_forecast: false })
+        let (state, failure_counts, brakes) = (self.state, self.failure_counts(), &policy.brakes);
+        gates::pass(&GateInput {
+            state,
+            counts: failure_counts,
+            trigger,
+            instance,
+            from,
+            brakes,
+            is_forecast: false,
+        })
     }
 
-    fn worked(&self, records: usize) {
+    fn add_work(&self, records: usize) {
         self.work.update(|work| work + records);
     }
 
-    /// Picking the spares out of all nodes costs about as much as planning for a tenth of them.
-    fn searched_for_spares(&self) {
-        self.worked(self.state.nodes.len() / 10);
+    /// Finding the spares among all nodes costs about as much as planning for a tenth of the nodes.
+    fn add_spare_search_work(&self) {
+        self.add_work(self.state.nodes.len() / 10);
     }
 
-    fn standing(&self) -> &Standing<'a> {
-        // Only a restless or silent node can count as failed.
-        self.standing.get_or_init(|| {
-            let silent = self.sights.fallen_silent.iter().filter_map(|node| self.state.nodes.get(node));
-            self.standing_among(
-                self.state.nodes.restless().chain(silent.filter(|record| !record.is_restless())),
+    fn failure_counts(&self) -> &FailureCounts<'a> {
+        // Only a node that needs reconciling or is silent can count as failed.
+        self.failure_counts.get_or_init(|| {
+            let silent = self.observations.fallen_silent.iter().filter_map(|node| self.state.nodes.get(node));
+            self.failure_counts_among(
+                self.state.nodes.to_reconcile().chain(silent.filter(|record| !record.needs_reconcile())),
             )
         })
     }
 
-    fn standing_among(&self, nodes: impl Iterator<Item = &'a NodeRecord>) -> Standing<'a> {
-        let Desk { state, memory, sights, leader, now: mono, wall, .. } = *self;
+    fn failure_counts_among(&self, nodes: impl Iterator<Item = &'a NodeRecord>) -> FailureCounts<'a> {
+        let PlanContext {
+            state, leader_state: memory, observations: sights, leader, now: mono, wall, ..
+        } = *self;
         let is_recent = |intent: &Intent| memory.is_recent(intent, leader, Now { mono, wall });
-        Standing::among(nodes, state, &is_recent, &|node| sights.fell_silent(node))
+        FailureCounts::among(nodes, state, &is_recent, &|node| sights.fell_silent(node))
             .settling(state, memory, mono)
     }
 
-    fn candidates(&self) -> &[Candidate<'a>] {
+    fn candidates(&self) -> &[SpareCandidate<'a>] {
         self.candidates.get_or_init(|| {
-            self.searched_for_spares();
-            let trouble = |check: &Check| self.memory.checks.trouble(check, self.now);
-            candidates(self.state, |node| self.memory.presence(node, self.now), &trouble, self.wall)
+            self.add_spare_search_work();
+            let trouble = |check: &Check| self.leader_state.checks.trouble(check, self.now);
+            candidates(self.state, |node| self.leader_state.presence(node, self.now), &trouble, self.wall)
         })
     }
 
-    /// Whether the policy lets it begin. An order is a leave, and what has begun goes on (R4).
-    fn leave(
+    /// Checks that the acting mode lets the failover begin. Orders and failovers that have already begun (R4) always pass.
+    fn check_acting_mode(
         &self,
-        wish: &Wish,
+        request: &PlacementRequest,
         cause: &Cause,
         acting: &Acting,
         spare: &NodeId,
     ) -> Result<Vec<Gate>, Waiting> {
-        let from = &wish.from.node.name;
+        let from = &request.from.node.name;
         let hour = match cause {
             Cause::Ordered | Cause::DidNotStart => return Ok(vec![]),
-            Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong | Cause::ServiceFailed => {
-                acting.hour(self.wall)
-            }
+            Cause::Silent
+            | Cause::PowerOff
+            | Cause::ReportedDown
+            | Cause::DegradedTooLong
+            | Cause::ServiceFailed => acting.hour(self.wall),
         };
         let gate = |name: &str, found| Gate { name: name.to_owned(), found };
-        let window = hour.told().map(|found| gate("window", found));
+        let window = hour.description().map(|found| gate("window", found));
         let passed = |found| Ok(window.clone().into_iter().chain([gate("approval", found)]).collect());
-        let waits = |why| Err(Waiting::during(why, &hour));
-        // Nobody was asked before the hour began in which one has to be.
-        let failed_for = match wish.from.holder.as_ref().filter(|_| *cause == Cause::ServiceFailed) {
+        let waits = |reason| Err(Waiting::during(reason, &hour));
+        // The approval timeout starts no earlier than the period in which approval is required.
+        let failed_for = match request.from.holder.as_ref().filter(|_| *cause == Cause::ServiceFailed) {
             Some(holder) => self.wall.since(holder.since),
-            None => self.memory.failed_for(from, self.now),
+            None => self.leader_state.failed_for(from, self.now),
         };
-        let asked_for = hour.since().map_or(failed_for, |since| since.min(failed_for));
-        match (acting.mode_in(&hour), &wish.from.approved, acting.unapproved_after) {
+        let approval_wait = hour.since().map_or(failed_for, |since| since.min(failed_for));
+        match (acting.mode_in(&hour), &request.from.approved, acting.unapproved_after) {
             (Mode::Automatic, ..) => Ok(window.into_iter().collect()),
             (Mode::Shadow, ..) => waits(Waiting::Shadow { node: from.clone(), spare: spare.clone() }),
             (Mode::Approval, Some(order), _) => passed(format!("{}: {}", order.by, order.reason)),
-            (Mode::Approval, None, After::Time(after)) if asked_for >= after => {
+            (Mode::Approval, None, After::Time(after)) if approval_wait >= after => {
                 passed(format!("timed out after {after}; the policy proceeds without it"))
             }
             (Mode::Approval, None, unapproved_after) => waits(Waiting::Approval {
-                instance: wish.instance.name.clone(),
+                instance: request.instance.name.clone(),
                 spare: spare.clone(),
                 unapproved_after,
             }),
         }
     }
 
-    /// A running plan: its next steps.
-    fn advance(&self, plan: &Plan, wishes: &mut Wishes) {
+    /// Plans the next steps of a running failover.
+    fn advance(&self, plan: &Plan, output: &mut PlanOutput) {
         let Some(record) = self.state.policies.get(&plan.decision.policy.0) else { return };
-        let (policy, before) = (&record.policy, wishes.commands.len());
+        let (policy, before) = (&record.policy, output.commands.len());
         match plan.phase {
             Phase::Reserved | Phase::Stopping if let Some(action) = self.pending_stop(plan) => {
-                self.stop_service(plan, policy, &action, wishes);
+                self.stop_service(plan, policy, &action, output);
             }
-            Phase::Stopping | Phase::Fencing if plan.is_released() => self.fence(plan, policy, wishes),
+            Phase::Stopping | Phase::Fencing if plan.is_released() => self.fence(plan, policy, output),
             Phase::Reserved | Phase::Stopping | Phase::Fencing
-                if let Err(why) = self.may_stop(&plan.decision.from) =>
+                if let Err(reason) = self.may_stop(&plan.decision.from) =>
             {
-                wishes.wait(Subject::Plan(plan.id), why);
+                output.wait(Subject::Plan(plan.id), reason);
             }
-            Phase::Reserved | Phase::Stopping | Phase::Fencing => match self.stopping(plan, policy) {
-                Some((action, limit)) => self.take_within(plan, policy, &action, limit, wishes),
-                None => self.fence(plan, policy, wishes),
+            Phase::Reserved | Phase::Stopping | Phase::Fencing => match self.pending_shutdown(plan, policy) {
+                Some((action, limit)) => self.run_step_within(plan, policy, &action, limit, output),
+                None => self.fence(plan, policy, output),
             },
-            Phase::Moving | Phase::Starting if let Some(why) = self.second_writer(plan) => {
-                wishes.wait(Subject::Plan(plan.id), why);
+            Phase::Moving | Phase::Starting if let Some(reason) = self.second_writer(plan) => {
+                output.wait(Subject::Plan(plan.id), reason);
             }
-            // Isolation does not back the power reading up here: the node gets its volumes back.
+            // The node gets its volumes back, so there is no isolation to back up the power reading.
             Phase::Moving
-                if plan.decision.is_in_place() && self.memory.is_heard(&plan.decision.from, self.now) =>
+                if plan.decision.is_in_place()
+                    && self.leader_state.is_seen(&plan.decision.from, self.now) =>
             {
-                wishes
+                output
                     .wait(Subject::Plan(plan.id), Waiting::StillRunning { node: plan.decision.from.clone() });
             }
-            Phase::Moving => self.hand_over(plan, policy, wishes),
-            Phase::Starting => self.start(plan, policy, wishes),
+            Phase::Moving => self.hand_over(plan, policy, output),
+            Phase::Starting => self.start(plan, policy, output),
             Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => {}
         }
-        // What moves is not stuck, and the reasons of this moment are about to change.
-        if wishes.commands.len() == before {
-            self.stick(plan, policy, wishes);
+        // A plan that makes progress is not stuck, and its reasons are about to change.
+        if output.commands.len() == before {
+            self.update_stuck(plan, policy, output);
         }
     }
 
-    /// The polite part of a drain and the time that is left for it, while it is not over.
-    fn stopping(&self, plan: &Plan, policy: &Policy) -> Option<(Action, Millis)> {
+    /// The clean shutdown of a drain and its remaining time, unless it has ended.
+    fn pending_shutdown(&self, plan: &Plan, policy: &Policy) -> Option<(Action, Millis)> {
         let action = SHUT_DOWN.ready(self.state, plan).pop().filter(|action| !plan.ended(action))?;
-        let asked = plan.intents.iter().find(|intent| intent.action == action);
-        let used = asked.map_or(Millis(0), |asked| self.memory.age(asked.token, self.now));
+        let requested = plan.intents.iter().find(|intent| intent.action == action);
+        let used = requested.map_or(Millis(0), |requested| self.leader_state.age(requested.token, self.now));
         let left = (SHUT_DOWN.limit)(plan, policy).0.saturating_sub(used.0);
-        // A new leader looks again, however little time is left.
-        Some((action, Millis(left).max(LOOK_AGAIN)))
+        // A new leader checks again, however little time is left.
+        Some((action, Millis(left).max(SHUTDOWN_RECHECK_MIN)))
     }
 
-    /// Cuts the old node off: power, volumes and ports in parallel; places the instance when it is proven.
-    fn fence(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
+    /// Fences the old node: power, volumes and ports in parallel. Places the instance once the fence is proven.
+    fn fence(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
         let Some(from) = self.state.nodes.get(&plan.decision.from) else { return };
         // A drain becomes a fence only now.
         let is_over = plan.is_released() && ISOLATE.ready(self.state, plan).is_empty();
         if plan.phase == Phase::Stopping
             && !is_over
-            && let Err(why) = at_a_time(self.state.fences_in_flight(), &policy.brakes)
+            && let Err(reason) = check_concurrency(self.state.fences_in_flight(), &policy.brakes)
         {
-            return wishes.wait(Subject::Plan(plan.id), why);
+            return output.wait(Subject::Plan(plan.id), reason);
         }
         let instance = self.state.carried(plan).map(|record| &*record.instance);
-        let power_waits = self.before_power(plan, policy, wishes);
-        if let Some(action) = POWER_OFF.in_turn(self.state, plan).filter(|_| !power_waits) {
-            self.take(plan, policy, &action, wishes);
+        let power_waits = self.before_power(plan, policy, output);
+        if let Some(action) = POWER_OFF.current_alternative(self.state, plan).filter(|_| !power_waits) {
+            self.run_step(plan, policy, &action, output);
         }
         for action in ISOLATE.ready(self.state, plan) {
-            self.take(plan, policy, &action, wishes);
+            self.run_step(plan, policy, &action, output);
         }
-        // Time in which power could not be tried yet, for older commands had to drain, does not count.
+        // Time spent waiting for older commands to drain before the first power-off does not count.
         let is_power = |intent: &&Intent| matches!(intent.action, Action::PowerOff { .. });
         let has_power = !from.node.fencing.is_empty();
         let first = plan.intents.iter().find(|intent| !has_power || is_power(intent));
-        let tried = first.map_or(Millis(0), |first| self.memory.age(first.token, self.now));
-        let vouched = from.confirmed_off.as_ref().map(|order| (order.by.as_str(), order.reason.as_str()));
-        match prove(&self.state.providers, plan, &from.node, instance, policy, tried, vouched) {
-            Ok(_) => wishes.lead(self.leader, Step::Place { plan: plan.id, tried }),
-            Err(why) => {
+        let tried = first.map_or(Millis(0), |first| self.leader_state.age(first.token, self.now));
+        let confirmation =
+            from.confirmed_off.as_ref().map(|order| (order.by.as_str(), order.reason.as_str()));
+        match prove(&self.state.providers, plan, &from.node, instance, policy, tried, confirmation) {
+            Ok(_) => output.propose(self.leader, Step::Place { plan: plan.id, tried }),
+            Err(reason) => {
                 let unproven = plan.intents.iter().filter(|intent| intent.is_unproven());
                 let steps: Vec<String> = unproven.map(|intent| intent.action.to_string()).collect();
                 if !steps.is_empty() && plan.powered_off().is_none() {
-                    wishes.wait(Subject::Plan(plan.id), Waiting::IsolationUnproven { steps });
+                    output.wait(Subject::Plan(plan.id), Waiting::IsolationUnproven { steps });
                 }
-                wishes.wait(Subject::Plan(plan.id), why);
+                output.wait(Subject::Plan(plan.id), reason);
             }
         }
     }
 
-    /// Gives the spare everything, then starts it.
-    fn hand_over(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
+    /// Gives the spare the instance's resources, then starts it.
+    fn hand_over(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
         let restores = RESTORE.ready(self.state, plan);
-        let actions = GIVE.ready(self.state, plan);
+        let actions = ATTACH.ready(self.state, plan);
         for action in restores.iter().chain(&actions) {
-            if !self.snapshot(plan, policy, action, wishes) {
-                self.take(plan, policy, action, wishes);
+            if !self.snapshot(plan, policy, action, output) {
+                self.run_step(plan, policy, action, output);
             }
         }
-        // The time that a restore takes is not the spare's fault.
+        // The time spent on a restore does not count against the spare.
         let deadline = policy.takeover.start_deadline;
         let is_recent =
-            |it: &Intent| it.end.is_none() || self.memory.ended_within(it.token, deadline, self.now);
+            |it: &Intent| it.end.is_none() || self.leader_state.ended_within(it.token, deadline, self.now);
         if restores.iter().chain(&actions).all(|action| plan.did(action)) {
-            self.start(plan, policy, wishes);
-        } else if self.memory.in_phase(plan.id, self.now) >= deadline
+            self.start(plan, policy, output);
+        } else if self.leader_state.in_phase(plan.id, self.now) >= deadline
             && !plan.intents.iter().any(|intent| restores.contains(&intent.action) && is_recent(intent))
         {
-            self.give_up(plan, wishes);
+            self.give_up(plan, output);
         }
     }
 
     /// R4: a spare that does not come up is fenced like any failed node, and the next one is taken.
-    fn give_up(&self, plan: &Plan, wishes: &mut Wishes) {
+    fn give_up(&self, plan: &Plan, output: &mut PlanOutput) {
         let instance = plan.decision.instance.as_ref().and_then(|name| self.state.instances.get(name));
         let spare = plan.decision.spare.as_ref().and_then(|name| self.state.nodes.get(name));
         let (Some(record), Some(spare)) = (instance, spare) else { return };
         match self.decide(record, spare, Cause::DidNotStart) {
-            Err(why) => wishes.wait(Subject::Plan(plan.id), why),
+            Err(reason) => output.wait(Subject::Plan(plan.id), reason),
             Ok(decision) => {
                 let decision = Box::new(decision);
-                wishes.lead(self.leader, Step::Replace { plan: plan.id, decision });
+                output.propose(self.leader, Step::Replace { plan: plan.id, decision });
             }
         }
     }
 
-    /// One action of a plan: record the intent, carry it out, or say why not.
-    fn take(&self, plan: &Plan, policy: &Policy, action: &Action, wishes: &mut Wishes) {
-        if let Some(row) = Row::of(plan, action) {
-            self.take_within(plan, policy, action, (row.limit)(plan, policy), wishes);
+    /// Advances one action of a plan: records the intent, executes it, or reports why it waits.
+    fn run_step(&self, plan: &Plan, policy: &Policy, action: &Action, output: &mut PlanOutput) {
+        if let Some(row) = StepRule::of(plan, action) {
+            self.run_step_within(plan, policy, action, (row.limit)(plan, policy), output);
         }
     }
 
-    fn operate(&self, owner: Owner, action: &Action, wishes: &mut Wishes) {
-        wishes.lead(self.leader, self.state.spelled(owner, action.clone()));
+    fn propose_operation(&self, owner: OperationOwner, action: &Action, output: &mut PlanOutput) {
+        output.propose(self.leader, self.state.operation_step(owner, action.clone()));
     }
 
-    fn take_within(&self, plan: &Plan, policy: &Policy, action: &Action, limit: Millis, wishes: &mut Wishes) {
+    fn run_step_within(
+        &self,
+        plan: &Plan,
+        policy: &Policy,
+        action: &Action,
+        limit: Millis,
+        output: &mut PlanOutput,
+    ) {
         let subject = Subject::Plan(plan.id);
         let step = action.to_string();
         let last = plan.intents.iter().rev().find(|intent| intent.action == *action);
         match last {
             Some(intent) if intent.is_done() => {}
             Some(intent) if intent.end.is_none() => {
-                if !self.memory.in_flight.contains_key(&intent.token) {
+                if !self.leader_state.in_flight.contains_key(&intent.token) {
                     let effect = Effect { token: intent.token, plan: Some(plan.id), action: action.clone() };
-                    wishes.effects.push((effect, limit));
+                    output.effects.push((effect, limit));
                 }
-                wishes.wait(subject, Waiting::InFlight { steps: vec![step] });
+                output.wait(subject, Waiting::InFlight { steps: vec![step] });
             }
-            Some(intent) if self.memory.ended_ago(intent.token, self.now) < pause(plan, action, policy) => {
+            Some(intent)
+                if self.leader_state.ended_ago(intent.token, self.now) < pause(plan, action, policy) =>
+            {
                 let last = intent.trouble().unwrap_or_default();
-                wishes.wait(subject, Waiting::Retrying { step, last });
+                output.wait(subject, Waiting::Retrying { step, last });
             }
             Some(_) | None => match self.contradiction(plan, action) {
-                Some(older) => wishes.wait(subject, older),
-                None => self.operate(Owner::Failover(plan.id), action, wishes),
+                Some(older) => output.wait(subject, older),
+                None => self.propose_operation(OperationOwner::Failover(plan.id), action, output),
             },
         }
     }
 
-    /// R5, drain: a step waits for every older command of another plan that could still undo it, and for what this plan itself
-    /// has cut its spare off by.
+    /// R5, drain: a step waits for every older command of another plan that could still undo it, and for this plan's own commands that
+    /// cut off its spare.
     fn contradiction(&self, plan: &Plan, action: &Action) -> Option<Waiting> {
         let target = action.node();
         let planned = self.undrained(|other, intent| {
@@ -553,30 +576,35 @@ impl<'a> Desk<'a> {
             (other.id != plan.id || plan.restarts(&intent.action) || plan.decision.is_in_place())
                 && contradicts(action, &intent.action, same_instance)
         });
-        let errand =
-            |record| self.undrained_errand(record, |intent| contradicts(action, &intent.action, false));
-        planned.or_else(|| self.state.nodes.get(target).and_then(errand))
+        let operation =
+            |record| self.undrained_operation(record, |intent| contradicts(action, &intent.action, false));
+        planned.or_else(|| self.state.nodes.get(target).and_then(operation))
     }
 
-    /// The first errand of this kind that may still take effect on the node.
-    fn undrained_errand(&self, record: &NodeRecord, concerns: impl Fn(&Intent) -> bool) -> Option<Waiting> {
+    /// The first matching node operation that may still take effect.
+    fn undrained_operation(
+        &self,
+        record: &NodeRecord,
+        concerns: impl Fn(&Intent) -> bool,
+    ) -> Option<Waiting> {
         let (_, policy) = self.state.policy_of_node(&record.node.name)?;
-        let mut intents = record.ordered().filter(|intent| concerns(intent));
+        let mut intents = record.operation_intents().filter(|intent| concerns(intent));
         let is_drained = |intent: &&Intent| {
-            intent.end.is_some() && self.memory.is_drained(intent, self.leader, &policy.policy, self.now)
+            intent.end.is_some()
+                && self.leader_state.is_drained(intent, self.leader, &policy.policy, self.now)
         };
         let older = intents.find(|intent| !is_drained(intent))?;
         Some(Waiting::Draining { older: older.action.to_string(), token: older.token })
     }
 
-    /// The first intent of this kind that may still take effect.
+    /// The first matching intent of any plan that may still take effect.
     fn undrained(&self, concerns: impl Fn(&Plan, &Intent) -> bool) -> Option<Waiting> {
         for plan in self.state.plans.values() {
             let Some(record) = self.state.policy_even_if_deleted(&plan.decision.policy.0) else { continue };
             for intent in plan.intents.iter().filter(|intent| concerns(plan, intent)) {
                 let open = intent.end.is_none()
-                    && Row::of(plan, &intent.action).is_some_and(|row| row.phase == plan.phase);
-                if open || !self.memory.is_drained(intent, self.leader, &record.policy, self.now) {
+                    && StepRule::of(plan, &intent.action).is_some_and(|row| row.phase == plan.phase);
+                if open || !self.leader_state.is_drained(intent, self.leader, &record.policy, self.now) {
                     return Some(Waiting::Draining { older: intent.action.to_string(), token: intent.token });
                 }
             }
@@ -584,8 +612,8 @@ impl<'a> Desk<'a> {
         None
     }
 
-    /// Makes a plan's trouble visible once its phase takes longer than it should, and takes that back.
-    fn stick(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
+    /// Marks a plan as stuck once its phase is overdue, and clears the mark again.
+    fn update_stuck(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
         let limit = match plan.phase {
             Phase::Reserved | Phase::Fencing => policy.fencing.level_deadline,
             Phase::Stopping => plan.decision.shutdown.unwrap_or_default(),
@@ -593,10 +621,10 @@ impl<'a> Desk<'a> {
             Phase::Starting => policy.takeover.start_deadline,
             Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => return,
         };
-        let reasons = wishes.waiting.get(&Subject::Plan(plan.id)).map_or(&[][..], Vec::as_slice);
-        let needs_nobody = |why: &Waiting| {
+        let reasons = output.waiting.get(&Subject::Plan(plan.id)).map_or(&[][..], Vec::as_slice);
+        let resolves_itself = |reason: &Waiting| {
             matches!(
-                why,
+                reason,
                 Waiting::InFlight { .. }
                     | Waiting::FirstHeartbeat { .. }
                     | Waiting::StartsCold { .. }
@@ -606,43 +634,48 @@ impl<'a> Desk<'a> {
                     | Waiting::HandsOver { .. }
             )
         };
-        // What drains or dumps, or is under way for the first time, goes on by itself.
+        // Draining, a crash dump and a first attempt all finish without help.
         let fresh = plan.intents.iter().all(|intent| intent.trouble().is_none());
-        let goes_on = reasons.iter().any(|why| {
-            matches!(why, Waiting::Draining { .. } | Waiting::CrashDump { .. })
-                || fresh && matches!(why, Waiting::InFlight { .. })
+        let goes_on = reasons.iter().any(|reason| {
+            matches!(reason, Waiting::Draining { .. } | Waiting::CrashDump { .. })
+                || fresh && matches!(reason, Waiting::InFlight { .. })
         });
-        let why = reasons.iter().rev().find(|why| !goes_on && !needs_nobody(why)).map(Waiting::to_string);
-        let overdue = self.memory.in_phase(plan.id, self.now) >= limit;
-        match (overdue, &plan.stuck, why) {
-            (true, stuck, Some(why)) if stuck.as_ref() != Some(&why) => {
-                wishes.lead(self.leader, Step::Stick { plan: plan.id, why: Some(why) });
+        let reason =
+            reasons.iter().rev().find(|reason| !goes_on && !resolves_itself(reason)).map(Waiting::to_string);
+        let overdue = self.leader_state.in_phase(plan.id, self.now) >= limit;
+        match (overdue, &plan.stuck, reason) {
+            (true, stuck, Some(reason)) if stuck.as_ref() != Some(&reason) => {
+                output.propose(self.leader, Step::MarkStuck { plan: plan.id, why: Some(reason) });
             }
-            (false, Some(_), _) => wishes.lead(self.leader, Step::Stick { plan: plan.id, why: None }),
+            (false, Some(_), _) => output.propose(self.leader, Step::MarkStuck { plan: plan.id, why: None }),
             (_, _, _) => {}
         }
     }
 }
 
-/// The pause before the next try of a step: longer after each, for a device that is dead for days must not fill the log.
+/// The pause before the next attempt of a step. It grows so that a device that is dead for days does not fill the log.
 fn pause(plan: &Plan, action: &Action, policy: &Policy) -> Millis {
     let tries = plan.intents.iter().filter(|intent| intent.action == *action).count() as u64;
-    grown(policy.fencing.retry_after, tries)
+    backoff(policy.fencing.retry_after, tries)
 }
 
-fn grown(pause: Millis, tries: u64) -> Millis {
+fn backoff(pause: Millis, tries: u64) -> Millis {
     Millis(pause.0.saturating_mul(tries.min(PAUSE_GROWTH_MAX)))
 }
 
-/// How long the old node has to stop cleanly, if the move is planned and there is any hope that it listens.
+/// How long the old node has to stop cleanly, if the move is planned and the node may still respond.
 fn shutdown(record: &InstanceRecord, from: &NodeRecord, cause: &Cause, policy: &Policy) -> Option<Millis> {
     let limit = match cause {
         Cause::Ordered => record.evacuate.as_ref()?.shutdown,
         Cause::ServiceFailed => Some(policy.takeover.shutdown_deadline),
-        Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong | Cause::DidNotStart => None,
+        Cause::Silent
+        | Cause::PowerOff
+        | Cause::ReportedDown
+        | Cause::DegradedTooLong
+        | Cause::DidNotStart => None,
     };
-    let listens = match (&from.state, &from.verdict) {
-        (NodeState::Active { .. }, Verdict::Unknown | Verdict::Healthy | Verdict::Gray) => true,
+    let may_respond = match (&from.state, &from.verdict) {
+        (NodeState::Active { .. }, Verdict::Unknown | Verdict::Healthy | Verdict::Degraded) => true,
         (NodeState::Active { .. }, Verdict::Failed(_)) => false,
         (
             NodeState::Spare
@@ -653,7 +686,7 @@ fn shutdown(record: &InstanceRecord, from: &NodeRecord, cause: &Cause, policy: &
             _,
         ) => false,
     };
-    limit.filter(|_| listens)
+    limit.filter(|_| may_respond)
 }
 
 /// Why an instance must leave its node, if it must.
@@ -662,9 +695,9 @@ fn must_move(record: &InstanceRecord, from: &NodeRecord) -> Option<Cause> {
         return Some(Cause::Ordered);
     }
     match (&from.state, &from.verdict) {
-        // An order to fence the node went before; the instance follows whatever the verdict has become.
+        // The node was fenced by an order, so the instance moves whatever the verdict is now.
         (NodeState::Quarantined { .. }, _) => Some(Cause::Ordered),
         (_, Verdict::Failed(cause)) => Some(cause.clone()),
-        (_, Verdict::Unknown | Verdict::Healthy | Verdict::Gray) => None,
+        (_, Verdict::Unknown | Verdict::Healthy | Verdict::Degraded) => None,
     }
 }

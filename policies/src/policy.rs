@@ -1,40 +1,40 @@
-//! Policy documents: what to protect and how carefully. Data, and one place that checks how the numbers relate.
+//! Policy documents: what to protect and how cautiously. Plain data, and the validation of how the values relate.
 
 use crate::applies::Applies;
-use crate::concession::Concession;
+use crate::concession::Relaxation;
 use crate::keys;
-use crate::window::{Hour, Window};
+use crate::window::{Window, WindowPosition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{HEARTBEAT_INTERVAL, HEARTBEAT_PATHS_MAX, MacRule, Supervision};
 
 /// How carefully an instance is protected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
-    /// Which instances it protects although they do not name it.
+    /// Selects instances that do not name a policy.
     #[serde(default, skip_serializing_if = "Applies::is_empty")]
     pub applies: Applies,
     /// When a node counts as failed.
     pub detection: Detection,
-    /// What proves that it can touch nothing.
+    /// What proves that a node is fenced.
     pub fencing: Fencing,
     /// How the spare takes over.
     pub takeover: Takeover,
     /// When not to act.
     pub brakes: Brakes,
-    /// Which spares will do.
+    /// Which spares are eligible.
     #[serde(default)]
     pub spares: Spares,
-    /// Whether to act without being asked.
+    /// Whether failovers begin without approval.
     #[serde(default)]
     pub acting: Acting,
-    /// What operators may order to be kept of volumes.
+    /// Limits and schedule of volume backups.
     #[serde(default, skip_serializing_if = "Backups::is_default")]
     pub backups: Backups,
-    /// Whether local disks come back on the spare.
+    /// Whether local disks are mirrored for the spare.
     #[serde(default, skip_serializing_if = "LocalDisks::is_unset")]
     pub disks: LocalDisks,
     /// What happens when a service fails on a healthy node, and after a power cut.
@@ -46,45 +46,45 @@ pub struct Policy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Detection {
-    /// Silence after which a member suspects a node. Lower: stalls and bursts of loss look like death; measured
-    /// 0.5 false fences a node-year at 500 ms, 0 in 60 node-years at 2 s. Higher: longer outages.
+    /// Silence after which a member suspects a node. Lower: stalls and bursts of packet loss look like failures; measured: 0.5 false
+    /// fences per node-year at 500 ms, 0 in 60 node-years at 2 s. Higher: longer outages.
     pub suspect_after: Millis,
-    /// Time between two questions to a node without an agent, and how long an answer may take; absent: a third of
-    /// `suspect_after`. Lower: more load, and slow answers are lost. Higher: one lost answer is most of the silence.
+    /// Interval and timeout of the probes of a node without an agent; absent: a third of `suspect_after`. Lower: more load, and slow
+    /// replies are lost. Higher: one lost reply uses up most of `suspect_after`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe_interval: Option<Millis>,
-    /// How often a suspect's kernel is asked before it counts as mute.
+    /// Number of probes sent to a suspected node before it counts as unresponsive.
     pub reprobe_count: u32,
-    /// Time between these questions.
+    /// Time between these probes.
     pub reprobe_interval: Millis,
-    /// How long a node may be silent while its kernel still answers (gray) before it counts as failed.
+    /// How long a node may be silent but reply to probes (degraded) before it counts as failed.
     pub gray_after: Millis,
-    /// Age of the last acknowledged disk write from which on a node that still beats is gray.
+    /// Age of the last acknowledged disk write at which a node that still sends heartbeats is degraded.
     pub write_stale_after: Millis,
     /// Members that must see the node dead; absent: a majority of the voters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members_min: Option<u32>,
-    /// Different failure domains that these members must stand in.
+    /// Number of distinct failure domains that these members must be in.
     pub domains_min: u32,
-    /// Heartbeat paths on which a node must be heard, as far as it has shown so many; on fewer it is gray. Absent: one.
-    /// Higher: a node with a cut cable, which its clients or its storage may be behind, is replaced after `gray_after`.
+    /// Number of paths on which heartbeats must arrive, capped at those the node has used; with fewer it is degraded. Absent: one.
+    /// Higher: a node with a cut cable, which may serve its clients or storage, is replaced after `gray_after`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paths_min: Option<u8>,
 }
 
-/// Questions to a node without an agent within one `suspect_after`: one may be lost without the node falling silent.
+/// Probes of a node without an agent per `suspect_after`, so that one may be lost without the node falling silent.
 const PROBES_PER_DEADLINE: u64 = 3;
-/// The least of them: with fewer, one lost answer is a silence.
+/// The minimum: with fewer, one lost reply makes the node silent.
 const PROBES_PER_DEADLINE_MIN: u64 = 2;
 
 impl Detection {
-    /// Time between two questions to a node without an agent.
+    /// Time between two probes of a node without an agent.
     pub fn probe_pause(&self) -> Millis {
         self.probe_interval.unwrap_or(Millis((self.suspect_after.0 / PROBES_PER_DEADLINE).max(1)))
     }
 }
 
-/// What proves that a node can touch nothing.
+/// What proves that a node is fenced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fencing {
@@ -93,13 +93,12 @@ pub struct Fencing {
     pub isolation_alone: After,
     /// Accept power proof alone where the instance has neither volumes nor networks to revoke.
     pub power_alone: bool,
-    /// How long the BMC is asked why the node died, before its power is touched (volumes and ports are cut off meanwhile);
-    /// 0ms: not at all. Lower: slow BMCs tell nothing. Higher: a failover from a node whose BMC hangs takes longer.
+    /// Time for reading the cause of the failure from the BMC before the power-off (volumes and ports are cut off meanwhile); 0ms:
+    /// skipped. Lower: slow BMCs give no diagnosis. Higher: a hung BMC delays the failover longer.
     #[serde(default)]
     pub diagnose_max: Millis,
-    /// How long the kernel of a node that fell silent has to write its crash dump after it was interrupted (NMI), before its
-    /// power is cut (volumes and ports are cut off meanwhile); 0ms: it is not interrupted. Lower: the dump is cut short.
-    /// Higher: each such failover takes as much longer.
+    /// Time for a silent node to write its crash dump between the NMI and the power-off (volumes and ports are cut off meanwhile); 0ms:
+    /// no NMI. Lower: the dump is truncated. Higher: each such failover takes that much longer.
     #[serde(default)]
     pub crash_dump_max: Millis,
     /// How long one fencing level is given before the next is tried.
@@ -119,22 +118,21 @@ pub struct Fencing {
 pub struct Takeover {
     /// Limit for one effect.
     pub step_deadline: Millis,
-    /// How long the spare waits for a snapshot of each volume before it gets it; 0ms: none is made. The failover goes on
-    /// however that ends. Lower: slow storage keeps nothing. Higher: a failover with storage that hangs takes longer.
+    /// How long the spare waits for each volume's snapshot; 0ms: no snapshots. The failover continues whatever the outcome. Lower: slow
+    /// storage makes no snapshot. Higher: hung storage delays the failover longer.
     #[serde(default)]
     pub snapshot_max: Millis,
-    /// How many snapshots of ours a volume has at most; the device deletes older ones as it makes a new one, and touches nobody
-    /// else's. Lower: a failover soon after another leaves nothing from before the first. Higher: they fill the storage.
-    #[serde(default = "two")]
+    /// Maximum number of failover snapshots per volume. The device deletes older ones when it makes a new one, and leaves other
+    /// snapshots alone. Lower: back-to-back failovers lose the state from before the first. Higher: they fill the storage.
+    #[serde(default = "default_snapshot_count")]
     pub snapshots_kept: u32,
-    /// How long the system of a drained node has to shut down before the node is fenced, where the order does not say.
-    /// Lower: data in its memory is lost. Higher: a system that hangs holds its drain up longer.
+    /// Default time for a drained node to shut down before it is fenced. Lower: data in its memory is lost. Higher: a hung system
+    /// delays the drain longer.
     #[serde(default = "five_minutes")]
     pub shutdown_deadline: Millis,
-    /// How long a hot spare has to be heard in the new epoch after it was told to start the instance's kernel; then it is
-    /// switched off and on. Covers the start of the instance's system, without the server's POST. Lower: a hot spare that
-    /// would have been there soon is started again. Higher: one whose hardware does not survive it is waited for. 0: hot
-    /// spares are switched off and on at once.
+    /// Time from kexec on a hot spare to its first heartbeat in the new epoch; after that it is power-cycled. Covers the OS boot, but
+    /// not POST. Lower: a spare that was almost up is restarted. Higher: a longer wait for hardware that does not survive kexec. 0: hot
+    /// spares are power-cycled at once.
     #[serde(default)]
     pub kexec_max: Millis,
     /// From power-on to the first heartbeat of the new epoch; then the spare is given up. Covers the server's POST.
@@ -149,45 +147,45 @@ pub struct Brakes {
     pub fences_in_flight_max: u32,
     /// Fences begun within ten minutes, in the whole cluster.
     pub fences_per_10min_max: u32,
-    /// With more nodes failed (those fenced within ten minutes included), nothing more is fenced: it is probably us.
+    /// Fencing stops if more nodes have failed, counting those fenced within ten minutes: the fault is probably on our side.
     pub hold_above_failed: u32,
     /// The same within one failure domain (a rack, a PDU, a switch).
     pub hold_above_failed_per_domain: u32,
 }
 
-/// Which spares will do, beside what the instance itself needs.
+/// Requirements for spares, in addition to the instance's own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Spares {
-    /// Kinds of failure domain (`rack`, `pdu`, ...) in which the spare must stand elsewhere than the failed node. A node
-    /// that is in no domain of such a kind does not fit: nobody knows that it stands elsewhere.
+    /// Kinds of failure domain (`rack`, `pdu`, ...) in which the spare must differ from the failed node. A node without a domain of
+    /// such a kind does not fit, because it is not known to differ.
     #[serde(default)]
     pub differs_in: Vec<String>,
     /// Labels that the spare must carry: a pool.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// How often a spare may have been fenced within `strikes_within` because it had failed or did not start; absent: as
-    /// often as it likes. Lower: one bad day keeps good hardware out. Higher: hardware that fails again and again is used.
+    /// How often a spare may have been fenced for a failure or failed start within `strikes_within`; absent: no limit. Lower: one bad
+    /// day excludes good hardware. Higher: hardware that keeps failing is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strikes_max: Option<u32>,
     /// How long such a strike counts.
     #[serde(default = "a_week")]
     pub strikes_within: Millis,
-    /// Which of these are wishes rather than needs: if no spare fits, the first is given up, then the first two, and so on.
+    /// Requirements that may be relaxed: if no spare fits, the first is dropped, then the first two, and so on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub give_up: Vec<Concession>,
-    /// Whether the instance may get another MAC address there.
+    pub give_up: Vec<Relaxation>,
+    /// Whether the instance may get a different MAC address on the spare.
     #[serde(default, skip_serializing_if = "MacRule::is_any")]
     pub mac: MacRule,
-    /// The hours in which drills of the spares with `labels` begin by themselves; none: never.
+    /// When spares with `labels` are drilled automatically; empty: never.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drill_windows: Vec<Window>,
-    /// The least time between two drills of one spare; absent: a week. Lower: more wear. Higher: a dead spare is found later.
+    /// Minimum time between two drills of one spare; absent: a week. Lower: more wear. Higher: a dead spare is found later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_every: Option<Millis>,
 }
 
-fn two() -> u32 {
+fn default_snapshot_count() -> u32 {
     2
 }
 
@@ -214,38 +212,38 @@ impl Default for Spares {
     }
 }
 
-/// Whether to act without being asked.
+/// Whether failovers begin without approval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Acting {
     /// See [`Mode`].
     #[serde(default)]
     pub mode: Mode,
-    /// Where approval is waited for: act anyway if nobody has answered for this long, counted from the failure and from the
-    /// hour at which approval began to be needed; `never`: wait for a human.
+    /// Proceed without approval after this long, counted from the failure or from when approval became required, whichever is later;
+    /// `never`: wait for a human.
     #[serde(default)]
     pub unapproved_after: After,
-    /// The hours in which `mode` counts, by the leader's clock; none: always.
+    /// When `mode` applies, by the leader's clock; empty: always.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub windows: Vec<Window>,
-    /// What counts outside of them; absent: `approval`.
+    /// The mode outside the windows; absent: `approval`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outside: Option<Mode>,
 }
 
-/// Windows of one policy.
+/// Maximum number of windows in one list.
 const WINDOWS_MAX: usize = 32;
 
 impl Acting {
-    pub fn hour(&self, now: Wall) -> Hour {
-        Hour::of(&self.windows, now)
+    pub fn hour(&self, now: Wall) -> WindowPosition {
+        WindowPosition::of(&self.windows, now)
     }
 
-    /// What counts in such an hour.
-    pub fn mode_in(&self, hour: &Hour) -> Mode {
+    /// The mode that applies at this time.
+    pub fn mode_in(&self, hour: &WindowPosition) -> Mode {
         match hour {
-            Hour::Any | Hour::Inside { .. } => self.mode,
-            Hour::Outside { .. } => self.outside.unwrap_or(Mode::Approval),
+            WindowPosition::Any | WindowPosition::Inside { .. } => self.mode,
+            WindowPosition::Outside { .. } => self.outside.unwrap_or(Mode::Approval),
         }
     }
 
@@ -270,9 +268,9 @@ impl Acting {
                 (format!("acting.outside = {outside}{note}"), format!("acting.mode = {}", self.mode));
             return contradiction(left, "stricter than", right);
         }
-        let asks =
+        let needs_approval =
             self.mode == Mode::Approval || outside.is_some_and(|(outside, _)| outside == Mode::Approval);
-        if !asks && self.unapproved_after != After::Never {
+        if !needs_approval && self.unapproved_after != After::Never {
             let left = format!("acting.unapproved_after = {}", String::from(self.unapproved_after));
             let right = "acting.mode or acting.outside = approval".to_owned();
             return contradiction(left, "unset, or used with", right);
@@ -281,16 +279,16 @@ impl Acting {
     }
 }
 
-/// What operators may order to be kept of the volumes of an instance that runs (`hactl instance backup`).
+/// Backups of the volumes of a running instance (`hactl instance backup`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Backups {
-    /// How many backups a volume has at most; the device deletes older ones once a new one is there, and touches neither what
-    /// failovers kept nor anybody else's. 0: none is made. Lower: one that was made after the damage pushes the last
-    /// good one out. Higher: they fill the storage, and some of it gets slower with each.
+    /// Maximum number of backups per volume; 0: no backups. The device deletes older ones once a new one exists, and leaves failover
+    /// and foreign snapshots alone. Lower: a backup made after the damage evicts the last good one. Higher: they fill the storage, and
+    /// slow some kinds down.
     pub kept: u32,
-    /// How long one volume may take. Lower: slow storage keeps nothing. Higher: storage that hangs is told of later, and the
-    /// next backup of that instance can be ordered later. A failover waits for neither.
+    /// Time limit per volume. Lower: slow storage makes no backup. Higher: hung storage is reported later, and blocks the instance's
+    /// next backup longer. A failover does not wait for backups.
     pub deadline: Millis,
     /// The time from one backup of an instance to the next. Absent: only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -304,7 +302,7 @@ impl Default for Backups {
 }
 
 impl Backups {
-    /// So is a policy that says nothing of them, and so it is written: members of before there were any read it.
+    /// A default section is not serialized, so members that predate backups can read the policy.
     pub(crate) fn is_default(&self) -> bool {
         *self == Backups::default()
     }
@@ -314,13 +312,13 @@ impl Backups {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LocalDisks {
-    /// How much a failover may lose. 0: writes wait for the copy. Higher: it is renewed in rounds. Absent: there is no copy.
+    /// How much a failover may lose. 0: writes wait for the copy. Higher: it is updated periodically. Absent: there is no copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss_max: Option<Millis>,
-    /// Where new copies are made. Absent: at the only provider that can.
+    /// Where new copies are created. Absent: at the only capable provider.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<ProviderId>,
-    /// Disk and copy are compared once in each of these.
+    /// Disk and copy are compared once per window.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub verify_windows: Vec<Window>,
 }
@@ -340,10 +338,10 @@ pub struct Services {
     pub restarts_max: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts_within: Option<Millis>,
-    /// How long a service may take until it first answers. Lower: a long recovery counts as a failure.
+    /// Time for a service to first respond. Lower: a long recovery counts as a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_max: Option<Millis>,
-    /// Move a service that restarts do not help, once.
+    /// Move a service, once, if restarts do not help.
     #[serde(rename = "move", skip_serializing_if = "std::ops::Not::not")]
     pub moves: bool,
     /// After a power cut, power on the nodes that ran before.
@@ -365,7 +363,7 @@ impl Services {
     }
 }
 
-/// What happens when a failover is decided; the later, the stricter.
+/// What happens when a failover is decided, from least to most strict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
@@ -374,7 +372,7 @@ pub enum Mode {
     Automatic,
     /// It waits for `hactl failover approve`.
     Approval,
-    /// It is recorded and never begins: to try a policy, or to watch what is not ours yet.
+    /// It is recorded but never begins. Useful to try a policy, or to monitor nodes that are not managed yet.
     Shadow,
 }
 
@@ -431,18 +429,18 @@ pub enum BadPolicy {
     Unreadable(String),
 }
 
-/// Strikes of one node that are kept; no limit of a policy may be higher.
-pub const STRIKES_KEPT_MAX: usize = 10;
+/// Maximum number of strikes stored per node; no policy limit may be higher.
+pub const STRIKES_RETAINED_MAX: usize = 10;
 /// Longest name of a domain or label in a section, in bytes.
 const SECTION_TEXT_MAX: usize = 256;
-/// Domains, labels and tenants in a section, names and values counted.
+/// Maximum number of domains, labels and tenants in a section, counting names and values.
 const SECTION_TEXTS_MAX: usize = 64;
 
-/// Snapshots of ours that a volume may have. Storage of that kind gets slow with each (LVM) or is full long before; and a list
-/// of them must be an answer that a member reads.
-pub const SNAPSHOTS_KEPT_MAX: u32 = 100;
+/// Maximum number of our snapshots per volume. Storage slows down with each (LVM) or fills up long before, and their list must fit into
+/// a response that a member accepts.
+pub const SNAPSHOTS_RETAINED_MAX: u32 = 100;
 
-/// The most for `services.restarts_max`. Each restart is several entries of the log.
+/// Upper limit of `services.restarts_max`. Each restart adds several log entries.
 const RESTARTS_MAX: u32 = 100;
 
 /// The shortest `disks.loss_max` above 0. A round takes a snapshot and some seconds, and must fit into half of it.
@@ -452,7 +450,7 @@ const ROUND_MIN: Millis = Millis(10_000);
 const SUSPECT_AFTER_MIN: Millis = Millis(HEARTBEAT_INTERVAL.0 + 30);
 
 impl Policy {
-    /// The preset that a cluster gets with level 2.
+    /// The preset that is added at cluster level 2.
     pub fn quiet() -> Option<(PolicyId, Policy)> {
         "quiet".parse().ok().zip(toml::from_str(include_str!("../presets/quiet.toml")).ok())
     }
@@ -536,8 +534,8 @@ impl Policy {
                 ),
             ),
             (count("takeover.snapshots_kept", self.takeover.snapshots_kept), number(1)),
-            (number(SNAPSHOTS_KEPT_MAX), count("takeover.snapshots_kept", self.takeover.snapshots_kept)),
-            (number(SNAPSHOTS_KEPT_MAX), count("backups.kept", self.backups.kept)),
+            (number(SNAPSHOTS_RETAINED_MAX), count("takeover.snapshots_kept", self.takeover.snapshots_kept)),
+            (number(SNAPSHOTS_RETAINED_MAX), count("backups.kept", self.backups.kept)),
             (millis("backups.deadline", self.backups.deadline), time(Millis::secs(1))),
             (millis("backups.every", self.backups.every.unwrap_or_else(a_week)), time(Millis::secs(60))),
             (
@@ -585,16 +583,18 @@ impl Policy {
         let Spares { differs_in, labels, .. } = &self.spares;
         check_texts("spares", differs_in.iter().map(String::as_str), labels)?;
         check_texts("applies", self.applies.tenants.iter().map(TenantId::as_str), &self.applies.labels)?;
-        if self.spares.strikes_max.is_some_and(|max| max as usize >= STRIKES_KEPT_MAX) {
+        if self.spares.strikes_max.is_some_and(|max| max as usize >= STRIKES_RETAINED_MAX) {
             return Err(BadPolicy::Contradiction {
                 left: format!("spares.strikes_max = {}", self.spares.strikes_max.unwrap_or_default()),
                 relation: "less than".to_owned(),
-                right: format!("{STRIKES_KEPT_MAX}, the number of strikes recorded per node"),
+                right: format!("{STRIKES_RETAINED_MAX}, the number of strikes recorded per node"),
             });
         }
         let given_up = &self.spares.give_up;
-        if let Some(twice) =
-            given_up.iter().enumerate().find(|(at, word)| given_up.iter().take(*at).any(|w| w == *word))
+        if let Some(twice) = given_up
+            .iter()
+            .enumerate()
+            .find(|(at, relaxation)| given_up.iter().take(*at).any(|w| w == *relaxation))
         {
             return Err(BadPolicy::Unreadable(format!("spares.give_up: {} is listed twice", twice.1)));
         }
@@ -618,10 +618,10 @@ impl Policy {
         }
     }
 
-    /// The same policy with `section.key = value` changes, as `hactl policy set NAME key=value...` gives them.
+    /// Returns this policy with `section.key = value` changes applied, as in `hactl policy set NAME key=value...`.
     ///
     /// # Errors
-    /// The key that does not exist (with the nearest right one), the value that cannot be read, or the contradiction.
+    /// An unknown key (with the closest valid one), an unparsable value, or a contradiction.
     pub fn with<'a>(
         &self,
         changes: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -633,12 +633,12 @@ impl Policy {
             let Some((key, (section, name))) = known else {
                 return Err(BadPolicy::Unreadable(keys::unknown(name)));
             };
-            // A section of which nothing is set may not be there.
+            // An empty section may be missing.
             let section = table.entry(section).or_insert_with(|| toml::Table::new().into());
             let Some(section) = section.as_table_mut() else { continue };
             match value.is_empty() && key.optional {
                 true => drop(section.remove(name)),
-                false => drop(section.insert(name.to_owned(), key.kind.typed(value))),
+                false => drop(section.insert(name.to_owned(), key.kind.parse(value))),
             }
         }
         let policy: Policy = table.try_into().map_err(|e| unreadable(&e))?;
@@ -647,14 +647,14 @@ impl Policy {
     }
 }
 
-/// Bounds the texts of a section.
+/// Limits the length and number of the strings in a section.
 fn check_texts<'a>(
     section: &str,
-    words: impl Iterator<Item = &'a str>,
+    names: impl Iterator<Item = &'a str>,
     labels: &'a BTreeMap<String, String>,
 ) -> Result<(), BadPolicy> {
-    let bad = |why: String| Err(BadPolicy::Unreadable(format!("{section}: {why}")));
-    let texts: Vec<&str> = words.chain(labels.iter().flat_map(|(key, value)| [&**key, &**value])).collect();
+    let bad = |reason: String| Err(BadPolicy::Unreadable(format!("{section}: {reason}")));
+    let texts: Vec<&str> = names.chain(labels.iter().flat_map(|(key, value)| [&**key, &**value])).collect();
     if texts.iter().any(|text| text.is_empty() || text.len() > SECTION_TEXT_MAX) {
         return bad(format!("a name or label is empty or longer than {SECTION_TEXT_MAX} bytes"));
     }
@@ -664,12 +664,12 @@ fn check_texts<'a>(
     }
 }
 
-/// A key that is not the same in two versions of a policy.
+/// A key that differs between two versions of a policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyChange {
     /// `section.key`
     pub key: String,
-    /// What it was; absent: it was not set.
+    /// The previous value; absent: it was not set.
     pub old: Option<String>,
     pub new: Option<String>,
 }
@@ -682,7 +682,7 @@ impl fmt::Display for PolicyChange {
 }
 
 impl Policy {
-    /// What is not as it was in `old`, by key.
+    /// The keys that differ from `old`, sorted.
     pub fn changes_since(&self, old: &Policy) -> Vec<PolicyChange> {
         let (old, new) = (old.flat(), self.flat());
         let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
@@ -694,9 +694,9 @@ impl Policy {
         keys.into_iter().filter(|key| old.get(*key) != new.get(*key)).map(change).collect()
     }
 
-    /// Every key that is set, as `section.key`, with its value as one types it.
+    /// Every key that is set, as `section.key`, with its value in command-line form.
     pub(crate) fn flat(&self) -> BTreeMap<String, String> {
-        // A policy can always be written: a test writes every key.
+        // Serialization cannot fail: a test serializes every key.
         let sections = toml::Table::try_from(self).unwrap_or_default();
         let mut flat = BTreeMap::new();
         for (section, values) in &sections {

@@ -10,7 +10,7 @@ mod nodes;
 
 pub use crate::severity::Severity;
 pub use advice::{Advice, Remedy};
-pub use cluster::{Member, MemberFault, Members};
+pub use cluster::{MemberFacts, MemberFault, MemberSummary};
 pub use failovers::ABORT_EFFECT;
 pub use instances::{Outage, outage};
 pub use nodes::{expected_agents, holder_fault, is_silent};
@@ -28,9 +28,9 @@ use vocabulary::{InstanceId, MemberId, NodeId, PlanId, UserId, Wall};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    pub code: Code,
+    pub code: ProblemCode,
     pub severity: Severity,
-    pub subject: Subject,
+    pub subject: ProblemSubject,
     /// What is wrong, without the subject and the next step. It may quote people and devices.
     pub text: String,
     pub next: Option<Advice>,
@@ -44,10 +44,10 @@ pub struct Problem {
     pub since: Option<Wall>,
 }
 
-/// The most urgent first. The serialized names are part of the API and of the metrics; docs/monitoring.md explains each.
+/// Ordered by urgency, highest first. The serialized names are part of the API and the metrics; docs/monitoring.md explains each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Code {
+pub enum ProblemCode {
     NotActing,
     Unverified,
     NotJudging,
@@ -92,7 +92,8 @@ pub enum Code {
     WebhookMissing,
     AgentKeyExposed,
     ServiceWarning,
-    Untold,
+    #[serde(rename = "untold")]
+    PowerOnOnly,
     OrderWaiting,
     Maintenance,
     Busy,
@@ -102,26 +103,26 @@ pub enum Code {
     LossUncovered,
 }
 
-impl Code {
+impl ProblemCode {
     /// True if it makes `hactl status` exit with 1. Scripts rely on this set, which is older than the severities.
     pub fn is_fault(self) -> bool {
         !matches!(
             self,
-            Code::NotActing
-                | Code::NotJudging
-                | Code::Disarmed
-                | Code::MemberUnheard
-                | Code::MemberLearner
-                | Code::MemberOutdated
-                | Code::Unprotected
-                | Code::AgentSilent
-                | Code::AgentKeyExposed
-                | Code::ServiceWarning
-                | Code::WebhookMissing
-                | Code::Untold
-                | Code::ServiceStarting
-                | Code::Stopped
-                | Code::LossUncovered
+            ProblemCode::NotActing
+                | ProblemCode::NotJudging
+                | ProblemCode::Disarmed
+                | ProblemCode::MemberUnheard
+                | ProblemCode::MemberLearner
+                | ProblemCode::MemberOutdated
+                | ProblemCode::Unprotected
+                | ProblemCode::AgentSilent
+                | ProblemCode::AgentKeyExposed
+                | ProblemCode::ServiceWarning
+                | ProblemCode::WebhookMissing
+                | ProblemCode::PowerOnOnly
+                | ProblemCode::ServiceStarting
+                | ProblemCode::Stopped
+                | ProblemCode::LossUncovered
         )
     }
 }
@@ -138,7 +139,7 @@ pub enum Impact {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
+pub enum ProblemSubject {
     Cluster,
     Failover(PlanId),
     Instance(InstanceId),
@@ -149,24 +150,29 @@ pub enum Subject {
     Domain(String),
 }
 
-impl fmt::Display for Subject {
+impl fmt::Display for ProblemSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Subject::Cluster => write!(f, "cluster"),
-            Subject::Failover(id) => write!(f, "failover/{id}"),
-            Subject::Instance(name) => write!(f, "instance/{name}"),
-            Subject::Node(name) => write!(f, "node/{name}"),
-            Subject::Member(id) => write!(f, "member/{id}"),
-            Subject::User(name) => write!(f, "user/{name}"),
-            Subject::Domain(domain) => write!(f, "{domain}"),
+            ProblemSubject::Cluster => write!(f, "cluster"),
+            ProblemSubject::Failover(id) => write!(f, "failover/{id}"),
+            ProblemSubject::Instance(name) => write!(f, "instance/{name}"),
+            ProblemSubject::Node(name) => write!(f, "node/{name}"),
+            ProblemSubject::Member(id) => write!(f, "member/{id}"),
+            ProblemSubject::User(name) => write!(f, "user/{name}"),
+            ProblemSubject::Domain(domain) => write!(f, "{domain}"),
         }
     }
 }
 
-/// All problems at the time of the view, the most severe first. Only the leader has a coverage; others pass an empty one.
-pub fn problems(state: &ClusterState, view: &View, coverage: &Coverage, members: &Members) -> Vec<Problem> {
+/// All problems at the time of the view, most severe first. Only the leader has coverage data; followers pass an empty one.
+pub fn problems(
+    state: &ClusterState,
+    view: &View,
+    coverage: &Coverage,
+    members: &MemberFacts,
+) -> Vec<Problem> {
     let plans = state.running().flat_map(|plan| plan.nodes().map(move |node| (node, plan))).collect();
-    let context = Context { state, view, coverage, plans };
+    let context = ProblemContext { state, view, coverage, plans };
     let mut all = context.of_failovers();
     context.of_nodes(&mut all);
     context.of_instances(&mut all);
@@ -182,7 +188,7 @@ pub fn problems(state: &ClusterState, view: &View, coverage: &Coverage, members:
     all
 }
 
-struct Context<'a> {
+struct ProblemContext<'a> {
     state: &'a ClusterState,
     view: &'a View,
     coverage: &'a Coverage,
@@ -190,7 +196,7 @@ struct Context<'a> {
     plans: BTreeMap<&'a NodeId, &'a Plan>,
 }
 
-impl Context<'_> {
+impl ProblemContext<'_> {
     fn node_reasons(&self, node: &NodeId) -> &[Waiting] {
         self.view.nodes.get(node).map_or(&[], |node| &node.waiting)
     }
@@ -199,18 +205,24 @@ impl Context<'_> {
         self.view.instances.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// The reasons without their own advice, and with the end of a timed wait.
+    /// Formats the reasons without their advice, adding the expected end of a timed wait.
     fn text<'w>(&self, reasons: impl IntoIterator<Item = &'w Waiting>, node: Option<&NodeRecord>) -> String {
-        let text =
-            |why: &Waiting| format!("{:#}{}", why.shortened(), why.end_text(self.state, node, self.view.at));
+        let text = |reason: &Waiting| {
+            format!("{:#}{}", reason.shortened(), reason.end_text(self.state, node, self.view.at))
+        };
         Vec::from_iter(reasons.into_iter().map(text)).join("; ")
     }
 }
 
 impl Problem {
-    fn new(code: Code, severity: Severity, subject: Subject, text: impl Into<String>) -> Problem {
-        let instance = if let Subject::Instance(name) = &subject { Some(name.clone()) } else { None };
-        let node = if let Subject::Node(name) = &subject { Some(name.clone()) } else { None };
+    fn new(
+        code: ProblemCode,
+        severity: Severity,
+        subject: ProblemSubject,
+        text: impl Into<String>,
+    ) -> Problem {
+        let instance = if let ProblemSubject::Instance(name) = &subject { Some(name.clone()) } else { None };
+        let node = if let ProblemSubject::Node(name) = &subject { Some(name.clone()) } else { None };
         let text = text.into();
         Problem {
             code,

@@ -1,58 +1,59 @@
-//! What this member has proposed and not yet heard the end of. Keeps one proposal on its way for each matter, and a
-//! pause after one that failed. Never proposes anything itself.
+//! Tracks this member's open proposals. Allows one in flight per subject, and enforces a pause after a failure. It never proposes
+//! anything itself.
 
-use crate::command::{Command, Owner, Step, Topic};
+use crate::command::{Command, OperationOwner, Step, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::Action;
-use vocabulary::words::*;
+use vocabulary::*;
 
-/// Pause after a proposal that was lost or rejected. Lower: a log that takes nothing is asked in a busy loop. Higher: a
-/// decision that was overtaken by another is made anew later.
-const PROPOSE_AGAIN: Millis = Millis(100);
+/// Pause after a lost or rejected proposal. Lower: a busy loop while the log accepts nothing. Higher: a superseded decision is made
+/// again later.
+const RETRY_AFTER: Millis = Millis(100);
 
-/// Open proposals of steps that have a topic. Lower: a large cluster is judged later after its start. Higher: Raft's
-/// heartbeats and the steps of failovers wait behind them.
+/// Maximum number of open proposals with a topic. Lower: a large cluster gets its verdicts later after startup. Higher: Raft heartbeats
+/// and failover steps queue behind them.
 const OPEN_MAX: usize = 16;
-/// Steps that share an entry: fewer than the first get one each, so that one that is rejected holds up no other; the second makes about
-/// 50 kB.
+/// Minimum and maximum steps per batch. Below the minimum each step gets its own entry, so that a rejected one blocks no other. The
+/// maximum is about 50 kB.
 const BATCH: (usize, usize) = (8, 100);
 
 /// Open proposals by ticket.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Proposals {
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenProposal>,
     last: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Open {
+struct OpenProposal {
     command: Command,
-    fate: Fate,
+    status: ProposalStatus,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Fate {
-    /// Not answered yet.
-    OnItsWay,
-    /// In the log there, not yet applied here.
+enum ProposalStatus {
+    /// No response yet.
+    InFlight,
+    /// In the log at this index, but not yet applied on this member.
     At(LogIndex),
-    /// Lost or rejected; the same matter may be proposed again from then on.
-    Failed { again: Mono },
+    /// Lost or rejected. The same subject may be proposed again from `retry_at` on.
+    Failed { retry_at: Mono },
 }
 
 impl Proposals {
-    /// A ticket for the command, unless one about the same matter is open.
+    /// Returns a ticket for the command, unless a proposal on the same subject is open.
     pub(crate) fn admit(&mut self, command: &Command) -> Option<u64> {
-        if self.open.values().any(|open| same_matter(&open.command, command)) {
+        if self.open.values().any(|open| same_subject(&open.command, command)) {
             return None;
         }
         self.last += 1;
-        self.open.insert(self.last, Open { command: command.clone(), fate: Fate::OnItsWay });
+        self.open
+            .insert(self.last, OpenProposal { command: command.clone(), status: ProposalStatus::InFlight });
         Some(self.last)
     }
 
-    /// The commands that may be proposed, with many steps that have a topic gathered into batches. What is left out has to be
-    /// offered again.
+    /// Returns the commands that may be proposed now, batching steps with a topic if there are many. The caller must offer the omitted
+    /// ones again.
     pub(crate) fn gather(
         &self,
         mut commands: Vec<Command>,
@@ -81,44 +82,48 @@ impl Proposals {
         others
     }
 
-    /// The store has answered: where the entry stands, or `None` if it is lost. `applied`: how far this member is.
-    pub(crate) fn answered(&mut self, ticket: u64, index: Option<LogIndex>, applied: LogIndex, now: Mono) {
+    /// Records the store's response: the entry's index, or `None` if it was lost. `applied` is this member's applied index.
+    pub(crate) fn on_response(&mut self, ticket: u64, index: Option<LogIndex>, applied: LogIndex, now: Mono) {
         let Some(open) = self.open.get_mut(&ticket) else { return };
-        match (&open.fate, index) {
-            (Fate::Failed { .. }, _) => {}
-            (Fate::OnItsWay | Fate::At(_), Some(index)) if index > applied => open.fate = Fate::At(index),
-            (Fate::OnItsWay | Fate::At(_), Some(_)) => {
+        match (&open.status, index) {
+            (ProposalStatus::Failed { .. }, _) => {}
+            (ProposalStatus::InFlight | ProposalStatus::At(_), Some(index)) if index > applied => {
+                open.status = ProposalStatus::At(index);
+            }
+            (ProposalStatus::InFlight | ProposalStatus::At(_), Some(_)) => {
                 self.open.remove(&ticket);
             }
-            (Fate::OnItsWay | Fate::At(_), None) => open.fate = Fate::Failed { again: now + PROPOSE_AGAIN },
+            (ProposalStatus::InFlight | ProposalStatus::At(_), None) => {
+                open.status = ProposalStatus::Failed { retry_at: now + RETRY_AFTER }
+            }
         }
     }
 
     /// An entry was applied here, or rejected.
     pub(crate) fn applied(&mut self, index: LogIndex, command: &Command, rejected: bool, now: Mono) {
         for open in self.open.values_mut().filter(|open| rejected && open.command == *command) {
-            open.fate = Fate::Failed { again: now + PROPOSE_AGAIN };
+            open.status = ProposalStatus::Failed { retry_at: now + RETRY_AFTER };
         }
         self.reached(index);
     }
 
-    /// The state is as of this entry, whatever led to it.
+    /// Closes the proposals up to the applied index, however the state got there.
     pub(crate) fn reached(&mut self, applied: LogIndex) {
-        self.open.retain(|_, open| match open.fate {
-            Fate::OnItsWay | Fate::Failed { .. } => true,
-            Fate::At(index) => index > applied,
+        self.open.retain(|_, open| match open.status {
+            ProposalStatus::InFlight | ProposalStatus::Failed { .. } => true,
+            ProposalStatus::At(index) => index > applied,
         });
     }
 
-    /// Time has passed.
+    /// Drops failed proposals whose pause is over.
     pub(crate) fn tick(&mut self, now: Mono) {
-        self.open.retain(|_, open| match open.fate {
-            Fate::OnItsWay | Fate::At(_) => true,
-            Fate::Failed { again } => now < again,
+        self.open.retain(|_, open| match open.status {
+            ProposalStatus::InFlight | ProposalStatus::At(_) => true,
+            ProposalStatus::Failed { retry_at: again } => now < again,
         });
     }
 
-    /// Another leads, or we lead anew: nothing of this counts any more.
+    /// Drops all proposals after a leadership change.
     pub(crate) fn forget(&mut self) {
         self.open.clear();
     }
@@ -132,8 +137,8 @@ pub(crate) fn topics(command: &Command) -> impl Iterator<Item = (Topic, &NodeId)
     steps(command).iter().filter_map(Step::topic)
 }
 
-/// True if two commands are about the same matter, so that the second waits for the first. [`Proposals::gather`] compares topics.
-fn same_matter(a: &Command, b: &Command) -> bool {
+/// True if two commands have the same subject, so that the second must wait. [`Proposals::gather`] compares topics.
+fn same_subject(a: &Command, b: &Command) -> bool {
     match (a, b) {
         (Command::Lead { step: a, .. }, Command::Lead { step: b, .. }) => match (a, b) {
             // One plan at a time: the second is decided on the state that the first has left (brakes, spares).
@@ -142,10 +147,10 @@ fn same_matter(a: &Command, b: &Command) -> bool {
             (Step::Drill { .. }, Step::Drill { .. }) => true,
             // One node at a time is powered on.
             (
-                Step::Operate { owner: Owner::Node(_), action: Action::PowerOn { .. } },
-                Step::Operate { owner: Owner::Node(_), action: Action::PowerOn { .. } },
+                Step::Operate { owner: OperationOwner::Node(_), action: Action::PowerOn { .. } },
+                Step::Operate { owner: OperationOwner::Node(_), action: Action::PowerOn { .. } },
             ) => true,
-            (Step::Stick { plan: a, .. }, Step::Stick { plan: b, .. }) => a == b,
+            (Step::MarkStuck { plan: a, .. }, Step::MarkStuck { plan: b, .. }) => a == b,
             (Step::Resolve { token: a, .. }, Step::Resolve { token: b, .. }) => a == b,
             (Step::Place { plan: a, .. }, Step::Place { plan: b, .. }) => a == b,
             (Step::Finish { plan: a, .. }, Step::Finish { plan: b, .. }) => a == b,
@@ -170,7 +175,7 @@ mod tests {
         let ticket = proposals.admit(&note("a")).unwrap();
         assert_eq!(proposals.admit(&note("a")), None);
         assert!(proposals.admit(&note("b")).is_some());
-        proposals.answered(ticket, Some(LogIndex(7)), LogIndex(6), Mono(0));
+        proposals.on_response(ticket, Some(LogIndex(7)), LogIndex(6), Mono(0));
         assert_eq!(proposals.admit(&note("a")), None);
         proposals.applied(LogIndex(7), &note("a"), false, Mono(0));
         assert!(proposals.admit(&note("a")).is_some());
@@ -181,7 +186,7 @@ mod tests {
         let mut proposals = Proposals::default();
         let ticket = proposals.admit(&note("a")).unwrap();
         proposals.applied(LogIndex(7), &note("a"), false, Mono(0));
-        proposals.answered(ticket, Some(LogIndex(7)), LogIndex(7), Mono(0));
+        proposals.on_response(ticket, Some(LogIndex(7)), LogIndex(7), Mono(0));
         assert!(proposals.admit(&note("a")).is_some());
     }
 
@@ -189,7 +194,7 @@ mod tests {
     fn a_snapshot_closes_what_it_contains() {
         let mut proposals = Proposals::default();
         let ticket = proposals.admit(&note("a")).unwrap();
-        proposals.answered(ticket, Some(LogIndex(7)), LogIndex(1), Mono(0));
+        proposals.on_response(ticket, Some(LogIndex(7)), LogIndex(1), Mono(0));
         proposals.reached(LogIndex(6));
         assert_eq!(proposals.admit(&note("a")), None);
         proposals.reached(LogIndex(9));
@@ -202,14 +207,14 @@ mod tests {
             let mut proposals = Proposals::default();
             let ticket = proposals.admit(&note("a")).unwrap();
             if lost {
-                proposals.answered(ticket, None, LogIndex(1), Mono(1000));
+                proposals.on_response(ticket, None, LogIndex(1), Mono(1000));
             } else {
                 proposals.applied(LogIndex(7), &note("a"), true, Mono(1000));
-                proposals.answered(ticket, Some(LogIndex(7)), LogIndex(7), Mono(1000));
+                proposals.on_response(ticket, Some(LogIndex(7)), LogIndex(7), Mono(1000));
             }
-            proposals.tick(Mono(1000 + PROPOSE_AGAIN.0 - 1));
+            proposals.tick(Mono(1000 + RETRY_AFTER.0 - 1));
             assert_eq!(proposals.admit(&note("a")), None);
-            proposals.tick(Mono(1000 + PROPOSE_AGAIN.0));
+            proposals.tick(Mono(1000 + RETRY_AFTER.0));
             assert!(proposals.admit(&note("a")).is_some());
         }
     }

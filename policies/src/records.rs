@@ -1,7 +1,7 @@
 //! The map that holds nodes, instances and plans in the state.
 //!
-//! It is cloned in O(1), and it knows which records were written to and which are restless, so that nobody has to look at all
-//! of them. Every record is either indexed or listed as touched: no write can leave an index out of date.
+//! It clones in O(1), and tracks which records were written and which need reconciling, so callers need not scan all of them. Every
+//! record is either indexed or listed as touched, so no write can leave an index out of date.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet, btree_map};
@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::{fmt, iter, ops};
 use vocabulary::{LogIndex, NodeId};
 
-/// What [`Records`] indexes.
-pub trait Record: Clone {
-    /// True if the planner or the brakes may have to look at it.
-    fn is_restless(&self) -> bool;
+/// A value that [`Records`] can index.
+pub trait Indexed: Clone {
+    /// True if the planner or the brakes may have to examine it.
+    fn needs_reconcile(&self) -> bool;
 
     fn is_spare(&self) -> bool {
         false
     }
 
-    /// Those of its operations.
+    /// The tokens of its operations.
     fn tokens(&self) -> impl Iterator<Item = LogIndex>;
 
     /// The node by which [`Records::on`] finds it. No two records have the same.
@@ -29,13 +29,13 @@ pub trait Record: Clone {
 
 /// Reads, compares and serializes like a `BTreeMap`. The first write after a clone copies one pointer for each record.
 #[derive(Clone)]
-pub struct Records<K, V>(Arc<Inner<K, V>>);
+pub struct Records<K, V>(Arc<RecordsInner<K, V>>);
 
 #[derive(Clone)]
-struct Inner<K, V> {
+struct RecordsInner<K, V> {
     all: BTreeMap<K, Arc<V>>,
     touched: BTreeSet<K>,
-    restless: BTreeSet<K>,
+    to_reconcile: BTreeSet<K>,
     spares: BTreeSet<K>,
     by_home: BTreeMap<NodeId, K>,
     by_token: BTreeMap<LogIndex, K>,
@@ -44,7 +44,7 @@ struct Inner<K, V> {
 pub type Iter<'a, K, V> =
     iter::Map<btree_map::Iter<'a, K, Arc<V>>, fn((&'a K, &'a Arc<V>)) -> (&'a K, &'a V)>;
 
-impl<K: Ord + Clone, V: Record> Records<K, V> {
+impl<K: Ord + Clone, V: Indexed> Records<K, V> {
     pub fn len(&self) -> usize {
         self.0.all.len()
     }
@@ -77,13 +77,13 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         self.0.all.values().map(Arc::as_ref)
     }
 
-    /// In the order of their keys.
-    pub fn restless(&self) -> impl Iterator<Item = &V> {
-        let keys = self.0.restless.union(&self.0.touched);
-        keys.filter_map(|key| self.get(key)).filter(|record| record.is_restless())
+    /// The records that need reconciling, in key order.
+    pub fn to_reconcile(&self) -> impl Iterator<Item = &V> {
+        let keys = self.0.to_reconcile.union(&self.0.touched);
+        keys.filter_map(|key| self.get(key)).filter(|record| record.needs_reconcile())
     }
 
-    /// In the order of their keys.
+    /// The spares, in key order.
     pub fn spares(&self) -> impl Iterator<Item = &V> {
         let keys = self.0.spares.union(&self.0.touched);
         keys.filter_map(|key| self.get(key)).filter(|record| record.is_spare())
@@ -112,18 +112,18 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         self.touch(key).remove(key).map(Arc::unwrap_or_clone)
     }
 
-    /// Touches all of them: lookups by index are slow until the next entry is applied.
+    /// Marks all records as touched, so index lookups are slow until the next entry is applied.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         let inner = Arc::make_mut(&mut self.0);
         inner.touched.extend(inner.all.keys().cloned());
-        inner.restless.clear();
+        inner.to_reconcile.clear();
         inner.spares.clear();
         inner.by_home.clear();
         inner.by_token.clear();
         inner.all.values_mut().map(Arc::make_mut)
     }
 
-    /// Drops its own copy of each record that `other` has too. Nothing changes but the memory used.
+    /// Shares each record that is equal in `other`, to save memory.
     pub(crate) fn share(&mut self, other: &Self)
     where
         V: Eq,
@@ -138,7 +138,7 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
     fn touch(&mut self, key: &K) -> &mut BTreeMap<K, Arc<V>> {
         let inner = Arc::make_mut(&mut self.0);
         if inner.touched.insert(key.clone()) {
-            inner.restless.remove(key);
+            inner.to_reconcile.remove(key);
             inner.spares.remove(key);
             if let Some(home) = inner.all.get(key).and_then(|record| record.home()) {
                 inner.by_home.remove(home);
@@ -150,14 +150,14 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         &mut inner.all
     }
 
-    /// Indexes the touched records again. Returns their keys, also of those that were removed.
-    pub(crate) fn settle(&mut self) -> BTreeSet<K> {
+    /// Reindexes the touched records. Returns their keys, including those of removed records.
+    pub(crate) fn reindex(&mut self) -> BTreeSet<K> {
         if self.0.touched.is_empty() {
             return BTreeSet::new();
         }
         let inner = Arc::make_mut(&mut self.0);
         for (key, record) in inner.touched.iter().filter_map(|key| inner.all.get_key_value(key)) {
-            inner.restless.extend(record.is_restless().then(|| key.clone()));
+            inner.to_reconcile.extend(record.needs_reconcile().then(|| key.clone()));
             inner.spares.extend(record.is_spare().then(|| key.clone()));
             inner.by_token.extend(record.tokens().map(|token| (token, key.clone())));
             inner.by_home.extend(record.home().map(|home| (home.clone(), key.clone())));
@@ -168,8 +168,8 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
 
 impl<K, V> Default for Records<K, V> {
     fn default() -> Self {
-        let (all, touched, restless, spares, by_home, by_token) = Default::default();
-        Records(Arc::new(Inner { all, touched, restless, spares, by_home, by_token }))
+        let (all, touched, to_reconcile, spares, by_home, by_token) = Default::default();
+        Records(Arc::new(RecordsInner { all, touched, to_reconcile, spares, by_home, by_token }))
     }
 }
 
@@ -194,7 +194,7 @@ impl<K: Ord, V> ops::Index<&K> for Records<K, V> {
     }
 }
 
-impl<'a, K: Ord + Clone, V: Record> IntoIterator for &'a Records<K, V> {
+impl<'a, K: Ord + Clone, V: Indexed> IntoIterator for &'a Records<K, V> {
     type Item = (&'a K, &'a V);
     type IntoIter = Iter<'a, K, V>;
     fn into_iter(self) -> Self::IntoIter {
@@ -202,17 +202,17 @@ impl<'a, K: Ord + Clone, V: Record> IntoIterator for &'a Records<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Record> Extend<(K, V)> for Records<K, V> {
+impl<K: Ord + Clone, V: Indexed> Extend<(K, V)> for Records<K, V> {
     fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, records: I) {
         records.into_iter().for_each(|(key, record)| self.insert(key, record));
     }
 }
 
-impl<K: Ord + Clone, V: Record> FromIterator<(K, V)> for Records<K, V> {
+impl<K: Ord + Clone, V: Indexed> FromIterator<(K, V)> for Records<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(all: I) -> Self {
         let mut records = Records::default();
         records.extend(all);
-        records.settle();
+        records.reindex();
         records
     }
 }
@@ -223,7 +223,7 @@ impl<K: Serialize, V: Serialize> Serialize for Records<K, V> {
     }
 }
 
-impl<'de, K: Ord + Clone + Deserialize<'de>, V: Record + Deserialize<'de>> Deserialize<'de>
+impl<'de, K: Ord + Clone + Deserialize<'de>, V: Indexed + Deserialize<'de>> Deserialize<'de>
     for Records<K, V>
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -236,11 +236,11 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    impl Record for (NodeId, bool) {
+    impl Indexed for (NodeId, bool) {
         fn tokens(&self) -> impl Iterator<Item = LogIndex> {
             self.0.as_str()[1..].parse().into_iter().map(LogIndex)
         }
-        fn is_restless(&self) -> bool {
+        fn needs_reconcile(&self) -> bool {
             self.1
         }
         fn is_spare(&self) -> bool {
@@ -282,13 +282,13 @@ mod tests {
                     2 => prop_assert_eq!(records.remove(&key), plain.remove(&key)),
                     3 => records.values_mut().chain(plain.values_mut()).for_each(|it| it.1 = flag),
                     _ => {
-                        let touched = records.settle();
+                        let touched = records.reindex();
                         prop_assert!((0..4).all(|key| touched.contains(&key) || settled.get(&key) == plain.get(&key)));
                         settled = plain.clone();
                     }
                 }
                 prop_assert!(records.iter().eq(&plain) && copy.0.iter().eq(&copy.1));
-                prop_assert!(records.restless().eq(plain.values().filter(|it| it.1)));
+                prop_assert!(records.to_reconcile().eq(plain.values().filter(|it| it.1)));
                 prop_assert!(records.spares().eq(plain.values().filter(|it| !it.1)));
                 prop_assert!((0..6).map(node).all(|home| records.on(&home) == plain.values().find(|it| it.0 == home)));
                 prop_assert!((0..6u8).all(|home| records.owner_of(LogIndex(home.into())) == records.on(&node(home))));

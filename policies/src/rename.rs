@@ -1,24 +1,24 @@
-//! A node gets another name, in the inventory and in all that is recorded of it. Part of `apply`.
+//! Renames a node in the inventory and in all records that refer to it. Part of `apply`.
 
-use crate::apply::{Story, node_key};
+use crate::apply::{Events, node_key};
 use crate::command::{Documents, Rejected};
 use crate::plan::Intent;
 use crate::state::{ClusterState, Destination, NodeRecord, Order};
 use serde_json::json;
 use std::sync::Arc;
 use vocabulary::Node;
-use vocabulary::words::*;
+use vocabulary::*;
 
 impl ClusterState {
-    /// The node whose agent calls itself so: a renamed node's does until it joins again.
+    /// The node whose agent uses this name. A renamed node's agent uses the old name until it joins again.
     pub fn node_of_agent(&self, name: &NodeId) -> Option<&NodeRecord> {
         self.nodes.get(name).or_else(|| self.nodes.values().find(|it| it.agent_name.as_ref() == Some(name)))
     }
 
-    /// `new` is its description under the new name, with the secrets sealed for that. On an error the caller drops the changed copy.
+    /// `new` is the node under its new name, with its secrets sealed for that name. On an error the caller drops the changed copy.
     pub(crate) fn rename(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         old: &NodeId,
         new: &Node,
         Order { by, reason, .. }: &Order,
@@ -37,7 +37,7 @@ impl ClusterState {
         let agent_name = record.agent_name.take().unwrap_or_else(|| old.clone());
         record.agent_name = Some(agent_name).filter(|it| it != name && new.agent_key.is_some());
         (record.node, record.withheld) = (Arc::new(new.clone()), None);
-        record.errands.iter_mut().for_each(|errand| rename_in(&mut errand.intent));
+        record.operations.iter_mut().for_each(|operation| rename_in(&mut operation.intent));
         self.nodes.remove(old);
         self.nodes.insert(name.clone(), record);
         for record in self.instances.values_mut() {
@@ -61,13 +61,13 @@ impl ClusterState {
             plan.decision.spare.iter_mut().for_each(rename);
             plan.intents.iter_mut().for_each(rename_in);
         }
-        self.describe(
-            story.index,
-            story.at,
+        self.apply_inventory(
+            events.index,
+            events.at,
             by,
             &Documents { nodes: vec![new.clone()], ..Documents::default() },
         )?;
-        story.tell(
+        events.push(
             &[node_key(name), node_key(old)],
             "renamed",
             json!({ "by": by, "node": name, "from": old, "reason": reason }),

@@ -1,18 +1,18 @@
-//! How policies change: each version with who made it and why, past versions kept, nothing deleted that is still needed.
-//! Part of `apply`: total, deterministic, no clock.
+//! Policy versioning: each version records its author and reason, past versions are retained, and nothing in use is deleted. Part of
+//! `apply`: total, deterministic, no clock.
 
 use crate::command::Rejected;
 use crate::policy::Policy;
 use crate::state::{ClusterState, Order, PolicyRecord};
-use vocabulary::words::*;
+use vocabulary::*;
 
-/// Past versions of one policy that are kept. Bounds the snapshot (about 1 kB each); older ones are in the history only.
-pub const VERSIONS_KEPT_MAX: usize = 20;
-/// Policies of one cluster, deleted ones that are remembered included.
+/// Maximum number of past versions per policy. Bounds the snapshot (about 1 kB each); older ones are only in the history.
+pub const VERSIONS_RETAINED_MAX: usize = 20;
+/// Maximum number of policies, including deleted ones that are still stored.
 pub const POLICIES_MAX: usize = 1_000;
 
 impl ClusterState {
-    /// Takes the new content of a policy. Says what has changed, in words.
+    /// Stores a new version of a policy. Returns a description of the changes.
     pub(crate) fn revise(
         &mut self,
         name: &PolicyId,
@@ -20,7 +20,7 @@ impl ClusterState {
         version: LogIndex,
         order: Order,
     ) -> Result<String, Rejected> {
-        policy.validate().map_err(|why| Rejected::BadPolicy { name: name.clone(), why })?;
+        policy.validate().map_err(|reason| Rejected::BadPolicy { name: name.clone(), why: reason })?;
         self.make_room_for(name)?;
         let record = PolicyRecord { policy: policy.clone(), version, order };
         let Some(old) = self.policies.insert(name.clone(), record) else {
@@ -34,14 +34,14 @@ impl ClusterState {
         })
     }
 
-    /// Deletes a policy; what it was can be read and set again. Refused while anything rests on it.
+    /// Deletes a policy, unless it is in use. Its past versions can still be read and restored.
     pub(crate) fn delete_policy(
         &mut self,
         name: &PolicyId,
         version: LogIndex,
         order: Order,
     ) -> Result<(), Rejected> {
-        let in_use = |why: String| Err(Rejected::InUse { what: format!("policy {name}"), why });
+        let in_use = |reason: String| Err(Rejected::InUse { what: format!("policy {name}"), why: reason });
         if name.as_str() == DEFAULT_POLICY {
             return in_use("it is the default policy for nodes without an instance".to_owned());
         }
@@ -57,9 +57,9 @@ impl ClusterState {
         let Some(old) = self.policies.remove(name) else {
             return Err(Rejected::NotThere { what: format!("policy {name}") });
         };
-        let epitaph = PolicyRecord { policy: old.policy.clone(), version, order };
+        let tombstone = PolicyRecord { policy: old.policy.clone(), version, order };
         self.keep_past(name, old);
-        self.keep_past(name, epitaph);
+        self.keep_past(name, tombstone);
         Ok(())
     }
 
@@ -77,8 +77,7 @@ impl ClusterState {
         }
     }
 
-    /// The policy, or what it was when it was deleted: how long a command may take effect late does not end with the
-    /// policy that said so.
+    /// The policy, or its last version if it was deleted: its drain times still apply to commands sent under it.
     pub(crate) fn policy_even_if_deleted(&self, name: &PolicyId) -> Option<&PolicyRecord> {
         self.policies.get(name).or_else(|| self.policies_past.get(name)?.last())
     }
@@ -86,10 +85,10 @@ impl ClusterState {
     fn keep_past(&mut self, name: &PolicyId, record: PolicyRecord) {
         let past = self.policies_past.entry(name.clone()).or_default();
         past.push(record);
-        past.drain(..past.len().saturating_sub(VERSIONS_KEPT_MAX));
+        past.drain(..past.len().saturating_sub(VERSIONS_RETAINED_MAX));
     }
 
-    /// A new name may push out the policy that was deleted longest ago, but none by which a known failover went.
+    /// A new name may evict the policy that was deleted longest ago, unless a stored failover used it.
     fn make_room_for(&mut self, name: &PolicyId) -> Result<(), Rejected> {
         let is_new = !self.policies.contains_key(name) && !self.policies_past.contains_key(name);
         let deleted = self.policies_past.keys().filter(|name| !self.policies.contains_key(*name)).count();
@@ -151,14 +150,14 @@ mod tests {
         );
         assert_eq!(change(&mut state, 3, "mine", None).unwrap(), "ann deleted policy mine: change 3");
         let past = &state.policies_past[&name("mine")];
-        let told: Vec<_> =
+        let lines: Vec<_> =
             past.iter().map(|r| (r.version.0, r.order.by.as_str(), r.order.reason.as_str())).collect();
-        assert_eq!(told, [(1, "ann", "change 1"), (2, "ann", "change 2"), (3, "ann", "change 3")]);
+        assert_eq!(lines, [(1, "ann", "change 1"), (2, "ann", "change 2"), (3, "ann", "change 3")]);
         assert!(state.policy_even_if_deleted(&name("mine")).is_some());
         for index in 4..100 {
             change(&mut state, index, "mine", Some(if index % 2 == 0 { "1s" } else { "2s" })).unwrap();
         }
-        assert_eq!(state.policies_past[&name("mine")].len(), VERSIONS_KEPT_MAX);
+        assert_eq!(state.policies_past[&name("mine")].len(), VERSIONS_RETAINED_MAX);
     }
 
     #[test]

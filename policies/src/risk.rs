@@ -1,7 +1,7 @@
 //! Why a spare that fits may still fail to start. Such a spare is the last resort, but never excluded: it is better than none.
 
 use crate::command::DrillResult;
-use crate::plan::Start;
+use crate::plan::StartMethod;
 use crate::state::NodeRecord;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -18,7 +18,7 @@ pub enum Risk {
 }
 
 impl Risk {
-    /// From the check of the first fencing level, which is the one that starts a spare.
+    /// The risk found by the check of the first fencing level, which is the level that starts a spare.
     pub(crate) fn of_boot(levels: &[DeviceCheck]) -> Option<Risk> {
         let level = levels.first()?;
         let is_refused = level.findings.iter().any(|it| it.fault == FenceFault::BootOverride);
@@ -26,11 +26,11 @@ impl Risk {
     }
 
     /// The worst risk of starting the spare in this way.
-    pub(crate) fn of(spare: &NodeRecord, boot: Option<Risk>, start: Start) -> Option<Risk> {
+    pub(crate) fn of(spare: &NodeRecord, boot: Option<Risk>, start: StartMethod) -> Option<Risk> {
         let boot = match start {
-            Start::PowerOn | Start::PowerCycle => boot,
-            Start::Kexec | Start::Deploy => None,
-            Start::Warm => return None,
+            StartMethod::PowerOn | StartMethod::PowerCycle => boot,
+            StartMethod::Kexec | StartMethod::Deploy => None,
+            StartMethod::Warm => return None,
         };
         match spare.drill.as_ref().and_then(|drill| drill.ended()) {
             Some((DrillResult::Passed(_), _)) => boot.filter(|risk| *risk != Risk::BootUnverified),

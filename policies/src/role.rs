@@ -1,13 +1,13 @@
-//! What a node may run: a function of the committed state, for the node that asks when it starts.
+//! Computes from the committed state what a booting node may run.
 //!
-//! Why it exists: a node that was cut off and is switched on by hand must not begin again where it had stopped. What it
-//! never does: grant anything. Volumes and ports are given by a failover alone; a role only names them.
+//! A fenced node that is powered on manually must not resume its old instance. A role grants no access: it only names volumes and
+//! ports, and only a failover assigns them.
 
-use crate::plan::{Plan, Start};
+use crate::plan::{Plan, StartMethod};
 use crate::policy::Policy;
 use crate::state::{ClusterState, NodeState};
-use vocabulary::words::*;
-use vocabulary::{Action, Boot, BootRole, Booting, Filling, Image, Instance, Mac, Node};
+use vocabulary::*;
+use vocabulary::{Action, Boot, BootAssignment, BootRole, Image, Instance, Mac, Node, PlaceholderValues};
 
 impl ClusterState {
     /// The node with this network card.
@@ -16,7 +16,7 @@ impl ClusterState {
         known.map(|(name, _)| name)
     }
 
-    /// What a node may run. `runs` is the epoch that it believes to run, if it has one.
+    /// What a node may run. `runs` is the epoch that the node reports, if any.
     pub fn boot_role(&self, node: &NodeId, runs: Option<Epoch>) -> BootRole {
         let Some(record) = self.nodes.get(node) else {
             return BootRole::Waits { why: format!("there is no node {node}") };
@@ -29,10 +29,10 @@ impl ClusterState {
         let instance = match &record.state {
             NodeState::Active { instance } => instance,
             NodeState::Spare | NodeState::Reserved { .. } if record.node.standby.is_some() => {
-                return self.stands(&record.node);
+                return self.standby_role(&record.node);
             }
             NodeState::Quarantined { .. } if record.offered_to().is_some() => {
-                return self.offers(&record.node);
+                return self.offer_role(&record.node);
             }
             NodeState::Spare
             | NodeState::Reserved { .. }
@@ -50,20 +50,20 @@ impl ClusterState {
                 why: format!("{instance} is in epoch {}, no longer in {runs}", placed.epoch),
             };
         }
-        // A hot spare starts what it is told: not before the intent to tell it is committed (R1).
-        let is_told = |plan: &Plan| plan.intents.iter().any(|i| matches!(i.action, Action::SetBoot { .. }));
+        // A hot spare boots its role at once, so it must not get it before the `SetBoot` intent is committed (R1).
+        let has_set_boot =
+            |plan: &Plan| plan.intents.iter().any(|i| matches!(i.action, Action::SetBoot { .. }));
         let takes_over = self.plan_of_node(node).filter(|plan| plan.decision.spare.as_ref() == Some(node));
-        if takes_over.is_some_and(|plan| plan.decision.start != Start::PowerOn && !is_told(plan)) {
-            return self.stands(&record.node);
+        if takes_over.is_some_and(|plan| plan.decision.start != StartMethod::PowerOn && !has_set_boot(plan)) {
+            return self.standby_role(&record.node);
         }
         match placed.copy.as_ref().filter(|copy| copy.began == placed.epoch) {
             Some(_) => BootRole::Local { why: format!("{instance} starts from its own disk") },
-            None => self.boots(&placed.instance, placed.epoch, &record.node),
+            None => self.instance_role(&placed.instance, placed.epoch, &record.node),
         }
     }
 
-    /// True if a hot spare is to start the instance's kernel: it boots a Linux of the boot service, and the policy allows
-    /// it the time.
+    /// True if a hot spare can kexec into the instance: it boots Linux from the boot service, and the policy allows kexec.
     pub(crate) fn kexecs(&self, instance: &Instance, policy: &Policy) -> bool {
         if policy.takeover.kexec_max == Millis(0) {
             return false;
@@ -72,34 +72,33 @@ impl ClusterState {
         instance.disk.is_some() || matches!(image, Some(Image::Linux { .. }))
     }
 
-    /// The image of a boot source, if that is this service.
+    /// The image of a boot source, if its provider is the boot service.
     fn image(&self, boot: &Boot) -> Option<Result<&Image, String>> {
         let (_, images) = self.providers.get(&boot.provider)?.kind.boot_service()?;
         Some(images.get(&boot.image).ok_or_else(|| format!("not found at provider {}", boot.provider)))
     }
 
-    /// The image of a boot source for this node, with its gaps filled, if it is this service's. `placed`: the instance whose
-    /// boot source it is, in which placement.
-    fn filled(
+    /// Like `image`, with the placeholders filled in for this node. `placed` is the instance that boots it, and its epoch.
+    fn rendered_image(
         &self,
         boot: &Boot,
         placed: Option<(&InstanceId, Epoch)>,
         node: &Node,
     ) -> Option<Result<Image, String>> {
-        let filling = Filling { placed, node: &node.name, initiator: node.initiator.as_deref() };
+        let filling = PlaceholderValues { placed, node: &node.name, initiator: node.initiator.as_deref() };
         Some(self.image(boot)?.and_then(|image| image.fill(&filling)))
     }
 
-    fn boots(&self, instance: &Instance, epoch: Epoch, node: &Node) -> BootRole {
+    fn instance_role(&self, instance: &Instance, epoch: Epoch, node: &Node) -> BootRole {
         let instance_name = &instance.name;
         let disk = instance.disk.is_some();
-        let filled = |boot| match self.filled(boot, Some((instance_name, epoch)), node) {
+        let filled = |boot| match self.rendered_image(boot, Some((instance_name, epoch)), node) {
             Some(image) => Some((boot, image.map(Some))),
             None => disk.then_some((boot, Ok(None))),
         };
         match instance.boot_on(node).and_then(filled) {
             None => BootRole::Local { why: format!("{instance_name} does not boot from this service") },
-            Some((Boot { image: name, .. }, Ok(image))) => BootRole::Boots(Booting {
+            Some((Boot { image: name, .. }, Ok(image))) => BootRole::Boots(BootAssignment {
                 instance: instance_name.clone(),
                 epoch,
                 name: name.clone(),
@@ -114,11 +113,11 @@ impl ClusterState {
     }
 
     /// What a hot spare boots, and what it prepares for.
-    fn stands(&self, node: &Node) -> BootRole {
-        match node.standby.as_ref().and_then(|boot| Some((boot, self.filled(boot, None, node)?))) {
+    fn standby_role(&self, node: &Node) -> BootRole {
+        match node.standby.as_ref().and_then(|boot| Some((boot, self.rendered_image(boot, None, node)?))) {
             None => BootRole::Halts { why: format!("{} has no standby image on this service", node.name) },
             Some((Boot { image: name, .. }, Ok(image))) => {
-                BootRole::Stands { name: name.clone(), image, prepares: self.prepares(node) }
+                BootRole::Stands { name: name.clone(), image, prepares: self.prepared_boot(node) }
             }
             Some((Boot { image: name, .. }, Err(why))) => {
                 BootRole::Waits { why: format!("standby image {name}: {why}") }
@@ -126,9 +125,9 @@ impl ClusterState {
         }
     }
 
-    /// Without a standby image, the guard in the old disk's own RAM disk offers it.
-    fn offers(&self, node: &Node) -> BootRole {
-        match self.stands(node) {
+    /// The role of a node that offers its old disk. Without a standby image, the guard in that disk's RAM disk serves it.
+    fn offer_role(&self, node: &Node) -> BootRole {
+        match self.standby_role(node) {
             BootRole::Stands { name, image, .. } => BootRole::Offers { name, image },
             BootRole::Halts { why } => BootRole::Local { why },
             other @ (BootRole::Boots(_)
@@ -139,11 +138,11 @@ impl ClusterState {
     }
 
     /// What a hot spare will boot if the failover that has reserved it goes on.
-    fn prepares(&self, node: &Node) -> Option<Booting> {
-        let plan = self.plan_of_node(&node.name).filter(|plan| plan.decision.start == Start::Kexec)?;
-        match self.boots(&self.carried(plan)?.instance, plan.epoch, node) {
+    fn prepared_boot(&self, node: &Node) -> Option<BootAssignment> {
+        let plan = self.plan_of_node(&node.name).filter(|plan| plan.decision.start == StartMethod::Kexec)?;
+        match self.instance_role(&self.carried(plan)?.instance, plan.epoch, node) {
             BootRole::Boots(booting) => Some(booting),
-            // It is said when the time has come.
+            // Any problem is reported when the spare is told to boot.
             BootRole::Stands { .. }
             | BootRole::Offers { .. }
             | BootRole::Local { .. }
@@ -200,8 +199,8 @@ pub(crate) mod tests {
         assert!(
             matches!(state.boot_role(&s1, Some(Epoch(2))), BootRole::Boots(booting) if booting.image == Some(image))
         );
-        let told = state.boot_role(&s1, Some(Epoch(1))).to_string();
-        assert_eq!(told, "must not run: web is in epoch e2, no longer in e1");
+        let message = state.boot_role(&s1, Some(Epoch(1))).to_string();
+        assert_eq!(message, "must not run: web is in epoch e2, no longer in e1");
     }
 
     /// `DOCUMENTS` with `s1` as a hot spare and an image that a running Linux can start by kexec.
@@ -229,7 +228,7 @@ pub(crate) mod tests {
             gates: vec![],
             runners_up: vec![],
             shutdown: None,
-            start: Start::Kexec,
+            start: StartMethod::Kexec,
             rollback: None,
             stays_stopped: false,
             order: None,
@@ -327,13 +326,13 @@ pub(crate) mod tests {
         );
     }
 
-    /// Each replacement makes good documents bad, and why is said.
+    /// Checks that each replacement makes the valid documents invalid, with the expected message.
     fn refused(good: &str, replacements: &[(&str, &str, &str)]) {
         for (from, to, why) in replacements {
             let text = good.replace(from, to);
             assert_ne!(text, good);
-            let told = described(&text).unwrap_err();
-            assert!(told.contains(why), "{to}: {told}");
+            let message = described(&text).unwrap_err();
+            assert!(message.contains(why), "{to}: {message}");
         }
     }
 }

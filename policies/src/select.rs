@@ -1,8 +1,8 @@
 //! Which policy protects an instance, and why: the one that it names, else the most specific one that applies to it, else
 //! the default.
 //!
-//! Why it exists: who runs hundreds of instances says once what a tier or a tenant is worth, not at each instance. What it
-//! never does: choose between two policies of which neither is more specific; whoever makes such a pair is refused.
+//! With hundreds of instances, operators set a policy once per tier or tenant. A change that makes two matching policies equally
+//! specific is rejected.
 
 use crate::applies::Applies;
 use crate::command::Rejected;
@@ -10,26 +10,28 @@ use crate::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use vocabulary::Instance;
-use vocabulary::words::*;
+use vocabulary::*;
 
 /// Why a policy protects an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Because {
+pub enum SelectionReason {
     /// The instance names it.
     Named,
-    /// It applies to the instance, by this.
+    /// The policy's `applies` section matches the instance.
     Applies(Applies),
-    /// Nothing else does.
+    /// No other policy matches.
     Default,
 }
 
-impl fmt::Display for Because {
+impl fmt::Display for SelectionReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Because::Named => write!(f, "named by the instance"),
-            Because::Applies(applies) => write!(f, "selected by {applies}"),
-            Because::Default => write!(f, "the default: the instance names no policy, and none selects it"),
+            SelectionReason::Named => write!(f, "named by the instance"),
+            SelectionReason::Applies(applies) => write!(f, "selected by {applies}"),
+            SelectionReason::Default => {
+                write!(f, "the default: the instance names no policy, and none selects it")
+            }
         }
     }
 }
@@ -38,7 +40,7 @@ impl fmt::Display for Because {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     pub policy: PolicyId,
-    pub because: Because,
+    pub reason: SelectionReason,
     pub others: Vec<(PolicyId, Applies)>,
 }
 
@@ -49,13 +51,13 @@ impl<'a> Selector<'a> {
     fn of(state: &'a ClusterState) -> Self {
         let all = state.policies.iter().map(|(name, record)| (name, &record.policy.applies));
         let mut applying: Vec<_> = all.filter(|(_, applies)| !applies.is_empty()).collect();
-        // The sort is stable, and they come by name.
+        // The sort is stable, and the input is sorted by name.
         applying.sort_by_key(|(_, applies)| std::cmp::Reverse(applies.specificity()));
         Selector(applying)
     }
 
     fn matching(&self, instance: &Instance) -> impl Iterator<Item = (&'a PolicyId, &'a Applies)> {
-        self.0.iter().copied().filter(|(_, applies)| applies.is_to(instance))
+        self.0.iter().copied().filter(|(_, applies)| applies.matches(instance))
     }
 
     /// The most specific policy that applies.
@@ -98,21 +100,21 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Which policy protects an instance, why, and which others would. For people; deciding reads the record.
+    /// Explains which policy protects an instance, and which others match. For display; decisions use the record.
     pub fn selection(&self, name: &InstanceId) -> Option<Selection> {
         let record = self.instances.get(name)?;
         let selector = Selector::of(self);
         let applies =
             |policy: &PolicyId| self.policies.get(policy).map(|record| record.policy.applies.clone());
-        let because = match &record.instance.policy {
-            Some(_) => Because::Named,
+        let reason = match &record.instance.policy {
+            Some(_) => SelectionReason::Named,
             None => applies(&record.policy)
-                .filter(|applies| applies.is_to(&record.instance))
-                .map_or(Because::Default, Because::Applies),
+                .filter(|applies| applies.matches(&record.instance))
+                .map_or(SelectionReason::Default, SelectionReason::Applies),
         };
         let others = selector.matching(&record.instance).filter(|(policy, _)| **policy != record.policy);
         let others = others.map(|(policy, applies)| (policy.clone(), applies.clone())).collect();
-        Some(Selection { policy: record.policy.clone(), because, others })
+        Some(Selection { policy: record.policy.clone(), reason, others })
     }
 }
 
@@ -132,9 +134,9 @@ mod tests {
         Ok(applied.events.into_iter().map(|event| event.text).collect())
     }
 
-    fn describe(state: &mut ClusterState, text: &str) -> Result<Vec<String>, Rejected> {
+    fn apply_inventory(state: &mut ClusterState, text: &str) -> Result<Vec<String>, Rejected> {
         let documents: Documents = toml::from_str(text).unwrap();
-        apply(state, Command::Describe(Box::new(documents)))
+        apply(state, Command::ApplyInventory(Box::new(documents)))
     }
 
     fn set(state: &mut ClusterState, name: &str, changes: &[(&str, &str)]) -> Result<Vec<String>, Rejected> {
@@ -146,7 +148,7 @@ mod tests {
 
     fn protects(state: &ClusterState, instance: &str) -> (String, String) {
         let instance: InstanceId = instance.parse().unwrap();
-        let Selection { policy, because, others } = state.selection(&instance).unwrap();
+        let Selection { policy, reason: because, others } = state.selection(&instance).unwrap();
         assert_eq!(policy, state.instances[&instance].policy);
         let others: Vec<&str> = others.iter().map(|(policy, _)| policy.as_str()).collect();
         (policy.to_string(), format!("{because}; {}", others.join(" ")))
@@ -159,25 +161,30 @@ mod tests {
     #[test]
     fn the_named_then_the_most_specific_then_the_default() {
         let mut state = ClusterState::default();
-        describe(&mut state, &[PROVIDER, &node("n1", "r1"), &web("")].concat()).unwrap();
+        apply_inventory(&mut state, &[PROVIDER, &node("n1", "r1"), &web("")].concat()).unwrap();
         let default = "the default: the instance names no policy, and none selects it; ";
         assert_eq!(protects(&state, "web"), ("cautious".to_owned(), default.to_owned()));
 
         set(&mut state, "gold", &[("applies.labels", "tier=gold")]).unwrap();
-        let told =
-            describe(&mut state, &web("labels = { tier = \"gold\", zone = \"a\" }\ntenant = \"acme\""))
-                .unwrap();
-        assert_eq!(told, ["ann changed instance/web", "policy changed for: web (cautious -> gold)"]);
+        let lines = apply_inventory(
+            &mut state,
+            &web("labels = { tier = \"gold\", zone = \"a\" }\ntenant = \"acme\""),
+        )
+        .unwrap();
+        assert_eq!(lines, ["ann changed instance/web", "policy changed for: web (cautious -> gold)"]);
         assert_eq!(protects(&state, "web").1, "selected by label tier=gold; ");
 
-        let told =
+        let lines =
             set(&mut state, "acme", &[("applies.labels", "tier=gold"), ("applies.tenants", "acme,foo")])
                 .unwrap();
-        assert_eq!(told[1], "policy changed for: web (gold -> acme)");
+        assert_eq!(lines[1], "policy changed for: web (gold -> acme)");
         assert_eq!(protects(&state, "web").1, "selected by tenant acme or foo, label tier=gold; gold");
 
-        describe(&mut state, &web("policy = \"quick\"\nlabels = { tier = \"gold\" }\ntenant = \"acme\""))
-            .unwrap();
+        apply_inventory(
+            &mut state,
+            &web("policy = \"quick\"\nlabels = { tier = \"gold\" }\ntenant = \"acme\""),
+        )
+        .unwrap();
         assert_eq!(
             protects(&state, "web"),
             ("quick".to_owned(), "named by the instance; acme gold".to_owned())
@@ -187,7 +194,7 @@ mod tests {
     #[test]
     fn whoever_would_make_two_equal_ones_is_refused_and_nothing_has_changed() {
         let mut state = ClusterState::default();
-        describe(
+        apply_inventory(
             &mut state,
             &[PROVIDER, &node("n1", "r1"), &web("labels = { a = \"1\", b = \"2\" }")].concat(),
         )
@@ -201,58 +208,60 @@ mod tests {
              instance, or add a label or tenant to [applies] in one of them"
         );
         assert_eq!(state, ClusterState { applied: state.applied, ..before });
-        // What is more specific than both decides, and then neither of them matters.
+        // A more specific policy wins, so the tie no longer matters.
         set(&mut state, "both", &[("applies.labels", "a=1,b=2")]).unwrap();
         set(&mut state, "two", &[("applies.labels", "b=2")]).unwrap();
         assert_eq!(protects(&state, "web").1, "selected by label a=1, label b=2; one two");
         let refused = set(&mut state, "both", &[("applies.labels", "")]).unwrap_err();
         assert!(matches!(refused, Rejected::Ambiguous { .. }), "{refused}");
-        // One that is named needs no choice.
-        describe(&mut state, &web("policy = \"two\"\nlabels = { a = \"1\", b = \"2\" }")).unwrap();
+        // A named policy needs no selection.
+        apply_inventory(&mut state, &web("policy = \"two\"\nlabels = { a = \"1\", b = \"2\" }")).unwrap();
         set(&mut state, "both", &[("applies.labels", "")]).unwrap();
-        let refused = describe(&mut state, &web("labels = { a = \"1\", b = \"2\" }")).unwrap_err();
+        let refused = apply_inventory(&mut state, &web("labels = { a = \"1\", b = \"2\" }")).unwrap_err();
         assert!(matches!(refused, Rejected::Ambiguous { .. }), "{refused}");
     }
 
     #[test]
     fn a_policy_that_was_selected_is_not_deleted() {
         let mut state = ClusterState::default();
-        describe(&mut state, &[PROVIDER, &node("n1", "r1"), &web("tenant = \"acme\"")].concat()).unwrap();
+        apply_inventory(&mut state, &[PROVIDER, &node("n1", "r1"), &web("tenant = \"acme\"")].concat())
+            .unwrap();
         set(&mut state, "acme", &[("applies.tenants", "acme")]).unwrap();
         let delete =
             Command::DeletePolicy { name: "acme".parse().unwrap(), check: None, reason: "x".to_owned() };
         assert!(matches!(apply(&mut state, delete.clone()), Err(Rejected::InUse { .. })));
-        describe(&mut state, &web("")).unwrap();
+        apply_inventory(&mut state, &web("")).unwrap();
         apply(&mut state, delete).unwrap();
     }
 
     #[test]
     fn records_of_before_there_was_a_selection_are_protected_by_the_policy_that_they_name() {
         let mut state = ClusterState::default();
-        describe(&mut state, &[PROVIDER, &node("n1", "r1"), &web("policy = \"quick\"")].concat()).unwrap();
+        apply_inventory(&mut state, &[PROVIDER, &node("n1", "r1"), &web("policy = \"quick\"")].concat())
+            .unwrap();
         let mut old = serde_json::to_value(&state).unwrap();
         let record = old.pointer_mut("/instances/web").and_then(serde_json::Value::as_object_mut).unwrap();
         assert_eq!(record.remove("policy").unwrap(), "quick");
         assert_eq!(serde_json::from_value::<ClusterState>(old).unwrap(), state);
     }
 
-    fn words() -> impl Strategy<Value = BTreeMap<String, String>> {
+    fn any_labels() -> impl Strategy<Value = BTreeMap<String, String>> {
         btree_map("[abc]", "[12]", 0..4)
     }
 
     proptest! {
-        /// Whatever policies and instances there are: the record says what the rule says, or the change was refused.
+        /// For any policies and instances, the record matches the selection rule or the change was rejected.
         #[test]
         fn the_record_is_the_rule(
-            policies in vec((btree_set("[tu]", 0..2), words()), 0..6),
-            labels in words(),
+            policies in vec((btree_set("[tu]", 0..2), any_labels()), 0..6),
+            labels in any_labels(),
             tenant in of("[tu]"),
         ) {
             let mut state = ClusterState::default();
             let tenant_line = tenant.as_ref().map_or(String::new(), |tenant| format!("tenant = \"{tenant}\"\n"));
             let pairs: Vec<String> = labels.iter().map(|(key, value)| format!("{key} = \"{value}\"")).collect();
             let more = format!("{tenant_line}labels = {{ {} }}", pairs.join(", "));
-            describe(&mut state, &[PROVIDER, &node("n1", "r1"), &web(&more)].concat()).unwrap();
+            apply_inventory(&mut state, &[PROVIDER, &node("n1", "r1"), &web(&more)].concat()).unwrap();
             let mut taken: Vec<(String, usize)> = vec![];
             for (number, (tenants, labels_of)) in policies.iter().enumerate() {
                 let is_to = (!tenants.is_empty() || !labels_of.is_empty())

@@ -8,60 +8,60 @@ use vocabulary::{Epoch, ServiceState, Wall};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Condition {
+pub enum ServiceCondition {
     Starting,
     Running,
     Restarting,
     Failed,
     Stopping,
-    /// On purpose.
+    /// Stopped on purpose.
     Stopped,
-    /// Nobody reports on it.
+    /// There is no report.
     Unknown,
 }
 
-impl Condition {
-    pub const ALL: [Condition; 7] = [
-        Condition::Starting,
-        Condition::Running,
-        Condition::Restarting,
-        Condition::Failed,
-        Condition::Stopping,
-        Condition::Stopped,
-        Condition::Unknown,
+impl ServiceCondition {
+    pub const ALL: [ServiceCondition; 7] = [
+        ServiceCondition::Starting,
+        ServiceCondition::Running,
+        ServiceCondition::Restarting,
+        ServiceCondition::Failed,
+        ServiceCondition::Stopping,
+        ServiceCondition::Stopped,
+        ServiceCondition::Unknown,
     ];
 }
 
-impl fmt::Display for Condition {
+impl fmt::Display for ServiceCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Condition::Starting => "starting",
-            Condition::Running => "running",
-            Condition::Restarting => "restarting",
-            Condition::Failed => "failed",
-            Condition::Stopping => "stopping",
-            Condition::Stopped => "stopped",
-            Condition::Unknown => "unknown",
+            ServiceCondition::Starting => "starting",
+            ServiceCondition::Running => "running",
+            ServiceCondition::Restarting => "restarting",
+            ServiceCondition::Failed => "failed",
+            ServiceCondition::Stopping => "stopping",
+            ServiceCondition::Stopped => "stopped",
+            ServiceCondition::Unknown => "unknown",
         })
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceHealth {
-    pub condition: Condition,
+    pub condition: ServiceCondition,
     /// Since when it is in this condition, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Wall>,
-    /// What is wrong with the service or its holder. `None` also if its node is down, which is reported as such.
+    /// What is wrong with the service or its holder. Also `None` if its node is down, which is reported separately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// What works, but will hurt in a failover.
+    /// Issues that do no harm now, but would in a failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
 impl ServiceHealth {
-    fn new(condition: Condition, trouble: Option<String>) -> Self {
+    fn new(condition: ServiceCondition, trouble: Option<String>) -> Self {
         ServiceHealth { condition, since: None, trouble, warnings: vec![] }
     }
 }
@@ -73,7 +73,7 @@ impl fmt::Display for ServiceHealth {
     }
 }
 
-/// Of an instance that this order has stopped.
+/// The health of an instance that this order has stopped.
 fn stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -> ServiceHealth {
     let may_run = matches!(home.state, NodeState::Active { .. } | NodeState::Fencing { earlier: None, .. })
         && !matches!(home.verdict, Verdict::Failed(_));
@@ -87,8 +87,8 @@ fn stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -> Ser
         home.shutdown_for(order).filter(|it| !it.is_done() && may_run).map(Intent::trouble)
     };
     match stopping {
-        Some(trouble) => ServiceHealth::new(Condition::Stopping, trouble),
-        None => ServiceHealth::new(Condition::Stopped, None),
+        Some(trouble) => ServiceHealth::new(ServiceCondition::Stopping, trouble),
+        None => ServiceHealth::new(ServiceCondition::Stopped, None),
     }
 }
 
@@ -103,15 +103,15 @@ impl ClusterState {
             matches!(home.state, NodeState::Active { .. }) && !matches!(home.verdict, Verdict::Failed(_));
         let held = record.instance.is_held().then(|| match is_up {
             true => self.reported_health(record, home),
-            false => ServiceHealth::new(Condition::Unknown, None),
+            false => ServiceHealth::new(ServiceCondition::Unknown, None),
         });
-        let runs = held.as_ref().is_none_or(|health| health.condition == Condition::Running);
+        let runs = held.as_ref().is_none_or(|health| health.condition == ServiceCondition::Running);
         match home.http_failing.zip(home.node.probe.http.as_ref()).filter(|_| is_up && runs) {
             Some((since, url)) => {
                 let trouble = format!("probe.http {url} gives no answer, or a status of 500 or more");
                 Some(ServiceHealth {
                     since: Some(since),
-                    ..ServiceHealth::new(Condition::Failed, Some(trouble))
+                    ..ServiceHealth::new(ServiceCondition::Failed, Some(trouble))
                 })
             }
             None => held,
@@ -120,7 +120,7 @@ impl ClusterState {
 
     fn reported_health(&self, record: &InstanceRecord, home: &NodeRecord) -> ServiceHealth {
         let node = &record.node;
-        let unknown = |trouble| ServiceHealth::new(Condition::Unknown, Some(trouble));
+        let unknown = |trouble| ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
         let Some(holder) = &home.holder else {
             return unknown(format!(
                 "no holder has reported from {node}; set it up with `ha-agent join`, and open TCP 7301 to the members"
@@ -133,22 +133,22 @@ impl ClusterState {
         }
         let Some(holding) = home.holding_of(record) else {
             let old = || home.holding()?.state.trouble().map(str::to_owned);
-            let trouble = self.held_elsewhere(record).map(|why| why.to_string()).or_else(old);
-            return ServiceHealth::new(Condition::Starting, trouble);
+            let trouble = self.held_elsewhere(record).map(|reason| reason.to_string()).or_else(old);
+            return ServiceHealth::new(ServiceCondition::Starting, trouble);
         };
         let condition = match holding.state {
-            ServiceState::Starting { .. } => Condition::Starting,
-            ServiceState::Running => Condition::Running,
-            ServiceState::Restarting { .. } => Condition::Restarting,
-            ServiceState::Failed { .. } => Condition::Failed,
-            ServiceState::Stopping { .. } => Condition::Stopping,
+            ServiceState::Starting { .. } => ServiceCondition::Starting,
+            ServiceState::Running => ServiceCondition::Running,
+            ServiceState::Restarting { .. } => ServiceCondition::Restarting,
+            ServiceState::Failed { .. } => ServiceCondition::Failed,
+            ServiceState::Stopping { .. } => ServiceCondition::Stopping,
         };
         let trouble = holding.state.trouble().map(str::to_owned);
         ServiceHealth { condition, since: Some(holder.since), trouble, warnings: holding.warnings.clone() }
     }
 
-    /// The epoch that the node's heartbeats must carry, if they are all that tells whether it still has its instance: its holder
-    /// had taken it, and is silent. After a reboot they carry none.
+    /// The epoch that the node's heartbeats must carry, if they are the only sign that it still runs its instance: its holder ran the
+    /// service and is now silent. After a reboot they carry no epoch.
     pub(crate) fn expected_epoch(&self, home: &NodeRecord) -> Option<Epoch> {
         let record = self
             .instance_on(&home.node.name)

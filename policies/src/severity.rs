@@ -1,4 +1,4 @@
-//! How urgent a problem is. Recorded alerts keep it too.
+//! How urgent a problem is. Also stored in recorded alerts.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,154 +1,168 @@
-//! What this member sees: changes of the watch table and answers of kernels, folded into one sight a node.
-//! Never compares members and never decides.
+//! This member's observations: watch table changes and probe results, combined into one observation per node. It never compares members
+//! or decides anything.
 
-use crate::doubt::Witness;
+use crate::doubt::Liveness;
 use crate::schedule::Schedule;
 use crate::state::{NodeRecord, NodeState};
-use crate::watch::Change;
+use crate::watch::WatchChange;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::words::*;
-use vocabulary::{FewPaths, Kernel, LastGasp, ProbeFault, ProbeFaults, Sight};
+use vocabulary::*;
+use vocabulary::{DownReport, FewPaths, Observation, ProbeFault, ProbeFaults, ProbeResult};
 
-/// Pause between two rounds of questions to a silent node's kernel; finds the end of a gray node.
-pub(crate) const ASK_AGAIN_AFTER: Millis = Millis(1000);
+/// Pause between rounds of probes to a silent node. They detect when a degraded node dies.
+pub(crate) const REPROBE_AFTER: Millis = Millis(1000);
 
-/// One member's eyes.
+/// One member's observations of all nodes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sights {
-    nodes: BTreeMap<NodeId, Local>,
+pub(crate) struct Observations {
+    nodes: BTreeMap<NodeId, LocalObservation>,
     pub(crate) probe_faults: ProbeFaults,
-    /// Nodes that were heard once and are silent.
+    /// Nodes that were seen alive and are now silent.
     pub(crate) fallen_silent: BTreeSet<NodeId>,
-    /// When a node's sight may next differ from the one that was taken.
+    /// When each node's observation may next change.
     changes: Schedule,
     probes: Schedule,
 }
 
-/// One member's eye on one node.
+/// One member's observation state for one node.
 #[derive(Clone, Debug)]
-pub(crate) struct Local {
-    last: Last,
-    kernel: Kernel,
-    /// Since when, in this silence, no probe can be used.
+pub(crate) struct LocalObservation {
+    state: ObservedState,
+    probe: ProbeResult,
+    /// Since when no probe has been usable, within the current silence.
     unusable_since: Option<Mono>,
 }
 
 #[derive(Clone, Debug)]
-enum Last {
+enum ObservedState {
     Alive { epoch: Epoch, write_stale: Option<Millis>, few_paths: Option<FewPaths> },
     Silent { since: Mono, never: bool },
-    Gasped(LastGasp),
+    ReportedDown(DownReport),
 }
 
-impl Local {
-    /// Nothing was heard yet.
+impl LocalObservation {
+    /// The state of a node that has not been seen yet.
     pub(crate) fn new(has_probe: bool, now: Mono) -> Self {
-        let kernel = if has_probe { Kernel::Asking } else { Kernel::NoProbe };
-        Local { last: Last::Silent { since: now, never: true }, kernel, unusable_since: None }
+        let probe = if has_probe { ProbeResult::Pending } else { ProbeResult::NoProbe };
+        LocalObservation {
+            state: ObservedState::Silent { since: now, never: true },
+            probe,
+            unusable_since: None,
+        }
     }
 
-    /// Takes a change of the watch table. True if the node's kernel must be asked now.
-    pub(crate) fn change(&mut self, change: &Change, has_probe: bool) -> bool {
-        match (change, &mut self.last) {
-            (Change::Heard { epoch, .. }, last) => {
-                *last = Last::Alive { epoch: *epoch, write_stale: None, few_paths: None };
+    /// Applies a watch table change. Returns true if the node must be probed now.
+    pub(crate) fn change(&mut self, change: &WatchChange, has_probe: bool) -> bool {
+        match (change, &mut self.state) {
+            (WatchChange::Alive { epoch, .. }, state) => {
+                *state = ObservedState::Alive { epoch: *epoch, write_stale: None, few_paths: None };
             }
-            (Change::WriteStale { age }, Last::Alive { write_stale, .. }) => *write_stale = Some(*age),
-            (Change::WriteFresh, Last::Alive { write_stale, .. }) => *write_stale = None,
-            (Change::PathsFew(few), Last::Alive { few_paths, .. }) => *few_paths = Some(*few),
-            (Change::PathsEnough, Last::Alive { few_paths, .. }) => *few_paths = None,
+            (WatchChange::WriteStale { age }, ObservedState::Alive { write_stale, .. }) => {
+                *write_stale = Some(*age);
+            }
+            (WatchChange::WriteFresh, ObservedState::Alive { write_stale, .. }) => *write_stale = None,
+            (WatchChange::PathsFew(few), ObservedState::Alive { few_paths, .. }) => *few_paths = Some(*few),
+            (WatchChange::PathsEnough, ObservedState::Alive { few_paths, .. }) => *few_paths = None,
             (
-                Change::WriteStale { .. } | Change::WriteFresh | Change::PathsFew(_) | Change::PathsEnough,
-                Last::Silent { .. } | Last::Gasped(_),
+                WatchChange::WriteStale { .. }
+                | WatchChange::WriteFresh
+                | WatchChange::PathsFew(_)
+                | WatchChange::PathsEnough,
+                ObservedState::Silent { .. } | ObservedState::ReportedDown(_),
             ) => {}
-            // After an orderly farewell, silence is what was announced.
-            (Change::Silent { .. }, Last::Gasped(_)) => {}
-            (Change::Silent { since }, last @ (Last::Alive { .. } | Last::Silent { .. })) => {
-                *last = Last::Silent { since: *since, never: false };
+            // Silence is expected after a down report.
+            (WatchChange::Silent { .. }, ObservedState::ReportedDown(_)) => {}
+            (
+                WatchChange::Silent { since },
+                state @ (ObservedState::Alive { .. } | ObservedState::Silent { .. }),
+            ) => {
+                *state = ObservedState::Silent { since: *since, never: false };
             }
-            (Change::NeverHeard { since }, last) => *last = Last::Silent { since: *since, never: true },
-            (Change::LastGasp(gasp), last) => *last = Last::Gasped(*gasp),
+            (WatchChange::NeverSeen { since }, state) => {
+                *state = ObservedState::Silent { since: *since, never: true }
+            }
+            (WatchChange::DownReport(report), state) => *state = ObservedState::ReportedDown(*report),
         }
-        let silent = matches!(self.last, Last::Silent { .. });
+        let silent = matches!(self.state, ObservedState::Silent { .. });
         if silent {
-            self.kernel = if has_probe { Kernel::Asking } else { Kernel::NoProbe };
+            self.probe = if has_probe { ProbeResult::Pending } else { ProbeResult::NoProbe };
             self.unusable_since = None;
         }
         silent && has_probe
     }
 
-    /// Takes the answer, or the missing one, of the node's kernel.
-    pub(crate) fn answered(&mut self, answers: Option<bool>) {
-        self.kernel = match answers {
-            Some(true) => Kernel::Answers,
-            Some(false) => Kernel::Mute,
-            None => Kernel::Asking,
+    /// Records a probe result.
+    pub(crate) fn record_probe(&mut self, replied: Option<bool>) {
+        self.probe = match replied {
+            Some(true) => ProbeResult::Replied,
+            Some(false) => ProbeResult::NoReply,
+            None => ProbeResult::Pending,
         };
     }
 
-    /// True if it is silent; one that was never heard only if others know it.
+    /// True if the node is silent. One that this member never saw counts only if it is `known` to others.
     pub(crate) fn is_silent(&self, known: bool) -> bool {
-        matches!(self.last, Last::Silent { never, .. } if known || !never)
+        matches!(self.state, ObservedState::Silent { never, .. } if known || !never)
     }
 
-    /// What the other members are told of it.
-    pub(crate) fn sight(&self, now: Mono) -> Sight {
-        match &self.last {
-            Last::Alive { epoch, write_stale, few_paths } => {
-                Sight::Alive { epoch: *epoch, write_stale: *write_stale, few_paths: *few_paths }
+    /// The observation that is reported to the other members.
+    pub(crate) fn observation(&self, now: Mono) -> Observation {
+        match &self.state {
+            ObservedState::Alive { epoch, write_stale, few_paths } => {
+                Observation::Alive { epoch: *epoch, write_stale: *write_stale, few_paths: *few_paths }
             }
-            Last::Silent { since, never } => {
+            ObservedState::Silent { since, never } => {
                 let lasting = coarse(now.since(*since));
-                Sight::Silent { lasting, never: *never, kernel: self.kernel }
+                Observation::Silent { lasting, never: *never, probe: self.probe }
             }
-            Last::Gasped(gasp) => Sight::Gasped(*gasp),
+            ObservedState::ReportedDown(report) => Observation::ReportedDown(*report),
         }
     }
 }
 
-impl Sights {
-    /// Takes a change of the watch table. True if the node's kernel must be asked now.
-    pub(crate) fn change(&mut self, node: &NodeId, change: &Change, has_probe: bool, now: Mono) -> bool {
-        let local = self.nodes.entry(node.clone()).or_insert_with(|| Local::new(has_probe, now));
+impl Observations {
+    /// Applies a watch table change. Returns true if the node must be probed now.
+    pub(crate) fn change(&mut self, node: &NodeId, change: &WatchChange, has_probe: bool, now: Mono) -> bool {
+        let local = self.nodes.entry(node.clone()).or_insert_with(|| LocalObservation::new(has_probe, now));
         self.probe_faults.nodes.remove(node);
-        let asks = local.change(change, has_probe);
+        let needs_probe = local.change(change, has_probe);
         match local.is_silent(false) {
             true => self.fallen_silent.insert(node.clone()),
             false => self.fallen_silent.remove(node),
         };
         self.changes.set(node, Some(now));
-        self.probes.set(node, asks.then(|| now + ASK_AGAIN_AFTER));
-        asks
+        self.probes.set(node, needs_probe.then(|| now + REPROBE_AFTER));
+        needs_probe
     }
 
-    /// Takes what probing a node found. `without_after`: the silence after which a probe with this fault is left out.
-    pub(crate) fn answered(
+    /// Records a probe result. `without_after`: how long a probe may have this fault before it is ignored.
+    pub(crate) fn record_probe(
         &mut self,
         node: &NodeId,
-        answers: Result<bool, ProbeFault>,
+        replied: Result<bool, ProbeFault>,
         without_after: Option<Millis>,
         now: Mono,
     ) {
         let Some(local) = self.nodes.get_mut(node).filter(|local| local.is_silent(true)) else { return };
-        local.answered(answers.ok());
-        // Counted from when the probe became unusable: silence during a lost route is not the node's.
+        local.record_probe(replied.ok());
+        // Counted from when the probe became unusable: a lost route is not the node's fault.
         local.unusable_since = without_after.map(|_| local.unusable_since.unwrap_or(now));
         if local.unusable_since.zip(without_after).is_some_and(|(since, after)| now.since(since) >= after) {
-            local.kernel = Kernel::NoProbe;
+            local.probe = ProbeResult::NoProbe;
         }
-        match answers {
+        match replied {
             Ok(_) => self.probe_faults.nodes.remove(node),
             Err(fault) => self.probe_faults.nodes.insert(node.clone(), fault),
         };
         self.changes.set(node, Some(now));
-        self.probes.set(node, Some(now + ASK_AGAIN_AFTER));
+        self.probes.set(node, Some(now + REPROBE_AFTER));
     }
 
-    /// Silent nodes whose kernel is to be asked again: what it said last may have changed.
-    pub(crate) fn due_again(&mut self, now: Mono) -> Vec<NodeId> {
+    /// The silent nodes that are due for another probe.
+    pub(crate) fn due_probes(&mut self, now: Mono) -> Vec<NodeId> {
         let nodes = self.probes.take_due(now);
         for node in &nodes {
-            self.probes.set(node, Some(now + ASK_AGAIN_AFTER));
+            self.probes.set(node, Some(now + REPROBE_AFTER));
         }
         nodes
     }
@@ -162,58 +176,60 @@ impl Sights {
         self.probe_faults.nodes.remove(node);
     }
 
-    /// The epoch in which this node is heard now.
-    pub(crate) fn heard_in(&self, node: &NodeId) -> Option<Epoch> {
-        match self.nodes.get(node).map(|local| &local.last) {
-            Some(Last::Alive { epoch, .. }) => Some(*epoch),
-            Some(Last::Silent { .. } | Last::Gasped(_)) | None => None,
+    /// The node's current epoch, if it is alive.
+    pub(crate) fn alive_epoch(&self, node: &NodeId) -> Option<Epoch> {
+        match self.nodes.get(node).map(|local| &local.state) {
+            Some(ObservedState::Alive { epoch, .. }) => Some(*epoch),
+            Some(ObservedState::Silent { .. } | ObservedState::ReportedDown(_)) | None => None,
         }
     }
 
     /// For how long the node has been silent; 0 if it is not.
     pub(crate) fn silent_for(&self, node: &NodeId, now: Mono) -> Millis {
-        match self.nodes.get(node).map(|local| &local.last) {
-            Some(Last::Silent { since, .. }) => now.since(*since),
-            Some(Last::Alive { .. } | Last::Gasped(_)) | None => Millis(0),
+        match self.nodes.get(node).map(|local| &local.state) {
+            Some(ObservedState::Silent { since, .. }) => now.since(*since),
+            Some(ObservedState::Alive { .. } | ObservedState::ReportedDown(_)) | None => Millis(0),
         }
     }
 
-    /// True if the node was heard once and is silent now.
+    /// True if the node was seen alive and is now silent.
     pub(crate) fn fell_silent(&self, node: &NodeId) -> bool {
         self.nodes.get(node).is_some_and(|local| local.is_silent(false))
     }
 
-    /// Of a node that should be alive. One that this member never heard, but others did, is silent for it.
-    pub(crate) fn witness(&self, record: &NodeRecord) -> Option<Witness> {
+    /// How a node that should be alive counts in the tally. One that only other members have seen counts as silent.
+    pub(crate) fn witness(&self, record: &NodeRecord) -> Option<Liveness> {
         let local = self.nodes.get(&record.node.name);
         let is_silent = |known| local.is_some_and(|local| local.is_silent(known));
-        Witness::of(record.state == NodeState::Spare, &record.verdict, is_silent)
+        Liveness::of(record.state == NodeState::Spare, &record.verdict, is_silent)
     }
 
-    /// What the other members are told of the node.
-    pub(crate) fn of(&self, node: &NodeId, now: Mono) -> Option<Sight> {
-        self.nodes.get(node).map(|local| local.sight(now))
+    /// The observation that is reported to the other members.
+    pub(crate) fn of(&self, node: &NodeId, now: Mono) -> Option<Observation> {
+        self.nodes.get(node).map(|local| local.observation(now))
     }
 
-    /// The nodes whose sight may have changed since the last call, by news or because their silence has grown.
+    /// The nodes whose observation may have changed since the last call, through an event or a longer silence.
     pub(crate) fn take_changed(&mut self, now: Mono) -> Vec<NodeId> {
         let nodes = self.changes.take_due(now);
         for node in &nodes {
-            if let Some(Local { last: Last::Silent { since, .. }, .. }) = self.nodes.get(node) {
+            if let Some(LocalObservation { state: ObservedState::Silent { since, .. }, .. }) =
+                self.nodes.get(node)
+            {
                 let lasting = now.since(*since);
-                self.changes.set(node, Some(*since + coarse(lasting) + Millis(grain(lasting))));
+                self.changes.set(node, Some(*since + coarse(lasting) + Millis(granularity(lasting))));
             }
         }
         nodes
     }
 }
 
-/// A length of silence for people: coarser the longer it is, so that reports do not change all the time.
+/// Rounds a silence down, more coarsely as it grows, so that reports do not change all the time.
 fn coarse(length: Millis) -> Millis {
-    Millis(length.0 / grain(length) * grain(length))
+    Millis(length.0 / granularity(length) * granularity(length))
 }
 
-fn grain(length: Millis) -> u64 {
+fn granularity(length: Millis) -> u64 {
     match length.0 {
         0..2_000 => 100,
         2_000..60_000 => 1_000,

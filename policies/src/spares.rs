@@ -1,19 +1,19 @@
-//! What each spare is good for: whom it would cover, for how many it fits, and what keeps it from being taken.
+//! Per spare: which instances it covers, how many it fits, and why it does not fit the others.
 //!
-//! Why it exists: the coverage tells each instance its spare; who looks after the spares asks the other way round. The needs
-//! are those of `placement.rs`, in the same words. What it never does: choose.
+//! This is the inverse of the coverage, which lists a spare per instance. It uses the requirements and messages of `placement.rs`, and
+//! never chooses a spare.
 
-use crate::coverage::{Cover, Coverage, Troubles};
-use crate::placement::{Candidate, Wish, elsewhere, misfit, takes_part};
+use crate::coverage::{Cover, Coverage, FailedChecks};
+use crate::placement::{PlacementRequest, SpareCandidate, in_other_failover, location_misfit, misfit};
 use crate::policy::Spares;
 use crate::state::{ClusterState, InstanceRecord};
 use crate::view::View;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::Instance;
-use vocabulary::words::*;
+use vocabulary::*;
 
-/// Reasons that are told of one spare.
+/// Maximum number of reasons shown for one spare.
 const REASONS_MAX: usize = 3;
 
 /// What a spare is good for.
@@ -21,22 +21,22 @@ const REASONS_MAX: usize = 3;
 pub struct SpareUse {
     /// Instances that would move to it if their node were lost now.
     pub covers: Vec<InstanceId>,
-    /// Instances for which it would do.
+    /// Number of instances that it fits.
     pub fits: u64,
-    /// Why it would not do for those for which it does not; some of them, if there are many.
+    /// Why it does not fit the others; truncated if there are many reasons.
     pub misses: Vec<String>,
 }
 
-/// Instances that need the same of a spare wherever they run.
-struct Class<'a> {
+/// Instances with the same spare requirements, wherever they run.
+struct RequirementGroup<'a> {
     instance: &'a Instance,
     spares: &'a Spares,
     members: Vec<&'a InstanceRecord>,
 }
 
-/// Of every spare. Costs a pass over all instances for each.
+/// Computes the use of every spare. Costs a pass over all instances per spare.
 pub fn spare_uses(state: &ClusterState, view: &View) -> BTreeMap<NodeId, SpareUse> {
-    let candidates = Troubles::of(view).candidates(state, view);
+    let candidates = FailedChecks::of(view).candidates(state, view);
     let mut covers: BTreeMap<NodeId, Vec<InstanceId>> = BTreeMap::new();
     for (instance, cover) in Coverage::of(state, view).instances {
         match cover {
@@ -46,27 +46,30 @@ pub fn spare_uses(state: &ClusterState, view: &View) -> BTreeMap<NodeId, SpareUs
             Cover::Moving(_) | Cover::Uncovered(_) => {}
         }
     }
-    let classes = classes(state);
-    let of_spare = |spare: &Candidate| {
+    let groups = requirement_groups(state);
+    let of_spare = |spare: &SpareCandidate| {
         let name = spare.record.node.name.clone();
         let covers = covers.get(&name).cloned().unwrap_or_default();
-        (name, SpareUse { covers, ..fit(state, &classes, spare) })
+        (name, SpareUse { covers, ..fit(state, &groups, spare) })
     };
     candidates.iter().map(of_spare).collect()
 }
 
-fn fit(state: &ClusterState, classes: &[Class], spare: &Candidate) -> SpareUse {
+fn fit(state: &ClusterState, groups: &[RequirementGroup], spare: &SpareCandidate) -> SpareUse {
     let (mut fits, mut misses) = (0, BTreeSet::new());
-    for class in classes {
-        if let Some(why) = misfit(class.instance, class.spares, spare).or_else(|| takes_part(spare, None)) {
-            misses.insert(why);
+    for group in groups {
+        if let Some(reason) =
+            misfit(group.instance, group.spares, spare).or_else(|| in_other_failover(spare, None))
+        {
+            misses.insert(reason);
             continue;
         }
-        for record in &class.members {
+        for record in &group.members {
             let Some(from) = state.nodes.get(&record.node) else { continue };
-            let wish = Wish { instance: &record.instance, spares: class.spares, from, kexecs: false };
-            match elsewhere(&wish, spare) {
-                Some(why) => drop(misses.insert(why)),
+            let request =
+                PlacementRequest { instance: &record.instance, spares: group.spares, from, kexecs: false };
+            match location_misfit(&request, spare) {
+                Some(reason) => drop(misses.insert(reason)),
                 None => fits += 1,
             }
         }
@@ -74,19 +77,21 @@ fn fit(state: &ClusterState, classes: &[Class], spare: &Candidate) -> SpareUse {
     SpareUse { covers: vec![], fits, misses: misses.into_iter().take(REASONS_MAX).collect() }
 }
 
-fn classes(state: &ClusterState) -> Vec<Class<'_>> {
-    let mut classes: Vec<Class> = vec![];
+fn requirement_groups(state: &ClusterState) -> Vec<RequirementGroup<'_>> {
+    let mut groups: Vec<RequirementGroup> = vec![];
     for record in state.instances.values() {
         let instance = &*record.instance;
         let Some(policy) = state.policies.get(&record.policy) else { continue };
         let spares = &policy.policy.spares;
-        let same = |class: &&mut Class| class.instance.needs_the_same_as(instance) && class.spares == spares;
-        match classes.iter_mut().find(same) {
-            Some(class) => class.members.push(record),
-            None => classes.push(Class { instance, spares, members: vec![record] }),
+        let same = |group: &&mut RequirementGroup| {
+            group.instance.needs_the_same_as(instance) && group.spares == spares
+        };
+        match groups.iter_mut().find(same) {
+            Some(group) => group.members.push(record),
+            None => groups.push(RequirementGroup { instance, spares, members: vec![record] }),
         }
     }
-    classes
+    groups
 }
 
 #[cfg(test)]
@@ -107,7 +112,7 @@ mod tests {
             let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
             state.apply(LogIndex(index), &proposal).unwrap();
         };
-        apply(Command::Describe(Box::new(documents)));
+        apply(Command::ApplyInventory(Box::new(documents)));
         apply(Command::Cordon { node: "s1".parse().unwrap(), on: true });
         for record in state.nodes.values_mut().filter(|record| record.node.name.as_str().starts_with('n')) {
             record.verdict = crate::plan::Verdict::Healthy;

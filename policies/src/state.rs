@@ -1,11 +1,11 @@
-//! The replicated state: what we know, what we decided. Changed only by `apply.rs`.
+//! The replicated state: facts and decisions. Changed only by `apply.rs`.
 
 use crate::access::Access;
 use crate::command::{Documents, DrillResult, Pause, Rejected};
-use crate::plan::{Evidence, FenceProof, Intent, Older, Phase, Plan, Rollback, Start, Verdict};
+use crate::plan::{Evidence, FenceProof, Intent, Phase, Plan, RecoveryPoint, Rollback, StartMethod, Verdict};
 use crate::policy::Policy;
-use crate::records::{Record, Records};
-use crate::verification::{Verified, Verifying};
+use crate::records::{Indexed, Records};
+use crate::verification::{PendingVerification, VerificationResult};
 use crate::waiting::Waiting;
 use crate::webhook::Webhook;
 use crate::window::second;
@@ -15,14 +15,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{
     Action, Bytes, Capabilities, CopyStage, HolderStatus, Instance, Level, Node, Provider, Volume, Wiring,
 };
 
-/// Finished plans that are kept for `hactl failover list`; older ones are only in the history.
-pub const PLANS_KEPT_MAX: usize = 500;
-/// Nodes, instances, providers or policies of one cluster. Bounds the snapshot (about 1 kB each).
+/// Maximum number of finished plans retained for `hactl failover list`; older ones are only in the history.
+pub const PLANS_RETAINED_MAX: usize = 500;
+/// Maximum number of nodes, instances, providers or policies. Bounds the snapshot (about 1 kB each).
 pub const OBJECTS_MAX: usize = 20_000;
 
 /// The replicated state.
@@ -40,15 +40,15 @@ pub struct ClusterState {
     pub instances: Records<InstanceId, InstanceRecord>,
     /// Policies, with their versions.
     pub policies: BTreeMap<PolicyId, PolicyRecord>,
-    /// What they were before, and what the deleted ones were, oldest first.
+    /// Past versions of policies, including deleted ones, oldest first.
     #[serde(default)]
     pub policies_past: BTreeMap<PolicyId, Vec<PolicyRecord>>,
     /// Failovers, running and finished.
     pub plans: Records<PlanId, Plan>,
-    /// The highest epoch of an instance that was deleted; those described later begin above it.
+    /// The highest epoch of any deleted instance. Instances added later start above it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub epochs_gone: Epoch,
-    /// Pieces of documents that are not in force yet, each with its log index.
+    /// Inventory chunks that are not applied yet, each with its log index.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub staged: Vec<(LogIndex, Arc<Documents>)>,
     #[serde(default, skip_serializing_if = "Verification::was_never_due")]
@@ -66,7 +66,7 @@ pub struct ClusterState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verification {
-    /// By the entry that armed the cluster; 0 if it was never in doubt.
+    /// Verified by this entry, which armed the cluster; 0 if verification was never needed.
     Done(LogIndex),
     Due(Order),
 }
@@ -93,7 +93,7 @@ pub struct Leadership {
     /// Log index of its `TookOver`.
     pub epoch: LeaderEpoch,
     pub member: MemberId,
-    /// Which life of it.
+    /// The boot id of that member's process.
     pub boot: BootId,
 }
 
@@ -112,19 +112,19 @@ pub struct Order {
     pub by: String,
     pub reason: String,
     pub at: Wall,
-    /// When it ends by itself; absent: when somebody ends it.
+    /// When it expires; absent: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Wall>,
-    /// Only of an order that stops or starts an instance.
+    /// Set only on an order that stops or starts an instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<Pause>,
-    /// Only of an order to move or fence: its log index.
+    /// Set only on an order to move or fence: its log index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<LogIndex>,
 }
 
 impl Order {
-    /// [`Order::by`] of what nobody ordered.
+    /// The [`Order::by`] of the cluster's own actions.
     pub const CLUSTER: &str = "the cluster";
 
     pub(crate) fn own(reason: &str, at: Wall) -> Self {
@@ -140,7 +140,7 @@ impl Order {
         self.by.starts_with("tenant/")
     }
 
-    /// An order that nobody has limited.
+    /// An order without an expiry.
     pub fn new(by: &str, reason: &str, at: Wall) -> Self {
         Order { by: by.to_owned(), reason: reason.to_owned(), at, until: None, pause: None, id: None }
     }
@@ -149,8 +149,8 @@ impl Order {
         self.pause == Some(Pause::Starting)
     }
 
-    /// True once it has ended by itself, by this clock.
-    pub fn has_lapsed(&self, now: Wall) -> bool {
+    /// True if it has expired at `now`.
+    pub fn has_expired(&self, now: Wall) -> bool {
         self.until.is_some_and(|until| now >= until)
     }
 }
@@ -158,11 +158,11 @@ impl Order {
 /// A node and what we decided about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// As described; shared, for the state is copied more often than nodes change.
+    /// The configured node. Shared, because the state is cloned more often than nodes change.
     pub node: Arc<Node>,
-    /// What we did about it.
+    /// Its lifecycle state.
     pub state: NodeState,
-    /// What we think of it.
+    /// The cluster's judgement of its health.
     pub verdict: Verdict,
     /// What the verdict rests on.
     pub evidence: Evidence,
@@ -170,11 +170,11 @@ pub struct NodeRecord {
     pub judged: Wall,
     /// The committed reason why a failed node is not acted on.
     pub withheld: Option<Waiting>,
-    /// No new instance.
+    /// No new instance may be placed on it.
     pub cordoned: bool,
     /// An operator's order to leave it alone. Below level 3, also the pause of its instance (`desired.rs`).
     pub maintenance: Option<Order>,
-    /// An operator's leave to move its instance; used up by the failover, void once the node is judged anew.
+    /// An operator's approval to move its instance. Cleared by the failover or by a new verdict.
     #[serde(default)]
     pub approved: Option<Order>,
     /// When it was fenced because it had failed or did not start, oldest first.
@@ -184,12 +184,12 @@ pub struct NodeRecord {
     pub takeover: Option<LastTakeover>,
     /// An operator's order to fence it.
     pub fence_order: Option<Order>,
-    /// An operator's word that it is off; used up by the fence that is under way.
+    /// An operator's confirmation that it is off. Consumed by the running fence.
     pub confirmed_off: Option<Order>,
     /// The latest operations on it outside failovers, oldest first.
     #[serde(rename = "by_hand", default, skip_serializing_if = "Vec::is_empty")]
-    pub errands: Vec<Errand>,
-    /// The hardware that its agent found last; `None`: no agent has told yet.
+    pub operations: Vec<NodeOperation>,
+    /// The hardware that its agent last reported; `None`: no report yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<Box<Capabilities>>,
     /// By fencing level; matters only for the driver `agent`.
@@ -205,10 +205,10 @@ pub struct NodeRecord {
     pub holder: Option<Box<HolderRecord>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leftovers: Option<Box<Leftovers>>,
-    /// Since when its `probe.http` has failed although its agent is heard.
+    /// Since when its `probe.http` has been failing while its heartbeats arrive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_failing: Option<Wall>,
-    /// It runs a member, was released, and has not been heard since.
+    /// It runs a member, was released, and has not been seen alive since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_power_on: bool,
     /// Its name before it was renamed, which its agent uses until it joins again.
@@ -227,12 +227,12 @@ pub struct HolderRecord {
     pub since: Wall,
     /// It has stopped reporting while its node sent heartbeats.
     pub is_silent: bool,
-    /// It was made in maintenance, where a holder restarts nothing.
+    /// The report was made in maintenance, where a holder restarts nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_maintenance: bool,
 }
 
-/// What a node may still have, and must give up (`leftovers.rs`).
+/// Volumes and addresses that a node may still hold and must release (`leftovers.rs`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leftovers {
     /// The newest entry that added to them.
@@ -249,11 +249,11 @@ impl fmt::Display for Leftovers {
     }
 }
 
-/// The local disk that an instance has left in a fenced node, until that is a spare again (`old_disk.rs`).
+/// The local disk that an instance left in a fenced node. Tracked until the node is a spare again (`old_disk.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldDisk {
     pub instance: InstanceId,
-    /// Set if the instance went on from an older state, so that this disk has writes which it has lost.
+    /// Set if the instance resumed from an older state, so this disk holds writes that the instance lost.
     pub rollback: Option<Rollback>,
     /// The host that may read it, until the node is powered off or released.
     pub offered_to: Option<IpAddr>,
@@ -265,7 +265,7 @@ pub struct Drill {
     /// The log index of the order.
     pub id: LogIndex,
     pub order: Order,
-    /// How long the spare has to answer after power-on.
+    /// How long the spare has to respond after power-on.
     pub start_max: Millis,
     pub stage: DrillStage,
 }
@@ -275,7 +275,7 @@ pub struct Drill {
 pub enum DrillStage {
     Ordered,
     Starting,
-    /// With the result, if the power-off works.
+    /// Holds the result that applies if the power-off succeeds.
     Stopping(DrillResult),
     Ended {
         result: DrillResult,
@@ -285,38 +285,38 @@ pub enum DrillStage {
 
 /// An operation on a node outside failovers: an operator's, or the cluster's own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Errand {
+pub struct NodeOperation {
     pub order: Order,
-    /// The same order as the committed record that it is about to be carried out (R1), and its end.
+    /// The committed intent (R1) and its outcome.
     pub intent: Intent,
 }
 
-/// An order to keep what is on an instance's volumes. Like a plan, it says at once what is to be done and never changes.
+/// An order to snapshot an instance's volumes. Like a plan, it lists all its actions up front, and they never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
-    /// The log index of the order; its snapshots are called after it.
+    /// The log index of the order. The snapshots are named after it.
     pub id: BackupId,
     pub order: Order,
-    /// What is to be done, a volume each.
+    /// One action per volume.
     pub actions: Vec<Action>,
-    /// What was begun of it, and its end.
+    /// The actions that have begun, with their outcomes.
     pub intents: Vec<Intent>,
 }
 
 impl Backup {
-    /// What was not begun yet.
-    pub fn left(&self) -> impl Iterator<Item = &Action> {
+    /// The actions that have not begun.
+    pub fn remaining(&self) -> impl Iterator<Item = &Action> {
         let is_begun = |action: &Action| self.intents.iter().any(|intent| intent.action == *action);
         self.actions.iter().filter(move |action| !is_begun(action))
     }
 
-    /// True once each volume's end is recorded, whatever it is. Each action has one intent at most.
+    /// True once every volume has an outcome. Each action has at most one intent.
     pub fn is_over(&self) -> bool {
         self.intents.len() == self.actions.len() && self.intents.iter().all(|intent| intent.end.is_some())
     }
 
-    /// Volumes that were kept.
-    pub fn kept(&self) -> usize {
+    /// Number of volumes that were backed up.
+    pub fn completed(&self) -> usize {
         self.intents.iter().filter(|intent| intent.is_done()).count()
     }
 }
@@ -325,53 +325,53 @@ impl Backup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastTakeover {
     /// How it was started in the end.
-    pub start: Start,
+    pub start: StartMethod,
     /// From the proof that the old node was cut off until the instance was seen on it.
     pub took: Millis,
 }
 
 impl LastTakeover {
-    /// Of a plan that is done.
+    /// Returns `None` unless the plan is done.
     pub fn of(plan: &Plan) -> Option<Self> {
         let entered = |wanted| plan.entered.iter().find(|(phase, _)| *phase == wanted).map(|(_, at)| *at);
         let took = entered(Phase::Done)?.since(entered(Phase::Moving)?);
         let start = match plan.restart() {
-            Some(_) => Start::PowerCycle,
+            Some(_) => StartMethod::PowerCycle,
             None => plan.decision.start,
         };
         Some(LastTakeover { start, took })
     }
 }
 
-impl Record for NodeRecord {
+impl Indexed for NodeRecord {
     fn is_spare(&self) -> bool {
         self.state == NodeState::Spare
     }
 
     fn tokens(&self) -> impl Iterator<Item = LogIndex> {
-        self.ordered().map(|intent| intent.token)
+        self.operation_intents().map(|intent| intent.token)
     }
 
-    fn is_restless(&self) -> bool {
+    fn needs_reconcile(&self) -> bool {
         !matches!(self.state, NodeState::Spare | NodeState::Active { .. })
             || !matches!(self.verdict, Verdict::Unknown | Verdict::Healthy)
             || self.withheld.is_some()
             || self.fence_order.is_some()
             || self.maintenance.as_ref().is_some_and(|order| order.until.is_some())
             || self.maintenance.as_ref().is_some_and(Order::is_start)
-            || self.is_ordered()
+            || self.has_open_operation()
             || self.drilling().is_some()
             || self.leftovers.is_some()
             || self.has_failed_service()
     }
 }
 
-impl Record for InstanceRecord {
+impl Indexed for InstanceRecord {
     fn tokens(&self) -> impl Iterator<Item = LogIndex> {
         self.backups.iter().flat_map(|backup| &backup.intents).map(|intent| intent.token)
     }
 
-    fn is_restless(&self) -> bool {
+    fn needs_reconcile(&self) -> bool {
         self.evacuate.is_some()
             || self.pause.as_ref().is_some_and(Order::is_start)
             || self.backing_up().is_some()
@@ -383,18 +383,18 @@ impl Record for InstanceRecord {
     }
 }
 
-impl Record for Plan {
+impl Indexed for Plan {
     fn tokens(&self) -> impl Iterator<Item = LogIndex> {
         self.intents.iter().map(|intent| intent.token)
     }
 
-    fn is_restless(&self) -> bool {
+    fn needs_reconcile(&self) -> bool {
         !self.phase.is_over()
     }
 }
 
 impl NodeRecord {
-    /// Of the fences since it was last released.
+    /// The proof of its fences since it was last released.
     pub fn proof(&self) -> Option<&FenceProof> {
         match &self.state {
             NodeState::Quarantined { proof, .. } => Some(proof),
@@ -411,7 +411,7 @@ impl NodeRecord {
         self.state == NodeState::Spare && self.verdict == Verdict::Unknown
     }
 
-    /// True if it is fenced, and only power keeps it from a volume or network that another node has (R3).
+    /// True if it is fenced but not isolated: only the power-off keeps it from another node's volumes or networks (R3).
     pub fn must_stay_off(&self) -> bool {
         self.proof().is_some_and(FenceProof::holds_only_while_off)
     }
@@ -422,33 +422,33 @@ impl NodeRecord {
         self.found.as_ref().map_or(Cow::Borrowed(declared), |found| Cow::Owned(declared.or(found)))
     }
 
-    /// What its agent found to be less than declared.
+    /// Where its agent found less hardware than declared.
     pub fn mismatch(&self) -> Option<String> {
         self.node.capabilities.mismatch(self.found.as_deref()?)
     }
 }
 
-/// What we did about a node.
+/// A node's lifecycle state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// No instance, ready to take one.
     Spare,
-    /// Promised to a plan.
+    /// Reserved by a plan.
     Reserved { plan: PlanId },
     /// Runs an instance.
     Active { instance: InstanceId },
-    /// Is being cut off.
+    /// Is being fenced.
     Fencing {
         plan: PlanId,
-        /// If it was quarantined: the proof of that.
+        /// The earlier proof, if it was already quarantined.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         earlier: Option<FenceProof>,
     },
     /// Fenced and not yet cleaned; must not run.
     Quarantined {
         plan: PlanId,
-        /// Why we believe it can touch nothing.
+        /// The proof of the fence.
         proof: FenceProof,
         /// Why it could not be cleaned when it was released.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -456,12 +456,12 @@ pub enum NodeState {
     },
     /// Released by an operator; becomes a spare once older commands have drained and its cloud has cleaned it.
     Cleaning {
-        /// The plan that had fenced it; absent if it was not fenced, but its instance deleted.
+        /// The plan that fenced it; absent if it was not fenced and its instance was deleted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         plan: Option<PlanId>,
         /// The release, or the deletion of its instance.
         order: Order,
-        /// Why we believe that it can touch nothing; it goes back to quarantine with it if it cannot be cleaned.
+        /// The proof of the fence, needed to quarantine it again if cleaning fails.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         proof: Option<FenceProof>,
     },
@@ -483,17 +483,17 @@ impl fmt::Display for NodeState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredInstance")]
 pub struct InstanceRecord {
-    /// As described; shared likewise.
+    /// The configured instance. Shared, like [`NodeRecord::node`].
     pub instance: Arc<Instance>,
     /// The node that it belongs to now.
     pub node: NodeId,
-    /// Counts its placements.
+    /// Incremented on each placement.
     pub epoch: Epoch,
     /// An operator's order to move it.
     pub evacuate: Option<Evacuation>,
-    /// The policy that protects it: as it was selected when documents or policies changed last.
+    /// The policy that protects it, selected at the last inventory or policy change.
     pub policy: PolicyId,
-    /// What operators ordered to be kept of its volumes, oldest first; the newest of it.
+    /// Its most recent backups, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<Backup>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -504,7 +504,7 @@ pub struct InstanceRecord {
     /// Set while it is stopped on purpose, or starting again (`desired.rs`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<Order>,
-    /// Its node has not been seen running it yet. The description may name the wrong node, so it does not fail over.
+    /// Its node has not been seen running it yet. The inventory may name the wrong node, so it does not fail over.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
 }
@@ -515,7 +515,7 @@ impl InstanceRecord {
         self.copy.is_some() && self.instance.disk.is_none()
     }
 
-    /// The backup that an operator has ordered it to go back to.
+    /// The backup that an operator has ordered to be restored.
     pub(crate) fn restoring(&self) -> Option<BackupId> {
         self.evacuate.as_ref()?.restore
     }
@@ -525,9 +525,9 @@ impl InstanceRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskCopy {
     pub volume: Volume,
-    /// Of the disk.
+    /// The size of the disk.
     pub size: Bytes,
-    /// The placement in which the instance started from a disk of its own. In later ones it starts from the copy's kernel.
+    /// The epoch in which the instance booted from its own disk. In later epochs it boots the copy's kernel.
     pub began: Epoch,
     pub stage: CopyStage,
     /// The entry that set the stage, and its time.
@@ -535,18 +535,18 @@ pub struct DiskCopy {
     pub since: Wall,
     pub was_whole: bool,
     /// What a spare could start from while the copy is not whole.
-    pub older: Option<Older>,
-    /// How far the volume is while it is being copied to; how far the local disk is while the volume is whole.
+    pub older: Option<RecoveryPoint>,
+    /// Sync progress: of the volume while it is being copied to, or of the local disk while the volume is whole.
     pub percent: Option<u8>,
-    /// What the guard says an operator has to mend.
+    /// A fault, reported by the guard, that an operator must fix.
     pub trouble: Option<String>,
     /// Mount points whose data a spare would not have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unprotected: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub verifying: Option<Verifying>,
+    pub verifying: Option<PendingVerification>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub verified: Option<Verified>,
+    pub verified: Option<VerificationResult>,
 }
 
 impl DiskCopy {
@@ -578,7 +578,7 @@ impl fmt::Display for DiskCopy {
     }
 }
 
-/// The same as it is stored: without a policy in snapshots of before policies were selected.
+/// The stored form of [`InstanceRecord`]. Snapshots that predate policy selection have no `policy`.
 #[derive(Deserialize)]
 struct StoredInstance {
     instance: Arc<Instance>,
@@ -626,7 +626,7 @@ pub struct Evacuation {
     /// How long the node's system has to shut down before the node is fenced; absent: it is fenced at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown: Option<Millis>,
-    /// The backup that its volumes are put back to on the way.
+    /// The backup to restore during the move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<BackupId>,
     /// With `restore`: it starts again on its own node.
@@ -654,7 +654,7 @@ impl Destination {
 }
 
 impl Evacuation {
-    /// To a spare, at once, with its volumes as they are.
+    /// An immediate move to any spare, without a restore.
     pub fn new(order: Order) -> Self {
         Evacuation { order, shutdown: None, restore: None, in_place: false, destination: None }
     }
@@ -702,7 +702,7 @@ impl Default for ClusterState {
 }
 
 impl ClusterState {
-    /// The plan that takes part in, is about, or moves to this node, if one runs.
+    /// The running plan that has this node as its source or its spare.
     pub fn plan_of_node(&self, node: &NodeId) -> Option<&Plan> {
         self.running().find(|plan| plan.decision.from == *node || plan.decision.spare.as_ref() == Some(node))
     }
@@ -714,17 +714,17 @@ impl ClusterState {
 
     /// Plans that have something left to do.
     pub fn running(&self) -> impl Iterator<Item = &Plan> {
-        self.plans.restless()
+        self.plans.to_reconcile()
     }
 
-    /// Plans whose old node is not yet proven to be cut off. A drained one counts once it is fenced: while its system shuts
-    /// down, others may fail.
+    /// Number of plans whose old node is not yet proven fenced. A drain counts only once its fence begins, because other nodes may fail
+    /// during the shutdown.
     pub fn fences_in_flight(&self) -> u32 {
         let in_flight = |plan: &&Plan| matches!(plan.phase, Phase::Reserved | Phase::Fencing);
         u32::try_from(self.running().filter(in_flight).count()).unwrap_or(u32::MAX)
     }
 
-    /// The instance that a node carries or is promised.
+    /// The instance that is placed on the node.
     pub fn instance_on(&self, node: &NodeId) -> Option<&InstanceRecord> {
         match &self.nodes.get(node)?.state {
             NodeState::Active { instance } => self.instances.get(instance),
@@ -733,7 +733,7 @@ impl ClusterState {
         }
     }
 
-    /// The policy that protects what the node carries, or the default policy.
+    /// The policy of the node's instance, or the default policy.
     pub fn policy_of_node(&self, node: &NodeId) -> Option<(&PolicyId, &PolicyRecord)> {
         let wanted = self.instance_on(node).map(|record| &record.policy);
         match wanted {
@@ -742,13 +742,13 @@ impl ClusterState {
         }
     }
 
-    /// What `apply` would refuse of these documents, without changing anything.
+    /// Checks whether `apply` would accept these documents, without changing anything.
     ///
     /// # Errors
-    /// The first thing that does not fit.
+    /// The first error found.
     pub fn check_documents(&self, documents: &Documents) -> Result<(), Rejected> {
         self.clone()
-            .describe(LogIndex(self.applied.0.saturating_add(1)), Wall(0), "check", documents)
+            .apply_inventory(LogIndex(self.applied.0.saturating_add(1)), Wall(0), "check", documents)
             .map(|_| ())
     }
 }

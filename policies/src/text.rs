@@ -1,4 +1,4 @@
-//! Makes anybody's text harmless on a terminal and in a log.
+//! Sanitizes untrusted text for terminals and logs.
 
 use std::borrow::Cow;
 
@@ -6,15 +6,15 @@ use std::borrow::Cow;
 pub const HINT_BYTES_MAX: usize = 64;
 
 /// True for characters that move the cursor, start an escape sequence, end a line or reverse the direction of the text.
-pub fn steers(char: char) -> bool {
+pub fn is_unsafe_char(char: char) -> bool {
     char.is_control() || matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// One line, with those characters spelled out: `\n`, `\u{1b}`.
+/// Returns one line, with those characters escaped: `\n`, `\u{1b}`.
 pub fn printable(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for char in text.chars() {
-        if steers(char) {
+        if is_unsafe_char(char) {
             line.extend(char.escape_default());
         } else {
             line.push(char);
@@ -23,7 +23,7 @@ pub fn printable(text: &str) -> String {
     line
 }
 
-/// At most `bytes_max` bytes of the text, with `...` for the middle: an error says at its end what was expected.
+/// Shortens the text to `bytes_max` bytes by replacing the middle with `...`. The end of an error often says what was expected.
 pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         return text.into();
@@ -34,11 +34,13 @@ pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     format!("{}...{}", head.unwrap_or_default(), tail.unwrap_or_default()).into()
 }
 
-/// The one of our words that is most like the text.
-pub(crate) fn most_like<'a>(text: &str, words: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+/// The candidate that is most similar to the text.
+pub(crate) fn most_like<'a>(text: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let text = shortened(text, HINT_BYTES_MAX).to_ascii_lowercase();
-    let rated = words.into_iter().map(|word| (strsim::jaro_winkler(&text, &word.to_ascii_lowercase()), word));
-    rated.max_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, word)| word)
+    let rated = candidates
+        .into_iter()
+        .map(|candidate| (strsim::jaro_winkler(&text, &candidate.to_ascii_lowercase()), candidate));
+    rated.max_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, candidate)| candidate)
 }
 
 #[cfg(test)]

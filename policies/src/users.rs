@@ -1,7 +1,7 @@
 //! Adds, changes and removes users. Part of `apply`.
 
 use crate::access::{Access, AccessChange, Role, USERS_MAX, User};
-use crate::apply::Story;
+use crate::apply::Events;
 use crate::command::Rejected;
 use serde_json::json;
 use vocabulary::UserId;
@@ -9,11 +9,11 @@ use vocabulary::UserId;
 impl Access {
     pub(crate) fn change_users(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         by: &str,
         change: &AccessChange,
     ) -> Result<(), Rejected> {
-        let at = story.at;
+        let at = events.at;
         let (name, code, text) = match change {
             AccessChange::Add { name, role, project, credential, until } => {
                 let (project, credential) = (project.clone(), credential.clone());
@@ -34,7 +34,7 @@ impl Access {
                 has_room("revoked names", self.revoked.len(), USERS_MAX)?;
                 self.revoked.insert(name.clone());
                 let text = format!("{by} revoked all credentials named {name}");
-                story.tell(&[], "revoked", json!({ "by": by, "name": name }), text);
+                events.push(&[], "revoked", json!({ "by": by, "name": name }), text);
                 return Ok(());
             }
             AccessChange::EndSessions { salt } => {
@@ -46,7 +46,7 @@ impl Access {
             | AccessChange::Withdraw { .. }
             | AccessChange::JoinCode { .. } => return Ok(()),
         };
-        story.tell(
+        events.push(
             &[format!("user/{name}")],
             code,
             json!({ "by": by, "user": name }),
@@ -60,14 +60,14 @@ impl Access {
             let why = "it exists already; for new credentials, remove it first".to_owned();
             return Err(Rejected::BadValue { what: format!("user {name}"), why });
         }
-        if let Some((other, _)) = self.holder(&user.credential) {
+        if let Some((other, _)) = self.user_by_credential(&user.credential) {
             let (first, second) = (format!("user {other}"), format!("user {name}"));
             return Err(Rejected::Conflict { what: "the certificate".to_owned(), first, second });
         }
         has_room("users", self.users.len(), USERS_MAX)
     }
 
-    /// Returns the user's rights in words.
+    /// Stores the user, and returns a description of its rights.
     fn put(&mut self, name: &UserId, user: User) -> Result<String, Rejected> {
         let rights = match (&user.project, user.role) {
             (Some(_), Role::Admin) => {

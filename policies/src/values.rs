@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A JSON object, kept as text. As a tree a verdict's takes 6 kB, and thousands can wait for the history.
+/// A JSON object, stored as text. As a tree, a verdict's values take 6 kB, and thousands can be queued for the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Value", into = "Value")]
 pub struct Values(Box<str>);
@@ -25,7 +25,7 @@ impl From<Value> for Values {
 }
 
 impl From<Values> for Value {
-    /// Only the empty text is no JSON.
+    /// Only the empty string fails to parse; it becomes `null`.
     fn from(values: Values) -> Value {
         serde_json::from_str(&values.0).unwrap_or_default()
     }

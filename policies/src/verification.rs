@@ -1,14 +1,14 @@
-//! What the state keeps of the comparisons of a local disk with its copy.
+//! The stored state of comparisons between a local disk and its copy.
 
 use crate::window::second;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{Bytes, VerifyOrder};
 
-/// A comparison that is ordered.
+/// A comparison that was ordered and has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verifying {
+pub struct PendingVerification {
     pub order: VerifyOrder,
     /// `None` until the guard has begun.
     pub percent: Option<u8>,
@@ -16,20 +16,20 @@ pub struct Verifying {
 
 /// The result of the last comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verified {
+pub struct VerificationResult {
     pub id: LogIndex,
     pub at: Wall,
     /// `None`: the guard cannot compare.
     pub differing: Option<Bytes>,
 }
 
-impl Verified {
+impl VerificationResult {
     pub fn is_identical(&self) -> bool {
         self.differing == Some(Bytes(0))
     }
 }
 
-impl fmt::Display for Verifying {
+impl fmt::Display for PendingVerification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let doing = if self.order.repair { "repairing and comparing" } else { "comparing" };
         match self.percent {
@@ -39,7 +39,7 @@ impl fmt::Display for Verifying {
     }
 }
 
-impl fmt::Display for Verified {
+impl fmt::Display for VerificationResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = second(self.at);
         match self.differing {

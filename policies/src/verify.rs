@@ -1,14 +1,14 @@
 //! A state that may be out of date: restored from a backup, or taken over from one survivor. Part of `apply`.
 //!
-//! Instances may have moved since, so acting on it could start one twice or power off its rightful node. The cluster therefore
-//! only watches until an operator has compared the state with the servers and armed it.
+//! Instances may have moved since, so acting on it could start one twice or power off its current node. The cluster therefore only
+//! monitors until an operator has compared the state with the servers and armed it.
 
-use crate::apply::{Story, instance_key, node_key, not_there, wrong_state};
+use crate::apply::{Events, instance_key, node_key, not_found, wrong_state};
 use crate::command::Rejected;
 use crate::plan::Verdict;
 use crate::state::{ClusterState, NodeState, Order, Verification};
 use serde_json::json;
-use vocabulary::words::*;
+use vocabulary::*;
 
 impl ClusterState {
     /// Why the state is not trusted, if it is not.
@@ -19,16 +19,21 @@ impl ClusterState {
         }
     }
 
-    /// Disarms, and drops the orders that wait and the drills: they may have been carried out or taken back since.
-    pub(crate) fn distrust(&mut self, story: &mut Story, by: &str, reason: &str) -> Result<(), Rejected> {
-        self.arm(story, by, false, reason, None);
+    /// Disarms, and drops pending orders and drills: they may have been executed or cancelled since.
+    pub(crate) fn mark_unverified(
+        &mut self,
+        events: &mut Events,
+        by: &str,
+        reason: &str,
+    ) -> Result<(), Rejected> {
+        self.arm(events, by, false, reason, None);
         self.verification = Verification::Due(self.armed.order.clone());
-        let order = Order::new(by, "it may be out of date", story.at);
+        let order = Order::new(by, "it may be out of date", events.at);
         for request in Vec::from_iter(self.pending().into_iter().map(|(request, _)| request)) {
-            self.withdraw(story, &request, &order)?;
+            self.withdraw(events, &request, &order)?;
         }
         if self.level >= vocabulary::Level::SERVICES {
-            self.end_drills(story, "the cluster's records may be out of date");
+            self.end_drills(events, "the cluster's records may be out of date");
         }
         Ok(())
     }
@@ -36,11 +41,11 @@ impl ClusterState {
     /// Records that the instance runs on another node. Nothing is done to either, so the old one is cordoned.
     pub(crate) fn adopt(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         (name, node, seen): (&InstanceId, &NodeId, Epoch),
         Order { by, reason, .. }: &Order,
     ) -> Result<(), Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         if self.unverified().is_none() {
             let why = "it can be corrected only after a restore or recovery; move it with `hactl node drain`";
             return Err(Rejected::InUse { what: instance_key(name), why: why.to_owned() });
@@ -52,7 +57,7 @@ impl ClusterState {
         let networks = &record.instance.networks;
         let unfit = (target.node.ports.len() < networks.len()).then(|| format!("too few ports for {name}"));
         if let Some(why) =
-            unfit.or_else(|| crate::placement::unlike(networks, &target.node.ports, &self.providers))
+            unfit.or_else(|| crate::placement::port_mismatch(networks, &target.node.ports, &self.providers))
         {
             return Err(Rejected::BadValue { what: node_key(node), why });
         }
@@ -73,17 +78,17 @@ impl ClusterState {
         // A report from the new node is newer than whatever is recorded of the old one.
         match self.node(node)?.holding().is_some_and(|holding| holding.instance == *name) {
             true => self.node_mut(&old)?.forget_holding(),
-            false => self.note_foreign_parts(&old, story.index),
+            false => self.note_foreign_parts(&old, events.index),
         }
         self.node_mut(node)?.leftovers = None;
         let about = [instance_key(name), node_key(&old), node_key(node)];
-        story.tell(
+        events.push(
             &about,
             "adopted",
             json!({ "by": by, "instance": name, "node": node, "epoch": epoch, "reason": reason }),
             format!("{by} recorded that {name} runs on {node} (epoch {epoch}): {reason}"),
         );
-        story.tell(
+        events.push(
             &about,
             "node_abandoned",
             json!({ "node": old, "instance": name }),

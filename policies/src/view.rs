@@ -1,18 +1,20 @@
-//! What a member believes and why it waits, as values for `hactl`, the metrics and the console. Read only.
+//! A read-only snapshot of a member's observations and wait reasons, for `hactl`, the metrics and the console.
 
 use crate::engine::Engine;
 use crate::fence_readiness::FenceReadiness;
 use crate::memory::REPORT_AGE_MAX;
-use crate::readiness::Checked;
+use crate::readiness::CheckResult;
 use crate::state::ClusterState;
 use crate::waiting::{Subject, Waiting};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use vocabulary::words::*;
-use vocabulary::{Finding, Power, ProbeFault, Reach, SecondSender, SelfDoubt, Sight, Target};
+use vocabulary::*;
+use vocabulary::{
+    Abstention, Finding, Observation, Power, ProbeFault, ReachTarget, Reachability, SecondSender,
+};
 
-/// One member's beliefs and reasons.
+/// One member's observations and wait reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
     pub member: MemberId,
@@ -23,21 +25,21 @@ pub struct View {
     pub not_acting: Option<Waiting>,
     /// What it knows of the other members.
     pub members: BTreeMap<MemberId, MemberView>,
-    /// What is believed of the nodes.
+    /// What it knows of the nodes.
     pub nodes: BTreeMap<NodeId, NodeView>,
     /// Why instances are not moved.
     pub instances: BTreeMap<InstanceId, Vec<Waiting>>,
     /// What failovers wait for.
     pub plans: BTreeMap<PlanId, Vec<Waiting>>,
-    /// What providers say beforehand of ports, volumes and boot images; known to the leader only.
+    /// Results of the advance checks of ports, volumes and boot images; known to the leader only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub checks: Vec<Checked>,
+    pub checks: Vec<CheckResult>,
     /// Nodes whose member the quorum needs, each with the reason; known to the leader only.
     #[serde(skip)]
     pub needed: BTreeMap<NodeId, Waiting>,
-    /// Set if the silence of one more active node would make this member doubt its own network for good.
+    /// Set if one more silent active node would make this member abstain indefinitely.
     #[serde(skip)]
-    pub would_doubt: Option<Waiting>,
+    pub would_abstain: Option<Waiting>,
     /// See [`Engine::differences`].
     #[serde(skip)]
     pub differences: u64,
@@ -58,8 +60,8 @@ impl View {
         faulty.collect()
     }
 
-    /// What is not fine.
-    pub fn troubles(&self) -> impl Iterator<Item = &Checked> {
+    /// The check results that are not fine.
+    pub fn troubles(&self) -> impl Iterator<Item = &CheckResult> {
         self.checks.iter().filter(|checked| checked.finding != Finding::Fine)
     }
 }
@@ -70,23 +72,25 @@ pub struct MemberView {
     /// Its failure domain.
     pub domain: String,
     pub report_age: Millis,
-    /// Why it does not trust its own eyes.
-    pub doubt: Option<SelfDoubt>,
-    /// Some of what it cannot reach although another member does.
+    /// Why it abstains.
+    #[serde(rename = "doubt")]
+    pub abstention: Option<Abstention>,
+    /// Some of the targets that it cannot reach although another member can.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub cut_off: Vec<Target>,
+    pub cut_off: Vec<ReachTarget>,
 }
 
 /// A node as seen by the members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeView {
-    pub sights: BTreeMap<MemberId, Sight>,
+    #[serde(rename = "sights")]
+    pub observations: BTreeMap<MemberId, Observation>,
     /// Members that cannot use one of its probes, and why.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub probe_faults: BTreeMap<MemberId, ProbeFault>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_sender: Option<SecondSender>,
-    /// What its BMC said last, and how long ago; `None` inside: it did not answer.
+    /// The last power reading and its age. An inner `None` means that the BMC did not respond.
     pub power: Option<(Option<Power>, Millis)>,
     /// Whether it could be fenced; known to the leader only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -105,20 +109,22 @@ impl NodeView {
         members.iter().map(|(fault, members)| format!("probe from {}: {fault}", members.join(", "))).collect()
     }
 
-    /// The newest epoch in its heartbeats, if any member hears it.
-    pub fn heard(&self) -> Option<Epoch> {
-        let epoch = |sight: &Sight| if let Sight::Alive { epoch, .. } = sight { Some(*epoch) } else { None };
-        self.sights.values().filter_map(epoch).max()
+    /// The newest epoch in its heartbeats, if any member receives them.
+    pub fn heartbeat_epoch(&self) -> Option<Epoch> {
+        let epoch = |observation: &Observation| {
+            if let Observation::Alive { epoch, .. } = observation { Some(*epoch) } else { None }
+        };
+        self.observations.values().filter_map(epoch).max()
     }
 
-    /// True if some member hears it wait as a hot spare.
-    pub fn waits_hot(&self) -> bool {
-        self.sights.values().any(Sight::waits_hot)
+    /// True if any member sees it waiting as a hot spare.
+    pub fn is_hot_standby(&self) -> bool {
+        self.observations.values().any(Observation::is_hot_spare)
     }
 }
 
 impl Engine {
-    /// The present view. Costs a pass over all nodes: for people and scrapes, not for each input.
+    /// The current view. Costs a pass over all nodes, so use it for requests and scrapes, not for each input.
     pub fn view(&self, now: Now) -> View {
         let mut view = View {
             member: self.me(),
@@ -127,23 +133,27 @@ impl Engine {
             not_acting: self.not_acting(),
             checks: self.checks(now.mono),
             needed: self.needed_nodes(now.mono),
-            would_doubt: self.would_doubt(now.mono),
+            would_abstain: self.would_abstain(now.mono),
             differences: self.differences(),
             ..View::default()
         };
         let (mut powers, mut fences) = (walk(self.power_readings()), walk(self.fence_readiness(now.mono)));
         let read = |node| {
-            let power = powers(node).map(|last| (last.power, now.mono.since(last.asked)));
+            let power = powers(node).map(|last| (last.power, now.mono.since(last.requested)));
             let fence = fences(node);
             (NodeId::clone(node), NodeView { power, fence, ..NodeView::default() })
         };
         view.nodes = self.state().nodes.keys().map(read).collect();
         for (report, at) in self.reports() {
             let report_age = now.mono.since(at);
-            let (domain, doubt) = (report.domain.clone(), report.doubt.clone());
-            let cut_off =
-                report.reach.iter().filter(|it| it.1 == Reach::CutOff).map(|it| it.0.clone()).collect();
-            view.members.insert(report.member, MemberView { domain, report_age, doubt, cut_off });
+            let (domain, abstention) = (report.domain.clone(), report.abstention.clone());
+            let cut_off = report
+                .reach
+                .iter()
+                .filter(|it| it.1 == Reachability::CutOff)
+                .map(|it| it.0.clone())
+                .collect();
+            view.members.insert(report.member, MemberView { domain, report_age, abstention, cut_off });
             for (name, sender) in report.second_senders.iter().filter(|_| report_age <= REPORT_AGE_MAX) {
                 view.nodes.get_mut(name).into_iter().for_each(|it| it.second_sender = Some(sender.clone()));
             }
@@ -156,9 +166,10 @@ impl Engine {
                     node.probe_faults.extend(fault.map(|fault| (report.member, fault)));
                 }
             }
-            let mut sights = walk(report.sights.iter());
+            let mut observations = walk(report.observations.iter());
             for (name, node) in &mut view.nodes {
-                node.sights.extend(sights(name).map(|sight| (report.member, sight.clone())));
+                node.observations
+                    .extend(observations(name).map(|observation| (report.member, observation.clone())));
             }
         }
         for (subject, reasons) in self.waiting() {

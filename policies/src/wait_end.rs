@@ -7,13 +7,13 @@ use crate::plan::Verdict;
 use crate::state::{ClusterState, NodeRecord};
 use crate::waiting::Waiting;
 use std::collections::BTreeMap;
-use vocabulary::words::*;
+use vocabulary::*;
 
 impl Waiting {
-    /// What follows its sentence if its end is known. A time of day, for `--watch` would print every tick of a countdown.
+    /// The suffix for the message if the end is known. It is a time of day, because `--watch` would print every tick of a countdown.
     pub fn end_text(&self, state: &ClusterState, node: Option<&NodeRecord>, now: Wall) -> String {
         match self.expected_end(state, node, now).map(crate::window::utc) {
-            Some(end) if matches!(self, Waiting::Gray { .. }) => format!(" (at about {end})"),
+            Some(end) if matches!(self, Waiting::Degraded { .. }) => format!(" (at about {end})"),
             Some(end) => format!("; waiting until about {end}"),
             None => String::new(),
         }
@@ -21,8 +21,8 @@ impl Waiting {
 
     /// `node` is the node that waits. `None` if the wait is not timed, its start is not in `state`, or the estimate has passed.
     pub fn expected_end(&self, state: &ClusterState, node: Option<&NodeRecord>, now: Wall) -> Option<Wall> {
-        let (start, length) = if let Waiting::Gray { after } = self {
-            (node.filter(|it| it.verdict == Verdict::Gray)?.judged, *after)
+        let (start, length) = if let Waiting::Degraded { after } = self {
+            (node.filter(|it| it.verdict == Verdict::Degraded)?.judged, *after)
         } else if let Waiting::FencesPer10Min { now: begun, max } = self {
             (blocking_fence(state, *begun, *max, now)?, BRAKE_WINDOW)
         } else if let Waiting::Draining { token, .. } = self {
@@ -40,7 +40,7 @@ fn blocking_fence(state: &ClusterState, begun: u32, max: u32, now: Wall) -> Opti
     let fences = fences.filter_map(|plan| Some((&plan.decision.from, plan.intents.first()?.at)));
     let latest: BTreeMap<_, _> = fences.filter(|(_, at)| now.since(*at) < BRAKE_WINDOW).collect();
     let mut starts: Vec<Wall> = latest.into_values().collect();
-    // The planner counted others: a tenant sees only its own failovers, for example.
+    // The planner counted different fences; for example, a tenant sees only its own failovers.
     if starts.len() != begun as usize {
         return None;
     }

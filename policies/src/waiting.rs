@@ -1,17 +1,16 @@
-//! Why nothing happens. The same sentence appears in the log, the metric, `hactl explain` and the scenario files.
+//! Reasons why the planner waits. The same message appears in the log, the metric, `hactl explain` and the scenario files.
 
 use crate::policy::After;
-use crate::window::{Hour, minute, second};
+use crate::window::{WindowPosition, minute, second};
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use vocabulary::plural::counted;
-use vocabulary::words::*;
-use vocabulary::{CANNOT_TELL_MAX, Check, FenceFault, Finding, Milestone, ProbeFault};
+use vocabulary::counted;
+use vocabulary::*;
+use vocabulary::{Check, FenceFault, Finding, INCONCLUSIVE_MAX, Milestone, ProbeFault};
 
-/// After most nodes were silent at once they come back one by one: a switch that restarts brings up its ports over
-/// seconds. For this long after the last moment of mass silence a member doubts itself about those that are missing.
-/// Lower: nodes that are about to return are fenced. Higher: one that really died in the event waits longer.
-pub(crate) const DOUBT_SETTLES: Millis = Millis(30_000);
+/// How long a member keeps abstaining after a mass silence. Nodes return one by one, because a restarted switch brings up its ports
+/// over seconds. Lower: nodes that are about to return are fenced. Higher: a node that really died waits longer.
+pub(crate) const ABSTENTION_SETTLE_TIME: Millis = Millis(30_000);
 
 /// What a reason is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,14 +27,14 @@ pub enum Subject {
 pub enum Waiting {
     /// This member does not lead.
     NotLeader {
-        /// Who does, as far as it knows.
+        /// The leader, if known.
         leader: Option<MemberId>,
     },
     /// This member is elected, but its `TookOver` is not committed yet (R10).
     TakingOver,
     /// An operator disarmed the cluster, or it was never armed.
     Disarmed { reason: String },
-    /// Hands off.
+    /// The node is in maintenance.
     Maintenance { node: NodeId, reason: String },
     /// Suspected, and not enough members see it dead.
     MembersDisagree {
@@ -43,37 +42,41 @@ pub enum Waiting {
         dead: u32,
         needed: u32,
     },
-    /// Members do not trust their own eyes; without them too few are left to judge.
-    MembersDoubt {
-        /// Members that doubt themselves.
-        doubting: u32,
+    /// Members abstain, and too few are left for a verdict.
+    #[serde(rename = "members_doubt")]
+    MembersAbstain {
+        /// Number of members that abstain.
+        #[serde(rename = "doubting")]
+        abstaining: u32,
         needed: u32,
-        /// What one of them says.
+        /// The reason given by one of them.
         why: String,
     },
-    /// Enough members see it dead, but they stand in too few failure domains.
+    /// Enough members see it dead, but they are in too few failure domains.
     DomainsTooFew {
         /// Different domains among them.
         domains: u32,
         needed: u32,
     },
-    /// Suspected; its kernel is being asked.
-    AskingKernel,
+    /// The node is suspected and is being probed.
+    #[serde(rename = "asking_kernel")]
+    Probing,
     /// Silent, and members whose vote is needed cannot probe it. Never enters the log.
     CannotProbe {
         fault: ProbeFault,
-        /// The silence after which it is judged by heartbeats alone; `None`: it is not.
+        /// The silence after which it is judged by heartbeats alone; `None`: never.
         after: Option<Millis>,
     },
-    /// No member has ever heard it as it is described now: no sign of death, but no protection either.
+    /// No member has seen it alive in its current configuration. It does not count as failed, but is not protected either.
     NeverHeard,
     /// The instance is new, and its node has not been seen running it.
     NotSeenRunning { node: NodeId },
-    /// An ordered move would stop a working service, and then wait for this.
+    /// An ordered move would stop a working service and then be blocked for this reason.
     CannotFinish { why: Box<Waiting> },
-    /// Gray: its kernel lives; the slower deadline runs.
-    Gray { after: Millis },
-    /// Too many nodes have failed: this is probably us or something they share.
+    /// The node is degraded: it is reachable, so the longer timeout applies.
+    #[serde(rename = "gray")]
+    Degraded { after: Millis },
+    /// Too many nodes have failed. The cause is probably on our side, or something that they share.
     Hold {
         /// Where: `the cluster` or a failure domain.
         place: String,
@@ -85,58 +88,58 @@ pub enum Waiting {
     },
     /// An operator called the failover off before anything was done.
     CalledOff { by: String, reason: String },
-    /// A hold has ended a short while ago: those that are still missing may be about to return.
+    /// A hold has just ended, and the nodes that are still down may be about to return.
     HoldSettles {
         /// How long after the hold.
         after: Millis,
     },
-    /// The limit of fences at the same time.
+    /// The limit of concurrent fences is reached.
     FencesInFlight {
-        /// Under way.
+        /// Fences in flight.
         now: u32,
         max: u32,
     },
-    /// The limit of fences within ten minutes.
+    /// The limit of fences within ten minutes is reached.
     FencesPer10Min {
-        /// Begun.
+        /// Fences begun in that time.
         now: u32,
         max: u32,
     },
-    /// Without the member on this node, the voters that are up and stay up would be no majority.
+    /// Without the member on this node, the remaining voters would not be a majority.
     QuorumNeeds {
         node: NodeId,
         member: MemberId,
         /// Voters that are down, or about to be stopped.
         missing: Vec<MemberId>,
     },
-    /// The leader runs on the node, and could not finish what it begins.
+    /// The leader runs on the node, so it must hand over first.
     HandsOver {
         node: NodeId,
         member: MemberId,
-        /// Who can lead instead.
+        /// The members that can succeed it.
         heirs: Vec<MemberId>,
     },
-    /// Decided, but outside of the windows in which the policy may act as it does inside.
+    /// Decided, but outside the policy's windows, where a stricter mode applies.
     OutsideWindow {
         /// When the next window begins.
         begins: Wall,
-        /// What is waited for until then.
+        /// The reason for waiting until then.
         meanwhile: Box<Waiting>,
     },
-    /// Decided, but the policy only watches.
+    /// Decided, but the policy is in shadow mode.
     Shadow {
         /// The node that would be fenced.
         node: NodeId,
         /// The spare that would take over.
         spare: NodeId,
     },
-    /// Decided, and waiting for a human's leave.
+    /// Decided, and waiting for an operator's approval.
     Approval {
         /// The instance that would move.
         instance: InstanceId,
         /// The spare that would take over.
         spare: NodeId,
-        /// When it begins without an answer.
+        /// When it begins without approval.
         unapproved_after: After,
     },
     /// The policy protects the local disk, and there is no copy that a spare could start from.
@@ -150,21 +153,21 @@ pub enum Waiting {
     UnprotectedMounts { instance: InstanceId, mounts: Vec<String> },
     /// No spare fits.
     NoFittingSpare {
-        /// Each node that was looked at and what it misses.
+        /// Each spare that was considered, and what it lacks.
         missing: Vec<(NodeId, String)>,
     },
-    /// A failover begins and will not get through: what it needs of providers is not there, or nobody has been able to
-    /// tell for too long.
+    /// A failover would begin but not finish: a provider lacks something that it needs, or a check has been inconclusive for too long.
     NotReady {
-        /// Each object and what its provider says.
+        /// Each object and its provider's finding.
         lacks: Vec<(Check, Finding)>,
     },
-    /// No fence device of the node passed its check. Said beforehand and never logged: a fence is tried regardless.
+    /// No fence device of the node passed its check. This is an advance warning and is never logged: a fence is tried regardless.
     Unfenceable { node: NodeId, fault: FenceFault },
     /// One more failed node would cause a [`Waiting::Hold`]. Only the coverage reports it; it is never logged.
     WouldHold { place: String, max: u32, failed: Vec<String> },
     /// If the node failed too, so many would be silent that the members would abstain.
-    WouldDoubt { silent: u32, watched: u32 },
+    #[serde(rename = "would_doubt")]
+    WouldAbstain { silent: u32, watched: u32 },
     /// Volumes and ports of the old node are not all cut off.
     IsolationMissing { missing: Vec<String> },
     /// The old node is isolated, but not proven to be off.
@@ -175,7 +178,7 @@ pub enum Waiting {
         /// When isolation alone will do.
         isolation_alone: After,
     },
-    /// These steps were asked for and prove nothing, so only power seen off completes the fence.
+    /// These steps cannot be verified, so only a confirmed power-off completes the fence.
     IsolationUnproven { steps: Vec<String> },
     /// Power is proven, but the node has no port and the instance no volume to revoke, and the policy wants more.
     NothingToIsolate { node: NodeId },
@@ -195,14 +198,14 @@ pub enum Waiting {
     /// The old node's kernel was interrupted and may be writing its crash dump; its power is cut after that.
     CrashDump {
         node: NodeId,
-        /// How long it has from the interrupt on.
+        /// The time limit, from the NMI.
         max: Millis,
     },
-    /// The hot spare was not heard in time after it was told to start the instance.
+    /// The hot spare sent no heartbeat in time after kexec, so it is power-cycled.
     StartsCold {
         node: NodeId,
         epoch: Epoch,
-        /// How long it had.
+        /// The time limit that passed.
         after: Millis,
     },
     /// The spare was started; its first heartbeat of the new epoch is awaited.
@@ -220,23 +223,23 @@ pub enum Waiting {
     HeldElsewhere { node: NodeId, what: String },
     /// A failover is under way.
     PlanRunning { plan: PlanId },
-    /// The node failed, but carries nothing that could be moved.
+    /// The node failed, but has no instance to move.
     NothingToMove,
     /// The node is fenced and must not run; it comes back through `hactl node release`.
     Quarantined,
     /// The node was released, and its cloud could not clean it.
     Unclean { why: String },
-    /// The node is quarantined, and yet its power is on: somebody switched it on, or its BMC answers again.
+    /// The node is quarantined but powered on: someone switched it on, or its BMC responds again.
     QuarantinedButOn { node: NodeId },
     /// The old node may be running, and may still reach its volumes or networks; the failover pauses until it is off.
     OldNodeOn { node: NodeId },
-    /// The old node reads off, but is still heard; it would write to volumes that nothing else keeps from it.
+    /// The old node reads as off but still appears alive, and it is not isolated from its volumes.
     StillRunning { node: NodeId },
-    /// The node is quarantined, and yet something beats under its name.
+    /// The node is quarantined, but heartbeats still arrive under its name.
     QuarantinedButAlive { node: NodeId },
 }
 
-/// Spares that a shortened reason names; a large cluster has a thousand that do not fit.
+/// Maximum number of spares in a shortened reason. A large cluster can have a thousand that do not fit.
 const SPARES_NAMED_MAX: usize = 10;
 
 impl Waiting {
@@ -256,10 +259,10 @@ impl Waiting {
     pub fn delays_verdict(&self) -> bool {
         matches!(
             self,
-            Waiting::AskingKernel
+            Waiting::Probing
                 | Waiting::CannotProbe { .. }
                 | Waiting::NeverHeard
-                | Waiting::MembersDoubt { .. }
+                | Waiting::MembersAbstain { .. }
                 | Waiting::MembersDisagree { .. }
                 | Waiting::DomainsTooFew { .. }
         )
@@ -271,18 +274,18 @@ impl Waiting {
             self,
             Waiting::Hold { .. }
                 | Waiting::WouldHold { .. }
-                | Waiting::WouldDoubt { .. }
+                | Waiting::WouldAbstain { .. }
                 | Waiting::HoldSettles { .. }
                 | Waiting::FencesInFlight { .. }
                 | Waiting::FencesPer10Min { .. }
         )
     }
 
-    /// The same as long as the policy's window is open; else when it opens, and what would be the reason then.
-    pub(crate) fn during(self, hour: &Hour) -> Waiting {
+    /// Wraps the reason in `OutsideWindow` if the policy's windows are closed.
+    pub(crate) fn during(self, hour: &WindowPosition) -> Waiting {
         match hour {
-            Hour::Any | Hour::Inside { .. } => self,
-            Hour::Outside { begins, .. } => {
+            WindowPosition::Any | WindowPosition::Inside { .. } => self,
+            WindowPosition::Outside { begins, .. } => {
                 Waiting::OutsideWindow { begins: *begins, meanwhile: Box::new(self) }
             }
         }
@@ -294,7 +297,7 @@ fn advise(f: &mut fmt::Formatter<'_>, step: fmt::Arguments<'_>) -> fmt::Result {
     if f.alternate() { Ok(()) } else { f.write_fmt(step) }
 }
 
-pub(crate) fn would_doubt(f: &mut fmt::Formatter<'_>, silent: u32, watched: u32) -> fmt::Result {
+pub(crate) fn write_would_abstain(f: &mut fmt::Formatter<'_>, silent: u32, watched: u32) -> fmt::Result {
     write!(
         f,
         "{silent} of {watched} nodes would be silent; the members would suspect their own network and not fence"
@@ -321,17 +324,17 @@ impl fmt::Display for Waiting {
             Waiting::MembersDisagree { dead, needed } => {
                 write!(f, "reported down by {}, {needed} required", counted(*dead, "member"))
             }
-            Waiting::MembersDoubt { doubting, needed, why } => {
+            Waiting::MembersAbstain { abstaining: doubting, needed, why } => {
                 write!(
                     f,
-                    "{} abstaining ({why}), {needed} required for a verdict; voting resumes at most {DOUBT_SETTLES} after most active nodes respond again",
+                    "{} abstaining ({why}), {needed} required for a verdict; voting resumes at most {ABSTENTION_SETTLE_TIME} after most active nodes respond again",
                     counted(*doubting, "member")
                 )
             }
             Waiting::DomainsTooFew { domains, needed } => {
                 write!(f, "reported down from {}, {needed} required", counted(*domains, "failure domain"))
             }
-            Waiting::AskingKernel => write!(f, "suspected down; probing it"),
+            Waiting::Probing => write!(f, "suspected down; probing it"),
             Waiting::CannotProbe { fault, after: Some(after) } => {
                 write!(f, "silent, and {fault}; it counts as failed after {after} without a heartbeat")
             }
@@ -357,7 +360,7 @@ impl fmt::Display for Waiting {
                 )?;
                 why.fmt(f)
             }
-            Waiting::Gray { after } => write!(
+            Waiting::Degraded { after } => write!(
                 f,
                 "degraded: reachable, but heartbeats or health checks are failing; treated as failed once that has lasted {after}"
             ),
@@ -466,8 +469,8 @@ impl fmt::Display for Waiting {
                             "; its node has no fence device, and isolation of {check} cannot be proven: {why}"
                         )
                     }
-                    Finding::CannotTell(words) => {
-                        write!(f, "; {check}: status unknown for more than {CANNOT_TELL_MAX}: {words}")
+                    Finding::Inconclusive(message) => {
+                        write!(f, "; {check}: status unknown for more than {INCONCLUSIVE_MAX}: {message}")
                     }
                 })
             }
@@ -482,8 +485,8 @@ impl fmt::Display for Waiting {
                  repair the failed nodes ({}) or put them into maintenance; a fenced one counts for 10 min",
                 failed.join(", ")
             ),
-            Waiting::WouldDoubt { silent, watched } => {
-                would_doubt(f, *silent, *watched)?;
+            Waiting::WouldAbstain { silent, watched } => {
+                write_would_abstain(f, *silent, *watched)?;
                 advise(f, format_args!("; repair the silent nodes or put them into maintenance"))
             }
             Waiting::Unfenceable { node, fault } => {

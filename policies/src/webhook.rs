@@ -1,6 +1,6 @@
 //! The cluster's webhook, and the alerts that it has been sent as firing.
 //!
-//! The alerts are in the log so that a new leader goes on with them, and does not wait out their delays again.
+//! The alerts are in the log so that a new leader continues them without waiting out their delays again.
 
 use crate::severity::Severity;
 use serde::{Deserialize, Serialize};
@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use vocabulary::{Sealed, Wall};
 
-/// Recorded alerts, about 200 bytes each. Further ones are sent too, but a new leader waits out their delays again.
+/// Maximum number of recorded alerts, about 200 bytes each. More are still sent, but a new leader waits out their delays again.
 pub(crate) const ALERTS_MAX: usize = 10_000;
-/// Alerts that one entry adds or removes. Keeps it small enough to be stored within a Raft heartbeat.
+/// Maximum number of alerts that one entry adds or removes. Keeps it small enough to be stored within a Raft heartbeat.
 pub(crate) const ALERTS_PER_ENTRY_MAX: usize = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Format {
+pub enum WebhookFormat {
     Json,
     Slack,
     Teams,
@@ -23,21 +23,21 @@ pub enum Format {
     Alertmanager,
 }
 
-impl fmt::Display for Format {
+impl fmt::Display for WebhookFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Format::Json => "json",
-            Format::Slack => "slack",
-            Format::Teams => "teams",
-            Format::GoogleChat => "google-chat",
-            Format::Alertmanager => "alertmanager",
+            WebhookFormat::Json => "json",
+            WebhookFormat::Slack => "slack",
+            WebhookFormat::Teams => "teams",
+            WebhookFormat::GoogleChat => "google-chat",
+            WebhookFormat::Alertmanager => "alertmanager",
         })
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedEndpoint {
-    pub format: Format,
+    pub format: WebhookFormat,
     pub url: Sealed,
     pub token: Option<Sealed>,
 }

@@ -1,8 +1,8 @@
-//! Changes of the cluster's webhook, and which members would announce nothing.
+//! Applies changes to the cluster's webhook, and finds members that have no webhook.
 
-use crate::apply::Story;
+use crate::apply::Events;
 use crate::command::Rejected;
-use crate::problems::{Code, MemberFault};
+use crate::problems::{MemberFault, ProblemCode};
 use crate::state::ClusterState;
 use crate::webhook::{ALERTS_MAX, Webhook, WebhookChange};
 use serde_json::json;
@@ -13,7 +13,7 @@ use vocabulary::{Level, MemberId};
 impl ClusterState {
     pub(crate) fn change_webhook(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         by: &str,
         change: &WebhookChange,
     ) -> Result<(), Rejected> {
@@ -21,14 +21,15 @@ impl ClusterState {
         match change {
             WebhookChange::Set(endpoint) => {
                 let firing = self.webhook.take().map(|old| old.firing.clone()).unwrap_or_default();
-                let webhook = Webhook { endpoint: endpoint.clone(), by: by.to_owned(), at: story.at, firing };
+                let webhook =
+                    Webhook { endpoint: endpoint.clone(), by: by.to_owned(), at: events.at, firing };
                 self.webhook = Some(Arc::new(webhook));
                 let text = format!("{by} set the webhook (format {})", endpoint.format);
-                story.tell(&[], "webhook_set", json!({ "by": by, "format": endpoint.format }), text);
+                events.push(&[], "webhook_set", json!({ "by": by, "format": endpoint.format }), text);
             }
             WebhookChange::Remove => {
                 self.webhook.take().ok_or_else(not_set)?;
-                story.tell(&[], "webhook_removed", json!({ "by": by }), format!("{by} removed the webhook"));
+                events.push(&[], "webhook_removed", json!({ "by": by }), format!("{by} removed the webhook"));
             }
             WebhookChange::Alerts { firing, resolved } => {
                 let recorded = &mut Arc::make_mut(self.webhook.as_mut().ok_or_else(not_set)?).firing;
@@ -43,15 +44,15 @@ impl ClusterState {
         Ok(())
     }
 
-    /// The members that would announce nothing as leader, although others would. `has_own`: whether each member has a webhook of
-    /// its own, as far as that is known.
+    /// The members that would send no notifications as leader, although others would. `has_own`: whether each member has its own
+    /// webhook, where known.
     pub fn webhook_faults(&self, has_own: &BTreeMap<MemberId, bool>) -> Vec<MemberFault> {
         let (with, without): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
             has_own.keys().partition(|id| has_own.get(id) == Some(&true));
         let Some(other) = with.first().filter(|_| self.webhook.is_none()) else { return vec![] };
         let fault = |id| MemberFault {
             id,
-            code: Code::WebhookMissing,
+            code: ProblemCode::WebhookMissing,
             text: format!("has no webhook, unlike {other}; failovers are not announced while it leads"),
             next: match self.level >= Level::SERVICES {
                 true => "set one for the whole cluster: hactl webhook set".to_owned(),
@@ -67,7 +68,7 @@ mod tests {
     use super::*;
     use crate::command::{Command, Proposal};
     use crate::severity::Severity;
-    use crate::webhook::{Alert, Format, SealedEndpoint};
+    use crate::webhook::{Alert, SealedEndpoint, WebhookFormat};
     use vocabulary::{LogIndex, Sealed, Wall};
 
     fn apply(state: &mut ClusterState, change: WebhookChange) -> Result<(), Rejected> {
@@ -76,7 +77,11 @@ mod tests {
     }
 
     fn set() -> WebhookChange {
-        WebhookChange::Set(SealedEndpoint { format: Format::Json, url: Sealed("u".into()), token: None })
+        WebhookChange::Set(SealedEndpoint {
+            format: WebhookFormat::Json,
+            url: Sealed("u".into()),
+            token: None,
+        })
     }
 
     #[test]

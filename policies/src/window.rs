@@ -1,7 +1,7 @@
 //! When a policy may act by itself: hours on days of the week, in UTC, as `Mon..Fri 08:00-18:00`.
 //!
-//! Why it exists: some failovers are only wanted while somebody is there who can look after them, others only at night. What
-//! it never does: ask for the time. Days are written as in systemd.time(7).
+//! Some failovers should only run while staff is present, others only at night. This module never reads the clock. Days are written as
+//! in systemd.time(7).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -10,8 +10,8 @@ use vocabulary::{Millis, Wall};
 
 /// The days of a week, in the order of ISO 8601.
 const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-/// Their whole names, which may be written, too.
-const DAYS_WHOLE: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+/// Their full names, which are also accepted.
+const DAYS_FULL: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 /// 1970-01-01 was a Thursday.
 const FIRST_DAY: u64 = 3;
 const DAY: u64 = 24 * 60;
@@ -41,13 +41,13 @@ pub struct BadWindow {
 }
 
 impl Window {
-    /// For how long it has been open at this moment; `None`: it is not.
+    /// How long the window has been open at this time; `None` if it is closed.
     pub fn open_for(&self, at: Wall) -> Option<Millis> {
         let past = self.begins().map(|begin| since(begin, at));
         past.min().filter(|past| past.0 < self.length() * MINUTE)
     }
 
-    /// How long ago it was open last, at a moment at which it is not.
+    /// How long the window has been closed. Only meaningful while it is closed.
     fn closed_for(&self, at: Wall) -> Millis {
         let ends = self.begins().map(|begin| since((begin + self.length()) % WEEK, at));
         ends.min().unwrap_or_default()
@@ -70,19 +70,19 @@ impl Window {
     }
 }
 
-/// The time since a minute of the week was last.
+/// The time since this minute of the week last occurred.
 fn since(minute: u64, at: Wall) -> Millis {
     let now = (at.0 % (WEEK * MINUTE) + FIRST_DAY * DAY * MINUTE) % (WEEK * MINUTE);
     Millis((now + WEEK * MINUTE - minute * MINUTE) % (WEEK * MINUTE))
 }
 
-/// A moment with regard to some windows.
+/// Whether a point in time is inside a set of windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hour {
+pub enum WindowPosition {
     /// There are no windows.
     Any,
     Inside {
-        /// Which: the one that has been open for longest.
+        /// The window that has been open longest.
         window: Window,
         since: Millis,
     },
@@ -92,32 +92,33 @@ pub enum Hour {
     },
 }
 
-impl Hour {
-    /// Of a moment.
-    pub fn of(windows: &[Window], at: Wall) -> Hour {
+impl WindowPosition {
+    pub fn of(windows: &[Window], at: Wall) -> WindowPosition {
         let open = windows.iter().filter_map(|window| Some((window.open_for(at)?, *window)));
         if let Some((since, window)) = open.max_by_key(|(since, _)| *since) {
-            return Hour::Inside { window, since };
+            return WindowPosition::Inside { window, since };
         }
         let since = windows.iter().map(|window| window.closed_for(at)).min();
         let begins = windows.iter().map(|window| window.next(at)).min();
-        since.zip(begins).map_or(Hour::Any, |(since, begins)| Hour::Outside { since, begins })
+        since
+            .zip(begins)
+            .map_or(WindowPosition::Any, |(since, begins)| WindowPosition::Outside { since, begins })
     }
 
-    /// For how long it has been so; `None`: always.
+    /// Time since this state began; `None` if there are no windows.
     pub(crate) fn since(&self) -> Option<Millis> {
         match self {
-            Hour::Any => None,
-            Hour::Inside { since, .. } | Hour::Outside { since, .. } => Some(*since),
+            WindowPosition::Any => None,
+            WindowPosition::Inside { since, .. } | WindowPosition::Outside { since, .. } => Some(*since),
         }
     }
 
-    /// For the gates of a decision; `None`: there is nothing to tell.
-    pub(crate) fn told(&self) -> Option<String> {
+    /// The text for a decision's gate; `None` if there are no windows.
+    pub(crate) fn description(&self) -> Option<String> {
         match self {
-            Hour::Any => None,
-            Hour::Inside { window, .. } => Some(format!("inside {window} UTC")),
-            Hour::Outside { begins, .. } => {
+            WindowPosition::Any => None,
+            WindowPosition::Inside { window, .. } => Some(format!("inside {window} UTC")),
+            WindowPosition::Outside { begins, .. } => {
                 Some(format!("outside; the next window starts {}", minute(*begins)))
             }
         }
@@ -175,7 +176,7 @@ impl FromStr for Window {
             return Err(bad("it begins at 24:00; write 00:00 and the next day".to_owned()));
         }
         let days = days.map_or(Ok([true; 7]), days_of).map_err(bad)?;
-        // Midnight is the end of the day that it ends.
+        // An end at 00:00 means 24:00.
         Ok(Window { days, from, to: if to == 0 { DAY } else { to } })
     }
 }
@@ -213,7 +214,7 @@ fn days_of(text: &str) -> Result<[bool; 7], String> {
 fn day(text: &str) -> Result<usize, String> {
     let name = text.to_ascii_lowercase();
     let is_it = |(short, whole): (&&str, &&str)| short.eq_ignore_ascii_case(&name) || **whole == name;
-    DAYS.iter().zip(&DAYS_WHOLE).position(is_it).ok_or_else(|| {
+    DAYS.iter().zip(&DAYS_FULL).position(is_it).ok_or_else(|| {
         let nearest = crate::text::most_like(text, DAYS).unwrap_or("Mon");
         format!("{text:?} is not a day; did you mean {nearest:?}? Valid days: {}", DAYS.join(", "))
     })
@@ -256,7 +257,7 @@ impl From<Window> for String {
 mod tests {
     use super::*;
     use crate::command::Command;
-    use crate::preview::tests::{LATER, commit, fallen, gates};
+    use crate::preview::tests::{LATER, commit, gates, with_failed_node};
     use proptest::prelude::*;
     use vocabulary::Now;
 
@@ -310,23 +311,29 @@ mod tests {
     #[test]
     fn inside_and_outside_to_the_millisecond() {
         let windows = [window("Mon..Fri 08:00-18:00"), window("Sat 22:00-02:00")];
-        let hour = |wall: Wall| Hour::of(&windows, wall);
+        let hour = |wall: Wall| WindowPosition::of(&windows, wall);
         let eight = at(8 * 60);
         assert_eq!(minute(eight), "Mon 2026-11-23 08:00 UTC");
         let before = Wall(eight.0 - 1);
         // Since two on Sunday.
         let since = Millis(30 * 60 * MINUTE - 1);
-        assert_eq!(hour(before), Hour::Outside { since, begins: eight });
-        assert_eq!(hour(eight), Hour::Inside { window: windows[0], since: Millis(0) });
+        assert_eq!(hour(before), WindowPosition::Outside { since, begins: eight });
+        assert_eq!(hour(eight), WindowPosition::Inside { window: windows[0], since: Millis(0) });
         let last = Wall(at(18 * 60).0 - 1);
-        assert_eq!(hour(last), Hour::Inside { window: windows[0], since: Millis(10 * 60 * MINUTE - 1) });
+        assert_eq!(
+            hour(last),
+            WindowPosition::Inside { window: windows[0], since: Millis(10 * 60 * MINUTE - 1) }
+        );
         let tuesday = at(DAY + 8 * 60);
-        assert_eq!(hour(at(18 * 60)), Hour::Outside { since: Millis(0), begins: tuesday });
+        assert_eq!(hour(at(18 * 60)), WindowPosition::Outside { since: Millis(0), begins: tuesday });
         let sunday = at(6 * DAY + 60);
-        assert_eq!(hour(sunday), Hour::Inside { window: windows[1], since: Millis(3 * 60 * MINUTE) });
+        assert_eq!(
+            hour(sunday),
+            WindowPosition::Inside { window: windows[1], since: Millis(3 * 60 * MINUTE) }
+        );
         let next = at(WEEK + 8 * 60);
-        assert_eq!(hour(at(6 * DAY + 120)), Hour::Outside { since: Millis(0), begins: next });
-        assert_eq!(Hour::of(&[], eight), Hour::Any);
+        assert_eq!(hour(at(6 * DAY + 120)), WindowPosition::Outside { since: Millis(0), begins: next });
+        assert_eq!(WindowPosition::of(&[], eight), WindowPosition::Any);
         assert_eq!(minute(Wall(0)), "Thu 1970-01-01 00:00 UTC");
         assert_eq!(minute(Wall(1_709_164_800_000)), "Thu 2024-02-29 00:00 UTC");
         assert!(!minute(Wall(u64::MAX)).is_empty());
@@ -334,13 +341,13 @@ mod tests {
 
     #[test]
     fn a_decision_names_the_window_in_which_it_was_made_or_outside_of_which_it_was_allowed() {
-        let mut engine = fallen(&[("acting.windows", "Mon..Fri 08:00-18:00")]);
+        let mut engine = with_failed_node(&[("acting.windows", "Mon..Fri 08:00-18:00")]);
         let noon = Now { wall: at(12 * 60), ..LATER };
         assert_eq!(gates(&engine, noon), ["window: inside Mon..Fri 08:00-18:00 UTC"]);
         let evening = Now { wall: at(20 * 60), ..LATER };
-        let asks = "outside the policy's windows until Tue 2026-11-24 08:00 UTC; moving web to s1 needs approval: \
+        let expected = "outside the policy's windows until Tue 2026-11-24 08:00 UTC; moving web to s1 needs approval: \
                     run `hactl failover approve web`";
-        assert_eq!(gates(&engine, evening), [asks]);
+        assert_eq!(gates(&engine, evening), [expected]);
         let approve = Command::Approve { instance: "web".parse().unwrap(), reason: "at once".to_owned() };
         commit(&mut engine, approve);
         let outside = "window: outside; the next window starts Tue 2026-11-24 08:00 UTC";
@@ -362,7 +369,7 @@ mod tests {
             }
         }
 
-        /// As somebody would say it who walks through the week minute by minute.
+        /// Compares with a naive model that steps through the week minute by minute.
         #[test]
         fn a_moment_is_where_the_days_and_hours_say(window in any_window(), moment in 0..3 * WEEK) {
             prop_assert_eq!(window.to_string().parse::<Window>(), Ok(window));
@@ -374,9 +381,9 @@ mod tests {
                     false => today && minute >= window.from || yesterday && minute < window.to,
                 }
             };
-            let hour = Hour::of(&[window], at(moment));
-            prop_assert_eq!(matches!(hour, Hour::Inside { .. }), is_open(moment));
-            if let Hour::Outside { begins, since } = hour {
+            let hour = WindowPosition::of(&[window], at(moment));
+            prop_assert_eq!(matches!(hour, WindowPosition::Inside { .. }), is_open(moment));
+            if let WindowPosition::Outside { begins, since } = hour {
                 let next = (moment..).find(|moment| is_open(*moment)).unwrap();
                 prop_assert_eq!(begins, at(next));
                 let last = (0..moment + WEEK).rev().find(|moment| is_open(*moment)).unwrap() + 1;

@@ -1,18 +1,18 @@
-//! Whether the "off" of a fencing level of the driver `agent` counts.
+//! Decides whether an "off" from a fencing level with the driver `agent` can be trusted.
 //!
-//! Why it exists: a fence agent does not know which machine it switches, and calls an outlet that does not exist "off". So its
-//! "off" counts only after every outlet of the level has read on while the node was heard. That is kept in the log: a new
-//! leader cannot repeat the test on a dead node. What it never does: carry a result over to other parameters.
+//! A fence agent does not know which machine it switches, and reports a nonexistent outlet as "off". So its "off" counts only after
+//! every outlet of the level has read on while the node was alive. The result is stored in the log, because a new leader cannot repeat
+//! the test on a dead node. It is dropped when the device's parameters change.
 
 pub(crate) mod rounds;
 
 use crate::command::Rejected;
 use crate::state::{ClusterState, NodeRecord, NodeState};
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{AgentDevice, FenceDevice, FenceFault, FenceFinding, Node, Wiring};
 
-/// For how long a confirmation counts once the node is no longer heard: a weekly drill keeps a cold spare's. Longer: outlets
-/// may have been recabled since.
+/// How long a confirmation stays valid once the node is silent; a weekly drill renews a cold spare's. Longer: outlets may have been
+/// recabled since.
 const CONFIRMED_MAX: Millis = Millis(8 * 86_400_000);
 
 impl NodeRecord {
@@ -21,7 +21,7 @@ impl NodeRecord {
     }
 
     /// Why "off" at this level proves nothing, and what to do about it. `None` for every driver but `agent`.
-    pub fn distrust(&self, level: usize, now: Wall) -> Option<String> {
+    pub fn untrusted_reason(&self, level: usize, now: Wall) -> Option<String> {
         let device = self.node.fencing.get(level).filter(|device| device.is_agent())?;
         let node = &self.node.name;
         Some(match self.wiring(level) {
@@ -43,22 +43,22 @@ impl NodeRecord {
         })
     }
 
-    /// The same for the fence check. It must not keep a cold spare from being started, which is how it gets confirmed.
+    /// The same as a fence check finding. It must not block the start of a cold spare, which is how its wiring gets confirmed.
     pub(crate) fn wiring_finding(&self, level: usize, now: Wall) -> Option<FenceFinding> {
-        let why = self.distrust(level, now)?;
+        let reason = self.untrusted_reason(level, now)?;
         Some(match matches!(self.state, NodeState::Active { .. }) || self.wiring(level) == Wiring::Wrong {
-            true => FenceFinding::blocking(FenceFault::Wiring, &why),
-            false => FenceFinding::warning(FenceFault::Wiring, &why),
+            true => FenceFinding::blocking(FenceFault::Wiring, &reason),
+            false => FenceFinding::warning(FenceFault::Wiring, &reason),
         })
     }
 
     /// True if the judge may take "off" from the first level as a sign of death.
-    pub(crate) fn is_off_evidence(&self, is_heard: bool) -> bool {
+    pub(crate) fn is_off_evidence(&self, is_alive: bool) -> bool {
         !self.node.fencing.first().is_some_and(FenceDevice::is_agent)
-            || !is_heard && matches!(self.wiring(0), Wiring::Confirmed { .. })
+            || !is_alive && matches!(self.wiring(0), Wiring::Confirmed { .. })
     }
 
-    /// What still holds once the node is described so.
+    /// The wiring results that remain valid for the node's new configuration.
     pub(crate) fn wirings_for(&self, new: &Node) -> Vec<Wiring> {
         if self.wirings.is_empty() {
             return vec![];
@@ -72,8 +72,8 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// Records what the leader found. Returns the line for the history, unless a confirmation was only renewed.
-    pub(crate) fn wired(
+    /// Records the leader's wiring result. Returns the line for the history, unless a confirmation was only renewed.
+    pub(crate) fn record_wiring(
         &mut self,
         node: &NodeId,
         level: usize,
@@ -84,17 +84,17 @@ impl ClusterState {
         let is_same =
             |record: &&mut NodeRecord| device.is_agent() && record.node.fencing.get(level) == Some(device);
         let Some(record) = self.nodes.get_mut(node).filter(is_same) else {
-            let why = "its fencing levels changed after their outlets were read".to_owned();
-            return Err(Rejected::BadValue { what: format!("node/{node}"), why });
+            let reason = "its fencing levels changed after their outlets were read".to_owned();
+            return Err(Rejected::BadValue { what: format!("node/{node}"), why: reason });
         };
-        let before = record.distrust(level, at);
+        let before = record.untrusted_reason(level, at);
         record.wirings.resize(record.node.fencing.len(), Wiring::Unconfirmed);
         if let Some(slot) = record.wirings.get_mut(level) {
             *slot = wiring;
         }
         let confirmed =
             |_| format!("{} reports on while {node} is running, so its \"off\" is trusted", device.place());
-        let news = record.distrust(level, at).or(before.map(confirmed));
-        Ok(news.map(|news| format!("fencing level {} of {node}: {news}", level + 1)))
+        let message = record.untrusted_reason(level, at).or(before.map(confirmed));
+        Ok(message.map(|message| format!("fencing level {} of {node}: {message}", level + 1)))
     }
 }

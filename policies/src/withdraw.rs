@@ -1,21 +1,21 @@
-//! Orders that have not begun, and how they are taken back or expire. Part of `apply`: total, deterministic, no clock.
+//! Cancellation and expiry of orders that have not begun. Part of `apply`: total, deterministic, no clock.
 //!
-//! An order can wait for minutes behind a limit, and nobody expects it any more when it begins.
+//! An order can wait behind a limit for minutes, and then begin when nobody expects it.
 
-use crate::apply::{Story, instance_key, node_key, not_there};
+use crate::apply::{Events, instance_key, node_key, not_found};
 use crate::command::{Rejected, Request};
 use crate::plan::{Cause, Decision, Phase, Plan};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeState, Order};
 use serde_json::json;
 use vocabulary::Level;
-use vocabulary::words::*;
+use vocabulary::*;
 
-/// How long an order to move or fence may wait. Lower: a row of drains does not get through the limit of fences. Higher: a server
-/// loses its power long after anybody expects it.
+/// How long an order to move or fence may wait. Lower: a series of drains expires behind the fence limit. Higher: a server loses power
+/// long after anyone expects it.
 pub const ORDER_WAIT_MAX: Millis = Millis(3_600_000);
 
 impl InstanceRecord {
-    /// How its waiting order is named.
+    /// The request that identifies its pending order.
     pub(crate) fn request(&self, waiting: &Evacuation) -> Request {
         match (&waiting.destination, waiting.shutdown) {
             (Some(_), _) => Request::Move(self.instance.name.clone()),
@@ -26,27 +26,31 @@ impl InstanceRecord {
 }
 
 impl ClusterState {
-    /// The order as it is stored while it waits. `same`: the one that it repeats, which stays and gets more time.
-    pub(crate) fn awaited(&self, story: &Story, order: Order, same: Option<&Order>) -> Order {
+    /// Builds the stored form of a pending order. If it repeats `same`, that order stays and its expiry is extended.
+    pub(crate) fn pending_order(&self, events: &Events, order: Order, same: Option<&Order>) -> Order {
         if self.level < Level::SERVICES {
             return order;
         }
-        let until = Some(Wall(story.at.0.saturating_add(ORDER_WAIT_MAX.0)));
-        // An operator's may do what an owner's may not.
-        let kept = same.filter(|same| order.is_owners() || !same.is_owners());
-        Order { until, id: same.map_or(Some(story.index), |same| same.id), ..kept.cloned().unwrap_or(order) }
+        let until = Some(Wall(events.at.0.saturating_add(ORDER_WAIT_MAX.0)));
+        // An operator's order replaces an owner's, because it has more rights.
+        let retained = same.filter(|same| order.is_owners() || !same.is_owners());
+        Order {
+            until,
+            id: same.map_or(Some(events.index), |same| same.id),
+            ..retained.cloned().unwrap_or(order)
+        }
     }
 
     /// Stores an order to move the instance, and returns its node.
-    pub(crate) fn await_move(
+    pub(crate) fn queue_move(
         &mut self,
-        story: &Story,
+        events: &Events,
         name: &InstanceId,
         evacuation: Evacuation,
     ) -> Result<NodeId, Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let (node, same) = (record.node.clone(), record.evacuate.as_ref().map(|it| &it.order));
-        let order = self.awaited(story, evacuation.order.clone(), same);
+        let order = self.pending_order(events, evacuation.order.clone(), same);
         if let Some(record) = self.instances.get_mut(name) {
             record.evacuate = Some(Evacuation { order, ..evacuation });
         }
@@ -54,33 +58,36 @@ impl ClusterState {
         Ok(node)
     }
 
-    /// The waiting orders whose time is over.
+    /// The pending orders that have expired.
     pub(crate) fn expired(&self, now: Wall) -> Vec<Request> {
-        let is_over = |order: &Order| order.has_lapsed(now);
-        let moves = self.instances.restless().filter_map(|record| {
+        let is_over = |order: &Order| order.has_expired(now);
+        let moves = self.instances.to_reconcile().filter_map(|record| {
             record.evacuate.as_ref().filter(|it| is_over(&it.order)).map(|it| record.request(it))
         });
-        let fences = self.nodes.restless().filter(|record| record.fence_order.as_ref().is_some_and(is_over));
+        let fences =
+            self.nodes.to_reconcile().filter(|record| record.fence_order.as_ref().is_some_and(is_over));
         let fences = fences.map(|record| Request::Fence(record.node.name.clone()));
         moves.chain(fences).filter(|request| self.withdrawable(request).is_ok()).collect()
     }
 
-    pub(crate) fn expire(&mut self, story: &mut Story, request: &Request) -> Result<(), Rejected> {
-        if !self.withdrawable(request)?.has_lapsed(story.at) {
+    pub(crate) fn expire(&mut self, events: &mut Events, request: &Request) -> Result<(), Rejected> {
+        if !self.withdrawable(request)?.has_expired(events.at) {
             return Err(Rejected::NothingLapsed);
         }
         self.withdraw(
-            story,
+            events,
             request,
-            &Order::own(&format!("it could not begin within {ORDER_WAIT_MAX}"), story.at),
+            &Order::own(&format!("it could not begin within {ORDER_WAIT_MAX}"), events.at),
         )
     }
 
-    /// The orders that can still be taken back, oldest first.
+    /// The orders that can still be cancelled, oldest first.
     pub fn pending(&self) -> Vec<(Request, &Order)> {
-        let moves =
-            self.instances.restless().filter_map(|record| Some(record.request(record.evacuate.as_ref()?)));
-        let others = self.nodes.restless().flat_map(|record| {
+        let moves = self
+            .instances
+            .to_reconcile()
+            .filter_map(|record| Some(record.request(record.evacuate.as_ref()?)));
+        let others = self.nodes.to_reconcile().flat_map(|record| {
             [Request::Fence(record.node.name.clone()), Request::Release(record.node.name.clone())]
         });
         let open = moves.chain(others).filter_map(|it| self.withdrawable(&it).ok().map(|order| (it, order)));
@@ -112,7 +119,7 @@ impl ClusterState {
                 record.cleans().next().is_none().then_some(order)
             }),
         };
-        let order = order.ok_or_else(|| not_there("pending order to", request))?;
+        let order = order.ok_or_else(|| not_found("pending order to", request))?;
         match self.plan_of_request(request).filter(|plan| plan.phase != Phase::Reserved) {
             Some(plan) => {
                 let fence = plan.intents.first().map_or(LogIndex(plan.id.0), |intent| intent.token);
@@ -149,10 +156,10 @@ impl ClusterState {
         Err(Rejected::InUse { what, why: "only an operator can cancel it; ask one".to_owned() })
     }
 
-    /// Ends this order alone, with the failover that was reserved for it.
+    /// Cancels only this order, and the failover that was reserved for it.
     pub(crate) fn withdraw(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         request: &Request,
         order: &Order,
     ) -> Result<(), Rejected> {
@@ -161,13 +168,13 @@ impl ClusterState {
         let given_by = given.by.clone();
         let node = match request {
             Request::Evacuate(name) | Request::Move(name) => {
-                self.instances.get(name).ok_or_else(|| not_there("instance", name))?.node.clone()
+                self.instances.get(name).ok_or_else(|| not_found("instance", name))?.node.clone()
             }
             Request::Drain(node) | Request::Fence(node) | Request::Release(node) => node.clone(),
         };
         let instance = self.instances.on(&node).map(|record| record.instance.name.clone());
         let about = Vec::from_iter(instance.iter().map(instance_key).chain([node_key(&node)]));
-        story.tell(
+        events.push(
             &about,
             "order_cancelled",
             json!({ "by": by, "request": request, "reason": reason }),
@@ -175,7 +182,7 @@ impl ClusterState {
         );
         let fence_order = self.node(&node)?.fence_order.clone();
         if let Some(id) = self.plan_of_request(request).map(|plan| plan.id) {
-            self.call_off(story, id, format!("failover {id} cancelled before any action was taken"))?;
+            self.cancel_plan(events, id, format!("failover {id} cancelled before any action was taken"))?;
         }
         let record = self.node_mut(&node)?;
         (record.fence_order, record.withheld) = (fence_order, None);
@@ -190,7 +197,7 @@ impl ClusterState {
             Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) => {
                 if matches!(request, Request::Drain(_)) {
                     let text = format!("{node} stays cordoned until `hactl node uncordon {node}`");
-                    story.tell(&about, "still_cordoned", json!({ "node": node }), text);
+                    events.push(&about, "still_cordoned", json!({ "node": node }), text);
                 }
                 if let Some(record) = instance.and_then(|name| self.instances.get_mut(&name)) {
                     record.evacuate = None;
@@ -200,19 +207,19 @@ impl ClusterState {
         Ok(())
     }
 
-    /// A leader may have decided on an order just as it was taken back.
+    /// A leader may have decided on an order just as it was cancelled.
     pub(crate) fn check_still_ordered(&self, decision: &Decision) -> Result<(), Rejected> {
         if decision.cause != Cause::Ordered || self.level.is_first() {
             return Ok(());
         }
         let from = self.node(&decision.from)?;
-        let stands = match decision.instance.as_ref().and_then(|name| self.instances.get(name)) {
+        let is_valid = match decision.instance.as_ref().and_then(|name| self.instances.get(name)) {
             Some(record) => match &record.evacuate {
                 Some(waiting) => waiting.order.id == decision.order,
                 None => decision.order.is_none() && matches!(from.state, NodeState::Quarantined { .. }),
             },
             None => from.fence_order.is_some(),
         };
-        if stands { Ok(()) } else { Err(not_there("order to fence", &decision.from)) }
+        if is_valid { Ok(()) } else { Err(not_found("order to fence", &decision.from)) }
     }
 }

@@ -1,11 +1,11 @@
-//! The members' own boot service as a provider: the client that reads it as a node would.
+//! The provider for the members' boot service: a client that queries it as a node would.
 //!
-//! What this is: the look at what a node is told to boot. The service itself is the supervisor's (`api/boot.rs`).
-//! Why it exists: before a spare is switched on it must be sure that it will be told the right thing, by somebody.
-//! What it never does: it sends no change. What a node boots follows from the committed state alone.
+//! What this is: reading back what a node is configured to boot. The service itself is in the supervisor (`api/boot.rs`).
+//! Why it exists: before a spare is powered on, some member must be known to serve it the right image.
+//! What it never does: send a change. What a node boots follows from the committed state alone.
 
-use crate::rack::{client, parse, said, send};
-use crate::{ProviderError, State, Wish};
+use crate::rack::{client, parse, send, summarize_response};
+use crate::{DesiredState, ProviderError, ProviderReading};
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -13,53 +13,57 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use transport::http::{self, Client};
-use vocabulary::{BootRole, Booting, Check, Finding, HttpUrl, Refusal};
+use vocabulary::{BootAssignment, BootRole, Check, Finding, HttpUrl, Refusal};
 
-/// Longest time for one member to answer; then the next is asked. The leader asks a quorum first, which takes milliseconds.
+/// Timeout for one member, after which the next is tried. The leader first confirms its quorum, which takes milliseconds.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
 
 /// Client of the boot services of all members.
 #[derive(Clone, Debug)]
-pub struct Boot {
+pub struct BootProvider {
     members: Arc<[HttpUrl]>,
     images: Arc<BTreeSet<String>>,
     http: Client,
 }
 
-/// What a member answers to the question whether its boot service has answers.
+/// A member's empty response to the health check of its boot service.
 #[derive(Deserialize)]
-struct Serves {}
+struct BootHealthResponse {}
 
-impl Boot {
+impl BootProvider {
     /// A client of these members' services, which serve images of these names.
     ///
     /// # Errors
     /// [`ProviderError::Configuration`] if the client cannot be set up.
     pub fn new(members: &[HttpUrl], images: BTreeSet<String>) -> Result<Self, ProviderError> {
         let http = client(rustls::RootCertStore::empty()).map_err(ProviderError::Configuration)?;
-        Ok(Boot { members: members.into(), images: Arc::new(images), http })
+        Ok(BootProvider { members: members.into(), images: Arc::new(images), http })
     }
 
-    pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        match wish {
-            Wish::Boots { node, holder: _, instance: wanted, image, epoch: current } => {
-                let doing = format!("check progress of \"{wish}\"");
-                let role: BootRole = self.ask(&doing, &format!("/boot/node/{node}"), deadline).await?;
-                let holds = matches!(&role, BootRole::Boots(Booting { instance, epoch, name, .. })
+    pub(crate) async fn look(
+        &self,
+        desired: &DesiredState,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        match desired {
+            DesiredState::Boots { node, holder: _, instance: wanted, image, epoch: current } => {
+                let doing = format!("check progress of \"{desired}\"");
+                let role: BootRole = self.query(&doing, &format!("/boot/node/{node}"), deadline).await?;
+                let holds = matches!(&role, BootRole::Boots(BootAssignment { instance, epoch, name, .. })
                     if (instance, epoch, name) == (wanted, current, image));
-                Ok(State::new(holds, role.to_string()))
+                Ok(ProviderReading::new(holds, role.to_string()))
             }
-            Wish::Revoked { .. }
-            | Wish::Attached { .. }
-            | Wish::Snapshot { .. }
-            | Wish::Made { .. }
-            | Wish::Restored { .. }
-            | Wish::PortClosed { .. }
-            | Wish::PortOpen { .. }
-            | Wish::VifAttached { .. }
-            | Wish::Claimed { .. }
-            | Wish::Cleaned { .. } => {
-                Err(ProviderError::Configuration(format!("a boot service cannot {wish}")))
+            DesiredState::Revoked { .. }
+            | DesiredState::Attached { .. }
+            | DesiredState::Snapshot { .. }
+            | DesiredState::Created { .. }
+            | DesiredState::Restored { .. }
+            | DesiredState::PortClosed { .. }
+            | DesiredState::PortOpen { .. }
+            | DesiredState::VifAttached { .. }
+            | DesiredState::Claimed { .. }
+            | DesiredState::Cleaned { .. } => {
+                Err(ProviderError::Configuration(format!("a boot service cannot {desired}")))
             }
         }
     }
@@ -70,39 +74,39 @@ impl Boot {
                 Ok(Finding::Absent(format!("it has no image {}", boot.image)))
             }
             Check::Boot(_) => {
-                let Serves {} = self.ask(&format!("check {check}"), "/boot", deadline).await?;
+                let BootHealthResponse {} = self.query(&format!("check {check}"), "/boot", deadline).await?;
                 Ok(Finding::Fine)
             }
             Check::Port(_) | Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) | Check::Free(_) => {
-                Ok(Finding::CannotTell(format!("a boot service cannot check {check}")))
+                Ok(Finding::Inconclusive(format!("a boot service cannot check {check}")))
             }
         }
     }
 
     /// There is nothing to send: the placement that was committed before is the change.
     #[expect(clippy::unused_self, reason = "a provider's method")]
-    pub(crate) fn act(&self, wish: &Wish) -> Result<(), ProviderError> {
-        let why =
+    pub(crate) fn act(&self, desired: &DesiredState) -> Result<(), ProviderError> {
+        let reason =
             "the boot service follows the cluster state, which gives the node a different role".to_owned();
-        Err(ProviderError::Refused { doing: wish.to_string(), why: Refusal::DeviceRefused(why) })
+        Err(ProviderError::Refused { doing: desired.to_string(), reason: Refusal::DeviceRefused(reason) })
     }
 
-    /// Asks the members in turn; the leader alone answers, with a quorum behind it.
-    async fn ask<T: for<'a> Deserialize<'a>>(
+    /// Queries the members in turn. Only a leader with a quorum responds successfully.
+    async fn query<T: for<'a> Deserialize<'a>>(
         &self,
         doing: &str,
         path: &str,
         deadline: Instant,
     ) -> Result<T, ProviderError> {
-        let mut told = vec![];
+        let mut errors = vec![];
         for member in &*self.members {
             let host = member.authority();
             match self.get(doing, host, path, deadline.min(Instant::now() + REQUEST_MAX)).await {
-                Ok(answer) => return Ok(answer),
-                Err(why) => told.push(format!("{host}: {why}")),
+                Ok(response) => return Ok(response),
+                Err(reason) => errors.push(format!("{host}: {reason}")),
             }
         }
-        Err(ProviderError::Unreachable { doing: doing.to_owned(), source: told.join("; ").into() })
+        Err(ProviderError::Unreachable { doing: doing.to_owned(), source: errors.join("; ").into() })
     }
 
     async fn get<T: for<'a> Deserialize<'a>>(
@@ -113,8 +117,8 @@ impl Boot {
         deadline: Instant,
     ) -> Result<T, String> {
         let request = http::request(Method::GET, &format!("http://{host}{path}")).body(vec![].into());
-        let answered = send(&self.http, doing, request, None, deadline).await;
-        let (status, body) = answered.map_err(|error| match error {
+        let response = send(&self.http, doing, request, None, deadline).await;
+        let (status, body) = response.map_err(|error| match error {
             ProviderError::Unreachable { source, .. } => vocabulary::causes(source.as_ref()),
             ProviderError::NoAnswer { .. } => "no answer".to_owned(),
             ProviderError::Refused { .. }
@@ -123,7 +127,7 @@ impl Boot {
         })?;
         match status {
             StatusCode::OK => parse(doing, &body).map_err(|error| vocabulary::causes(&error)),
-            status => Err(said(status, &body)),
+            status => Err(summarize_response(status, &body)),
         }
     }
 }

@@ -1,34 +1,34 @@
-//! The one algorithm by which a provider's state is changed.
+//! The algorithm that changes a provider's state.
 //!
-//! What this is: look, act, look again, and say honestly what was seen.
-//! Why it exists: every provider shares it, so none can take an acknowledgement for a proof.
-//! What it never does: it sends the change more than once; doing it again is the planner's decision.
+//! What this is: read, change, read back, and report what was observed.
+//! Why it exists: all providers share it, so none can mistake an acknowledgement for proof.
+//! What it never does: send the change more than once; retrying is the planner's decision.
 
-use crate::{Provider, ProviderError, Stage, State, Wish, no_answer, waited};
+use crate::{ChangeStage, DesiredState, Provider, ProviderError, ProviderReading, no_answer, waited};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use vocabulary::{Doubt, Effect, LogIndex, Outcome, Permit, Refusal, Seen};
+use vocabulary::{Confirmation, Effect, LogIndex, Outcome, Permit, Refusal, UnknownReason};
 
 /// Longest pause between two readings. Longer would be felt in the failover, shorter only burdens a slow device.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Shortest pause between two readings: about one exchange with a fast device.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// How long after a change without an answer a provider that is at nothing is taken to have lost it. It is asked again then, so only
-/// what does no harm when it comes late reads [`Stage::Idle`]. Shorter: it may still be taking it up. Longer: what died with a
-/// service begins that much later.
+/// If a change got no response and the provider is still idle after this long, the change is considered lost. It is then requested
+/// again, so only changes that are harmless when late may report [`ChangeStage::Idle`]. Shorter: the provider may still be starting it.
+/// Longer: a change lost in a service crash is retried that much later.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
-/// What came back for a change.
-enum Answer {
+/// Whether the provider acknowledged a change.
+enum ChangeAck {
     Accepted,
     Missing { since: Instant },
 }
 
-/// Carries out one effect at a provider. `known_as` is the name by which that knows the effect's node.
+/// Carries out one effect at a provider. `known_as` is the provider's name for the effect's node.
 ///
-/// Ends as [`Outcome::Done`] only if the wished-for state was read back, as [`Outcome::Refused`] only if the change
-/// certainly did not happen, and else as [`Outcome::Unknown`]. Safe to start twice and late: the state that is
-/// already there is success, and the token lets the device refuse what is older than what it has seen.
+/// Returns [`Outcome::Done`] only if the desired state was read back, [`Outcome::Refused`] only if the change certainly did not happen,
+/// and otherwise [`Outcome::Unknown`]. Safe to start twice or late: an existing desired state is success, and the token lets the device
+/// refuse outdated commands.
 pub async fn carry_out(
     provider: &impl Provider,
     effect: &Effect,
@@ -39,74 +39,92 @@ pub async fn carry_out(
     if let Err(refusal) = permit.check() {
         return Outcome::Refused(refusal);
     }
-    let wish = match Wish::new(&effect.action, known_as) {
-        Ok(wish) => wish,
+    let desired = match DesiredState::new(&effect.action, known_as) {
+        Ok(desired) => desired,
         Err(refusal) => return Outcome::Refused(refusal),
     };
-    match look(provider, &wish, effect.token, deadline).await {
-        Ok(state) if state.stage == Stage::There => return Outcome::Done(Seen::ReadBack(state.reading)),
-        // What has failed before is tried again.
+    match read_state(provider, &desired, effect.token, deadline).await {
+        Ok(state) if state.stage == ChangeStage::Reached => {
+            return Outcome::Done(Confirmation::ReadBack(state.reading));
+        }
+        // This includes an earlier failure, which is retried.
         Ok(_) => {}
         // Only reading was tried, so nothing can have changed.
         Err(error) => return Outcome::Refused(error.into_refusal()),
     }
     let sent = Instant::now();
-    let acted = provider.act(&wish, effect.token, permit, deadline).await;
+    let acted = provider.act(&desired, effect.token, permit, deadline).await;
     match acted {
-        Ok(()) => see(provider, &wish, effect.token, sent, deadline, &Answer::Accepted).await,
+        Ok(()) => {
+            poll_until_reached(provider, &desired, effect.token, sent, deadline, &ChangeAck::Accepted).await
+        }
         Err(error @ (ProviderError::Refused { .. } | ProviderError::Unreachable { .. })) => {
             Outcome::Refused(error.into_refusal())
         }
         Err(error @ ProviderError::Configuration(_)) => Outcome::Refused(error.into_refusal()),
         Err(ProviderError::NoAnswer { .. } | ProviderError::Garbled { .. }) => {
-            see(provider, &wish, effect.token, sent, deadline, &Answer::Missing { since: Instant::now() })
-                .await
+            poll_until_reached(
+                provider,
+                &desired,
+                effect.token,
+                sent,
+                deadline,
+                &ChangeAck::Missing { since: Instant::now() },
+            )
+            .await
         }
     }
 }
 
 /// A state counts only once the device has our token: until then an older command could still undo it (R8).
-async fn look(
+async fn read_state(
     provider: &impl Provider,
-    wish: &Wish,
+    desired: &DesiredState,
     token: LogIndex,
     deadline: Instant,
-) -> Result<State, ProviderError> {
-    let state = provider.look(wish, deadline).await?;
-    let is_unguarded = state.stage == Stage::There && state.newest.is_some_and(|newest| newest < token);
-    Ok(if is_unguarded { State { stage: Stage::NotYet, ..state } } else { state })
+) -> Result<ProviderReading, ProviderError> {
+    let state = provider.look(desired, deadline).await?;
+    let is_unguarded =
+        state.stage == ChangeStage::Reached && state.newest.is_some_and(|newest| newest < token);
+    Ok(if is_unguarded { ProviderReading { stage: ChangeStage::NotYet, ..state } } else { state })
 }
 
-/// Reads until the wished-for state is there, the deadline has passed, or it is seen that nothing more will come of it.
-async fn see(
+/// Polls until the desired state is reached, the deadline passes, or no further progress is possible.
+async fn poll_until_reached(
     provider: &impl Provider,
-    wish: &Wish,
+    desired: &DesiredState,
     token: LogIndex,
     sent: Instant,
     deadline: Instant,
-    answer: &Answer,
+    ack: &ChangeAck,
 ) -> Outcome {
     let mut last = None;
     loop {
-        match look(provider, wish, token, deadline).await {
-            Ok(State { stage: Stage::There, reading, .. }) => return Outcome::Done(Seen::ReadBack(reading)),
-            Ok(State { stage, reading, .. }) => match (stage, answer) {
-                (Stage::Unprovable, Answer::Accepted) => return Outcome::Done(Seen::Asked(reading)),
-                // No reading will tell whether the request arrived.
-                (Stage::Unprovable, Answer::Missing { .. }) => return no_answer(sent),
-                // Without its word that it took the command, it may speak of an earlier one.
-                (Stage::Failed, Answer::Accepted) => {
-                    return Outcome::Unknown(Doubt::Failed { waited: waited(sent), last: reading });
+        match read_state(provider, desired, token, deadline).await {
+            Ok(ProviderReading { stage: ChangeStage::Reached, reading, .. }) => {
+                return Outcome::Done(Confirmation::ReadBack(reading));
+            }
+            Ok(ProviderReading { stage, reading, .. }) => match (stage, ack) {
+                (ChangeStage::Unprovable, ChangeAck::Accepted) => {
+                    return Outcome::Done(Confirmation::Asked(reading));
                 }
-                (Stage::Idle, Answer::Missing { since }) if since.elapsed() >= LOST_AFTER => {
+                // No reading can show whether the request arrived.
+                (ChangeStage::Unprovable, ChangeAck::Missing { .. }) => return no_answer(sent),
+                // Without an acknowledgement, the failure may belong to an earlier command.
+                (ChangeStage::Failed, ChangeAck::Accepted) => {
+                    return Outcome::Unknown(UnknownReason::Failed { waited: waited(sent), last: reading });
+                }
+                (ChangeStage::Idle, ChangeAck::Missing { since }) if since.elapsed() >= LOST_AFTER => {
                     return no_answer(sent);
                 }
-                (Stage::There | Stage::NotYet | Stage::Idle | Stage::Failed, _) => last = Some(reading),
+                (ChangeStage::Reached | ChangeStage::NotYet | ChangeStage::Idle | ChangeStage::Failed, _) => {
+                    last = Some(reading);
+                }
             },
-            Err(ProviderError::Refused { why: why @ Refusal::HeldByOther(_), .. }) => {
-                last = Some(why.to_string());
+            Err(ProviderError::Refused { reason: reason @ Refusal::HeldByOther(_), .. }) => {
+                last = Some(reason.to_string());
             }
-            // A reading that failed says nothing; the next one may succeed.
+            // Ignore a failed reading; the next one may succeed.
             Err(_) => {}
         }
         let next = Instant::now() + provider.pause(sent.elapsed());
@@ -114,14 +132,16 @@ async fn see(
             break;
         }
     }
-    match (last, answer) {
-        (Some(last), Answer::Accepted) => Outcome::Unknown(Doubt::NotSeen { waited: waited(sent), last }),
-        (None, _) | (Some(_), Answer::Missing { .. }) => no_answer(sent),
+    match (last, ack) {
+        (Some(last), ChangeAck::Accepted) => {
+            Outcome::Unknown(UnknownReason::NotSeen { waited: waited(sent), last })
+        }
+        (None, _) | (Some(_), ChangeAck::Missing { .. }) => no_answer(sent),
     }
 }
 
-/// The pause between two readings of a device that does in milliseconds what it is asked: it grows with the time waited, so that it
-/// costs at most a sixteenth of it.
+/// The pause between two readings of a device that applies changes in milliseconds. It grows with the time waited and adds at most a
+/// sixteenth to it.
 pub(crate) fn pause(waited: Duration) -> Duration {
     (waited / 16).clamp(PAUSE_MIN, PAUSE_MAX)
 }

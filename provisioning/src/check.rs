@@ -1,25 +1,25 @@
-//! Asks a provider beforehand whether what a failover will need is there.
+//! Checks in advance that a provider has what a failover will need.
 //!
-//! What this is: one question, and an honest answer: fine, certainly not, or that nobody can tell.
-//! Why it exists: what is missing is to be found while there is time to repair it.
-//! What it never does: it changes nothing, tries nothing twice, and takes silence for no answer of either kind.
+//! What this is: one query, whose result is fine, certainly not, or unknown.
+//! Why it exists: to find missing objects while there is still time to repair them.
+//! What it never does: change anything, retry, or treat a missing response as a yes or a no.
 
 use crate::{Initiators, Provider};
 use tokio::time::Instant;
 use vocabulary::{Check, Finding, causes};
 
-/// Asks once. Whatever went wrong on the way to an answer is [`Finding::CannotTell`].
+/// Queries the provider once. Any error becomes [`Finding::Inconclusive`].
 pub async fn check(provider: &impl Provider, check: &Check, deadline: Instant) -> Finding {
     check_against(provider, check, &Initiators::default(), deadline).await
 }
 
-/// The same, comparing a volume's initiators with those described.
+/// Like [`check`], and also compares a volume's initiators with the configured ones.
 pub async fn check_against(
     provider: &impl Provider,
     check: &Check,
-    described: &Initiators,
+    configured: &Initiators,
     deadline: Instant,
 ) -> Finding {
-    let found = provider.check_against(check, described, deadline).await;
-    found.unwrap_or_else(|error| Finding::CannotTell(causes(&error)))
+    let found = provider.check_against(check, configured, deadline).await;
+    found.unwrap_or_else(|error| Finding::Inconclusive(causes(&error)))
 }

@@ -1,18 +1,18 @@
-//! A site's own executable as a provider: JSON on standard input, JSON on standard output, one run for each question.
+//! A site's own executable as a provider: JSON on standard input, JSON on standard output, one run per request.
 //!
-//! What this is: the protocol of `docs/drivers/exec.md`, spoken with such a program.
-//! Why it exists: switches and arrays that nobody else has are driven by a script, as CNI plug-ins and fence agents are.
-//! What it never does: it runs nothing outside of the member's own directory, shows the secret to nobody but the program's
-//! standard input, leaves nothing running behind a deadline, and takes "accepted" for no proof.
+//! What this is: the client side of the protocol in `docs/drivers/exec.md`.
+//! Why it exists: site-specific switches and arrays can be driven by a script, like CNI plug-ins and fence agents.
+//! What it never does: run anything outside the member's program directory, pass the secret anywhere but the program's standard input,
+//! leave a process running after a deadline, or treat "accepted" as proof.
 
-use crate::{Initiators, ProviderError, State, Wish};
+use crate::{DesiredState, Initiators, ProviderError, ProviderReading};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::time::Instant;
-use transport::program::{self, Ended};
+use transport::program::{self, ProgramOutput};
 use vocabulary::{
     Check, Epoch, Finding, InstanceId, LogIndex, NodeId, Permit, ProgramName, Refusal, SnapshotName, VolumeId,
 };
@@ -20,10 +20,10 @@ use zeroize::Zeroizing;
 
 /// Version of the protocol, in every request.
 const VERSION: u32 = 1;
-/// Longest answer (standard output), in bytes.
-const ANSWER_MAX: usize = 64 * 1024;
+/// Maximum response size (standard output), in bytes.
+const RESPONSE_MAX: usize = 64 * 1024;
 /// Characters of standard error that go into a message.
-const COMPLAINT_MAX: usize = 1000;
+const STDERR_MAX: usize = 1000;
 
 #[derive(Clone)]
 pub struct Exec {
@@ -39,10 +39,10 @@ impl fmt::Debug for Exec {
 }
 
 #[derive(Serialize)]
-struct Request<'a> {
+struct ExecRequest<'a> {
     version: u32,
     #[serde(flatten)]
-    question: Question<'a>,
+    operation: ExecOperation<'a>,
     settings: &'a BTreeMap<String, String>,
     #[serde(skip_serializing_if = "str::is_empty")]
     secret: &'a str,
@@ -50,16 +50,25 @@ struct Request<'a> {
 
 #[derive(Serialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
-enum Question<'a> {
-    Look { wish: Wanted<'a> },
-    Act { wish: Wanted<'a>, token: LogIndex },
-    Check { object: &'a Check },
+enum ExecOperation<'a> {
+    Look {
+        #[serde(rename = "wish")]
+        desired: ExecDesiredState<'a>,
+    },
+    Act {
+        #[serde(rename = "wish")]
+        desired: ExecDesiredState<'a>,
+        token: LogIndex,
+    },
+    Check {
+        object: &'a Check,
+    },
 }
 
-/// A wish in the words of the protocol.
+/// A [`DesiredState`] in the protocol's wire format.
 #[derive(Serialize)]
 #[serde(tag = "want", rename_all = "snake_case")]
-enum Wanted<'a> {
+enum ExecDesiredState<'a> {
     Revoked {
         volume: &'a VolumeId,
         initiator: &'a str,
@@ -73,7 +82,7 @@ enum Wanted<'a> {
         name: SnapshotName,
         keep: u32,
     },
-    /// A wish of its own: a program that only knows the other one must not make a torn one for it.
+    /// A separate variant, so that a program that only knows `Snapshot` does not make an inconsistent backup.
     Backup {
         volume: &'a VolumeId,
         name: SnapshotName,
@@ -99,7 +108,7 @@ enum Wanted<'a> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Looked {
+struct ExecLookResponse {
     holds: bool,
     reading: String,
     /// Why it would read the same if the old node still had access.
@@ -110,24 +119,24 @@ struct Looked {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-enum Acted {
-    Accepted(Nothing),
+enum ExecActResponse {
+    Accepted(EmptyObject),
 }
 
-/// May be the answer to any question, and is the only one that promises that nothing happened.
+/// A possible response to any request, and the only one that guarantees that nothing happened.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Refused {
-    refused: No,
+struct ExecRefusedResponse {
+    refused: Rejection,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Nothing {}
+struct EmptyObject {}
 
 #[derive(Deserialize)]
 #[serde(tag = "why", rename_all = "snake_case", deny_unknown_fields)]
-enum No {
+enum Rejection {
     DeviceRefused { text: String },
     HeldByOther { text: String },
     NotAdmitted { text: String },
@@ -138,9 +147,9 @@ enum No {
 
 #[derive(Deserialize)]
 #[serde(tag = "finding", rename_all = "snake_case", deny_unknown_fields)]
-enum Checked {
+enum ExecCheckResponse {
     Fine {
-        /// Of a volume: all initiators with a right or a session.
+        /// For a volume: all initiators with access rights or a session.
         #[serde(default)]
         holders: Vec<String>,
     },
@@ -153,7 +162,8 @@ enum Checked {
     Faulty {
         text: String,
     },
-    CannotTell {
+    #[serde(rename = "cannot_tell")]
+    Inconclusive {
         text: String,
     },
 }
@@ -162,7 +172,7 @@ impl Exec {
     /// The program of this name in the member's directory of programs.
     ///
     /// # Errors
-    /// [`ProviderError::Configuration`] if the secret is no text. Whether the program is there is seen when it is run.
+    /// [`ProviderError::Configuration`] if the secret is not UTF-8. A missing program is only detected when it is run.
     pub fn new(
         program: &ProgramName,
         settings: &BTreeMap<String, String>,
@@ -182,86 +192,98 @@ impl Exec {
         })
     }
 
-    pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        let doing = format!("check progress of \"{wish}\"");
-        let question = Question::Look { wish: wanted(wish)? };
-        let Looked { holds, reading, unprovable, newest } =
-            self.ask(&doing, question, None, deadline).await?;
-        let isolates = matches!(wish, Wish::Revoked { .. } | Wish::PortClosed { .. });
+    pub(crate) async fn look(
+        &self,
+        desired: &DesiredState,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        let doing = format!("check progress of \"{desired}\"");
+        let operation = ExecOperation::Look { desired: to_wire(desired)? };
+        let ExecLookResponse { holds, reading, unprovable, newest } =
+            self.call(&doing, operation, None, deadline).await?;
+        let isolates = matches!(desired, DesiredState::Revoked { .. } | DesiredState::PortClosed { .. });
         let state = match unprovable.filter(|_| holds && isolates) {
-            Some(why) => State::unprovable(self.hide(&reading), self.hide(&why)),
-            None => State::new(holds, self.hide(&reading)),
+            Some(reason) => ProviderReading::unprovable(self.redact(&reading), self.redact(&reason)),
+            None => ProviderReading::new(holds, self.redact(&reading)),
         };
-        Ok(State { newest, ..state })
+        Ok(ProviderReading { newest, ..state })
     }
 
     pub(crate) async fn check(
         &self,
         check: &Check,
-        described: &Initiators,
+        configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
         let doing = format!("check {check}");
-        Ok(match self.ask(&doing, Question::Check { object: check }, None, deadline).await? {
-            Checked::Fine { holders } => described.stranger(&holders).unwrap_or(Finding::Fine),
-            Checked::Unprovable { text } => Finding::Unprovable(self.hide(&text)),
-            Checked::Absent { text } => Finding::Absent(self.hide(&text)),
-            Checked::Faulty { text } => Finding::Faulty(self.hide(&text)),
-            Checked::CannotTell { text } => Finding::CannotTell(self.hide(&text)),
+        Ok(match self.call(&doing, ExecOperation::Check { object: check }, None, deadline).await? {
+            ExecCheckResponse::Fine { holders } => {
+                configured.foreign_initiator(&holders).unwrap_or(Finding::Fine)
+            }
+            ExecCheckResponse::Unprovable { text } => Finding::Unprovable(self.redact(&text)),
+            ExecCheckResponse::Absent { text } => Finding::Absent(self.redact(&text)),
+            ExecCheckResponse::Faulty { text } => Finding::Faulty(self.redact(&text)),
+            ExecCheckResponse::Inconclusive { text } => Finding::Inconclusive(self.redact(&text)),
         })
     }
 
     pub(crate) async fn act(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let doing = wish.to_string();
-        let question = Question::Act { wish: wanted(wish)?, token };
-        let Acted::Accepted(Nothing {}) = self.ask(&doing, question, Some(permit), deadline).await?;
+        let doing = desired.to_string();
+        let operation = ExecOperation::Act { desired: to_wire(desired)?, token };
+        let ExecActResponse::Accepted(EmptyObject {}) =
+            self.call(&doing, operation, Some(permit), deadline).await?;
         Ok(())
     }
 
-    fn refusal(&self, no: No, ours: LogIndex) -> Refusal {
-        match no {
-            No::DeviceRefused { text } => Refusal::DeviceRefused(self.hide(&text)),
-            No::HeldByOther { text } => Refusal::HeldByOther(self.hide(&text)),
-            No::NotAdmitted { text } => Refusal::NotAdmitted(self.hide(&text)),
-            No::NotConfigured { text } => Refusal::NotConfigured(self.hide(&text)),
-            No::Unreachable { text } => Refusal::Unreachable(self.hide(&text)),
-            No::TokenTooOld { newest } => Refusal::TokenTooOld { ours, newest },
+    fn refusal(&self, rejection: Rejection, ours: LogIndex) -> Refusal {
+        match rejection {
+            Rejection::DeviceRefused { text } => Refusal::DeviceRefused(self.redact(&text)),
+            Rejection::HeldByOther { text } => Refusal::HeldByOther(self.redact(&text)),
+            Rejection::NotAdmitted { text } => Refusal::NotAdmitted(self.redact(&text)),
+            Rejection::NotConfigured { text } => Refusal::NotConfigured(self.redact(&text)),
+            Rejection::Unreachable { text } => Refusal::Unreachable(self.redact(&text)),
+            Rejection::TokenTooOld { newest } => Refusal::TokenTooOld { ours, newest },
         }
     }
 
-    /// One run. A question that changes nothing has no permit.
-    async fn ask<A: DeserializeOwned>(
+    /// Runs the program once. Read-only requests have no permit.
+    async fn call<A: DeserializeOwned>(
         &self,
         doing: &str,
-        question: Question<'_>,
+        operation: ExecOperation<'_>,
         permit: Option<&dyn Permit>,
         deadline: Instant,
     ) -> Result<A, ProviderError> {
-        let refused = |why| ProviderError::Refused { doing: doing.to_owned(), why };
-        let garbled = |why: String| ProviderError::Garbled { doing: doing.to_owned(), why: self.hide(&why) };
-        let ours = match question {
-            Question::Act { token, .. } => token,
-            Question::Look { .. } | Question::Check { .. } => LogIndex(0),
+        let refused = |reason| ProviderError::Refused { doing: doing.to_owned(), reason };
+        let garbled =
+            |reason: String| ProviderError::Garbled { doing: doing.to_owned(), reason: self.redact(&reason) };
+        let ours = match operation {
+            ExecOperation::Act { token, .. } => token,
+            ExecOperation::Look { .. } | ExecOperation::Check { .. } => LogIndex(0),
         };
-        let request =
-            Request { version: VERSION, question, settings: &self.settings, secret: self.secret.as_str() };
+        let request = ExecRequest {
+            version: VERSION,
+            operation,
+            settings: &self.settings,
+            secret: self.secret.as_str(),
+        };
         let mut request = serde_json::to_vec(&request).map(Zeroizing::new).map_err(|error| {
             ProviderError::Configuration(format!("{doing}: cannot encode the request: {error}"))
         })?;
         request.push(b'\n');
         let program = self.program.display();
-        let ended = program::run(program::command(&self.program), &request, ANSWER_MAX, permit, deadline);
-        let Ended { status, stdout: answer, stderr } = ended.await.map_err(|error| match error {
+        let ended = program::run(program::command(&self.program), &request, RESPONSE_MAX, permit, deadline);
+        let ProgramOutput { status, stdout, stderr } = ended.await.map_err(|error| match error {
             program::Error::NotStarted(error) => {
                 refused(Refusal::NotConfigured(format!("cannot start {program}: {error}")))
             }
-            program::Error::NotPermitted(why) => refused(why),
+            program::Error::NotPermitted(reason) => refused(reason),
             program::Error::TimedOut(_) => ProviderError::NoAnswer { doing: doing.to_owned(), source: None },
             program::Error::PermitEnded(_) | program::Error::Stalled => {
                 ProviderError::NoAnswer { doing: doing.to_owned(), source: Some(error.into()) }
@@ -269,24 +291,25 @@ impl Exec {
             program::Error::Io(error) => garbled(format!("cannot communicate with {program}: {error}")),
         })?;
         if !status.success() {
-            // Hidden first: the cut could leave a part of the secret.
-            let complaint = String::from_iter(self.hide(&stderr).chars().take(COMPLAINT_MAX));
+            // Redact before truncating, which could otherwise leave part of the secret.
+            let message = String::from_iter(self.redact(&stderr).chars().take(STDERR_MAX));
             return Err(ProviderError::Garbled {
                 doing: doing.to_owned(),
-                why: format!("{program} failed: {complaint}"),
+                reason: format!("{program} failed: {message}"),
             });
         }
         let unreadable = |error| garbled(format!("cannot parse the output of {program}: {error}"));
-        if serde_json::from_slice::<serde_json::Value>(&answer).map_err(unreadable)?.get("refused").is_some()
+        if serde_json::from_slice::<serde_json::Value>(&stdout).map_err(unreadable)?.get("refused").is_some()
         {
-            let Refused { refused: no } = serde_json::from_slice(&answer).map_err(unreadable)?;
-            return Err(refused(self.refusal(no, ours)));
+            let ExecRefusedResponse { refused: rejection } =
+                serde_json::from_slice(&stdout).map_err(unreadable)?;
+            return Err(refused(self.refusal(rejection, ours)));
         }
-        serde_json::from_slice(&answer).map_err(unreadable)
+        serde_json::from_slice(&stdout).map_err(unreadable)
     }
 
-    /// Programs repeat what they were given when they fail.
-    fn hide(&self, text: &str) -> String {
+    /// Redacts the secret, because failing programs often echo their input.
+    fn redact(&self, text: &str) -> String {
         match self.secret.is_empty() {
             true => text.to_owned(),
             false => text.replace(self.secret.as_str(), "(secret)"),
@@ -294,26 +317,30 @@ impl Exec {
     }
 }
 
-fn wanted(wish: &Wish) -> Result<Wanted<'_>, ProviderError> {
-    Ok(match wish {
-        Wish::Revoked { volume, holder } => Wanted::Revoked { volume, initiator: holder },
-        Wish::Attached { volume, holder, index: _ } => Wanted::Attached { volume, initiator: holder },
-        Wish::Snapshot { volume, name: name @ SnapshotName::Failover(_), keep } => {
-            Wanted::Snapshot { volume, name: *name, keep: *keep }
+fn to_wire(desired: &DesiredState) -> Result<ExecDesiredState<'_>, ProviderError> {
+    Ok(match desired {
+        DesiredState::Revoked { volume, holder } => ExecDesiredState::Revoked { volume, initiator: holder },
+        DesiredState::Attached { volume, holder, index: _ } => {
+            ExecDesiredState::Attached { volume, initiator: holder }
         }
-        Wish::Snapshot { volume, name: name @ SnapshotName::Backup(_), keep } => {
-            Wanted::Backup { volume, name: *name, keep: *keep }
+        DesiredState::Snapshot { volume, name: name @ SnapshotName::Failover(_), keep } => {
+            ExecDesiredState::Snapshot { volume, name: *name, keep: *keep }
         }
-        Wish::PortClosed { port, holder: _ } => Wanted::PortClosed { port },
-        Wish::Made { .. } | Wish::Restored { .. } => return Err(crate::storage_only(wish)),
-        Wish::VifAttached { .. } | Wish::Claimed { .. } | Wish::Cleaned { .. } => {
-            return Err(crate::clouds_only(wish));
+        DesiredState::Snapshot { volume, name: name @ SnapshotName::Backup(_), keep } => {
+            ExecDesiredState::Backup { volume, name: *name, keep: *keep }
         }
-        Wish::PortOpen { port, vlan, tagged, mac } => {
-            Wanted::PortOpen { port, vlan: *vlan, tagged, mac: mac.as_deref() }
+        DesiredState::PortClosed { port, holder: _ } => ExecDesiredState::PortClosed { port },
+        DesiredState::Created { .. } | DesiredState::Restored { .. } => {
+            return Err(crate::storage_only(desired));
         }
-        Wish::Boots { node, holder: _, instance, image, epoch } => {
-            Wanted::Boots { node, instance, image, epoch: *epoch }
+        DesiredState::VifAttached { .. } | DesiredState::Claimed { .. } | DesiredState::Cleaned { .. } => {
+            return Err(crate::clouds_only(desired));
+        }
+        DesiredState::PortOpen { port, vlan, tagged, mac } => {
+            ExecDesiredState::PortOpen { port, vlan: *vlan, tagged, mac: mac.as_deref() }
+        }
+        DesiredState::Boots { node, holder: _, instance, image, epoch } => {
+            ExecDesiredState::Boots { node, instance, image, epoch: *epoch }
         }
     })
 }

@@ -1,36 +1,38 @@
-//! What a cloud has, put into our words: Ironic's nodes, NICs, volumes and VIFs as nodes, instances and spares.
+//! Converts a cloud's inventory (Ironic's nodes, NICs, volumes and VIFs) to our nodes, instances and spares.
 //!
-//! Why it exists: what a failover needs to know of a node stands in six lists of two services; typed by hand it is wrong sooner or
-//! later. What it never does: guess. An instance of which one part has no place in our words is left out with the reason, for a
-//! failover that moves the rest would start it without that part.
+//! Why it exists: the data that a failover needs is spread over six lists in two services, and a manual copy eventually goes wrong.
+//! What it never does: guess. An instance with a part that we cannot represent is left out with a reason, because a failover would
+//! start it without that part.
 
 use crate::openstack::Claimant;
-use ::openstack::{Everything, InstanceInfo, NodePort, PortGroup, ProvisionState, Trunk, VolumeTarget};
+use ::openstack::{
+    BaremetalInventory, InstanceInfo, NodePort, PortGroup, ProvisionState, Trunk, VolumeTarget,
+};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 use vocabulary::{
-    Boot, Deployment, FenceDevice, Instance, InstanceId, Load, Network, Node, NodeId, Provider, ProviderKind,
-    Remark, Requirements, Survey, Surveyed, SwitchPort, TenantId, Volume, first_of,
+    Boot, CloudSurvey, Deployment, FenceDevice, Instance, InstanceId, Network, Node, NodeId, NodeUsage,
+    Provider, ProviderKind, Remark, Requirements, SurveyedNode, SwitchPort, TenantId, Volume, first_of,
 };
 
 mod hardware;
 
-/// Objects that a note names before it counts the rest.
+/// Maximum objects that a note names; the rest are counted.
 const NAMED_MAX: usize = 3;
-/// How much of an id makes a name that is taken another one: 32 bits tell a few thousand nodes apart.
+/// Characters of the id that are appended to a name that is already taken: 32 bits distinguish a few thousand nodes.
 const ID_PART: usize = 8;
 /// Longest name (`vocabulary::words`).
 const NAME_MAX: usize = 63;
 
-/// What was read of a cloud.
+/// The raw inventory read from a cloud.
 #[derive(Clone, Debug)]
-pub struct Census {
-    pub everything: Everything,
-    /// Neutron's trunks, or why they could not be read: they are only told of.
+pub struct CloudInventory {
+    pub everything: BaremetalInventory,
+    /// Neutron's trunks, or the error from reading them. They are only used for notes.
     pub trunks: Result<Vec<Trunk>, String>,
-    /// In whose name we claim its nodes.
+    /// The identity under which we claim the cloud's nodes.
     pub(crate) claimant: Claimant,
 }
 
@@ -47,11 +49,11 @@ pub enum SpareRule {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid rule for spares {0:?}: use none, available, resource-class=CLASS or trait=TRAIT")]
-pub struct BadRule(String);
+pub struct BadSpareRule(String);
 
 impl FromStr for SpareRule {
-    type Err = BadRule;
-    fn from_str(text: &str) -> Result<Self, BadRule> {
+    type Err = BadSpareRule;
+    fn from_str(text: &str) -> Result<Self, BadSpareRule> {
         match text.split_once('=') {
             None if text == "none" => Ok(SpareRule::None),
             None if text == "available" => Ok(SpareRule::Available),
@@ -59,7 +61,7 @@ impl FromStr for SpareRule {
                 Ok(SpareRule::ResourceClass(class.to_owned()))
             }
             Some(("trait", name)) if !name.is_empty() => Ok(SpareRule::Trait(name.to_owned())),
-            None | Some(_) => Err(BadRule(text.chars().take(NAME_MAX).collect())),
+            None | Some(_) => Err(BadSpareRule(text.chars().take(NAME_MAX).collect())),
         }
     }
 }
@@ -86,16 +88,16 @@ impl SpareRule {
     }
 }
 
-/// Puts what was read into our words.
-pub fn survey(provider: &Provider, spares: &SpareRule, census: &Census) -> Survey {
-    let parts = Parts::of(&census.everything);
-    let owners = owners(&census.everything.nodes, &parts);
+/// Converts a cloud's inventory to our nodes and instances.
+pub fn survey(provider: &Provider, spares: &SpareRule, inventory: &CloudInventory) -> CloudSurvey {
+    let parts = ResourcesByNode::of(&inventory.everything);
+    let owners = owners(&inventory.everything.nodes, &parts);
     let mut notes = Notes::default();
-    let mut names = Names::default();
-    let mut instances = Names::default();
-    let trunks = trunks(census, &mut notes);
-    // What is a name of ours already keeps it, so that another node's does not push it aside.
-    let mut nodes: Vec<&::openstack::Node> = census.everything.nodes.iter().collect();
+    let mut names = NameAllocator::default();
+    let mut instances = NameAllocator::default();
+    let trunks = trunks(inventory, &mut notes);
+    // Nodes whose names are already valid go first, so that another node's normalized name cannot take theirs.
+    let mut nodes: Vec<&::openstack::Node> = inventory.everything.nodes.iter().collect();
     nodes.sort_by_key(|node| {
         let name = node.name.clone().unwrap_or_default();
         (name.parse::<NodeId>().is_err(), name, node.uuid.clone())
@@ -103,36 +105,36 @@ pub fn survey(provider: &Provider, spares: &SpareRule, census: &Census) -> Surve
     let mut surveyed = vec![];
     for node in nodes {
         let uuid = node.uuid.as_str().to_ascii_lowercase();
-        let Some(name) = names.free::<NodeId>(node.name.as_deref(), &uuid) else { continue };
-        let (parts, owners, claimant) = (parts.at(&uuid), &owners, &census.claimant);
-        let scribe = Scribe { provider, node, uuid: &uuid, name: &name, parts, owners, claimant };
-        let load = scribe.load(spares, &mut instances, &mut notes);
-        if let Load::Runs(instance) = &load {
+        let Some(name) = names.allocate::<NodeId>(node.name.as_deref(), &uuid) else { continue };
+        let (parts, owners, claimant) = (parts.at(&uuid), &owners, &inventory.claimant);
+        let converter = NodeConverter { provider, node, uuid: &uuid, name: &name, parts, owners, claimant };
+        let load = converter.load(spares, &mut instances, &mut notes);
+        if let NodeUsage::Runs(instance) = &load {
             for trunk in instance.networks.iter().filter_map(|network| trunks.get(network.vif()?)) {
-                notes.say(&format!("instance/{}", instance.name), trunk.clone());
+                notes.add(&format!("instance/{}", instance.name), trunk.clone());
             }
         }
-        surveyed.push(Surveyed { node: scribe.node(&mut notes), load });
+        surveyed.push(SurveyedNode { node: converter.node(&mut notes), load });
     }
-    let unread = census.everything.unread.iter().filter(|it| it.kind == "node");
-    Survey {
+    let unread = inventory.everything.unparsed.iter().filter(|it| it.kind == "node");
+    CloudSurvey {
         provider: provider.name.clone(),
         nodes: surveyed,
         unread: unread.filter_map(|it| it.uuid.as_ref()).map(|uuid| uuid.to_ascii_lowercase()).collect(),
-        notes: unread_notes(&census.everything).chain(notes.told()).collect(),
+        notes: unread_notes(&inventory.everything).chain(notes.into_remarks()).collect(),
     }
 }
 
-fn unread_notes(everything: &Everything) -> impl Iterator<Item = Remark> {
-    everything.unread.iter().map(|it| {
+fn unread_notes(everything: &BaremetalInventory) -> impl Iterator<Item = Remark> {
+    everything.unparsed.iter().map(|it| {
         let uuid = it.uuid.as_deref().unwrap_or("without a uuid");
-        Remark { about: format!("{} {uuid}", it.kind), text: format!("cannot be parsed: {}", it.why) }
+        Remark { about: format!("{} {uuid}", it.kind), text: format!("cannot be parsed: {}", it.reason) }
     })
 }
 
-/// What is told of each trunk, by its parent.
-fn trunks(census: &Census, notes: &mut Notes) -> BTreeMap<String, String> {
-    let told = |trunk: &Trunk| {
+/// A note for each trunk, keyed by its parent port.
+fn trunks(inventory: &CloudInventory, notes: &mut Notes) -> BTreeMap<String, String> {
+    let note = |trunk: &Trunk| {
         let tags = trunk
             .sub_ports
             .iter()
@@ -145,23 +147,23 @@ fn trunks(census: &Census, notes: &mut Notes) -> BTreeMap<String, String> {
         );
         (trunk.port_id.as_str().to_ascii_lowercase(), text)
     };
-    match &census.trunks {
-        Ok(trunks) => trunks.iter().filter(|trunk| !trunk.sub_ports.is_empty()).map(told).collect(),
-        Err(why) => {
-            notes.say(
+    match &inventory.trunks {
+        Ok(trunks) => trunks.iter().filter(|trunk| !trunk.sub_ports.is_empty()).map(note).collect(),
+        Err(reason) => {
+            notes.add(
                 "trunks",
-                format!("cannot be listed, so VIFs that carry several networks are not identified: {why}"),
+                format!("cannot be listed, so VIFs that carry several networks are not identified: {reason}"),
             );
             BTreeMap::new()
         }
     }
 }
 
-/// What belongs to each node.
-struct Parts<'a>(BTreeMap<String, Part<'a>>);
+/// The resources of each node.
+struct ResourcesByNode<'a>(BTreeMap<String, NodeResources<'a>>);
 
 #[derive(Clone, Default)]
-struct Part<'a> {
+struct NodeResources<'a> {
     ports: Vec<&'a NodePort>,
     groups: Vec<&'a PortGroup>,
     targets: Vec<&'a VolumeTarget>,
@@ -169,9 +171,9 @@ struct Part<'a> {
     unread: Vec<String>,
 }
 
-impl<'a> Parts<'a> {
-    fn of(everything: &'a Everything) -> Parts<'a> {
-        let mut parts: BTreeMap<String, Part<'a>> = BTreeMap::new();
+impl<'a> ResourcesByNode<'a> {
+    fn of(everything: &'a BaremetalInventory) -> ResourcesByNode<'a> {
+        let mut parts: BTreeMap<String, NodeResources<'a>> = BTreeMap::new();
         let key = |uuid: &str| uuid.to_ascii_lowercase();
         for port in &everything.ports {
             parts.entry(key(port.node_uuid.as_str())).or_default().ports.push(port);
@@ -186,7 +188,7 @@ impl<'a> Parts<'a> {
             let part = parts.entry(key(connector.node_uuid.as_str())).or_default();
             part.initiators.insert(&connector.connector_id);
         }
-        for unread in &everything.unread {
+        for unread in &everything.unparsed {
             let Some(node) = &unread.node else { continue };
             let uuid = unread.uuid.as_deref().unwrap_or("without a uuid");
             parts.entry(key(node)).or_default().unread.push(format!("{} {uuid}", unread.kind));
@@ -194,26 +196,25 @@ impl<'a> Parts<'a> {
         for part in parts.values_mut() {
             part.targets.sort_by_key(|target| (target.boot_index, target.uuid.clone()));
         }
-        Parts(parts)
+        ResourcesByNode(parts)
     }
 
-    fn at(&self, uuid: &str) -> Part<'a> {
+    fn at(&self, uuid: &str) -> NodeResources<'a> {
         self.0.get(uuid).cloned().unwrap_or_default()
     }
 }
 
-/// A NIC or a group of them, as a place for a VIF.
-struct Place<'a> {
+/// A NIC or port group that can carry a VIF.
+struct VifSlot<'a> {
     uuid: &'a str,
     vif: Option<&'a str>,
-    /// By what it stands before others: what carries a VIF, so that networks and ports of an instance match; then its physical
-    /// network, so that those of its spares do; groups before NICs and NICs to start from before others, as Ironic chooses; its
-    /// name and address.
+    /// The sort key. Slots with a VIF come first, so that an instance's networks and ports match; then by physical network, so that
+    /// those of its spares match; then groups before NICs and boot NICs before others, as Ironic chooses; then by name and address.
     rank: (bool, bool, &'a str, bool, bool, &'a str, &'a str),
 }
 
-impl<'a> Place<'a> {
-    /// `late`: it is no group, and the node does not start from it.
+impl<'a> VifSlot<'a> {
+    /// `late` holds two flags that sort it later: it is not a group, and the node does not boot from it.
     fn new(
         uuid: &'a str,
         vif: Option<&'a str>,
@@ -221,23 +222,23 @@ impl<'a> Place<'a> {
         late: [bool; 2],
         name: &'a str,
         address: &'a str,
-    ) -> Place<'a> {
+    ) -> VifSlot<'a> {
         let [single, no_start] = late;
         let network = (network.is_none(), network.unwrap_or_default());
-        Place { uuid, vif, rank: (vif.is_none(), network.0, network.1, single, no_start, name, address) }
+        VifSlot { uuid, vif, rank: (vif.is_none(), network.0, network.1, single, no_start, name, address) }
     }
 }
 
-impl<'a> Part<'a> {
-    /// Its places for VIFs, in an order that does not change. A NIC of a group is none of its own, unless it has a VIF.
-    fn places(&self) -> Vec<Place<'a>> {
+impl<'a> NodeResources<'a> {
+    /// The node's VIF slots, in a stable order. A NIC in a group is not a slot, unless it has its own VIF.
+    fn vif_slots(&self) -> Vec<VifSlot<'a>> {
         let text = |text: &'a Option<String>| text.as_deref().unwrap_or_default();
         let groups = self.groups.iter().map(|group| {
             let members =
                 || self.ports.iter().filter(|port| port.portgroup_uuid.as_ref() == Some(&group.uuid));
             let network = members().find_map(|port| port.physical_network.as_deref());
             let starts = members().any(|port| port.pxe_enabled);
-            Place::new(
+            VifSlot::new(
                 group.uuid.as_str(),
                 group.vif(),
                 network,
@@ -249,7 +250,7 @@ impl<'a> Part<'a> {
         let alone = self.ports.iter().filter(|port| port.portgroup_uuid.is_none() || port.vif().is_some());
         let alone = alone.map(|port| {
             let network = port.physical_network.as_deref();
-            Place::new(
+            VifSlot::new(
                 port.uuid.as_str(),
                 port.vif(),
                 network,
@@ -258,59 +259,59 @@ impl<'a> Part<'a> {
                 &port.address,
             )
         });
-        let mut places: Vec<Place<'a>> = groups.chain(alone).collect();
-        places.sort_by(|one, other| (&one.rank, one.uuid).cmp(&(&other.rank, other.uuid)));
-        places
+        let mut slots: Vec<VifSlot<'a>> = groups.chain(alone).collect();
+        slots.sort_by(|one, other| (&one.rank, one.uuid).cmp(&(&other.rank, other.uuid)));
+        slots
     }
 
-    /// What only one node can have: VIFs and volumes.
+    /// The resources that only one node can own: VIFs and volumes.
     fn claims(&self) -> Vec<String> {
-        let vifs = self.places().into_iter().filter_map(|place| place.vif.map(|vif| format!("VIF {vif}")));
+        let vifs = self.vif_slots().into_iter().filter_map(|place| place.vif.map(|vif| format!("VIF {vif}")));
         vifs.chain(self.targets.iter().map(|target| format!("volume {}", target.volume_id))).collect()
     }
 }
 
-/// Which active node has each VIF and volume; `None`: several say so. After a failover the old node, in maintenance, is still
-/// noted with what its successor has.
+/// The active node that owns each VIF and volume; `None` if several claim it. After a failover, Ironic still lists the successor's
+/// resources on the old node, which is in maintenance.
 type Owners = BTreeMap<String, Option<String>>;
 
-fn owners(nodes: &[::openstack::Node], parts: &Parts<'_>) -> Owners {
-    let (mut owners, mut resting) = (Owners::new(), Owners::new());
+fn owners(nodes: &[::openstack::Node], parts: &ResourcesByNode<'_>) -> Owners {
+    let (mut owners, mut in_maintenance) = (Owners::new(), Owners::new());
     for node in nodes.iter().filter(|node| node.provision_state == ProvisionState::Active) {
         let uuid = node.uuid.as_str().to_ascii_lowercase();
         for claim in parts.at(&uuid).claims() {
-            let place = if node.maintenance { resting.entry(claim) } else { owners.entry(claim) };
+            let place = if node.maintenance { in_maintenance.entry(claim) } else { owners.entry(claim) };
             place.and_modify(|owner| *owner = None).or_insert_with(|| Some(uuid.clone()));
         }
     }
-    resting.extend(owners);
-    resting
+    in_maintenance.extend(owners);
+    in_maintenance
 }
 
-/// Writes one node down.
-struct Scribe<'a> {
+/// Converts one Ironic node.
+struct NodeConverter<'a> {
     provider: &'a Provider,
     node: &'a ::openstack::Node,
     uuid: &'a str,
     name: &'a NodeId,
-    parts: Part<'a>,
+    parts: NodeResources<'a>,
     owners: &'a Owners,
     claimant: &'a Claimant,
 }
 
-impl Scribe<'_> {
+impl NodeConverter<'_> {
     fn node(&self, notes: &mut Notes) -> Node {
         let provider = self.provider.name.clone();
         let about = format!("node/{}", self.name);
         if self.parts.initiators.len() > 1 {
-            notes.say(&about, "has several initiators (`iqn` connectors); using the first".to_owned());
+            notes.add(&about, "has several initiators (`iqn` connectors); using the first".to_owned());
         }
-        let port = |place: Place<'_>| SwitchPort {
+        let port = |place: VifSlot<'_>| SwitchPort {
             provider: provider.clone(),
             port: place.uuid.to_ascii_lowercase(),
         };
         let capabilities =
-            hardware::capabilities(self.node, &self.parts.ports, &mut |text| notes.say(&about, text));
+            hardware::capabilities(self.node, &self.parts.ports, &mut |text| notes.add(&about, text));
         Node {
             name: self.name.clone(),
             identity: vocabulary::Identity::default(),
@@ -321,7 +322,7 @@ impl Scribe<'_> {
                 node: self.uuid.to_owned(),
                 bmc: None,
             }],
-            ports: self.parts.places().into_iter().map(port).collect(),
+            ports: self.parts.vif_slots().into_iter().map(port).collect(),
             boot_macs: vec![],
             standby: None,
             initiator: self.parts.initiators.first().map(|&name| name.to_owned()),
@@ -333,64 +334,66 @@ impl Scribe<'_> {
         }
     }
 
-    fn load(&self, spares: &SpareRule, names: &mut Names, notes: &mut Notes) -> Load {
+    fn load(&self, spares: &SpareRule, names: &mut NameAllocator, notes: &mut Notes) -> NodeUsage {
         match &self.node.provision_state {
             ProvisionState::Active => self.active(names, notes),
             ProvisionState::Available => self.available(spares),
-            ProvisionState::Enroll | ProvisionState::Verifying | ProvisionState::Manageable => Load::Free(
-                format!("its state is {:?}, not available", self.node.provision_state).to_lowercase(),
-            ),
-            state => Load::Unclear(format!("its state is {state:?}").to_lowercase()),
+            ProvisionState::Enroll | ProvisionState::Verifying | ProvisionState::Manageable => {
+                NodeUsage::Free(
+                    format!("its state is {:?}, not available", self.node.provision_state).to_lowercase(),
+                )
+            }
+            state => NodeUsage::Unclear(format!("its state is {state:?}").to_lowercase()),
         }
     }
 
-    fn available(&self, spares: &SpareRule) -> Load {
+    fn available(&self, spares: &SpareRule) -> NodeUsage {
         let node = self.node;
-        if let Some(why) = self.claimant.in_use(node) {
-            return Load::Free(why);
+        if let Some(reason) = self.claimant.in_use(node) {
+            return NodeUsage::Free(reason);
         }
         match spares.takes(node) {
-            true => Load::Spare,
-            false => {
-                Load::Free(format!("it is available, but the rule `{spares}` does not select it as a spare"))
-            }
+            true => NodeUsage::Spare,
+            false => NodeUsage::Free(format!(
+                "it is available, but the rule `{spares}` does not select it as a spare"
+            )),
         }
     }
 
-    /// What runs on a node, if all of it can be described.
-    fn active(&self, names: &mut Names, notes: &mut Notes) -> Load {
+    /// The instance on an active node, if all of it can be represented.
+    fn active(&self, names: &mut NameAllocator, notes: &mut Notes) -> NodeUsage {
         if let Some(part) = self.parts.unread.first() {
-            return Load::Unclear(format!("its {part} cannot be parsed"));
+            return NodeUsage::Unclear(format!("its {part} cannot be parsed"));
         }
         let claims = self.parts.claims();
         let owner = |claim: &String| self.owners.get(claim).and_then(Option::as_deref);
         if claims.is_empty() {
-            let why = "it is active, with neither a VIF nor a volume that a failover could move";
-            return Load::Unclear(why.to_owned());
+            let reason = "it is active, with neither a VIF nor a volume that a failover could move";
+            return NodeUsage::Unclear(reason.to_owned());
         }
         if claims.iter().all(|claim| owner(claim).is_some_and(|owner| owner != self.uuid)) {
-            return Load::Free(
+            return NodeUsage::Free(
                 "it is active, but its VIFs and volumes belong to another node; undeploy it".to_owned(),
             );
         }
         if let Some(claim) = claims.iter().find(|claim| owner(claim) != Some(self.uuid)) {
-            return Load::Unclear(format!("another node also has {claim}"));
+            return NodeUsage::Unclear(format!("another node also has {claim}"));
         }
         let (volumes, networks) = match (self.volumes(), self.networks()) {
             (Ok(volumes), Ok(networks)) => (volumes, networks),
-            (Err(why), _) | (_, Err(why)) => return Load::Unclear(why),
+            (Err(reason), _) | (_, Err(reason)) => return NodeUsage::Unclear(reason),
         };
         let Some(boot) = self.boot() else {
             let provider = &self.provider.name;
-            return Load::Unclear(format!(
+            return NodeUsage::Unclear(format!(
                 "no deployment of {provider} has its image, so no failover could start it on a spare; describe one in [provider.deployments]"
             ));
         };
-        let Some(name) = names.free::<InstanceId>(self.instance_name(), self.uuid) else {
-            return Load::Unclear("every possible name for its instance is already in use".to_owned());
+        let Some(name) = names.allocate::<InstanceId>(self.instance_name(), self.uuid) else {
+            return NodeUsage::Unclear("every possible name for its instance is already in use".to_owned());
         };
         let tenant = self.tenant(&format!("instance/{name}"), notes);
-        Load::Runs(Box::new(Instance {
+        NodeUsage::Runs(Box::new(Instance {
             name,
             node: self.name.clone(),
             policy: None,
@@ -432,24 +435,24 @@ impl Scribe<'_> {
     }
 
     fn networks(&self) -> Result<Vec<Network>, String> {
-        let places = self.parts.places();
+        let slots = self.parts.vif_slots();
         let network = |vif: &str| match vif.parse::<::openstack::PortId>() {
             Ok(vif) => Ok(Network::Vif(vif.as_str().to_ascii_lowercase())),
             Err(error) => Err(format!("its VIF: {error}")),
         };
-        places.iter().filter_map(|place| place.vif).map(network).collect()
+        slots.iter().filter_map(|place| place.vif).map(network).collect()
     }
 
-    /// What it was deployed with, if the provider has that by a name.
+    /// The configured deployment that matches the node's image, if any.
     fn boot(&self) -> Option<Boot> {
         let ProviderKind::Openstack { deployments, .. } = &self.provider.kind else { return None };
         let none = InstanceInfo::default();
         let info = self.node.instance_info.as_ref().unwrap_or(&none);
-        let (image, _) = deployments.iter().find(|(_, deployment)| is_of(info, deployment))?;
+        let (image, _) = deployments.iter().find(|(_, deployment)| matches_deployment(info, deployment))?;
         Some(Boot { provider: self.provider.name.clone(), image: image.clone() })
     }
 
-    /// As we told it to run, or as Nova did, or as its node is called.
+    /// The name from our mark, else Nova's display name, else the node's name.
     fn instance_name(&self) -> Option<&str> {
         let ours = self.node.extra.get(crate::openstack::MARK).and_then(Value::as_str);
         let ours = ours.and_then(|mark| mark.split_whitespace().next());
@@ -458,7 +461,7 @@ impl Scribe<'_> {
     }
 
     fn tenant(&self, about: &str, notes: &mut Notes) -> Option<TenantId> {
-        // A failover may take a spare of another project; that does not make the instance theirs.
+        // A failover may use a spare of another project; that does not transfer the instance to it.
         let is_novas = self.node.instance_info.as_ref().is_some_and(|info| info.display_name.is_some());
         if self.node.extra.contains_key(crate::openstack::MARK) && !is_novas {
             return None;
@@ -466,49 +469,49 @@ impl Scribe<'_> {
         let project = self.node.lessee.as_ref().or(self.node.owner.as_ref())?;
         let tenant = project.as_str().parse();
         if tenant.is_err() {
-            notes.say(about, "its project id is not a valid tenant name, so it gets no tenant".to_owned());
+            notes.add(about, "its project id is not a valid tenant name, so it gets no tenant".to_owned());
         }
         tenant.ok()
     }
 }
 
-/// True if the node was deployed with what the deployment names, as far as that tells deployments apart.
-fn is_of(info: &InstanceInfo, deployment: &Deployment) -> bool {
+/// True if the node's `instance_info` matches the deployment in the keys that distinguish deployments.
+fn matches_deployment(info: &InstanceInfo, deployment: &Deployment) -> bool {
     let InstanceInfo { image_source, boot_iso, kernel, ramdisk, display_name: _ } = info;
     let keys =
         [("image_source", image_source), ("boot_iso", boot_iso), ("kernel", kernel), ("ramdisk", ramdisk)];
     keys.into_iter().all(|(key, has)| match (deployment.instance_info.get(key), has) {
         (None, None) => true,
-        (Some(template), Some(text)) => fills(template, text),
+        (Some(template), Some(text)) => matches_template(template, text),
         (None, Some(_)) | (Some(_), None) => false,
     })
 }
 
 /// True if the text may be the template with its `{node}`, `{instance}`, `{epoch}` filled in.
-fn fills(template: &str, text: &str) -> bool {
+fn matches_template(template: &str, text: &str) -> bool {
     let template = template.replace("{instance}", "{node}").replace("{epoch}", "{node}");
-    let pieces: Vec<&str> = template.split("{node}").collect();
-    let [first, between @ .., last] = pieces.as_slice() else { return template == text };
+    let literals: Vec<&str> = template.split("{node}").collect();
+    let [first, between @ .., last] = literals.as_slice() else { return template == text };
     let Some(mut rest) = text.strip_prefix(first) else { return false };
-    for piece in between {
-        let Some(at) = rest.find(piece) else { return false };
-        rest = rest.get(at + piece.len()..).unwrap_or_default();
+    for literal in between {
+        let Some(at) = rest.find(literal) else { return false };
+        rest = rest.get(at + literal.len()..).unwrap_or_default();
     }
     rest.ends_with(last)
 }
 
-/// Names that were given.
+/// The names already assigned.
 #[derive(Default)]
-struct Names(BTreeSet<String>);
+struct NameAllocator(BTreeSet<String>);
 
-impl Names {
-    /// The name that is nearest to the wished-for one and free; the same for the same cloud.
-    fn free<T: FromStr>(&mut self, wished: Option<&str>, uuid: &str) -> Option<T> {
-        let plain = wished.map(plain).filter(|name| !name.is_empty());
+impl NameAllocator {
+    /// Allocates the free name closest to the preferred one. Deterministic for the same cloud.
+    fn allocate<T: FromStr>(&mut self, preferred: Option<&str>, uuid: &str) -> Option<T> {
+        let plain = preferred.map(normalize_name).filter(|name| !name.is_empty());
         let part = uuid.get(..ID_PART).unwrap_or(uuid);
         let longer = plain.as_ref().map(|name| {
-            let kept: String = name.chars().take(NAME_MAX - ID_PART - 1).collect();
-            format!("{kept}-{part}")
+            let prefix: String = name.chars().take(NAME_MAX - ID_PART - 1).collect();
+            format!("{prefix}-{part}")
         });
         let candidates = [plain, longer, Some(uuid.to_owned())];
         let free = candidates
@@ -521,23 +524,23 @@ impl Names {
     }
 }
 
-/// A name of ours that looks like the text: in small letters, with `-` for what no name has.
-fn plain(text: &str) -> String {
+/// Normalizes text to a valid name: lowercase, with `-` for invalid characters.
+fn normalize_name(text: &str) -> String {
     let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-._".contains(c);
     let letters = text.chars().map(|c| c.to_ascii_lowercase()).map(|c| if fits(c) { c } else { '-' });
     letters.skip_while(|c| !c.is_ascii_alphanumeric()).take(NAME_MAX).collect()
 }
 
-/// What is to be said, and of which objects: one line for a thousand nodes.
+/// Notes grouped by text, so that a thousand nodes share one line.
 #[derive(Default)]
 struct Notes(BTreeMap<String, Vec<String>>);
 
 impl Notes {
-    fn say(&mut self, about: &str, text: String) {
+    fn add(&mut self, about: &str, text: String) {
         self.0.entry(text).or_default().push(about.to_owned());
     }
 
-    fn told(self) -> impl Iterator<Item = Remark> {
+    fn into_remarks(self) -> impl Iterator<Item = Remark> {
         self.0.into_iter().map(|(text, about)| Remark { about: first_of(about, NAMED_MAX).join(", "), text })
     }
 }

@@ -1,28 +1,28 @@
 //! Boot scripts in iPXE's language (<https://ipxe.org/scripting>).
 //!
-//! Why it exists: most network cards start iPXE, or a loader that can; a script is all that it needs. What it never does:
-//! decide. A script does what a [`BootRole`] says, and unless it boots, the question comes again.
+//! Why it exists: most network cards start iPXE, or a loader that can, and it only needs a script. What it never does: decide. A script
+//! follows a [`BootRole`]; unless it boots, the node requests a new script.
 
-use vocabulary::{BootRole, Booting, HttpUrl, Image};
+use vocabulary::{BootAssignment, BootRole, HttpUrl, Image};
 
 /// Seconds between two rounds in which no member answered. An election takes less than one.
 const PAUSE: u32 = 2;
-/// Seconds between two questions of a node that has nothing to do.
+/// Seconds between two requests from an idle node.
 const WAIT: u32 = 5;
 /// How long a member may take to send its script; the leader needs milliseconds. Without it iPXE tries a dead member for 16 s
 /// (src/net/retry.c). What the script then fetches has no such limit.
-const ANSWER_MAX_MS: u32 = 2000;
+const RESPONSE_MAX_MS: u32 = 2000;
 
-/// The script that a node is given first, the same for all: it asks each member in turn, for the leader alone answers.
+/// The initial script, the same for all nodes. It tries each member in turn, because only the leader responds.
 pub fn start(members: &[HttpUrl]) -> String {
-    let ask = |member: &HttpUrl| {
+    let chain_line = |member: &HttpUrl| {
         let host = member.authority();
         format!(
-            "chain --autofree --timeout {ANSWER_MAX_MS} http://{host}/boot/mac/${{netX/mac}}/ipxe && goto answered ||"
+            "chain --autofree --timeout {RESPONSE_MAX_MS} http://{host}/boot/mac/${{netX/mac}}/ipxe && goto answered ||"
         )
     };
     let mut lines = vec!["#!ipxe".to_owned(), ":ask".to_owned()];
-    lines.extend(members.iter().map(ask));
+    lines.extend(members.iter().map(chain_line));
     lines.push("echo No answer from any cluster member, retrying".to_owned());
     lines.push(format!("sleep {PAUSE}"));
     lines.extend([":answered", "isset ${ha-local} && exit ||", "goto ask"].map(str::to_owned));
@@ -32,16 +32,16 @@ pub fn start(members: &[HttpUrl]) -> String {
 pub fn script(role: &BootRole) -> String {
     let mut lines = vec!["#!ipxe".to_owned(), format!("echo {role}")];
     match role {
-        BootRole::Boots(Booting { image: Some(image), initiator, .. }) => {
+        BootRole::Boots(BootAssignment { image: Some(image), initiator, .. }) => {
             lines.extend(initiator.iter().map(|initiator| format!("set initiator-iqn {initiator}")));
             lines.extend(boot(image));
         }
         BootRole::Stands { image, .. } | BootRole::Offers { image, .. } => lines.extend(boot(image)),
-        BootRole::Boots(Booting { image: None, .. }) | BootRole::Local { .. } => {
+        BootRole::Boots(BootAssignment { image: None, .. }) | BootRole::Local { .. } => {
             lines.push("set ha-local 1".to_owned());
         }
         BootRole::Waits { .. } => lines.push(format!("sleep {WAIT}")),
-        // Time to read why. Not every iPXE can switch off.
+        // Leave time to read the reason. Not every iPXE can power off.
         BootRole::Halts { .. } => lines.extend([format!("sleep {WAIT}"), "poweroff ||".to_owned()]),
     }
     finished(&lines)
@@ -87,7 +87,7 @@ goto ask
     #[test]
     fn each_role_has_its_script() {
         let boots = |image, initiator: Option<&str>| {
-            BootRole::Boots(Booting {
+            BootRole::Boots(BootAssignment {
                 instance: "web".parse().unwrap(),
                 epoch: Epoch(2),
                 name: "debian".to_owned(),

@@ -1,11 +1,11 @@
 //! A storage host with tgt as a provider of volumes: the client of the `ha-storage` that runs on it.
 //!
-//! What this is: the rack's words for volumes and their snapshots (`rack`), over TLS, with an authority of the provider's own.
-//! Why it exists: tgt can be configured on its own host only; `ha-storage` does it there and reads tgt back (`storage`).
-//! What it never does: it opens no port and boots nothing, and sends its token to nobody whom its authority did not sign.
+//! What this is: the rack's HTTP protocol for volumes and snapshots (`rack`), over TLS with the provider's own CA.
+//! Why it exists: tgt can only be configured on its own host; `ha-storage` does that and reads the result back (`storage`).
+//! What it never does: open ports, boot nodes, or send its token to a server that its CA did not sign.
 
 use crate::rack::{self, Rack};
-use crate::{Initiators, ProviderError, State, Wish};
+use crate::{DesiredState, Initiators, ProviderError, ProviderReading};
 use reqwest::Url;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
@@ -24,7 +24,8 @@ impl Iscsi {
     /// # Errors
     /// [`ProviderError::Configuration`] if one of them cannot be used.
     pub fn new(url: &str, ca: Option<&str>, token: &[u8]) -> Result<Self, ProviderError> {
-        let unusable = |why: String| ProviderError::Configuration(format!("storage host at {url}: {why}"));
+        let unusable =
+            |reason: String| ProviderError::Configuration(format!("storage host at {url}: {reason}"));
         let base = Url::parse(url).map_err(|error| unusable(error.to_string()))?;
         let host = base.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback = host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
@@ -45,60 +46,66 @@ impl Iscsi {
         Ok(VolumeLogin { address: self.0.address(volume, deadline).await?, chap: None })
     }
 
-    pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        of_a_volume(wish)?;
-        self.0.look(wish, deadline).await
+    pub(crate) async fn look(
+        &self,
+        desired: &DesiredState,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        ensure_volume_state(desired)?;
+        self.0.look(desired, deadline).await
     }
 
     pub(crate) async fn check(
         &self,
         check: &Check,
-        described: &Initiators,
+        configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
         match check {
-            Check::Volume(_) if !described.spares.is_empty() => {
-                let found = self.0.check(check, described, deadline).await?;
+            Check::Volume(_) if !configured.spares.is_empty() => {
+                let found = self.0.check(check, configured, deadline).await?;
                 if !matches!(found, Finding::Fine | Finding::Unprovable(_)) {
                     return Ok(found);
                 }
                 let known = self.0.initiators(deadline).await?;
-                Ok(known.and_then(|known| described.unknown_spare(&known)).unwrap_or(found))
+                Ok(known.and_then(|known| configured.unknown_spare(&known)).unwrap_or(found))
             }
             Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) => {
-                self.0.check(check, described, deadline).await
+                self.0.check(check, configured, deadline).await
             }
             Check::Port(_) | Check::Boot(_) | Check::Free(_) => {
-                Ok(Finding::CannotTell(format!("a storage host cannot check {check}")))
+                Ok(Finding::Inconclusive(format!("a storage host cannot check {check}")))
             }
         }
     }
 
     pub(crate) async fn act(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        of_a_volume(wish)?;
-        self.0.act(wish, token, permit, deadline).await
+        ensure_volume_state(desired)?;
+        self.0.act(desired, token, permit, deadline).await
     }
 }
 
-fn of_a_volume(wish: &Wish) -> Result<(), ProviderError> {
-    match wish {
-        Wish::Revoked { .. }
-        | Wish::Attached { .. }
-        | Wish::Snapshot { .. }
-        | Wish::Made { .. }
-        | Wish::Restored { .. } => Ok(()),
-        Wish::PortClosed { .. }
-        | Wish::PortOpen { .. }
-        | Wish::VifAttached { .. }
-        | Wish::Claimed { .. }
-        | Wish::Cleaned { .. }
-        | Wish::Boots { .. } => Err(ProviderError::Configuration(format!("a storage host cannot {wish}"))),
+fn ensure_volume_state(desired: &DesiredState) -> Result<(), ProviderError> {
+    match desired {
+        DesiredState::Revoked { .. }
+        | DesiredState::Attached { .. }
+        | DesiredState::Snapshot { .. }
+        | DesiredState::Created { .. }
+        | DesiredState::Restored { .. } => Ok(()),
+        DesiredState::PortClosed { .. }
+        | DesiredState::PortOpen { .. }
+        | DesiredState::VifAttached { .. }
+        | DesiredState::Claimed { .. }
+        | DesiredState::Cleaned { .. }
+        | DesiredState::Boots { .. } => {
+            Err(ProviderError::Configuration(format!("a storage host cannot {desired}")))
+        }
     }
 }
 

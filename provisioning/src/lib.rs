@@ -1,10 +1,10 @@
-//! The hand that moves: volumes, networks, boot.
+//! Provisioning of volumes, networks and boot sources.
 //!
 //! What this is: the back ends that give a node its volumes, switch ports and boot source and take them away, and
 //! [`carry_out`], the one algorithm by which every such change is made.
-//! Why it exists: a storage array that says "accepted" has not changed anything yet. Here an effect ends as done only
-//! when the wished-for state was read back, as refused only when it certainly did not happen, and else as unknown.
-//! What it never does: it decides nothing, retries no change on its own, and undoes nothing.
+//! Why it exists: a storage array that responds "accepted" has not changed anything yet. An effect ends as done only when the desired
+//! state was read back, as refused only when it certainly did not happen, and otherwise as unknown.
+//! What it never does: decide, retry a change on its own, or undo one.
 
 pub mod agent;
 pub mod boot;
@@ -24,7 +24,7 @@ mod wish;
 pub use carry_out::carry_out;
 pub use check::{check, check_against};
 pub use vocabulary::Initiators;
-pub use wish::Wish;
+pub use wish::DesiredState;
 
 use ::openstack::{Cloud, Settings};
 use std::future::Future;
@@ -32,22 +32,23 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
-    Check, Doubt, Finding, LogIndex, Millis, Outcome, Permit, ProviderKind, Refusal, VolumeId, VolumeLogin,
+    Check, Finding, LogIndex, Millis, Outcome, Permit, ProviderKind, Refusal, UnknownReason, VolumeId,
+    VolumeLogin,
 };
 
-/// Who asks, as back ends must know us.
+/// The information that back ends need about our cluster.
 #[derive(Clone, Copy, Debug)]
-pub struct Us<'a> {
+pub struct ClusterContext<'a> {
     /// The id of our cluster, in whose name a cloud's nodes are claimed.
     pub cluster: &'a str,
     /// Where the programs of `exec` providers are.
     pub programs: &'a Path,
 }
 
-impl Us<'_> {
-    /// Whoever is a member of no cluster, and has no programs.
-    pub fn nobody() -> Us<'static> {
-        Us { cluster: "nobody", programs: Path::new("/nowhere") }
+impl ClusterContext<'_> {
+    /// A context without a cluster or programs.
+    pub fn placeholder() -> ClusterContext<'static> {
+        ClusterContext { cluster: "nobody", programs: Path::new("/nowhere") }
     }
 }
 
@@ -60,9 +61,9 @@ pub enum Backend {
     /// A switch with an OVSDB database.
     Ovsdb(ovsdb::Ovsdb),
     /// A switch behind a fence agent.
-    Agent(agent::Ports),
+    Agent(agent::AgentPorts),
     /// The members' own boot service.
-    Boot(boot::Boot),
+    Boot(boot::BootProvider),
     /// A site's own program.
     Exec(exec::Exec),
     /// A storage host with tgt.
@@ -72,58 +73,58 @@ pub enum Backend {
     Openstack(openstack::Openstack),
 }
 
-/// Whoever keeps volumes, networks or boot sources and can be asked for a state of them.
+/// A system that manages volumes, networks or boot sources.
 pub trait Provider: Send + Sync {
-    /// Reads whether the wished-for state holds. Changes nothing.
+    /// Reads whether the desired state holds. Changes nothing.
     ///
     /// # Errors
     /// [`ProviderError`] if it could not be read by the deadline.
     fn look(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         deadline: Instant,
-    ) -> impl Future<Output = Result<State, ProviderError>> + Send;
+    ) -> impl Future<Output = Result<ProviderReading, ProviderError>> + Send;
 
-    /// Reads whether an object that a failover will need is there and works, as far as that can be seen. Changes nothing.
-    /// A third method, for what is asked here is about no wish: there is no node, no epoch and no token yet. What the
-    /// provider does not know it must not guess: a port that is shut down has no link and may be fine.
+    /// Checks, as far as possible, that an object that a failover will need exists and works. Changes nothing. It is separate from
+    /// `look` because there is no desired state yet: no node, epoch or token. The provider must not guess: a port that is shut down has
+    /// no link and may be fine.
     ///
     /// # Errors
-    /// [`ProviderError`] if there was no answer that says yes or no.
+    /// [`ProviderError`] if there was no conclusive response.
     fn check(
         &self,
         check: &Check,
         deadline: Instant,
     ) -> impl Future<Output = Result<Finding, ProviderError>> + Send;
 
-    /// [`Provider::check`], and for storage that knows nodes by initiator names, whether those are as described.
+    /// Like [`Provider::check`]. For storage that identifies nodes by initiator name, also compares those with the configured ones.
     ///
     /// # Errors
     /// As [`Provider::check`].
     fn check_against(
         &self,
         check: &Check,
-        _described: &Initiators,
+        _configured: &Initiators,
         deadline: Instant,
     ) -> impl Future<Output = Result<Finding, ProviderError>> + Send {
         self.check(check, deadline)
     }
 
-    /// Reads what nodes there are and what they have. Changes nothing. For clouds; no other provider keeps a list of nodes.
+    /// Lists the nodes and their resources. Changes nothing. Only clouds support it.
     ///
     /// # Errors
     /// [`ProviderError`] if there is no list, or it could not be read by the deadline.
-    fn census(
+    fn inventory(
         &self,
         _deadline: Instant,
-    ) -> impl Future<Output = Result<inventory::Census, ProviderError>> + Send {
-        async { Err(no_census()) }
+    ) -> impl Future<Output = Result<inventory::CloudInventory, ProviderError>> + Send {
+        async { Err(no_inventory()) }
     }
 
-    /// How the holder logs in to the copy of its local disk. Changes nothing.
+    /// Returns the holder's login for the copy of its local disk. Changes nothing.
     ///
     /// # Errors
-    /// [`ProviderError`] if the storage does not say.
+    /// [`ProviderError`] if the storage does not provide it.
     fn login(
         &self,
         volume: &VolumeId,
@@ -133,20 +134,20 @@ pub trait Provider: Send + Sync {
         async move { Err(no_login(volume)) }
     }
 
-    /// The pause before it is read again, after so long a wait.
+    /// The pause before the next reading, given the time waited so far.
     fn pause(&self, waited: Duration) -> Duration {
         carry_out::pause(waited)
     }
 
-    /// Asks once for the wished-for state. `Ok` is an acknowledgement and proves nothing.
-    /// The permit is asked right before the request is handed to the connection (R5); the token goes with it (R8).
+    /// Requests the desired state once. `Ok` is only an acknowledgement and proves nothing.
+    /// The permit is checked right before the request is passed to the connection (R5); the token is sent with it (R8).
     ///
     /// # Errors
     /// [`ProviderError::Refused`] and [`ProviderError::Unreachable`] if it certainly did not happen;
     /// the others if we cannot tell.
     fn act(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
@@ -154,51 +155,59 @@ pub trait Provider: Send + Sync {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct State {
-    pub stage: Stage,
-    /// The reading, in the provider's words, for people.
+pub struct ProviderReading {
+    pub stage: ChangeStage,
+    /// The provider's human-readable description of the state.
     pub reading: String,
-    /// The newest token that the device has seen for the object, if it tells.
+    /// The newest token that the device has seen for the object, if it reports one.
     pub newest: Option<LogIndex>,
 }
 
-/// How near an object is to what is wished.
+/// An object's progress towards the desired state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
-    There,
-    /// An isolation that reads as wished, and would read the same if the node still had access.
+pub enum ChangeStage {
+    Reached,
+    /// An isolation that reads as desired, but would read the same if the node still had access.
     Unprovable,
-    /// Not yet, or it was not asked for.
+    /// Not reached yet, or not requested.
     NotYet,
-    /// Not, and nobody is at it; asking twice does no harm, however late the first comes.
+    /// Not reached, and no change is in progress. Repeating the request is harmless, however late the first one arrives.
     Idle,
-    /// What was asked for last has failed, and nothing more comes of it by itself.
+    /// The last request failed and will not progress by itself.
     Failed,
 }
 
-impl State {
-    /// One that is as wished, or is not yet.
-    pub fn new(holds: bool, reading: String) -> State {
-        State { stage: if holds { Stage::There } else { Stage::NotYet }, reading, newest: None }
+impl ProviderReading {
+    /// A state that is reached if `holds`, and otherwise not yet.
+    pub fn new(holds: bool, reading: String) -> ProviderReading {
+        ProviderReading {
+            stage: if holds { ChangeStage::Reached } else { ChangeStage::NotYet },
+            reading,
+            newest: None,
+        }
     }
 
-    pub(crate) fn with_token(self, newest: LogIndex) -> State {
-        State { newest: Some(newest), ..self }
+    pub(crate) fn with_token(self, newest: LogIndex) -> ProviderReading {
+        ProviderReading { newest: Some(newest), ..self }
     }
 
-    /// An isolation whose reading proves nothing, and why. It is asked for even if it reads so already.
-    pub fn unprovable(reading: impl std::fmt::Display, why: impl std::fmt::Display) -> State {
-        State { stage: Stage::Unprovable, reading: format!("{reading}; {why}"), newest: None }
+    /// An isolation whose reading proves nothing, with the reason. The change is requested even if it already reads as desired.
+    pub fn unprovable(reading: impl std::fmt::Display, reason: impl std::fmt::Display) -> ProviderReading {
+        ProviderReading {
+            stage: ChangeStage::Unprovable,
+            reading: format!("{reading}; {reason}"),
+            newest: None,
+        }
     }
 
-    /// One that is not as wished, and that the provider does nothing about.
-    pub fn idle(reading: String) -> State {
-        State { stage: Stage::Idle, reading, newest: None }
+    /// A state that is not reached, with no change in progress.
+    pub fn idle(reading: String) -> ProviderReading {
+        ProviderReading { stage: ChangeStage::Idle, reading, newest: None }
     }
 
-    /// One at which the provider has failed.
-    pub fn failed(reading: String) -> State {
-        State { stage: Stage::Failed, reading, newest: None }
+    /// A state whose last change failed.
+    pub fn failed(reading: String) -> ProviderReading {
+        ProviderReading { stage: ChangeStage::Failed, reading, newest: None }
     }
 }
 
@@ -216,35 +225,39 @@ pub enum ProviderError {
         /// How the wait ended; absent if it was the deadline.
         source: Option<Cause>,
     },
-    /// There was an answer, but it says neither yes nor no.
-    #[error("{doing}: unexpected response: {why}")]
-    Garbled { doing: String, why: String },
+    /// The response was inconclusive.
+    #[error("{doing}: unexpected response: {reason}")]
+    Garbled { doing: String, reason: String },
     /// It did not happen.
-    #[error("{doing}: {why}")]
-    Refused { doing: String, why: Refusal },
+    #[error("{doing}: {reason}")]
+    Refused { doing: String, reason: Refusal },
     #[error("provider configuration: {0}")]
     Configuration(String),
 }
 
 impl ProviderError {
-    /// The refusal to report if this error ended an exchange that changes nothing (a look).
+    /// The refusal to report if this error ended a read-only exchange.
     fn into_refusal(self) -> Refusal {
         match self {
-            ProviderError::Refused { why, .. } => why,
+            ProviderError::Refused { reason: why, .. } => why,
             ProviderError::Unreachable { .. }
             | ProviderError::NoAnswer { .. }
             | ProviderError::Garbled { .. } => Refusal::Unreachable(vocabulary::causes(&self)),
-            ProviderError::Configuration(why) => Refusal::NotConfigured(why),
+            ProviderError::Configuration(reason) => Refusal::NotConfigured(reason),
         }
     }
 }
 
 impl Backend {
-    /// Builds the back end for a configured provider, for us. `secret` is the opened secret of its configuration.
+    /// Builds the back end for a configured provider. `secret` is the decrypted secret of its configuration.
     ///
     /// # Errors
     /// [`ProviderError::Configuration`] if the address or the secret cannot be used.
-    pub fn from_config(kind: &ProviderKind, secret: &[u8], us: Us<'_>) -> Result<Self, ProviderError> {
+    pub fn from_config(
+        kind: &ProviderKind,
+        secret: &[u8],
+        context: ClusterContext<'_>,
+    ) -> Result<Self, ProviderError> {
         match kind {
             ProviderKind::Agent(_) => Err(ProviderError::Configuration(
                 "a fence agent has several secrets; use `Ports::new`".to_owned(),
@@ -262,10 +275,10 @@ impl Backend {
                 Ok(Backend::Ovsdb(ovsdb::Ovsdb::new(&settings)?))
             }
             ProviderKind::Boot { urls, images } => {
-                Ok(Backend::Boot(boot::Boot::new(urls, images.keys().cloned().collect())?))
+                Ok(Backend::Boot(boot::BootProvider::new(urls, images.keys().cloned().collect())?))
             }
             ProviderKind::Exec { program, settings, secret: _ } => {
-                Ok(Backend::Exec(exec::Exec::new(program, settings, secret, us.programs)?))
+                Ok(Backend::Exec(exec::Exec::new(program, settings, secret, context.programs)?))
             }
             ProviderKind::Iscsi { url, ca, token: _ } => {
                 Ok(Backend::Iscsi(iscsi::Iscsi::new(url, ca.as_deref(), secret)?))
@@ -276,7 +289,7 @@ impl Backend {
                     cloud,
                     deployments.clone(),
                     trust.clone(),
-                    us.cluster,
+                    context.cluster,
                 )))
             }
         }
@@ -288,16 +301,20 @@ fn no_login(volume: &VolumeId) -> ProviderError {
 }
 
 impl Provider for Backend {
-    async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
+    async fn look(
+        &self,
+        desired: &DesiredState,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
         match self {
-            Backend::Shared => Err(shared::unable(wish)),
-            Backend::Rack(rack) => rack.look(wish, deadline).await,
-            Backend::Agent(ports) => ports.look(wish, deadline).await,
-            Backend::Ovsdb(ovsdb) => ovsdb.look(wish, deadline).await,
-            Backend::Boot(boot) => boot.look(wish, deadline).await,
-            Backend::Exec(exec) => exec.look(wish, deadline).await,
-            Backend::Iscsi(iscsi) => iscsi.look(wish, deadline).await,
-            Backend::Openstack(cloud) => cloud.look(wish, deadline).await,
+            Backend::Shared => Err(shared::unsupported(desired)),
+            Backend::Rack(rack) => rack.look(desired, deadline).await,
+            Backend::Agent(ports) => ports.look(desired, deadline).await,
+            Backend::Ovsdb(ovsdb) => ovsdb.look(desired, deadline).await,
+            Backend::Boot(boot) => boot.look(desired, deadline).await,
+            Backend::Exec(exec) => exec.look(desired, deadline).await,
+            Backend::Iscsi(iscsi) => iscsi.look(desired, deadline).await,
+            Backend::Openstack(cloud) => cloud.look(desired, deadline).await,
         }
     }
 
@@ -308,18 +325,18 @@ impl Provider for Backend {
     async fn check_against(
         &self,
         check: &Check,
-        described: &Initiators,
+        configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
         match self {
             Backend::Shared => Ok(shared::check(check)),
-            Backend::Rack(rack) => rack.check(check, described, deadline).await,
+            Backend::Rack(rack) => rack.check(check, configured, deadline).await,
             Backend::Agent(ports) => ports.check(check, deadline).await,
             Backend::Ovsdb(ovsdb) => ovsdb.check(check, deadline).await,
             Backend::Boot(boot) => boot.check(check, deadline).await,
-            Backend::Exec(exec) => exec.check(check, described, deadline).await,
-            Backend::Iscsi(iscsi) => iscsi.check(check, described, deadline).await,
-            Backend::Openstack(cloud) => cloud.check(check, described, deadline).await,
+            Backend::Exec(exec) => exec.check(check, configured, deadline).await,
+            Backend::Iscsi(iscsi) => iscsi.check(check, configured, deadline).await,
+            Backend::Openstack(cloud) => cloud.check(check, configured, deadline).await,
         }
     }
 
@@ -341,16 +358,16 @@ impl Provider for Backend {
         }
     }
 
-    async fn census(&self, deadline: Instant) -> Result<inventory::Census, ProviderError> {
+    async fn inventory(&self, deadline: Instant) -> Result<inventory::CloudInventory, ProviderError> {
         match self {
-            Backend::Openstack(cloud) => cloud.census(deadline).await,
+            Backend::Openstack(cloud) => cloud.inventory(deadline).await,
             Backend::Rack(_)
             | Backend::Ovsdb(_)
             | Backend::Boot(_)
             | Backend::Exec(_)
             | Backend::Shared
             | Backend::Agent(_)
-            | Backend::Iscsi(_) => Err(no_census()),
+            | Backend::Iscsi(_) => Err(no_inventory()),
         }
     }
 
@@ -369,44 +386,44 @@ impl Provider for Backend {
 
     async fn act(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
         match self {
-            Backend::Shared => Err(shared::unable(wish)),
-            Backend::Rack(rack) => rack.act(wish, token, permit, deadline).await,
-            Backend::Agent(ports) => ports.act(wish, token, permit, deadline).await,
-            Backend::Ovsdb(ovsdb) => ovsdb.act(wish, token, permit, deadline).await,
-            Backend::Boot(boot) => boot.act(wish),
-            Backend::Exec(exec) => exec.act(wish, token, permit, deadline).await,
-            Backend::Iscsi(iscsi) => iscsi.act(wish, token, permit, deadline).await,
-            Backend::Openstack(cloud) => cloud.act(wish, token, permit, deadline).await,
+            Backend::Shared => Err(shared::unsupported(desired)),
+            Backend::Rack(rack) => rack.act(desired, token, permit, deadline).await,
+            Backend::Agent(ports) => ports.act(desired, token, permit, deadline).await,
+            Backend::Ovsdb(ovsdb) => ovsdb.act(desired, token, permit, deadline).await,
+            Backend::Boot(boot) => boot.act(desired),
+            Backend::Exec(exec) => exec.act(desired, token, permit, deadline).await,
+            Backend::Iscsi(iscsi) => iscsi.act(desired, token, permit, deadline).await,
+            Backend::Openstack(cloud) => cloud.act(desired, token, permit, deadline).await,
         }
     }
 }
 
-/// For providers that are no clouds.
-fn no_census() -> ProviderError {
+/// The error for providers that are not clouds.
+fn no_inventory() -> ProviderError {
     ProviderError::Configuration("it has no inventory of nodes; use an `openstack` provider".to_owned())
 }
 
-/// For what no other provider can.
-fn clouds_only(wish: &Wish) -> ProviderError {
-    ProviderError::Configuration(format!("only a cloud can {wish}"))
+/// The error for a state that only clouds support.
+fn clouds_only(desired: &DesiredState) -> ProviderError {
+    ProviderError::Configuration(format!("only a cloud can {desired}"))
 }
 
-fn storage_only(wish: impl std::fmt::Display) -> ProviderError {
-    ProviderError::Configuration(format!("only a provider of kind `iscsi` or `openstack` can {wish}"))
+fn storage_only(desired: impl std::fmt::Display) -> ProviderError {
+    ProviderError::Configuration(format!("only a provider of kind `iscsi` or `openstack` can {desired}"))
 }
 
-/// Time since `start` in our unit.
+/// Milliseconds since `start`.
 fn waited(start: Instant) -> Millis {
     Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX))
 }
 
-/// The outcome when nothing told us whether the change happened.
+/// The outcome when it is unknown whether the change happened.
 fn no_answer(start: Instant) -> Outcome {
-    Outcome::Unknown(Doubt::NoAnswer { waited: waited(start) })
+    Outcome::Unknown(UnknownReason::NoAnswer { waited: waited(start) })
 }

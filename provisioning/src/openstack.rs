@@ -1,17 +1,17 @@
 //! An OpenStack cloud as a provider: Cinder's volumes, Neutron's ports, Ironic's deployments.
 //!
-//! What this is: our wishes in the calls of those services (docs/adr/0025).
-//! Why it exists: where Ironic owns the nodes, what they have is given and taken there.
-//! What it never does: it waits for no lock of Ironic's when something is to be taken from a node, takes no volume or port
-//! from anybody but that node, and deploys on no node that runs something else. Where a change takes several calls and one is refused,
-//! those before it were answered: no copy of them is on its way.
+//! What this is: the mapping of desired states to calls of those services (docs/adr/0025).
+//! Why it exists: where Ironic owns the nodes, their resources must be assigned and removed through OpenStack.
+//! What it never does: wait for an Ironic lock when taking something from a node, take a volume or port from any other node, or deploy
+//! on a node that runs something else. If a change takes several calls and one is refused, all earlier ones were answered, so none is
+//! still in flight.
 
-use crate::inventory::Census;
-use crate::{Initiators, ProviderError, State, Wish};
+use crate::inventory::CloudInventory;
+use crate::{DesiredState, Initiators, ProviderError, ProviderReading};
 use ::openstack::{
-    Attachment, CallError, Cloud, ConfigDrive, No, Node, NodeUuid, Peer, Port, PortChange, PortId, PortUuid,
-    ProvisionState, ProvisionTarget, Snapshot, SnapshotState, Volume, VolumeId, VolumeState, VolumeTarget,
-    VolumeTargetWish,
+    Attachment, CallError, Cloud, ConfigDrive, IronicConnector, Node, NodeUuid, Port, PortChange, PortId,
+    PortUuid, ProvisionState, ProvisionTarget, RefusalKind, Snapshot, SnapshotState, Volume, VolumeId,
+    VolumeState, VolumeTarget, VolumeTargetSpec,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -33,12 +33,12 @@ mod volumes;
 
 pub(crate) use claim::Claimant;
 
-/// In a node's `extra`: what we told it to run.
+/// Key in a node's `extra`: the instance and epoch that we deployed on it.
 pub(crate) const MARK: &str = "ha_boots";
 
-/// What is left of the time for a snapshot or a claim, at most, for the look that tells how it ended. Lower: a slow service's answer
-/// comes too late to tell what it last said. Higher: a snapshot that takes all of its time leaves one too many until the next.
-const LAST_LOOK: Duration = Duration::from_secs(1);
+/// Maximum time reserved for the final read-back of a snapshot or claim. Lower: a slow service responds too late to report its last
+/// state. Higher: a snapshot that uses all of its time leaves one surplus snapshot until the next.
+const FINAL_READ_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct Openstack {
@@ -49,7 +49,7 @@ pub struct Openstack {
 }
 
 impl Openstack {
-    /// A client of the cloud, with what it can deploy by name; its nodes are claimed for the cluster of this id.
+    /// Creates a provider with these named deployments. Nodes are claimed for the cluster with id `cluster`.
     pub fn new(
         cloud: Cloud,
         deployments: BTreeMap<String, Deployment>,
@@ -59,95 +59,112 @@ impl Openstack {
         Openstack { cloud, deployments, trust, claimant: Claimant::new(cluster) }
     }
 
-    pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        match wish {
-            Wish::Revoked { volume, holder } => self.is_revoked(volume.as_str(), holder, deadline).await,
-            Wish::Attached { volume, holder, .. } => {
+    pub(crate) async fn look(
+        &self,
+        desired: &DesiredState,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        match desired {
+            DesiredState::Revoked { volume, holder } => {
+                self.is_revoked(volume.as_str(), holder, deadline).await
+            }
+            DesiredState::Attached { volume, holder, .. } => {
                 self.is_attached(volume.as_str(), holder, deadline).await
             }
-            Wish::Snapshot { volume, name, .. } => {
+            DesiredState::Snapshot { volume, name, .. } => {
                 let snapshots = self.snapshots(volume.as_str(), deadline).await?;
                 let is_made = snapshots.get(name).is_some_and(|it| it.status == SnapshotState::Available);
-                let told = |(name, it): (&SnapshotName, &Snapshot)| match &it.status {
+                let describe = |(name, it): (&SnapshotName, &Snapshot)| match &it.status {
                     SnapshotState::Available => name.to_string(),
                     SnapshotState::Creating
                     | SnapshotState::Deleting
                     | SnapshotState::Error
                     | SnapshotState::Other(_) => format!("{name} ({:?})", it.status),
                 };
-                let names: Vec<String> = snapshots.iter().map(told).collect();
-                Ok(State::new(is_made, names.join(", ")))
+                let names: Vec<String> = snapshots.iter().map(describe).collect();
+                Ok(ProviderReading::new(is_made, names.join(", ")))
             }
-            Wish::PortClosed { holder, .. } => self.is_closed(holder.as_deref(), deadline).await,
-            Wish::VifAttached { vif, holder, .. } => self.has_vif(&id(holder)?, &id(vif)?, deadline).await,
-            Wish::Boots { holder, instance, epoch, .. } => {
+            DesiredState::PortClosed { holder, .. } => self.is_closed(holder.as_deref(), deadline).await,
+            DesiredState::VifAttached { vif, holder, .. } => {
+                self.has_vif(&id(holder)?, &id(vif)?, deadline).await
+            }
+            DesiredState::Boots { holder, instance, epoch, .. } => {
                 let node = self.node(holder.as_deref(), deadline).await?;
-                let is_ours = marked(&node) == Some(mark(instance, *epoch).as_str());
+                let is_ours = mark_of(&node) == Some(mark(instance, *epoch).as_str());
                 Ok(match (is_ours, node.reservation.is_none(), &node.provision_state) {
-                    (true, true, ProvisionState::DeployFailed) => State::failed(told(&node)),
-                    (_, true, ProvisionState::Available) => State::idle(told(&node)),
-                    (is_ours, is_unlocked, state) => {
-                        State::new(is_ours && is_unlocked && *state == ProvisionState::Active, told(&node))
+                    (true, true, ProvisionState::DeployFailed) => {
+                        ProviderReading::failed(describe_node(&node))
                     }
+                    (_, true, ProvisionState::Available) => ProviderReading::idle(describe_node(&node)),
+                    (is_ours, is_unlocked, state) => ProviderReading::new(
+                        is_ours && is_unlocked && *state == ProvisionState::Active,
+                        describe_node(&node),
+                    ),
                 })
             }
-            Wish::Claimed { holder, .. } => self.is_claimed(holder, deadline).await,
-            Wish::Cleaned { holder } => self.is_clean(holder, deadline).await,
-            Wish::Made { volume, holder, .. } => self.is_made(volume.as_str(), holder, deadline).await,
-            Wish::Restored { volume, name } => self.is_reverted(wish, volume.as_str(), *name, deadline).await,
-            Wish::PortOpen { .. } => Err(unable(wish)),
+            DesiredState::Claimed { holder, .. } => self.is_claimed(holder, deadline).await,
+            DesiredState::Cleaned { holder } => self.is_clean(holder, deadline).await,
+            DesiredState::Created { volume, holder, .. } => {
+                self.is_made(volume.as_str(), holder, deadline).await
+            }
+            DesiredState::Restored { volume, name } => {
+                self.is_reverted(desired, volume.as_str(), *name, deadline).await
+            }
+            DesiredState::PortOpen { .. } => Err(unsupported(desired)),
         }
     }
 
     pub(crate) async fn act(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        match wish {
-            Wish::Revoked { volume, holder } => {
-                self.revoke(wish, volume.as_str(), holder, permit, deadline).await
+        match desired {
+            DesiredState::Revoked { volume, holder } => {
+                self.revoke(desired, volume.as_str(), holder, permit, deadline).await
             }
-            Wish::Attached { volume, holder, index } => {
-                self.attach(wish, (volume.as_str(), *index), holder, permit, deadline).await
+            DesiredState::Attached { volume, holder, index } => {
+                self.attach(desired, (volume.as_str(), *index), holder, permit, deadline).await
             }
-            Wish::Snapshot { volume, name, keep } => {
-                self.snapshot(wish, volume.as_str(), (*name, *keep), permit, deadline).await
+            DesiredState::Snapshot { volume, name, keep } => {
+                self.snapshot(desired, volume.as_str(), (*name, *keep), permit, deadline).await
             }
-            Wish::PortClosed { holder, .. } => self.close(holder.as_deref(), permit, deadline).await,
-            Wish::VifAttached { port, vif, holder } => {
-                self.attach_vif(wish, (&id(holder)?, &id(port)?), &id(vif)?, permit, deadline).await
+            DesiredState::PortClosed { holder, .. } => self.close(holder.as_deref(), permit, deadline).await,
+            DesiredState::VifAttached { port, vif, holder } => {
+                self.attach_vif(desired, (&id(holder)?, &id(port)?), &id(vif)?, permit, deadline).await
             }
-            Wish::Boots { holder, node, instance, image, epoch } => {
+            DesiredState::Boots { holder, node, instance, image, epoch } => {
                 let target = self.node(holder.as_deref(), deadline).await?;
-                let order = Order { node, instance, image, epoch: *epoch };
-                self.deploy(wish, &target, &order, permit, deadline).await
+                let request = DeployRequest { node, instance, image, epoch: *epoch };
+                self.deploy(desired, &target, &request, permit, deadline).await
             }
-            Wish::Claimed { node, holder } => self.claim(wish, (node, holder), permit, deadline).await,
-            Wish::Cleaned { holder } => self.clean(wish, holder, permit, deadline).await,
-            Wish::Made { volume, size, holder } => {
-                self.make(wish, (volume.as_str(), *size), holder, permit, deadline).await
+            DesiredState::Claimed { node, holder } => {
+                self.claim(desired, (node, holder), permit, deadline).await
             }
-            Wish::Restored { volume, name } => {
-                self.revert(wish, volume.as_str(), (*name, token), permit, deadline).await
+            DesiredState::Cleaned { holder } => self.clean(desired, holder, permit, deadline).await,
+            DesiredState::Created { volume, size, holder } => {
+                self.make(desired, (volume.as_str(), *size), holder, permit, deadline).await
             }
-            Wish::PortOpen { .. } => Err(unable(wish)),
+            DesiredState::Restored { volume, name } => {
+                self.revert(desired, volume.as_str(), (*name, token), permit, deadline).await
+            }
+            DesiredState::PortOpen { .. } => Err(unsupported(desired)),
         }
     }
 
-    pub(crate) async fn census(&self, deadline: Instant) -> Result<Census, ProviderError> {
+    pub(crate) async fn inventory(&self, deadline: Instant) -> Result<CloudInventory, ProviderError> {
         let (baremetal, network) = (self.cloud.baremetal(), self.cloud.network());
-        let (everything, trunks) = tokio::join!(baremetal.everything(deadline), network.trunks(deadline));
+        let (everything, trunks) = tokio::join!(baremetal.inventory(deadline), network.trunks(deadline));
         let trunks = trunks.map_err(|error| vocabulary::causes(&error));
-        Ok(Census { everything: everything?, trunks, claimant: self.claimant.clone() })
+        Ok(CloudInventory { everything: everything?, trunks, claimant: self.claimant.clone() })
     }
 
     pub(crate) async fn check(
         &self,
         check: &Check,
-        described: &Initiators,
+        configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
         match check {
@@ -158,7 +175,7 @@ impl Openstack {
                         Finding::Faulty("its status is error".to_owned())
                     }
                     Ok(volume) if matches!(check, Check::Volume(_)) => {
-                        self.check_revocation(&volume, described, deadline).await?
+                        self.check_revocation(&volume, configured, deadline).await?
                     }
                     Ok(_) => Finding::Fine,
                     Err(error) if error.is_absent() => Finding::Absent(vocabulary::causes(&error)),
@@ -183,7 +200,7 @@ impl Openstack {
 
     // ---- snapshots
 
-    /// The snapshots of ours, the oldest first.
+    /// Our snapshots of the volume, oldest first.
     async fn snapshots(
         &self,
         volume: &str,
@@ -194,11 +211,11 @@ impl Openstack {
         Ok(all.into_iter().filter_map(named).collect())
     }
 
-    /// For a failover of a volume that nobody has; for a backup whoever has it. Cinder makes two of one name, and one of a
-    /// volume that is written to. Older ones go only once it is there: what was asked for may fail, and then they are the last.
+    /// Creates a snapshot: for a failover only of an unattached volume, for a backup also of an attached one. Cinder itself would allow
+    /// duplicate names and volumes in use. Older snapshots are deleted only once the new one exists, because it may fail.
     async fn snapshot(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         volume: &str,
         (name, keep): (SnapshotName, u32),
         permit: &dyn Permit,
@@ -206,28 +223,27 @@ impl Openstack {
     ) -> Result<(), ProviderError> {
         let in_use = match name {
             SnapshotName::Failover(_) => {
-                self.ensure_unattached(wish, volume, deadline).await?;
+                self.ensure_unattached(desired, volume, deadline).await?;
                 false
             }
             SnapshotName::Backup(_) => true,
         };
         let known = self.snapshots(volume, deadline).await?;
         if !known.contains_key(&name) {
-            // Where each takes longer than its time, nobody sees it made.
-            self.thin_out(name, keep.saturating_add(1), &known, permit, deadline).await;
+            // Also prune here: if every snapshot outlasts its deadline, the pruning below never runs.
+            self.prune_snapshots(name, keep.saturating_add(1), &known, permit, deadline).await;
             let text = name.to_string();
             let volumes = self.cloud.volumes();
             volumes.create_snapshot(&id(volume)?, &text, in_use, permit, deadline).await?;
         }
-        if let Some(known) = self.made(wish, volume, name, permit, deadline).await? {
-            self.thin_out(name, keep, &known, permit, deadline).await;
+        if let Some(known) = self.wait_for_snapshot(desired, volume, name, permit, deadline).await? {
+            self.prune_snapshots(name, keep, &known, permit, deadline).await;
         }
         Ok(())
     }
 
-    /// Deletes those of ours that are too many beside this one. What cannot be deleted the next one tries again: what was asked
-    /// for is the new one.
-    async fn thin_out(
+    /// Deletes our surplus snapshots other than `name`. Failures are only logged; the next snapshot retries them.
+    async fn prune_snapshots(
         &self,
         name: SnapshotName,
         keep: u32,
@@ -244,29 +260,29 @@ impl Openstack {
         }
     }
 
-    /// All of ours once this one is there; `None` if that takes too long. One that Cinder could not make is deleted again.
-    async fn made(
+    /// Waits for the snapshot and returns all of ours; `None` on timeout. Deletes the snapshot if Cinder failed to create it.
+    async fn wait_for_snapshot(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         volume: &str,
         name: SnapshotName,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<Option<BTreeMap<SnapshotName, Snapshot>>, ProviderError> {
-        let (asked, until) = (Instant::now(), last_look(deadline));
+        let (started, until) = (Instant::now(), poll_deadline(deadline));
         loop {
-            // A reading that failed says nothing; the next one may succeed.
+            // Ignore a failed reading; the next one may succeed.
             let known = self.snapshots(volume, deadline).await.unwrap_or_default();
             match known.get(&name) {
                 Some(Snapshot { status: SnapshotState::Available, .. }) => return Ok(Some(known)),
                 Some(Snapshot { status: SnapshotState::Error, id, .. }) => {
                     self.cloud.volumes().delete_snapshot(id, permit, deadline).await?;
-                    let why = "Cinder could not create the snapshot (status error); check Cinder's log";
-                    return Err(refused(wish, why.to_owned()));
+                    let reason = "Cinder could not create the snapshot (status error); check Cinder's log";
+                    return Err(refused(desired, reason.to_owned()));
                 }
                 Some(_) | None => {}
             }
-            if !next_look(asked, until).await {
+            if !wait_for_next_poll(started, until).await {
                 return Ok(None);
             }
         }
@@ -275,67 +291,67 @@ impl Openstack {
     // ---- deployments
 
     async fn node(&self, holder: Option<&str>, deadline: Instant) -> Result<Node, ProviderError> {
-        let node = id::<NodeUuid>(holder.ok_or_else(unknown)?)?;
+        let node = id::<NodeUuid>(holder.ok_or_else(no_ironic_device)?)?;
         Ok(self.cloud.baremetal().node(&node, deadline).await?)
     }
 
     async fn deploy(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         node: &Node,
-        order: &Order<'_>,
+        request: &DeployRequest<'_>,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let Some(deployment) = self.deployments.get(order.image) else {
+        let Some(deployment) = self.deployments.get(request.image) else {
             return Err(ProviderError::Configuration(format!(
-                "{wish}: no deployment is called {}; add it to [provider.deployments]",
-                order.image
+                "{desired}: no deployment is called {}; add it to [provider.deployments]",
+                request.image
             )));
         };
         if let Some(claim) = self.claimant.other(node) {
-            let why = claim::claimed_by_other(claim);
-            return Err(ProviderError::Refused { doing: wish.to_string(), why });
+            let reason = claim::claimed_by_other(claim);
+            return Err(ProviderError::Refused { doing: desired.to_string(), reason });
         }
-        let mark = mark(order.instance, order.epoch);
-        let is_ours = marked(node) == Some(mark.as_str());
+        let mark = mark(request.instance, request.epoch);
+        let is_ours = mark_of(node) == Some(mark.as_str());
         match &node.provision_state {
             ProvisionState::Available | ProvisionState::DeployFailed if !node.maintenance => {}
             // It is under way, or done.
             ProvisionState::Deploying | ProvisionState::DeployWait | ProvisionState::Active if is_ours => {
                 return Ok(());
             }
-            _ => return Err(refused(wish, format!("it is {}", told(node)))),
+            _ => return Err(refused(desired, format!("it is {}", describe_node(node)))),
         }
-        let network_data = self.network_data(&node.uuid, deadline).await.map_err(unsent(wish))?;
+        let network_data = self.network_data(&node.uuid, deadline).await.map_err(unsent(desired))?;
         let baremetal = self.cloud.baremetal();
         let info =
-            deployment.instance_info.iter().map(|(key, text)| (key.clone(), json!(order.filled(text))));
+            deployment.instance_info.iter().map(|(key, text)| (key.clone(), json!(request.filled(text))));
         let extra = [(MARK.to_owned(), json!(mark))].into();
         baremetal.set_instance(&node.uuid, &info.collect(), &extra, permit, deadline).await?;
-        let target = ProvisionTarget::Active(Some(order.drive(deployment, network_data)));
+        let target = ProvisionTarget::Active(Some(request.config_drive(deployment, network_data)));
         Ok(baremetal.set_provision(&node.uuid, &target, permit, deadline).await?)
     }
 }
 
 /// What is to be deployed, as the plan says.
-struct Order<'a> {
+struct DeployRequest<'a> {
     node: &'a NodeId,
     instance: &'a InstanceId,
     image: &'a str,
     epoch: Epoch,
 }
 
-impl Order<'_> {
-    /// The text with `{node}`, `{instance}` and `{epoch}` filled in. No template as of boot images: these texts are other languages'
-    /// (JSON, YAML, Jinja), with braces of their own.
+impl DeployRequest<'_> {
+    /// Fills in `{node}`, `{instance}` and `{epoch}`. The boot image template syntax is not used, because these texts are JSON, YAML or
+    /// Jinja and have their own braces.
     fn filled(&self, text: &str) -> String {
         let text = text.replace("{node}", self.node.as_str()).replace("{instance}", self.instance.as_str());
         text.replace("{epoch}", &self.epoch.0.to_string())
     }
 
-    /// What the node's agent reads to know what it runs, and cloud-init to set it up.
-    fn drive(&self, deployment: &Deployment, network_data: BTreeMap<String, Value>) -> ConfigDrive {
+    /// The config drive. The node's agent reads from it which instance it runs, and cloud-init its setup.
+    fn config_drive(&self, deployment: &Deployment, network_data: BTreeMap<String, Value>) -> ConfigDrive {
         let ha = json!({ "instance": self.instance, "epoch": self.epoch, "node": self.node });
         let meta_data = [("name".to_owned(), json!(self.instance)), ("ha".to_owned(), ha)].into();
         let user_data = deployment.user_data.as_ref().map(|text| self.filled(text));
@@ -347,32 +363,32 @@ fn mark(instance: &InstanceId, epoch: Epoch) -> String {
     format!("{instance} {epoch}")
 }
 
-/// What the node was told to run.
-fn marked(node: &Node) -> Option<&str> {
+/// Our mark on the node, if it has one.
+fn mark_of(node: &Node) -> Option<&str> {
     node.extra.get(MARK).and_then(Value::as_str)
 }
 
 /// Why it is in maintenance.
-fn reason(node: &Node) -> &str {
+fn maintenance_reason(node: &Node) -> &str {
     node.maintenance_reason.as_deref().unwrap_or("no reason given")
 }
 
-fn told(node: &Node) -> String {
-    let runs = marked(node).map(|mark| format!(", assigned to {mark}")).unwrap_or_default();
+fn describe_node(node: &Node) -> String {
+    let runs = mark_of(node).map(|mark| format!(", assigned to {mark}")).unwrap_or_default();
     let maintenance = if node.maintenance { ", in maintenance" } else { "" };
     let error = node.last_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
     format!("{:?}{runs}{maintenance}{error}", node.provision_state)
 }
 
-/// When to wait no longer: what is left then is for the look that has to tell how it is.
-fn last_look(deadline: Instant) -> Instant {
-    let last_look = LAST_LOOK.min(deadline.saturating_duration_since(Instant::now()) / 4);
-    deadline.checked_sub(last_look).unwrap_or(deadline)
+/// The time to stop polling, which leaves room for the final read-back.
+fn poll_deadline(deadline: Instant) -> Instant {
+    let reserve = FINAL_READ_MAX.min(deadline.saturating_duration_since(Instant::now()) / 4);
+    deadline.checked_sub(reserve).unwrap_or(deadline)
 }
 
-/// Waits until it is time for the next look at what was asked for; false if that would be too late.
-async fn next_look(asked: Instant, until: Instant) -> bool {
-    let next = Instant::now() + ::openstack::pause(asked.elapsed());
+/// Sleeps until the next poll; returns false if that would be too late.
+async fn wait_for_next_poll(started: Instant, until: Instant) -> bool {
+    let next = Instant::now() + ::openstack::pause(started.elapsed());
     if next >= until {
         return false;
     }
@@ -380,34 +396,34 @@ async fn next_look(asked: Instant, until: Instant) -> bool {
     true
 }
 
-/// Isolation that reads as wished: proven, unless there is a reason to doubt the reading.
-fn isolated(reading: String, doubt: Option<String>) -> State {
-    match doubt {
-        Some(why) => State::unprovable(reading, why),
-        None => State::new(true, reading),
+/// The state of an isolation that reads as desired: proven, unless there is a caveat.
+fn isolated(reading: String, caveat: Option<String>) -> ProviderReading {
+    match caveat {
+        Some(reason) => ProviderReading::unprovable(reading, reason),
+        None => ProviderReading::new(true, reading),
     }
 }
 
-/// A name that becomes part of a path.
+/// Parses an id that becomes part of a URL path.
 fn id<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, ProviderError> {
     text.parse().map_err(|error: T::Err| ProviderError::Configuration(error.to_string()))
 }
 
-fn refused(wish: &Wish, why: String) -> ProviderError {
-    ProviderError::Refused { doing: wish.to_string(), why: Refusal::DeviceRefused(why) }
+fn refused(desired: &DesiredState, reason: String) -> ProviderError {
+    ProviderError::Refused { doing: desired.to_string(), reason: Refusal::DeviceRefused(reason) }
 }
 
 /// For a reading that failed before any change was sent: there is no result to wait for.
-fn unsent(wish: &Wish) -> impl FnOnce(ProviderError) -> ProviderError {
-    move |error| ProviderError::Refused { doing: wish.to_string(), why: error.into_refusal() }
+fn unsent(desired: &DesiredState) -> impl FnOnce(ProviderError) -> ProviderError {
+    move |error| ProviderError::Refused { doing: desired.to_string(), reason: error.into_refusal() }
 }
 
-fn unknown() -> ProviderError {
+fn no_ironic_device() -> ProviderError {
     ProviderError::Configuration("the node has no `ironic` fencing device for this cloud; add one".to_owned())
 }
 
-fn unable(wish: &Wish) -> ProviderError {
-    ProviderError::Configuration(format!("a cloud cannot {wish}; describe the network with a `vif`"))
+fn unsupported(desired: &DesiredState) -> ProviderError {
+    ProviderError::Configuration(format!("a cloud cannot {desired}; describe the network with a `vif`"))
 }
 
 impl From<CallError> for ProviderError {
@@ -415,19 +431,19 @@ impl From<CallError> for ProviderError {
         let text = vocabulary::causes(&error);
         match error {
             CallError::Unreachable { doing, source } => ProviderError::Unreachable { doing, source },
-            CallError::NotPermitted { doing, why } => ProviderError::Refused { doing, why },
-            CallError::Refused { doing, no: No::NotAdmitted, why } => {
-                ProviderError::Refused { doing, why: Refusal::NotAdmitted(why) }
+            CallError::NotPermitted { doing, reason: why } => ProviderError::Refused { doing, reason: why },
+            CallError::Refused { doing, kind: RefusalKind::NotAdmitted, reason: why } => {
+                ProviderError::Refused { doing, reason: Refusal::NotAdmitted(why) }
             }
-            CallError::Refused { doing, why, .. } => {
-                ProviderError::Refused { doing, why: Refusal::DeviceRefused(why) }
+            CallError::Refused { doing, reason: why, .. } => {
+                ProviderError::Refused { doing, reason: Refusal::DeviceRefused(why) }
             }
-            CallError::Locked { doing, waited, why } => {
-                let why = Refusal::DeviceRefused(format!("locked for {waited}: {why}"));
-                ProviderError::Refused { doing, why }
+            CallError::Locked { doing, waited, reason: why } => {
+                let reason = Refusal::DeviceRefused(format!("locked for {waited}: {why}"));
+                ProviderError::Refused { doing, reason }
             }
-            CallError::Unclear { doing, why } => ProviderError::Garbled { doing, why },
-            CallError::NoAnswer { doing, source } => ProviderError::NoAnswer { doing, source },
+            CallError::Unclear { doing, reason: why } => ProviderError::Garbled { doing, reason: why },
+            CallError::NoResponse { doing, source } => ProviderError::NoAnswer { doing, source },
             CallError::Unusable { .. } => ProviderError::Configuration(text),
         }
     }

@@ -3,17 +3,17 @@
 //! What this is: a port of the switch as one row that is read and written in transactions: access VLAN, further tagged VLANs,
 //! or the park VLAN. A parked port is also blocked over OpenFlow, and only that block proves it closed.
 //! Why it exists: switches that speak OVSDB are opened and closed without a vendor's controller.
-//! What it never does: it believes no database row that the switch itself has not yet taken over (`cur_cfg`), writes to no
-//! row that somebody else has changed since it was read, and touches no key of others.
+//! What it never does: trust a database row that the switch has not applied yet (`cur_cfg`), write a row that has changed since it was
+//! read, or touch keys that are not ours.
 
 mod bridge;
 mod openflow;
 mod tls;
 mod wire;
 
-use crate::{ProviderError, State, Wish};
-use bridge::{Bridge, Link, OPENFLOW_PORT};
-use openflow::Channel;
+use crate::{DesiredState, ProviderError, ProviderReading};
+use bridge::{Bridge, OPENFLOW_PORT, PortInterface};
+use openflow::OpenFlowChannel;
 use rustls::pki_types::ServerName;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,13 +26,13 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use transport::tcp::DeviceStream;
 use vocabulary::{Check, Finding, LogIndex, Permit, Refusal, vlans};
-use wire::{Stream, Wire, map, rows, set, uuid};
+use wire::{OvsdbConnection, Stream, map, rows, set, uuid};
 
 /// Longest time for a connection, TLS included. A database on the management network answers in a millisecond.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Key in `external_ids` of a port: the newest token that was written (R8).
 const TOKEN_KEY: &str = "ha-token";
-/// Key in `external_ids` of a port that we have ever blocked: without OpenFlow nobody can tell that it is open.
+/// Key in `external_ids` of a port that we have ever blocked. Only OpenFlow can confirm that such a port is open.
 const OPENFLOW_KEY: &str = "ha-openflow";
 /// Longest time to read a port over OpenFlow; it takes milliseconds. Longer: a listener behind a firewall delays every fence.
 /// Shorter: a busy switch costs the proof.
@@ -40,10 +40,10 @@ const OPENFLOW_MAX: Duration = Duration::from_secs(3);
 
 /// `vlan_mode` of a port that passes one VLAN, untagged (ovs-vswitchd.conf.db(5)).
 const ACCESS: &str = "access";
-/// ... and of one that passes others beside it, tagged. With none of these it would pass every VLAN.
+/// `vlan_mode` of a port that also passes tagged VLANs. With an empty list it would pass every VLAN.
 const NATIVE_UNTAGGED: &str = "native-untagged";
 
-/// How the database is reached, and where fenced nodes go.
+/// How to reach the database, and the VLAN for fenced nodes.
 #[derive(Clone, Debug)]
 pub struct Settings<'a> {
     /// `tcp://host:port` or `ssl://host:port`; OVSDB's port is 6640 (RFC 7047 §4.1, IANA).
@@ -72,7 +72,7 @@ impl fmt::Debug for Ovsdb {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Port {
+struct PortRow {
     uuid: String,
     tag: Option<u16>,
     trunks: BTreeSet<u16>,
@@ -83,10 +83,10 @@ struct Port {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Setting {
-    /// The VLAN that it gives access to.
+struct PortConfig {
+    /// The untagged VLAN.
     tag: u16,
-    /// Those beside it, tagged.
+    /// Additional tagged VLANs.
     trunks: BTreeSet<u16>,
     /// True for a closed port: parked ports do not even reach each other.
     protected: bool,
@@ -99,7 +99,7 @@ impl Ovsdb {
     /// [`ProviderError::Configuration`] if the address, a certificate or the key cannot be used.
     pub fn new(settings: &Settings<'_>) -> Result<Self, ProviderError> {
         let url = settings.url;
-        let unusable = |why: String| ProviderError::Configuration(format!("ovsdb at {url}: {why}"));
+        let unusable = |reason: String| ProviderError::Configuration(format!("ovsdb at {url}: {reason}"));
         let (scheme, address) = url
             .split_once("://")
             .ok_or_else(|| unusable("the address must be tcp://host:port or ssl://host:port".to_owned()))?;
@@ -120,33 +120,43 @@ impl Ovsdb {
         Ok(Ovsdb { address: address.to_owned(), tls, park_vlan: settings.park_vlan })
     }
 
-    pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        let doing = format!("check progress of \"{wish}\"");
-        let (name, wanted) = self.wanted(wish)?;
-        let mut wire = self.connect(&doing, deadline).await?;
-        let (port, is_applied) = Port::read(&mut wire, &doing, name).await?;
-        let bridge = Bridge::read(&mut wire, &doing, &port.uuid, &port.links).await?;
+    pub(crate) async fn look(
+        &self,
+        desired: &DesiredState,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        let doing = format!("check progress of \"{desired}\"");
+        let (name, wanted) = self.wanted(desired)?;
+        let mut connection = self.connect(&doing, deadline).await?;
+        let (port, is_applied) = PortRow::read(&mut connection, &doing, name).await?;
+        let bridge = Bridge::read(&mut connection, &doing, &port.uuid, &port.links).await?;
         let reading = port.reading(&bridge.links, is_applied);
         if !port.is(&wanted) || !is_applied {
-            return Ok(State::new(false, reading));
+            return Ok(ProviderReading::new(false, reading));
         }
         let state = match (self.channel(&bridge, deadline).await, wanted.protected) {
-            (Ok(channel), true) if !channel.is(true) => State::new(false, format!("{reading}, not blocked")),
-            (Ok(_), true) => match bridge.doubt() {
-                Some(why) => State::unprovable(reading, why),
-                None => State::new(true, format!("{reading}, blocked")),
-            },
-            (Err(why), true) => State::unprovable(reading, bridge.doubt().unwrap_or(why)),
-            (Ok(channel), false) if !channel.is(false) => {
-                State::new(false, format!("{reading}, still blocked"))
+            (Ok(channel), true) if !channel.is(true) => {
+                ProviderReading::new(false, format!("{reading}, not blocked"))
             }
-            (Err(why), false) if port.may_be_blocked() => State::new(false, format!("{reading}; {why}")),
-            (Ok(_) | Err(_), false) => State::new(true, reading),
+            (Ok(_), true) => match bridge.blocking_caveat() {
+                Some(reason) => ProviderReading::unprovable(reading, reason),
+                None => ProviderReading::new(true, format!("{reading}, blocked")),
+            },
+            (Err(reason), true) => {
+                ProviderReading::unprovable(reading, bridge.blocking_caveat().unwrap_or(reason))
+            }
+            (Ok(channel), false) if !channel.is(false) => {
+                ProviderReading::new(false, format!("{reading}, still blocked"))
+            }
+            (Err(reason), false) if port.may_be_blocked() => {
+                ProviderReading::new(false, format!("{reading}; {reason}"))
+            }
+            (Ok(_) | Err(_), false) => ProviderReading::new(true, reading),
         };
         Ok(state.with_token(port.token()))
     }
 
-    /// A port without a link may only have a node that is off, so that is no fault.
+    /// A missing link is not a fault, because the node may just be off.
     pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
         let doing = format!("check {check}");
         let port = match check {
@@ -157,47 +167,47 @@ impl Ovsdb {
                 )));
             }
         };
-        let mut wire = self.connect(&doing, deadline).await?;
-        let (port, _) = match Port::read(&mut wire, &doing, port).await {
-            Err(ProviderError::Refused { why: Refusal::NotConfigured(missing), .. }) => {
+        let mut connection = self.connect(&doing, deadline).await?;
+        let (port, _) = match PortRow::read(&mut connection, &doing, port).await {
+            Err(ProviderError::Refused { reason: Refusal::NotConfigured(missing), .. }) => {
                 return Ok(Finding::Absent(missing));
             }
             read => read?,
         };
-        let bridge = Bridge::read(&mut wire, &doing, &port.uuid, &port.links).await?;
+        let bridge = Bridge::read(&mut connection, &doing, &port.uuid, &port.links).await?;
         Ok(match self.channel(&bridge, deadline).await {
-            Err(why) if port.protected && port.may_be_blocked() => Finding::Faulty(why),
-            channel => bridge.doubt().or(channel.err()).map_or(Finding::Fine, Finding::Unprovable),
+            Err(reason) if port.protected && port.may_be_blocked() => Finding::Faulty(reason),
+            channel => bridge.blocking_caveat().or(channel.err()).map_or(Finding::Fine, Finding::Unprovable),
         })
     }
 
     pub(crate) async fn act(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let doing = wish.to_string();
-        let refused = |why| ProviderError::Refused { doing: doing.clone(), why };
-        let (name, wanted) = self.wanted(wish)?;
-        let mut wire = self.connect(&doing, deadline).await?;
-        let (port, _) = Port::read(&mut wire, &doing, name).await.map_err(unsent)?;
+        let doing = desired.to_string();
+        let refused = |reason| ProviderError::Refused { doing: doing.clone(), reason };
+        let (name, wanted) = self.wanted(desired)?;
+        let mut connection = self.connect(&doing, deadline).await?;
+        let (port, _) = PortRow::read(&mut connection, &doing, name).await.map_err(unsent)?;
         let newest = port.token();
         if newest > token {
             return Err(refused(Refusal::TokenTooOld { ours: token, newest }));
         }
-        let bridge = Bridge::read(&mut wire, &doing, &port.uuid, &port.links).await.map_err(unsent)?;
+        let bridge = Bridge::read(&mut connection, &doing, &port.uuid, &port.links).await.map_err(unsent)?;
         let channel = match self.channel(&bridge, deadline).await {
-            Err(why) if !wanted.protected && port.may_be_blocked() => {
-                return Err(refused(Refusal::Unreachable(why)));
+            Err(reason) if !wanted.protected && port.may_be_blocked() => {
+                return Err(refused(Refusal::Unreachable(reason)));
             }
-            // The port is parked all the same, and the next look says why that proves nothing.
+            // The port is parked anyway; the next reading reports why that is not proof.
             channel => channel.ok(),
         };
         let operations = change(name, &port, &wanted, token, wanted.protected && channel.is_some(), &doing);
         permit.check().map_err(refused)?;
-        let results = wire.transact(&doing, &operations).await;
+        let results = connection.transact(&doing, &operations).await;
         let count = results.map(|results| results.get(1)?.get("count")?.as_u64());
         match count {
             Ok(Some(1)) => {}
@@ -207,7 +217,7 @@ impl Ovsdb {
             Ok(None) => {
                 return Err(ProviderError::Garbled {
                     doing,
-                    why: "the count of updated rows is missing".to_owned(),
+                    reason: "the count of updated rows is missing".to_owned(),
                 });
             }
             Err(lost @ ProviderError::NoAnswer { .. }) => {
@@ -217,29 +227,29 @@ impl Ovsdb {
             }
             Err(error) => return Err(error),
         }
-        // OpenFlow knows no tokens, so it comes after the database took ours. From here on no failure is a refusal.
+        // OpenFlow has no tokens, so it runs after the database accepted ours. From here on, no failure is a refusal.
         let Some(channel) = channel else { return Ok(()) };
         let half_done =
-            |why: crate::Cause| ProviderError::NoAnswer { doing: doing.clone(), source: Some(why) };
-        permit.check().map_err(|why| half_done(why.to_string().into()))?;
+            |reason: crate::Cause| ProviderError::NoAnswer { doing: doing.clone(), source: Some(reason) };
+        permit.check().map_err(|reason| half_done(reason.to_string().into()))?;
         within(deadline, channel.set(wanted.protected)).await.map_err(|error| half_done(error.into()))
     }
 
-    /// Whether a transaction whose answer was lost is seen to have happened.
+    /// Whether a transaction whose response was lost has been applied.
     async fn has_token(&self, doing: &str, name: &str, token: LogIndex, deadline: Instant) -> bool {
-        let Ok(mut wire) = self.connect(doing, deadline).await else { return false };
-        Port::read(&mut wire, doing, name).await.is_ok_and(|(port, _)| port.token() == token)
+        let Ok(mut connection) = self.connect(doing, deadline).await else { return false };
+        PortRow::read(&mut connection, doing, name).await.is_ok_and(|(port, _)| port.token() == token)
     }
 
-    /// OpenFlow to the port's bridge, at the database's host and as well protected as the database; or why there is none.
-    async fn channel(&self, bridge: &Bridge, deadline: Instant) -> Result<Channel, String> {
+    /// Opens an OpenFlow channel to the port's bridge, on the database's host and with the same transport security.
+    async fn channel(&self, bridge: &Bridge, deadline: Instant) -> Result<OpenFlowChannel, String> {
         let (name, method) = (&bridge.name, if self.tls.is_some() { "pssl" } else { "ptcp" });
         let (host, _) = self.address.rsplit_once(':').unwrap_or_default();
         let numbers: Vec<u32> = bridge.links.iter().filter_map(|link| link.number).collect();
-        // Half of the time stays for the database.
+        // Leave half of the time for the database.
         let now = Instant::now();
         let limit = now + OPENFLOW_MAX.min(deadline.saturating_duration_since(now) / 2);
-        let mut why = format!(
+        let mut reason = format!(
             "bridge {name} has no OpenFlow listener to block ports with, and flows or trunks may pass a parked port's \
              frames; run `ovs-vsctl set-controller {name} {method}:{OPENFLOW_PORT}:{host}`"
         );
@@ -247,9 +257,9 @@ impl Ovsdb {
             let address = format!("{host}:{port}");
             let open = async {
                 let datapath = bridge.datapath.ok_or_else(|| Error::other("it has no datapath id"))?;
-                Channel::open(self.stream(&address).await?, datapath, &numbers).await
+                OpenFlowChannel::open(self.stream(&address).await?, datapath, &numbers).await
             };
-            why = match within(limit, open).await {
+            reason = match within(limit, open).await {
                 Ok(channel) => return Ok(channel),
                 Err(error) => format!(
                     "no OpenFlow connection to bridge {name} at {address}: {error}; check \
@@ -257,42 +267,48 @@ impl Ovsdb {
                 ),
             };
         }
-        Err(why)
+        Err(reason)
     }
 
-    /// The port of a wish, and how it is to be. Volumes and boot sources are no switch's work.
-    fn wanted<'w>(&self, wish: &'w Wish) -> Result<(&'w str, Setting), ProviderError> {
-        match wish {
-            Wish::PortClosed { port, holder: _ } => {
-                Ok((port, Setting { tag: self.park_vlan, trunks: BTreeSet::new(), protected: true }))
+    /// The port name and configuration for a desired state. Fails for anything but ports.
+    fn wanted<'w>(&self, desired: &'w DesiredState) -> Result<(&'w str, PortConfig), ProviderError> {
+        match desired {
+            DesiredState::PortClosed { port, holder: _ } => {
+                Ok((port, PortConfig { tag: self.park_vlan, trunks: BTreeSet::new(), protected: true }))
             }
-            Wish::PortOpen { vlan, tagged, .. }
+            DesiredState::PortOpen { vlan, tagged, .. }
                 if tagged.iter().chain([vlan]).any(|vlan| *vlan == self.park_vlan) =>
             {
                 Err(ProviderError::Configuration(format!(
-                    "{wish}: the park VLAN is reserved for closed ports; use another VLAN"
+                    "{desired}: the park VLAN is reserved for closed ports; use another VLAN"
                 )))
             }
-            Wish::PortOpen { port, vlan, tagged, mac: _ } => {
-                Ok((port, Setting { tag: *vlan, trunks: tagged.clone(), protected: false }))
+            DesiredState::PortOpen { port, vlan, tagged, mac: _ } => {
+                Ok((port, PortConfig { tag: *vlan, trunks: tagged.clone(), protected: false }))
             }
-            Wish::Made { .. } | Wish::Restored { .. } => Err(crate::storage_only(wish)),
-            Wish::VifAttached { .. } | Wish::Claimed { .. } | Wish::Cleaned { .. } => {
-                Err(crate::clouds_only(wish))
-            }
-            Wish::Revoked { .. } | Wish::Attached { .. } | Wish::Snapshot { .. } | Wish::Boots { .. } => {
-                Err(ProviderError::Configuration(format!("a switch cannot {wish}")))
+            DesiredState::Created { .. } | DesiredState::Restored { .. } => Err(crate::storage_only(desired)),
+            DesiredState::VifAttached { .. }
+            | DesiredState::Claimed { .. }
+            | DesiredState::Cleaned { .. } => Err(crate::clouds_only(desired)),
+            DesiredState::Revoked { .. }
+            | DesiredState::Attached { .. }
+            | DesiredState::Snapshot { .. }
+            | DesiredState::Boots { .. } => {
+                Err(ProviderError::Configuration(format!("a switch cannot {desired}")))
             }
         }
     }
 
-    async fn connect(&self, doing: &str, deadline: Instant) -> Result<Wire, ProviderError> {
+    async fn connect(&self, doing: &str, deadline: Instant) -> Result<OvsdbConnection, ProviderError> {
         let limit = deadline.min(Instant::now() + CONNECT_MAX);
         let unreachable = |source: Error| ProviderError::Unreachable {
             doing: format!("{doing} at {}", self.address),
             source: source.into(),
         };
-        Ok(Wire::new(within(limit, self.stream(&self.address)).await.map_err(unreachable)?, deadline))
+        Ok(OvsdbConnection::new(
+            within(limit, self.stream(&self.address)).await.map_err(unreachable)?,
+            deadline,
+        ))
     }
 
     async fn stream(&self, address: &str) -> Result<Box<dyn Stream>, Error> {
@@ -308,17 +324,17 @@ async fn within<T>(limit: Instant, work: impl Future<Output = Result<T, Error>>)
     timeout_at(limit, work).await.unwrap_or_else(|_| Err(Error::from(ErrorKind::TimedOut)))
 }
 
-/// Until the change itself is sent, no failure leaves anything behind.
+/// Converts an error from before the change was sent into a refusal.
 fn unsent(error: ProviderError) -> ProviderError {
     match error {
         ProviderError::NoAnswer { doing, .. } => ProviderError::Refused {
             doing,
-            why: Refusal::Unreachable(
+            reason: Refusal::Unreachable(
                 "the database did not answer a query, so the change was not sent".to_owned(),
             ),
         },
-        ProviderError::Garbled { doing, why } => {
-            ProviderError::Refused { doing, why: Refusal::DeviceRefused(why) }
+        ProviderError::Garbled { doing, reason: why } => {
+            ProviderError::Refused { doing, reason: Refusal::DeviceRefused(why) }
         }
         error @ (ProviderError::Unreachable { .. }
         | ProviderError::Refused { .. }
@@ -326,12 +342,12 @@ fn unsent(error: ProviderError) -> ProviderError {
     }
 }
 
-/// The transaction that sets a port. It fails as a whole if the row's token is not the one that was read (§5.2.6), and asks
-/// the switch to say when it has taken the change over.
+/// The transaction that configures a port. It fails as a whole if the row's token has changed since it was read (§5.2.6), and
+/// increments `next_cfg` so that the switch reports when it has applied the change.
 fn change(
     name: &str,
-    port: &Port,
-    wanted: &Setting,
+    port: &PortRow,
+    wanted: &PortConfig,
     token: LogIndex,
     blocks: bool,
     doing: &str,
@@ -357,31 +373,36 @@ fn change(
     ]
 }
 
-impl Setting {
+impl PortConfig {
     fn mode(&self) -> &'static str {
         if self.trunks.is_empty() { ACCESS } else { NATIVE_UNTAGGED }
     }
 }
 
-impl Port {
-    /// The port of this name, and whether the switch has taken over all that the database says.
-    async fn read(wire: &mut Wire, doing: &str, name: &str) -> Result<(Port, bool), ProviderError> {
+impl PortRow {
+    /// Reads the port, and whether the switch has applied all database changes.
+    async fn read(
+        connection: &mut OvsdbConnection,
+        doing: &str,
+        name: &str,
+    ) -> Result<(PortRow, bool), ProviderError> {
         let columns = ["_uuid", "tag", "trunks", "vlan_mode", "protected", "external_ids", "interfaces"];
         let operations = [
             json!({ "op": "select", "table": "Port", "where": [["name", "==", name]], "columns": columns }),
             json!({ "op": "select", "table": "Open_vSwitch", "where": [], "columns": ["next_cfg", "cur_cfg"] }),
         ];
-        let results = wire.transact(doing, &operations).await?;
-        let garbled = |what: &str| ProviderError::Garbled { doing: doing.to_owned(), why: what.to_owned() };
+        let results = connection.transact(doing, &operations).await?;
+        let garbled =
+            |what: &str| ProviderError::Garbled { doing: doing.to_owned(), reason: what.to_owned() };
         let row = match rows(&results, 0).ok_or_else(|| garbled("no rows"))? {
             [row] => row,
             [] => {
-                let why = Refusal::NotConfigured(format!("the switch has no port {name}"));
-                return Err(ProviderError::Refused { doing: doing.to_owned(), why });
+                let reason = Refusal::NotConfigured(format!("the switch has no port {name}"));
+                return Err(ProviderError::Refused { doing: doing.to_owned(), reason });
             }
             [_, _, ..] => return Err(garbled("several ports have this name")),
         };
-        let port = row.as_object().and_then(Port::of).ok_or_else(|| garbled("invalid Port row"))?;
+        let port = row.as_object().and_then(PortRow::of).ok_or_else(|| garbled("invalid Port row"))?;
         let config =
             rows(&results, 1).and_then(<[Value]>::first).ok_or_else(|| garbled("no Open_vSwitch row"))?;
         let count = |column: &str| config.get(column).and_then(Value::as_i64);
@@ -390,10 +411,10 @@ impl Port {
     }
 
     /// Reads a row of the table `Port`.
-    fn of(row: &Map<String, Value>) -> Option<Port> {
+    fn of(row: &Map<String, Value>) -> Option<PortRow> {
         let column = |name: &str| row.get(name);
         let vlan = |value: &Value| value.as_u64().and_then(|vlan| u16::try_from(vlan).ok());
-        Some(Port {
+        Some(PortRow {
             uuid: uuid(column("_uuid")?)?,
             tag: set(column("tag")?)?.first().copied().and_then(vlan),
             trunks: set(column("trunks")?)?.into_iter().map(vlan).collect::<Option<_>>()?,
@@ -404,7 +425,7 @@ impl Port {
         })
     }
 
-    fn is(&self, wanted: &Setting) -> bool {
+    fn is(&self, wanted: &PortConfig) -> bool {
         self.tag == Some(wanted.tag)
             && self.trunks == wanted.trunks
             && self.protected == wanted.protected
@@ -419,7 +440,7 @@ impl Port {
         LogIndex(self.external_ids.get(TOKEN_KEY).and_then(|token| token.parse().ok()).unwrap_or_default())
     }
 
-    fn reading(&self, links: &[Link], is_applied: bool) -> String {
+    fn reading(&self, links: &[PortInterface], is_applied: bool) -> String {
         let mode = match self.mode.as_deref() {
             Some(ACCESS) => String::new(),
             Some(mode) => format!(", {mode}"),
@@ -429,7 +450,7 @@ impl Port {
         let vlans = vlans(tag, &self.trunks);
         let protected = if self.protected { ", isolated" } else { "" };
         let links: String =
-            links.iter().map(|Link { name, state, .. }| format!(", link {name} {state}")).collect();
+            links.iter().map(|PortInterface { name, state, .. }| format!(", link {name} {state}")).collect();
         let pending = if is_applied { "" } else { ", not yet applied by the switch" };
         format!("{vlans}{mode}{protected}{links}, token {}{pending}", self.token())
     }
@@ -473,7 +494,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_row_is_read_or_is_none(value in any_json()) {
-            let read = value.as_object().and_then(Port::of);
+            let read = value.as_object().and_then(PortRow::of);
             prop_assert!(read.is_none_or(|port| value["protected"] == port.protected));
             let (_, _, _) = (set(&value), map(&value), uuid(&value));
             prop_assert!(rows(&[value], 1).is_none());
@@ -484,10 +505,13 @@ mod tests {
     fn a_row_as_the_switch_writes_it() {
         let row = json!({ "_uuid": ["uuid", "p"], "tag": ["set", []], "trunks": ["set", [7, 8]], "vlan_mode": "trunk", "protected": false,
             "external_ids": ["map", [["ha-token", "12"]]], "interfaces": ["set", [["uuid", "a"], ["uuid", "b"]]] });
-        let port = Port::of(row.as_object().unwrap()).unwrap();
+        let port = PortRow::of(row.as_object().unwrap()).unwrap();
         assert_eq!((port.tag, port.token(), port.links.len()), (None, LogIndex(12), 2));
         assert_eq!(
-            port.reading(&[Link { name: "l1".to_owned(), state: "up".to_owned(), number: None }], false),
+            port.reading(
+                &[PortInterface { name: "l1".to_owned(), state: "up".to_owned(), number: None }],
+                false
+            ),
             "no vlan +7 +8, trunk, link l1 up, token i12, not yet applied by the switch"
         );
     }

@@ -1,10 +1,10 @@
 //! The emulated rack as a provider: its storage array, switch and boot service.
 //!
-//! What this is: the client of the rack's HTTP interface, and the words of that interface, which the rack itself uses.
+//! What this is: the client of the rack's HTTP interface, and its message types, which the rack also uses.
 //! Why it exists: the demo, the tests and a newcomer need storage, a switch and a boot service without owning any.
-//! What it never does: it trusts no acknowledgement and follows no redirect, and shows its token to nobody.
+//! What it never does: trust an acknowledgement, follow a redirect, or reveal its token.
 
-use crate::{Initiators, ProviderError, State, Wish};
+use crate::{DesiredState, Initiators, ProviderError, ProviderReading};
 use reqwest::{Method, StatusCode, Url, header};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeSet;
@@ -20,10 +20,10 @@ use zeroize::Zeroizing;
 
 /// Longest time for one request, whatever the deadline: a device that hangs must not hold a connection for ever.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
-/// Largest answer that is read, in bytes. The rack's answers have a few hundred; a storage host's list of initiators 50 for each.
-const ANSWER_MAX: usize = 1024 * 1024;
+/// Maximum response size, in bytes. The rack's responses are a few hundred; a storage host's initiator list is 50 per entry.
+const RESPONSE_MAX: usize = 1024 * 1024;
 
-/// What the array says of a volume.
+/// A volume's state as the array reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeState {
     /// Initiators with a right to the volume; an exclusive array has one at most.
@@ -35,13 +35,13 @@ pub struct VolumeState {
     /// Why somebody who is not listed may still reach the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unprovable: Option<String>,
-    /// Where nodes reach a volume that was made for a member.
+    /// The address at which nodes reach a volume that was created on a member's request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
 }
 
 impl VolumeState {
-    /// A right without a session is as bad as a session without a right (R3).
+    /// All initiators with a right or a session; either one counts as access (R3).
     fn users(&self) -> BTreeSet<&String> {
         self.holders.iter().chain(&self.sessions).collect()
     }
@@ -56,7 +56,7 @@ pub enum VolumeChange {
     Revoke { initiator: String, token: LogIndex },
 }
 
-/// Make a volume unless it is there, and attach it. Only `ha-storage` can.
+/// Create a volume if it does not exist, and attach it. Only `ha-storage` supports this.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewVolume {
@@ -65,7 +65,7 @@ pub struct NewVolume {
     pub token: LogIndex,
 }
 
-/// Put a volume that nobody has back to a snapshot. Only `ha-storage` can.
+/// Restore an unattached volume to a snapshot. Only `ha-storage` supports this.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreChange {
@@ -77,14 +77,14 @@ pub struct RestoreChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreState {
     pub snapshots: BTreeSet<SnapshotName>,
-    /// The snapshot that it was put back to, if nobody has had it since.
+    /// The snapshot that it was restored to, if it has not been attached since.
     pub restored: Option<SnapshotName>,
 }
 
-/// What the array says of a volume's snapshots.
+/// A volume's snapshots as the array reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotState {
-    /// Those of ours; what others made is nobody's business here.
+    /// Our snapshots only.
     pub snapshots: BTreeSet<SnapshotName>,
     /// The newest token seen for the volume.
     pub newest: LogIndex,
@@ -96,17 +96,17 @@ pub struct SnapshotState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SnapshotChange {
-    /// Its name. One that is there already is not made again. One of a failover is made only while nobody may write to the
-    /// volume; one of a backup needs only be of one moment.
+    /// The snapshot's name. An existing snapshot is not created again. A failover snapshot is made only while nobody may write to the
+    /// volume; a backup only needs to be point-in-time.
     pub name: SnapshotName,
-    /// How many snapshots of ours of its kind the volume has at most afterwards, this one included; older ones are deleted.
+    /// Maximum number of our snapshots of this kind to keep, including this one; older ones are deleted.
     pub keep: u32,
     /// Token of the change, compared with the volume's.
     pub token: LogIndex,
 }
 
 impl SnapshotChange {
-    /// Those of `ours` that go once this one is there: the oldest, and never itself.
+    /// The snapshots in `ours` to delete once this one exists: the oldest, never this one.
     pub fn surplus(&self, ours: &BTreeSet<SnapshotName>) -> Vec<SnapshotName> {
         self.name.surplus(self.keep, ours)
     }
@@ -131,22 +131,21 @@ pub enum PortSetting {
     },
 }
 
-/// What the switch says of a port.
+/// A port's state as the switch reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortState {
     pub setting: PortSetting,
     /// The newest token seen for it.
     pub newest: LogIndex,
-    /// Whether there is a link, however it is set; absent: the switch does not say.
+    /// Link state, regardless of the setting; absent if the switch does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub link: Option<Link>,
+    pub link: Option<PortLinkState>,
 }
 
-/// Whether something is plugged into a port and alive. A machine that is off keeps its link as long as it has a supply:
-/// it waits to be woken over the network.
+/// Whether a live device is plugged into a port. A machine that is off keeps its link while it has standby power, for Wake-on-LAN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Link {
+pub enum PortLinkState {
     Up,
     Down,
 }
@@ -161,22 +160,22 @@ pub struct PortChange {
 /// What a node boots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Assignment {
+pub struct RackBootAssignment {
     pub instance: InstanceId,
     pub image: String,
     /// The placement for which it is valid.
     pub epoch: Epoch,
 }
 
-/// What the boot service says of a node.
+/// A node's state as the boot service reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootState {
-    pub assignment: Option<Assignment>,
+    pub assignment: Option<RackBootAssignment>,
     /// The newest token seen for it.
     pub newest: LogIndex,
 }
 
-/// What the boot service says of an image that it serves.
+/// An image that the boot service serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageState {
     pub image: String,
@@ -184,14 +183,14 @@ pub struct ImageState {
 
 /// Why an object could not be read (HTTP 404).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NotThere {
+pub struct NotFoundResponse {
     pub error: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BootChange {
-    pub assignment: Assignment,
+    pub assignment: RackBootAssignment,
     pub token: LogIndex,
 }
 
@@ -222,9 +221,9 @@ impl Rack {
     /// A client for the rack at `url` (`http://host:port`); `token` is its bearer token.
     ///
     /// # Errors
-    /// [`ProviderError::Configuration`] if the address is no plain HTTP address or the token is no text.
+    /// [`ProviderError::Configuration`] if the address is not plain HTTP or the token is not UTF-8.
     pub fn new(url: &str, token: &[u8]) -> Result<Self, ProviderError> {
-        let unusable = |why: String| ProviderError::Configuration(format!("rack at {url}: {why}"));
+        let unusable = |reason: String| ProviderError::Configuration(format!("rack at {url}: {reason}"));
         let base = Url::parse(url).map_err(|error| unusable(error.to_string()))?;
         if base.scheme() != "http" || base.host_str().is_none() || base.cannot_be_a_base() {
             return Err(unusable("the address must be http://host:port".to_owned()));
@@ -233,13 +232,13 @@ impl Rack {
         Rack::over(http, base, token).map_err(unusable)
     }
 
-    /// The same words over another connection: `ha-storage` speaks them, too.
+    /// A client for the same protocol over another connection; `ha-storage` implements it too.
     pub(crate) fn over(http: Client, base: Url, token: &[u8]) -> Result<Self, String> {
         let token = std::str::from_utf8(token).map_err(|_| "its token must be valid UTF-8".to_owned())?;
         Ok(Rack { base, token: Arc::new(Zeroizing::new(token.to_owned())), http })
     }
 
-    /// Where nodes reach a volume that was made for a member.
+    /// The address at which nodes reach a volume that was created on a member's request.
     pub(crate) async fn address(
         &self,
         volume: &VolumeId,
@@ -247,62 +246,69 @@ impl Rack {
     ) -> Result<String, ProviderError> {
         let doing = format!("look up the address of {volume}");
         let state: VolumeState = self.read(&doing, ["volumes", volume.as_str()], deadline).await?;
-        let why = "it is not in the directory of [new_volumes]".to_owned();
-        state.address.ok_or(ProviderError::Refused { doing, why: Refusal::DeviceRefused(why) })
+        let reason = "it is not in the directory of [new_volumes]".to_owned();
+        state.address.ok_or(ProviderError::Refused { doing, reason: Refusal::DeviceRefused(reason) })
     }
 
-    pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        let doing = format!("check progress of \"{wish}\"");
-        let path = place(wish);
-        match wish {
-            Wish::Revoked { holder, .. } => {
+    pub(crate) async fn look(
+        &self,
+        desired: &DesiredState,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        let doing = format!("check progress of \"{desired}\"");
+        let path = object_path(desired);
+        match desired {
+            DesiredState::Revoked { holder, .. } => {
                 let state: VolumeState = self.read(&doing, path, deadline).await?;
-                revoked(&state, holder).map_err(|why| ProviderError::Refused { doing, why })
+                revoked(&state, holder).map_err(|reason| ProviderError::Refused { doing, reason })
             }
-            Wish::Attached { holder, .. } => {
+            DesiredState::Attached { holder, .. } => {
                 let state: VolumeState = self.read(&doing, path, deadline).await?;
-                Ok(State::new(is_attached(&state, holder), read_volume(&state)).with_token(state.newest))
-            }
-            Wish::Snapshot { name, .. } => {
-                let state: SnapshotState = self.read(&doing, path, deadline).await?;
-                Ok(State::new(state.snapshots.contains(name), read_snapshots(&state)))
-            }
-            Wish::Made { volume, holder, .. } => {
-                let found = self.find::<VolumeState>(&doing, ["volumes", volume.as_str()], deadline).await?;
-                Ok(match found.is_ok_and(|state| is_attached(&state, holder) && state.address.is_some()) {
-                    true => State::new(true, volume.to_string()),
-                    false => State::new(false, "not created".to_owned()),
-                })
-            }
-            Wish::Restored { name, .. } => match self.read(&doing, path, deadline).await? {
-                RestoreState { restored, .. } if restored == Some(*name) => {
-                    Ok(State::new(true, format!("as in {name}")))
-                }
-                RestoreState { snapshots, .. } if snapshots.contains(name) => {
-                    Ok(State::new(false, "not restored".to_owned()))
-                }
-                RestoreState { .. } => {
-                    let why = Refusal::DeviceRefused(format!("it has no snapshot {name}"));
-                    Err(ProviderError::Refused { doing, why })
-                }
-            },
-            Wish::PortClosed { .. } => {
-                let state: PortState = self.read(&doing, path, deadline).await?;
-                Ok(State::new(state.setting == PortSetting::Closed, read_port(&state))
+                Ok(ProviderReading::new(is_attached(&state, holder), describe_volume(&state))
                     .with_token(state.newest))
             }
-            Wish::PortOpen { vlan, tagged, mac, .. } => {
+            DesiredState::Snapshot { name, .. } => {
+                let state: SnapshotState = self.read(&doing, path, deadline).await?;
+                Ok(ProviderReading::new(state.snapshots.contains(name), describe_snapshots(&state)))
+            }
+            DesiredState::Created { volume, holder, .. } => {
+                let found = self.find::<VolumeState>(&doing, ["volumes", volume.as_str()], deadline).await?;
+                Ok(match found.is_ok_and(|state| is_attached(&state, holder) && state.address.is_some()) {
+                    true => ProviderReading::new(true, volume.to_string()),
+                    false => ProviderReading::new(false, "not created".to_owned()),
+                })
+            }
+            DesiredState::Restored { name, .. } => match self.read(&doing, path, deadline).await? {
+                RestoreState { restored, .. } if restored == Some(*name) => {
+                    Ok(ProviderReading::new(true, format!("as in {name}")))
+                }
+                RestoreState { snapshots, .. } if snapshots.contains(name) => {
+                    Ok(ProviderReading::new(false, "not restored".to_owned()))
+                }
+                RestoreState { .. } => {
+                    let reason = Refusal::DeviceRefused(format!("it has no snapshot {name}"));
+                    Err(ProviderError::Refused { doing, reason })
+                }
+            },
+            DesiredState::PortClosed { .. } => {
                 let state: PortState = self.read(&doing, path, deadline).await?;
-                let wished = PortSetting::Open { vlan: *vlan, tagged: tagged.clone(), mac: mac.clone() };
-                Ok(State::new(state.setting == wished, read_port(&state)).with_token(state.newest))
+                Ok(ProviderReading::new(state.setting == PortSetting::Closed, describe_port(&state))
+                    .with_token(state.newest))
             }
-            Wish::VifAttached { .. } | Wish::Claimed { .. } | Wish::Cleaned { .. } => {
-                Err(crate::clouds_only(wish))
+            DesiredState::PortOpen { vlan, tagged, mac, .. } => {
+                let state: PortState = self.read(&doing, path, deadline).await?;
+                let expected = PortSetting::Open { vlan: *vlan, tagged: tagged.clone(), mac: mac.clone() };
+                Ok(ProviderReading::new(state.setting == expected, describe_port(&state))
+                    .with_token(state.newest))
             }
-            Wish::Boots { instance, image, epoch, .. } => {
+            DesiredState::VifAttached { .. }
+            | DesiredState::Claimed { .. }
+            | DesiredState::Cleaned { .. } => Err(crate::clouds_only(desired)),
+            DesiredState::Boots { instance, image, epoch, .. } => {
                 let state: BootState = self.read(&doing, path, deadline).await?;
-                let wished = Assignment { instance: instance.clone(), image: image.clone(), epoch: *epoch };
-                Ok(State::new(state.assignment.as_ref() == Some(&wished), read_boot(&state)))
+                let expected =
+                    RackBootAssignment { instance: instance.clone(), image: image.clone(), epoch: *epoch };
+                Ok(ProviderReading::new(state.assignment.as_ref() == Some(&expected), describe_boot(&state)))
             }
         }
     }
@@ -310,20 +316,20 @@ impl Rack {
     pub(crate) async fn check(
         &self,
         check: &Check,
-        described: &Initiators,
+        configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
         let doing = format!("check {check}");
         let read = match check {
-            Check::Free(_) => return Ok(Finding::CannotTell(format!("a rack cannot check {check}"))),
+            Check::Free(_) => return Ok(Finding::Inconclusive(format!("a rack cannot check {check}"))),
             Check::Port(port) => {
                 self.find(&doing, ["ports", &port.port], deadline).await?.map(|port| link_found(&port))
             }
             Check::Volume(volume) => {
                 let state = self.find(&doing, ["volumes", volume.volume.as_str()], deadline).await?;
                 state.map(|state: VolumeState| {
-                    let stranger = described.stranger(state.users());
-                    stranger.or(state.unprovable.map(Finding::Unprovable)).unwrap_or(Finding::Fine)
+                    let unexpected = configured.foreign_initiator(state.users());
+                    unexpected.or(state.unprovable.map(Finding::Unprovable)).unwrap_or(Finding::Fine)
                 })
             }
             Check::Snapshot(volume) => {
@@ -349,28 +355,28 @@ impl Rack {
         Ok(read.unwrap_or_else(|not_there| Finding::Absent(not_there.error)))
     }
 
-    /// The initiators that a storage host knows; `None` from an `ha-storage` too old to tell.
+    /// The initiators that a storage host knows; `None` if its `ha-storage` is too old to list them.
     pub(crate) async fn initiators(
         &self,
         deadline: Instant,
     ) -> Result<Option<BTreeSet<String>>, ProviderError> {
         match self.read("list initiators", ["config", "initiators"], deadline).await {
-            Err(ProviderError::Refused { why: Refusal::NotConfigured(_), .. }) => Ok(None),
+            Err(ProviderError::Refused { reason: Refusal::NotConfigured(_), .. }) => Ok(None),
             known => known.map(Some),
         }
     }
 
     pub(crate) async fn act(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let doing = wish.to_string();
-        let body =
-            encode(wish, token).map_err(|error| ProviderError::Configuration(format!("{doing}: {error}")))?;
-        let request = self.request(Method::PUT, place(wish), body);
+        let doing = desired.to_string();
+        let body = encode(desired, token)
+            .map_err(|error| ProviderError::Configuration(format!("{doing}: {error}")))?;
+        let request = self.request(Method::PUT, object_path(desired), body);
         match send(&self.http, &doing, request, Some(permit), deadline).await? {
             (StatusCode::OK, _) => Ok(()),
             (status, body) => Err(not_ok(&doing, token, status, &body)),
@@ -401,14 +407,14 @@ impl Rack {
         }
     }
 
-    /// The same for an object that may not be there. Only the rack's own words say that it is not: any web server at a wrong
-    /// address answers 404.
+    /// Reads an object that may not exist. A 404 counts as absent only with the rack's own body, because any web server at a wrong
+    /// address returns 404.
     async fn find<T: DeserializeOwned>(
         &self,
         doing: &str,
         path: [&str; 2],
         deadline: Instant,
-    ) -> Result<Result<T, NotThere>, ProviderError> {
+    ) -> Result<Result<T, NotFoundResponse>, ProviderError> {
         match self.get(doing, path, deadline).await? {
             (StatusCode::OK, body) => parse(doing, &body).map(Ok),
             (StatusCode::NOT_FOUND, body) => parse(doing, &body).map(Err),
@@ -426,7 +432,7 @@ impl Rack {
     }
 }
 
-/// The status and body of the answer. A change has a permit.
+/// Sends a request and returns the response's status and body. Changes need a permit.
 pub(crate) async fn send(
     client: &Client,
     doing: &str,
@@ -437,12 +443,14 @@ pub(crate) async fn send(
     let doing = doing.to_owned();
     match client.send(request, permit, deadline.min(Instant::now() + REQUEST_MAX)).await {
         Ok(http::Response { status, body: Some(body), .. }) => Ok((status, body)),
-        Ok(_) => Err(ProviderError::Garbled { doing, why: format!("it is longer than {ANSWER_MAX} bytes") }),
+        Ok(_) => {
+            Err(ProviderError::Garbled { doing, reason: format!("it is longer than {RESPONSE_MAX} bytes") })
+        }
         Err(http::Error::Unreachable(error)) => {
             Err(ProviderError::Unreachable { doing, source: error.into() })
         }
-        Err(http::Error::NotPermitted(why)) => Err(ProviderError::Refused { doing, why }),
-        Err(http::Error::NoAnswer(error)) => {
+        Err(http::Error::NotPermitted(reason)) => Err(ProviderError::Refused { doing, reason }),
+        Err(http::Error::NoResponse(error)) => {
             Err(ProviderError::NoAnswer { doing, source: error.map(Into::into) })
         }
     }
@@ -450,18 +458,18 @@ pub(crate) async fn send(
 
 pub(crate) fn parse<T: DeserializeOwned>(doing: &str, body: &[u8]) -> Result<T, ProviderError> {
     serde_json::from_slice(body)
-        .map_err(|error| ProviderError::Garbled { doing: doing.to_owned(), why: error.to_string() })
+        .map_err(|error| ProviderError::Garbled { doing: doing.to_owned(), reason: error.to_string() })
 }
 
 fn link_found(port: &PortState) -> Finding {
     match port.link {
-        Some(Link::Up) | None => Finding::Fine,
-        Some(Link::Down) => Finding::Faulty("it has no link".to_owned()),
+        Some(PortLinkState::Up) | None => Finding::Fine,
+        Some(PortLinkState::Down) => Finding::Faulty("it has no link".to_owned()),
     }
 }
 
-/// An ordinary HTTP client for tests and tools that talk to the rack; it is not safe for commands (R5). No proxy, no redirect,
-/// and a TLS set-up that trusts nobody, which only spares the process-wide choice of a TLS provider.
+/// An ordinary HTTP client for tests and tools that talk to the rack; it is not safe for commands (R5). It uses no proxy and no
+/// redirects. Its TLS configuration trusts nobody and exists only to avoid choosing a process-wide TLS provider.
 ///
 /// # Errors
 /// If TLS or the client cannot be set up.
@@ -477,65 +485,70 @@ pub fn plain_client(request_max: Duration) -> Result<reqwest::Client, crate::Cau
 
 /// A provider's client, which trusts these authorities and no other.
 pub(crate) fn client(roots: rustls::RootCertStore) -> Result<Client, String> {
-    Client::new(roots, ANSWER_MAX).map_err(|error| format!("cannot set up TLS: {error}"))
+    Client::new(roots, RESPONSE_MAX).map_err(|error| format!("cannot set up TLS: {error}"))
 }
 
-/// Where the object of a wish is found.
-fn place(wish: &Wish) -> [&str; 2] {
-    match wish {
-        Wish::Revoked { volume, .. } | Wish::Attached { volume, .. } => ["volumes", volume.as_str()],
-        Wish::Snapshot { volume, .. } => ["snapshots", volume.as_str()],
-        Wish::PortClosed { port, .. } | Wish::PortOpen { port, .. } | Wish::VifAttached { port, .. } => {
-            ["ports", port]
+/// The URL path of the object that a desired state refers to.
+fn object_path(desired: &DesiredState) -> [&str; 2] {
+    match desired {
+        DesiredState::Revoked { volume, .. } | DesiredState::Attached { volume, .. } => {
+            ["volumes", volume.as_str()]
         }
-        Wish::Made { volume, .. } => ["new-volumes", volume.as_str()],
-        Wish::Restored { volume, .. } => ["restores", volume.as_str()],
-        Wish::Boots { node, .. } => ["boot", node.as_str()],
-        Wish::Claimed { holder, .. } | Wish::Cleaned { holder } => ["nodes", holder],
+        DesiredState::Snapshot { volume, .. } => ["snapshots", volume.as_str()],
+        DesiredState::PortClosed { port, .. }
+        | DesiredState::PortOpen { port, .. }
+        | DesiredState::VifAttached { port, .. } => ["ports", port],
+        DesiredState::Created { volume, .. } => ["new-volumes", volume.as_str()],
+        DesiredState::Restored { volume, .. } => ["restores", volume.as_str()],
+        DesiredState::Boots { node, .. } => ["boot", node.as_str()],
+        DesiredState::Claimed { holder, .. } | DesiredState::Cleaned { holder } => ["nodes", holder],
     }
 }
 
-/// The request that asks for the wish.
-fn encode(wish: &Wish, token: LogIndex) -> Result<Vec<u8>, serde_json::Error> {
-    match wish {
-        Wish::Revoked { holder, .. } => {
+/// Encodes the request body for a desired state.
+fn encode(desired: &DesiredState, token: LogIndex) -> Result<Vec<u8>, serde_json::Error> {
+    match desired {
+        DesiredState::Revoked { holder, .. } => {
             serde_json::to_vec(&VolumeChange::Revoke { initiator: holder.clone(), token })
         }
-        Wish::Attached { holder, .. } => {
+        DesiredState::Attached { holder, .. } => {
             serde_json::to_vec(&VolumeChange::Attach { initiator: holder.clone(), token })
         }
-        Wish::Snapshot { name, keep, .. } => {
+        DesiredState::Snapshot { name, keep, .. } => {
             serde_json::to_vec(&SnapshotChange { name: *name, keep: *keep, token })
         }
-        Wish::Made { size, holder, .. } => {
+        DesiredState::Created { size, holder, .. } => {
             serde_json::to_vec(&NewVolume { size: *size, initiator: holder.clone(), token })
         }
-        Wish::Restored { name, .. } => serde_json::to_vec(&RestoreChange { name: *name, token }),
-        Wish::PortClosed { .. } => serde_json::to_vec(&PortChange { setting: PortSetting::Closed, token }),
-        Wish::PortOpen { vlan, tagged, mac, .. } => {
+        DesiredState::Restored { name, .. } => serde_json::to_vec(&RestoreChange { name: *name, token }),
+        DesiredState::PortClosed { .. } => {
+            serde_json::to_vec(&PortChange { setting: PortSetting::Closed, token })
+        }
+        DesiredState::PortOpen { vlan, tagged, mac, .. } => {
             let setting = PortSetting::Open { vlan: *vlan, tagged: tagged.clone(), mac: mac.clone() };
             serde_json::to_vec(&PortChange { setting, token })
         }
-        Wish::VifAttached { .. } | Wish::Claimed { .. } | Wish::Cleaned { .. } => {
-            Err(serde::ser::Error::custom(crate::clouds_only(wish)))
+        DesiredState::VifAttached { .. } | DesiredState::Claimed { .. } | DesiredState::Cleaned { .. } => {
+            Err(serde::ser::Error::custom(crate::clouds_only(desired)))
         }
-        Wish::Boots { instance, image, epoch, .. } => {
-            let assignment = Assignment { instance: instance.clone(), image: image.clone(), epoch: *epoch };
+        DesiredState::Boots { instance, image, epoch, .. } => {
+            let assignment =
+                RackBootAssignment { instance: instance.clone(), image: image.clone(), epoch: *epoch };
             serde_json::to_vec(&BootChange { assignment, token })
         }
     }
 }
 
-/// An answer other than 200 in short, for people.
-pub(crate) fn said(status: StatusCode, body: &[u8]) -> String {
+/// A short human-readable summary of a non-200 response.
+pub(crate) fn summarize_response(status: StatusCode, body: &[u8]) -> String {
     format!("{status}: {}", String::from_utf8_lossy(body).chars().take(200).collect::<String>())
 }
 
-/// What an answer other than 200 means. The rack gives 4xx only if it changed nothing; a 5xx says nothing.
+/// Converts a non-200 response to an error. The rack returns 4xx only if it changed nothing; a 5xx is inconclusive.
 fn not_ok(doing: &str, token: LogIndex, status: StatusCode, body: &[u8]) -> ProviderError {
     let doing = doing.to_owned();
-    let text = || said(status, body);
-    let why = match status {
+    let text = || summarize_response(status, body);
+    let reason = match status {
         StatusCode::CONFLICT => match serde_json::from_slice::<Conflict>(body) {
             Ok(Conflict::TokenTooOld { newest }) => Refusal::TokenTooOld { ours: token, newest },
             Ok(Conflict::HeldByOther { holder }) => Refusal::HeldByOther(holder),
@@ -546,19 +559,19 @@ fn not_ok(doing: &str, token: LogIndex, status: StatusCode, body: &[u8]) -> Prov
         }
         StatusCode::NOT_FOUND => Refusal::NotConfigured(text()),
         status if status.is_client_error() => Refusal::DeviceRefused(text()),
-        _ => return ProviderError::Garbled { doing, why: text() },
+        _ => return ProviderError::Garbled { doing, reason: text() },
     };
-    ProviderError::Refused { doing, why }
+    ProviderError::Refused { doing, reason }
 }
 
-/// Revoked means that nobody has the volume: any other name may be the old node's real one. It may also be a healthy
-/// machine's, so nothing is taken from it.
-fn revoked(state: &VolumeState, initiator: &String) -> Result<State, Refusal> {
-    let (users, reading) = (state.users(), read_volume(state));
+/// Revoked means that no initiator has the volume, since any other name may be the old node's real one. It may also belong to a healthy
+/// machine, so its access is not revoked.
+fn revoked(state: &VolumeState, initiator: &String) -> Result<ProviderReading, Refusal> {
+    let (users, reading) = (state.users(), describe_volume(state));
     let read = match (users.first(), &state.unprovable) {
-        (None, None) => State::new(true, reading),
-        (None, Some(why)) => State::unprovable(reading, why),
-        (Some(_), _) if users.contains(initiator) => State::new(false, reading),
+        (None, None) => ProviderReading::new(true, reading),
+        (None, Some(reason)) => ProviderReading::unprovable(reading, reason),
+        (Some(_), _) if users.contains(initiator) => ProviderReading::new(false, reading),
         (Some(other), _) => {
             return Err(Refusal::HeldByOther(format!(
                 "{}, not by {initiator}; if that is the old node, revoke it at the storage",
@@ -573,13 +586,13 @@ fn is_attached(state: &VolumeState, initiator: &str) -> bool {
     state.holders == [initiator] && state.sessions.iter().all(|session| session == initiator)
 }
 
-fn read_volume(state: &VolumeState) -> String {
+fn describe_volume(state: &VolumeState) -> String {
     let names = |names: &[String]| if names.is_empty() { "nobody".to_owned() } else { names.join(" ") };
     let (holders, sessions) = (names(&state.holders), names(&state.sessions));
     format!("held by {holders}, sessions of {sessions}, token {}", state.newest)
 }
 
-fn read_snapshots(state: &SnapshotState) -> String {
+fn describe_snapshots(state: &SnapshotState) -> String {
     let names: String = state.snapshots.iter().map(|name| format!(" {name}")).collect();
     match names.is_empty() {
         true => format!("no snapshots, token {}", state.newest),
@@ -587,7 +600,7 @@ fn read_snapshots(state: &SnapshotState) -> String {
     }
 }
 
-fn read_port(state: &PortState) -> String {
+fn describe_port(state: &PortState) -> String {
     match &state.setting {
         PortSetting::Closed => format!("closed, token {}", state.newest),
         PortSetting::Open { vlan, tagged, mac } => {
@@ -597,7 +610,7 @@ fn read_port(state: &PortState) -> String {
     }
 }
 
-fn read_boot(state: &BootState) -> String {
+fn describe_boot(state: &BootState) -> String {
     match &state.assignment {
         None => format!("boots nothing, token {}", state.newest),
         Some(a) => format!("boots {} {} from {}, token {}", a.instance, a.epoch, a.image, state.newest),

@@ -1,9 +1,9 @@
 //! Volumes that every node can reach. Members do not talk to this storage: each spare's holder checks its own path to it.
 
-use crate::{ProviderError, Wish};
+use crate::{DesiredState, ProviderError};
 use vocabulary::{Check, Finding};
 
-/// A failover has no step for such a volume, so nothing is unprovable here; the coverage says that it needs power seen off.
+/// A failover has no step for such a volume, so nothing is unprovable here. Coverage reports that it needs a confirmed power-off.
 pub(crate) fn check(check: &Check) -> Finding {
     match check {
         Check::Volume(_) => Finding::Fine,
@@ -13,6 +13,6 @@ pub(crate) fn check(check: &Check) -> Finding {
     }
 }
 
-pub(crate) fn unable(wish: &Wish) -> ProviderError {
-    ProviderError::Configuration(format!("a shared provider cannot {wish}"))
+pub(crate) fn unsupported(desired: &DesiredState) -> ProviderError {
+    ProviderError::Configuration(format!("a shared provider cannot {desired}"))
 }

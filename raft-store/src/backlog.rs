@@ -1,16 +1,16 @@
-//! Bounds the events that wait for a member's loop: one that is far behind skips to the present state.
+//! Bounds the event queue of a member's main loop: a loop that is far behind skips to the current state.
 
 use crate::store::{Store, StoreEvent};
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 impl Store {
-    /// If more than `max` events wait, takes them all and returns the few that say the same. Else returns none.
+    /// If more than `max` events are queued, drains them and returns a short equivalent list. Otherwise returns an empty list.
     pub fn skip_backlog(&self, events: &mut UnboundedReceiver<StoreEvent>, max: usize) -> Vec<StoreEvent> {
         if events.len() <= max {
             return vec![];
         }
-        // Entries are announced under the state's lock, so this state has exactly those that are taken.
+        // Events are sent under the state lock, so this state reflects exactly the drained entries.
         self.read(|state| {
             let is_in_state =
                 |it: &StoreEvent| matches!(it, StoreEvent::Applied { .. } | StoreEvent::Installed(_));

@@ -1,10 +1,10 @@
-//! Whether this member stands for election, and what it knows of the others' ability to lead.
+//! Decides whether this member stands for election, and tracks which other members could lead.
 //!
-//! The supervisor says whether the member could do a leader's job ([`Store::set_capable`]). One that could not still votes, but
-//! stands only as a last resort: when a majority has had no leader for a while. Safety never depends on any of this.
+//! The supervisor reports whether the member could do a leader's job ([`Store::set_capable`]). An incapable member still votes, but
+//! stands only as a last resort, when a majority has had no leader for a while. Safety never depends on this.
 
 use crate::clock::boottime;
-use crate::standing::Standing;
+use crate::standing::RollbackDetector;
 use crate::store::Store;
 use crate::types::Types;
 use openraft::Raft;
@@ -13,44 +13,44 @@ use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Several elections long. Lower: a member that cannot lead competes with those that can. Higher: longer without any leader when
-/// only such a member can win.
+/// Spans several elections. If lower, an incapable member competes with capable ones. If higher, the cluster is leaderless for longer
+/// when only an incapable member can win.
 const LAST_RESORT_AFTER: Duration = Duration::from_secs(3);
-/// A member that cannot lead greets every second.
-const CARD_AGE_MAX: Duration = Duration::from_secs(2);
-/// Lower: a large entry on a slow link costs the leader its place. Higher: a failover waits longer.
+/// An incapable member exchanges its status every second.
+const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
+/// If lower, a large entry on a slow link costs the leader its leadership. If higher, a failover waits longer.
 const COMMIT_MAX: Duration = Duration::from_secs(3);
 
-/// Lets openraft's timer start elections, or not.
-pub(crate) fn update(raft: &Raft<Types>, standing: &Standing) {
-    let is_wanted = standing.known().is_capable || is_last_resort(standing);
-    let stands = Instant::now() >= standing.stands_from && standing.may_lead().is_ok() && is_wanted;
+/// Enables or disables openraft's election timer.
+pub(crate) fn update(raft: &Raft<Types>, detector: &RollbackDetector) {
+    let is_wanted = detector.lock().is_capable || is_last_resort(detector);
+    let stands = Instant::now() >= detector.stands_from && detector.may_lead().is_ok() && is_wanted;
     raft.runtime_config().elect(stands);
 }
 
-fn is_last_resort(standing: &Standing) -> bool {
-    let voters = standing.voters();
+fn is_last_resort(detector: &RollbackDetector) -> bool {
+    let voters = detector.voters();
     let has_no_leader = |silence_ms: u64| Duration::from_millis(silence_ms) >= LAST_RESORT_AFTER;
-    // Earlier releases do not say.
-    let others = voters.iter().filter_map(|id| standing.card_of(*id, CARD_AGE_MAX));
-    let others = others.filter(|card| card.leader_silence_ms.is_none_or(has_no_leader)).count();
-    voters.len() == 1 || has_no_leader(standing.leader_silence_ms()) && (others + 1) * 2 > voters.len()
+    // Earlier releases do not report `leader_silence_ms`.
+    let others = voters.iter().filter_map(|id| detector.status_of(*id, STATUS_AGE_MAX));
+    let others = others.filter(|status| status.leader_silence_ms.is_none_or(has_no_leader)).count();
+    voters.len() == 1 || has_no_leader(detector.leader_silence_ms()) && (others + 1) * 2 > voters.len()
 }
 
 impl Store {
-    /// Says whether this member could do a leader's job. At first it could.
+    /// Sets whether this member could do a leader's job. Initially true.
     pub fn set_capable(&self, is_capable: bool) {
-        self.standing().known().is_capable = is_capable;
-        update(&self.inner.raft, self.standing());
-        self.standing().greet.notify_one();
+        self.detector().lock().is_capable = is_capable;
+        update(&self.inner.raft, self.detector());
+        self.detector().handshake_now.notify_one();
     }
 
-    /// The other voters that this member can connect to, and that say they could lead.
+    /// The other voters that this member can connect to and that report being able to lead.
     pub fn capable_voters(&self) -> Vec<MemberId> {
-        self.voters().into_iter().filter(|id| self.standing().is_capable(id.0)).collect()
+        self.voters().into_iter().filter(|id| self.detector().is_capable(id.0)).collect()
     }
 
-    /// True for a leader whose heartbeats a majority acknowledges, but not its entries: a path that drops large packets does that.
+    /// Whether this member leads and a majority acknowledges its heartbeats but not its entries, as on a path that drops large packets.
     /// Call it several times a second.
     pub fn cannot_commit(&self) -> bool {
         let (progress, voters) = (self.progress(), self.voters());
@@ -63,17 +63,17 @@ impl Store {
         let mut waiting = self.inner.uncommitted.lock().unwrap_or_else(PoisonError::into_inner);
         *waiting = waiting.filter(|(index, _)| waits && *index == committed);
         let since = waits.then(|| waiting.get_or_insert((committed, Instant::now())).1);
-        // Followers whose disks are slow answer no heartbeats either.
+        // Followers with slow disks do not acknowledge heartbeats either.
         let recently = |id: &&MemberId| {
             self.inner
                 .gate
                 .acknowledged(id.0)
                 .is_some_and(|at| boottime() < at + self.inner.timing.election_max)
         };
-        let is_heard = (voters.iter().filter(recently).count() + 1) * 2 > voters.len();
-        if !is_heard {
+        let has_quorum = (voters.iter().filter(recently).count() + 1) * 2 > voters.len();
+        if !has_quorum {
             *waiting = None;
         }
-        is_heard && since.is_some_and(|since| since.elapsed() >= COMMIT_MAX)
+        has_quorum && since.is_some_and(|since| since.elapsed() >= COMMIT_MAX)
     }
 }

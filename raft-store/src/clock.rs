@@ -1,16 +1,16 @@
-//! The one clock of this crate that is compared with other readings of itself.
+//! The clock for leases.
 //!
-//! Why it exists: a lease must run while the machine is suspended, so it is measured with CLOCK_BOOTTIME
-//! (clock_gettime(2)); `std::time::Instant` uses CLOCK_MONOTONIC, which stands still then.
-//! What it never does: tell the time of day.
+//! Why it exists: a lease must keep running while the machine is suspended, so it is measured with CLOCK_BOOTTIME (clock_gettime(2)).
+//! `std::time::Instant` uses CLOCK_MONOTONIC, which stops during suspend.
+//! What it never does: return the time of day.
 
 use nix::time::{ClockId, clock_gettime};
 use policies::Mono;
 
 /// Milliseconds since boot, suspended time included.
 ///
-/// Falls back to the end of time if the kernel does not know the clock (Linux before 2.6.39): a lease is then always
-/// over, and nothing is done under it.
+/// Returns the maximum value if the kernel lacks this clock (Linux before 2.6.39). Every lease has then expired, so nothing is done
+/// under one.
 pub(crate) fn boottime() -> Mono {
     let Ok(time) = clock_gettime(ClockId::CLOCK_BOOTTIME) else { return Mono(u64::MAX) };
     let part = |value: i64| u64::try_from(value).unwrap_or(0);

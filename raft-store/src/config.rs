@@ -1,4 +1,4 @@
-//! What a member must know before it can open its memory.
+//! The configuration of a member's store.
 //!
 //! Why it exists: every number that election, lease and time limits depend on is in one place, with the relations
 //! between them checked once, before anything is opened.
@@ -9,30 +9,30 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// How to open the memory of one member. Not `Debug`: it holds private keys.
+/// The configuration for opening a member's store. Not `Debug`, because it holds private keys.
 #[derive(Clone)]
 pub struct Config {
-    /// Directory of this member alone. Made if it is absent.
+    /// This member's private directory. Created if missing.
     pub dir: PathBuf,
     /// Our id. Written into the store at its first opening; later openings must give the same.
     pub me: MemberId,
-    /// Id of the cluster, 1 to 128 bytes. Said in every hello; a peer that says another is refused.
+    /// Id of the cluster, 1 to 128 bytes. Sent in every hello; a peer with a different id is refused.
     pub cluster: String,
     /// Where to accept the traffic of other members. Port 0 takes a free one; see `Store::local_address`.
     pub listen: SocketAddr,
     /// Keys and certificates for the traffic between members.
-    pub tls: Tls,
+    pub tls: MemberTls,
     pub timing: Timing,
     /// When to make snapshots and how much log to keep behind them.
-    pub snapshots: Snapshots,
+    pub snapshots: SnapshotConfig,
     /// Days of history that are older than this are dropped. Losing history never affects the cluster.
     pub history_keep: Millis,
 }
 
-/// Mutual TLS. Both sides must demand a certificate of the cluster's authority; each certificate carries the DNS
-/// name `member-<number>` of its owner as subject alternative name, and [`Config::me`] must match our own.
+/// Mutual TLS. Both sides must require a certificate from the cluster's CA. Each certificate carries its owner's DNS name
+/// `member-<number>` as subject alternative name, and ours must match [`Config::me`].
 #[derive(Clone)]
-pub struct Tls {
+pub struct MemberTls {
     /// For accepted connections; must require a client certificate.
     pub server: Arc<rustls::ServerConfig>,
     /// For our own connections; must present our certificate.
@@ -46,18 +46,18 @@ pub struct Tls {
 /// (1.5 heartbeats). One whose process has ended is replaced after `election_min` (`succession.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats, and the time limit of one append or heartbeat call. openraft looks at its clock every
-    /// 1.5 heartbeats. Lower costs CPU and lets a slow disk look like a dead leader; higher delays elections.
+    /// The heartbeat interval, and the timeout of one append or heartbeat call. openraft ticks every 1.5 heartbeats. A lower value
+    /// costs CPU and makes a slow disk look like a dead leader; a higher one delays elections.
     pub heartbeat: Millis,
     /// The shortest time after which a follower may campaign, and the length of a leader's lease (R5).
     pub election_min: Millis,
-    /// The longest such time; also how long a follower that heard the leader refuses to vote for anybody else
-    /// (openraft 0.9.25 `engine_config.rs:56`, `engine_impl.rs:305`).
+    /// The longest such time. Also how long after contact with the leader a follower refuses to vote for anyone else (openraft 0.9.25
+    /// `engine_config.rs:56`, `engine_impl.rs:305`).
     pub election_max: Millis,
     /// After this long a proposal or barrier returns "outcome unknown".
     pub propose_limit: Millis,
-    /// After a restart the member is part of no quorum for this long, so that nodes can hand its marks back first.
-    pub hearing: Millis,
+    /// After a restart the member joins no quorum for this long, so that nodes can first echo its watermarks.
+    pub startup_grace: Millis,
 }
 
 impl Default for Timing {
@@ -67,14 +67,14 @@ impl Default for Timing {
             election_min: Millis(250),
             election_max: Millis(450),
             propose_limit: Millis(3000),
-            hearing: Millis(0),
+            startup_grace: Millis(0),
         }
     }
 }
 
 /// Compaction of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Snapshots {
+pub struct SnapshotConfig {
     /// A snapshot is made when this many entries were committed since the last. Lower costs writes of the whole
     /// state; higher makes opening slower, since these entries are applied again.
     pub after_entries: u64,
@@ -83,21 +83,21 @@ pub struct Snapshots {
     pub keep_entries: u64,
 }
 
-impl Default for Snapshots {
+impl Default for SnapshotConfig {
     fn default() -> Self {
-        Snapshots { after_entries: 5000, keep_entries: 1000 }
+        SnapshotConfig { after_entries: 5000, keep_entries: 1000 }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadConfig {
-    #[error("{what} is {found}, but must be {bound}: {why}")]
+    #[error("{what} is {found}, but must be {bound}: {reason}")]
     Timing {
         what: &'static str,
         found: Millis,
         bound: String,
         /// What breaks otherwise.
-        why: &'static str,
+        reason: &'static str,
     },
     #[error("the cluster id must have 1 to {CLUSTER_BYTES_MAX} bytes, but has {found}")]
     Cluster {
@@ -110,7 +110,7 @@ pub enum BadConfig {
 pub(crate) const CLUSTER_BYTES_MAX: usize = 128;
 
 impl Config {
-    /// Checks what can be checked without touching anything.
+    /// Validates the configuration without any I/O.
     ///
     /// # Errors
     /// The first relation that does not hold.
@@ -118,16 +118,16 @@ impl Config {
         self.settings().validate()
     }
 
-    /// The part that is not about this machine.
-    pub(crate) fn settings(&self) -> Settings {
+    /// Returns the machine-independent settings.
+    pub(crate) fn settings(&self) -> StoreSettings {
         let (me, cluster) = (self.me, self.cluster.clone());
-        Settings { me, cluster, timing: self.timing, snapshots: self.snapshots, supports: Level::NEWEST }
+        StoreSettings { me, cluster, timing: self.timing, snapshots: self.snapshots, supports: Level::NEWEST }
     }
 }
 
-/// What a member must know whatever it stands on.
+/// The part of the configuration that applies in every environment.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct StoreSettings {
     /// See [`Config::me`].
     pub me: MemberId,
     /// See [`Config::cluster`].
@@ -135,12 +135,12 @@ pub struct Settings {
     /// See [`Config::timing`].
     pub timing: Timing,
     /// See [`Config::snapshots`].
-    pub snapshots: Snapshots,
+    pub snapshots: SnapshotConfig,
     /// The highest cluster level that it announces.
     pub supports: Level,
 }
 
-impl Settings {
+impl StoreSettings {
     pub(crate) fn validate(&self) -> Result<(), BadConfig> {
         if !(1..=CLUSTER_BYTES_MAX).contains(&self.cluster.len()) {
             return Err(BadConfig::Cluster { found: self.cluster.len() });
@@ -155,11 +155,11 @@ impl Timing {
     /// # Errors
     /// The first relation that does not hold.
     pub fn validate(&self) -> Result<(), BadConfig> {
-        let at_least = |what, found: Millis, least: Millis, why| {
+        let at_least = |what, found: Millis, least: Millis, reason| {
             if found >= least {
                 return Ok(());
             }
-            Err(BadConfig::Timing { what, found, bound: format!("at least {least}"), why })
+            Err(BadConfig::Timing { what, found, bound: format!("at least {least}"), reason })
         };
         at_least(
             "heartbeat",

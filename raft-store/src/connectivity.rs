@@ -1,46 +1,46 @@
 //! Finds members that are reachable in one direction only. No I/O.
 //!
-//! A member notices when its own connections to a peer fail while that peer's go on arriving, and says so on its card. From all
-//! cards follows whose fault it is.
+//! A member notices when its connections to a peer fail while that peer's connections keep arriving, and reports this in its status.
+//! All statuses together show which member is at fault.
 
-use crate::standing::Concern;
+use crate::standing::MemberIssue;
 use policies::MemberId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Lower: a member that restarts or is overloaded is reported. Higher: operators learn the cause later.
+/// If lower, a restarting or overloaded member is reported. If higher, operators learn the cause later.
 const ONE_WAY_AFTER: Duration = Duration::from_secs(5);
-/// Every member greets every 10 s.
+/// Every member sends a handshake every 10 s.
 const CALLED_WITHIN: Duration = Duration::from_secs(15);
-/// A card has to fit a hello.
-const WHY_CHARS_MAX: usize = 80;
+/// A status must fit in a hello frame.
+const REASON_CHARS_MAX: usize = 80;
 
-/// Our attempts to connect to one peer, while they fail.
+/// Tracks failing connection attempts to one peer.
 #[derive(Debug, Default)]
-pub(crate) struct Dialing(Option<Failing>);
+pub(crate) struct DialState(Option<DialFailure>);
 
 #[derive(Debug)]
-struct Failing {
-    why: String,
+struct DialFailure {
+    reason: String,
     last_try: Instant,
-    /// The first and the last time that it connected to us meanwhile.
+    /// The first and last time that the peer connected to us during the failure.
     called: Option<(Instant, Instant)>,
 }
 
-impl Dialing {
-    pub(crate) fn tried(&mut self, error: Option<String>, now: Instant) {
+impl DialState {
+    pub(crate) fn record_attempt(&mut self, error: Option<String>, now: Instant) {
         let called = self.0.take().and_then(|it| it.called).filter(|(_, last)| now - *last < CALLED_WITHIN);
-        self.0 = error.map(|why| Failing {
-            why: why.chars().take(WHY_CHARS_MAX).collect(),
+        self.0 = error.map(|reason| DialFailure {
+            reason: reason.chars().take(REASON_CHARS_MAX).collect(),
             last_try: now,
             called,
         });
     }
 
-    /// The peer has connected to us, or sent something.
-    pub(crate) fn called(&mut self, now: Instant) {
-        if let Some(Failing { called, .. }) = &mut self.0 {
+    /// Records that the peer connected or sent something.
+    pub(crate) fn record_inbound(&mut self, now: Instant) {
+        if let Some(DialFailure { called, .. }) = &mut self.0 {
             *called = Some((called.map_or(now, |(first, _)| first), now));
         }
     }
@@ -49,35 +49,37 @@ impl Dialing {
         self.0.is_some()
     }
 
-    /// Why we cannot connect, if the peer has gone on calling for some time meanwhile.
+    /// Returns the connection error if the peer has kept connecting to us for some time during the failure.
     pub(crate) fn one_way(&self, now: Instant) -> Option<&str> {
-        let Failing { why, last_try, called } = self.0.as_ref()?;
+        let DialFailure { reason: why, last_try, called } = self.0.as_ref()?;
         let (first, last) = (*called)?;
         (last.min(*last_try) >= first + ONE_WAY_AFTER && now - last < CALLED_WITHIN).then_some(why)
     }
 }
 
-/// `one_way`: for each member, the peers that it cannot connect to, and why. One that can connect to none of several is at fault
-/// itself.
-pub(crate) fn concerns(
+/// `one_way` maps each member to the peers that it cannot connect to, with the error. A member that can connect to none of several
+/// peers is itself at fault.
+pub(crate) fn issues(
     one_way: &BTreeMap<u64, BTreeMap<u64, String>>,
     members: usize,
-) -> Vec<(u64, Concern)> {
+) -> Vec<(u64, MemberIssue)> {
     let (mut found, mut callers) = (vec![], BTreeMap::<u64, (Vec<MemberId>, &String)>::new());
     for (from, peers) in one_way {
         match peers.values().next() {
-            Some(why) if peers.len() > 1 && peers.len() + 1 >= members => {
-                found.push((*from, Concern::NoOutgoing { why: why.clone() }));
+            Some(reason) if peers.len() > 1 && peers.len() + 1 >= members => {
+                found.push((*from, MemberIssue::NoOutgoing { reason: reason.clone() }));
             }
             Some(_) | None => {
-                for (to, why) in peers {
-                    callers.entry(*to).or_insert((vec![], why)).0.push(MemberId(*from));
+                for (to, reason) in peers {
+                    callers.entry(*to).or_insert((vec![], reason)).0.push(MemberId(*from));
                 }
             }
         }
     }
     found.extend(
-        callers.into_iter().map(|(to, (from, why))| (to, Concern::NoIncoming { from, why: why.clone() })),
+        callers
+            .into_iter()
+            .map(|(to, (from, reason))| (to, MemberIssue::NoIncoming { from, reason: reason.clone() })),
     );
     found
 }
@@ -88,13 +90,13 @@ mod tests {
 
     #[test]
     fn a_peer_that_was_down_and_calls_again_is_not_one_way() {
-        let (start, mut dialing) = (Instant::now(), Dialing::default());
+        let (start, mut dialing) = (Instant::now(), DialState::default());
         let mut second = |second: u64, calls: bool, fails: bool| {
             let now = start + Duration::from_secs(second);
             if calls {
-                dialing.called(now);
+                dialing.record_inbound(now);
             }
-            dialing.tried(fails.then(|| "refused".to_owned()), now);
+            dialing.record_attempt(fails.then(|| "refused".to_owned()), now);
             dialing.one_way(now).is_some()
         };
         assert!(!(0..30).any(|at| second(at, false, true)), "it is down");
@@ -110,10 +112,10 @@ mod tests {
             for (from, to) in pairs {
                 one_way.entry(*from).or_default().insert(*to, String::new());
             }
-            concerns(&one_way, 3)
+            issues(&one_way, 3)
         };
-        let (from, why) = (vec![MemberId(1), MemberId(2)], String::new());
-        assert_eq!(of(&[(1, 3), (2, 3)]), [(3, Concern::NoIncoming { from, why: why.clone() })]);
-        assert_eq!(of(&[(3, 1), (3, 2)]), [(3, Concern::NoOutgoing { why })]);
+        let (from, reason) = (vec![MemberId(1), MemberId(2)], String::new());
+        assert_eq!(of(&[(1, 3), (2, 3)]), [(3, MemberIssue::NoIncoming { from, reason: reason.clone() })]);
+        assert_eq!(of(&[(3, 1), (3, 2)]), [(3, MemberIssue::NoOutgoing { reason })]);
     }
 }

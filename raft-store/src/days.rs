@@ -1,9 +1,8 @@
-//! What may be lost, in one sled database a day, so that what is old is dropped whole.
+//! Storage for expendable data: one sled database per day, so that old data can be deleted a day at a time.
 //!
-//! Why it exists: the history and the flight record are kept alike: neither may grow without end, and sled gives purged
-//! space back only with its directory (ADR 0002).
-//! What it never does: stop the member. A day that does not open is moved aside and begun anew; a day that is too old is
-//! dropped whole.
+//! Why it exists: neither the history nor the flight record may grow without bound, and sled frees purged space only when its directory
+//! is deleted (ADR 0002).
+//! What it never does: stop the member. A day that fails to open is moved aside and recreated; an expired day is deleted.
 
 use jiff::Timestamp;
 use jiff::civil::Date;
@@ -14,16 +13,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Days that are open at a time: today, yesterday around midnight, and two for a query. Each costs a cache and a
-/// thread.
+/// Maximum number of open days: today, yesterday around midnight, and two for a query. Each costs a cache and a thread.
 const OPEN_MAX: usize = 4;
-/// Cache of one day, in bytes. sled's default of 1 GiB is for a database that is somebody's only one.
+/// Cache size per day, in bytes. sled's default of 1 GiB assumes a single database per process.
 const CACHE_BYTES: u64 = 8 << 20;
-/// sled writes to the kernel this often; what is not written is lost with the process.
+/// How often sled writes to the kernel. Unwritten data is lost if the process dies.
 const FLUSH_EVERY_MS: u64 = 500;
 
 #[derive(Debug, thiserror::Error)]
-pub enum DaysError {
+pub enum DailyDbError {
     #[error("cannot {doing} {}", path.display())]
     Files {
         doing: &'static str,
@@ -47,8 +45,8 @@ pub enum DaysError {
 
 /// The databases, by day.
 #[derive(Debug)]
-pub(crate) struct Days {
-    /// What is kept.
+pub(crate) struct DailyDb {
+    /// The name of the stored data, for log messages.
     what: &'static str,
     dir: PathBuf,
     keep: Millis,
@@ -56,35 +54,35 @@ pub(crate) struct Days {
     closed: bool,
 }
 
-/// The day of a stamp, in UTC. A stamp beyond jiff's years belongs to the first or last day there is.
+/// The UTC day of a timestamp. A timestamp outside jiff's range maps to the first or last day.
 pub(crate) fn day_of(at: Wall) -> Date {
     let millis = i64::try_from(at.0).unwrap_or(i64::MAX);
     Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).date()
 }
 
-impl Days {
-    /// No day is open yet. `what` it is that is kept, for the log.
+impl DailyDb {
+    /// Opens nothing yet. `what` names the stored data in log messages.
     pub(crate) fn new(what: &'static str, dir: PathBuf, keep: Millis) -> Self {
-        Days { what, dir, keep, open: BTreeMap::new(), closed: false }
+        DailyDb { what, dir, keep, open: BTreeMap::new(), closed: false }
     }
 
-    /// Closes all days, for good: the next process may open them.
+    /// Closes all days permanently, so that the next process can open them.
     pub(crate) fn close(&mut self) {
         self.closed = true;
         self.open.clear();
     }
 
-    /// Writes into a day; when it is the first time, old days are dropped.
+    /// Inserts into a day. The first write to a day also deletes expired days.
     pub(crate) fn insert(
         &mut self,
         day: Date,
         key: impl AsRef<[u8]>,
         value: Vec<u8>,
-    ) -> Result<(), DaysError> {
+    ) -> Result<(), DailyDbError> {
         let begins = !self.open.contains_key(&day);
         let written = self.day(day)?.insert(key, value);
         let path = self.path(day);
-        written.map_err(|source| DaysError::Engine { doing: "write to", path, source })?;
+        written.map_err(|source| DailyDbError::Engine { doing: "write to", path, source })?;
         if begins {
             self.drop_old()?;
         }
@@ -96,9 +94,9 @@ impl Days {
     }
 
     /// The database of a day, opened if necessary; the least recent day is closed if there are too many.
-    pub(crate) fn day(&mut self, day: Date) -> Result<sled::Db, DaysError> {
+    pub(crate) fn day(&mut self, day: Date) -> Result<sled::Db, DailyDbError> {
         if self.closed {
-            return Err(DaysError::Closed);
+            return Err(DailyDbError::Closed);
         }
         if let Some(db) = self.open.get(&day) {
             return Ok(db.clone());
@@ -109,7 +107,7 @@ impl Days {
         Ok(db)
     }
 
-    fn open_day(&self, day: Date) -> Result<sled::Db, DaysError> {
+    fn open_day(&self, day: Date) -> Result<sled::Db, DailyDbError> {
         let path = self.path(day);
         match open_sled(&path) {
             Ok(db) => Ok(db),
@@ -117,16 +115,16 @@ impl Days {
                 let aside = free_name(&path);
                 tracing::warn!(what = self.what, day = %day, why = error, aside = %aside.display(),
                     "cannot open one day's database; moving it aside and starting an empty one");
-                let files = |source| DaysError::Files { doing: "move aside", path: path.clone(), source };
+                let files = |source| DailyDbError::Files { doing: "move aside", path: path.clone(), source };
                 std::fs::rename(&path, &aside).map_err(files)?;
-                open_sled(&path).map_err(|why| files(io::Error::other(why)))
+                open_sled(&path).map_err(|reason| files(io::Error::other(reason)))
             }
         }
     }
 
-    /// The days on disk, oldest first. Other names in the directory are not ours to touch.
-    pub(crate) fn stored(&self) -> Result<Vec<Date>, DaysError> {
-        let files = |source| DaysError::Files { doing: "list", path: self.dir.clone(), source };
+    /// The days on disk, oldest first. Other names in the directory are ignored.
+    pub(crate) fn stored(&self) -> Result<Vec<Date>, DailyDbError> {
+        let files = |source| DailyDbError::Files { doing: "list", path: self.dir.clone(), source };
         let mut days = Vec::new();
         let list = match std::fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(days),
@@ -140,9 +138,9 @@ impl Days {
         Ok(days)
     }
 
-    /// Drops days that are older than `keep` by our clock *and* by the newest day: a clock that jumps ahead on one
-    /// machine, or one wild stamp, must not wipe the history.
-    fn drop_old(&mut self) -> Result<(), DaysError> {
+    /// Deletes days that are older than `keep` by both our clock *and* the newest stored day, so that a clock jump or one bad timestamp
+    /// cannot wipe the history.
+    fn drop_old(&mut self) -> Result<(), DailyDbError> {
         let stored = self.stored()?;
         let Some(&newest) = stored.last() else { return Ok(()) };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
@@ -153,11 +151,11 @@ impl Days {
         Ok(())
     }
 
-    /// Drops one day, whole.
-    pub(crate) fn drop_day(&mut self, day: Date) -> Result<(), DaysError> {
+    /// Deletes one day's database.
+    pub(crate) fn drop_day(&mut self, day: Date) -> Result<(), DailyDbError> {
         self.open.remove(&day);
         let path = self.path(day);
-        std::fs::remove_dir_all(&path).map_err(|source| DaysError::Files {
+        std::fs::remove_dir_all(&path).map_err(|source| DailyDbError::Files {
             doing: "delete",
             path,
             source,
@@ -166,9 +164,9 @@ impl Days {
         Ok(())
     }
 
-    /// What the days take on disk, in bytes.
-    pub(crate) fn bytes(&self) -> Result<u64, DaysError> {
-        let files = |source| DaysError::Files { doing: "measure", path: self.dir.clone(), source };
+    /// The disk usage of all days, in bytes.
+    pub(crate) fn bytes(&self) -> Result<u64, DailyDbError> {
+        let files = |source| DailyDbError::Files { doing: "measure", path: self.dir.clone(), source };
         let days = self.stored()?;
         days.into_iter().try_fold(0_u64, |sum, day| Ok(sum + bytes_of(&self.path(day)).map_err(files)?))
     }
@@ -181,7 +179,7 @@ fn too_old(stored: &[Date], today: Date, keep: Millis) -> Vec<Date> {
     stored.iter().filter(|day| age(day) > keep_days).copied().collect()
 }
 
-/// sled panics on some damage where it should return an error; for a store that may be lost both are the same.
+/// Catches panics: on some corruption, sled panics instead of returning an error.
 fn open_sled(path: &Path) -> Result<sled::Db, String> {
     let open = || {
         let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES);
@@ -202,7 +200,7 @@ fn free_name(path: &Path) -> PathBuf {
     (1..).map(name).find(|name| !name.exists()).unwrap_or_else(|| name(0))
 }
 
-/// The length of all files in a directory and below. One that goes away meanwhile takes nothing.
+/// The total size of all files under a directory. Files that vanish meanwhile count as 0.
 fn bytes_of(dir: &Path) -> io::Result<u64> {
     let mut sum = 0;
     for entry in std::fs::read_dir(dir)? {

@@ -1,16 +1,16 @@
 //! The file `DIR/raft.redb`: log, vote, snapshot and identity of one member.
 //!
-//! Why it exists: what a member acknowledged it must still know after any crash, or the cluster may fence twice.
-//! What it never does: retry a write or an fsync that failed (after a failed fsync the kernel may have dropped the
-//! data and will report success the next time; LWN 752063), or start empty in place of a store that was there.
+//! Why it exists: a member must retain everything that it acknowledged through any crash, or the cluster may fence twice.
+//! What it never does: retry a failed write or fsync (after a failed fsync the kernel may have dropped the data and will report success
+//! the next time; LWN 752063), or start empty in place of an existing store.
 //!
-//! One thread writes (on a simulated medium: one task). It takes everything that waits, makes one transaction of it with
-//! one fsync (`Durability::Immediate`), and only then answers. The order of the queue is the order on disk, so a vote never
-//! overtakes an append. Readers use redb's snapshots and never wait for the writer.
+//! One thread writes (one task on a simulated block store). It batches all queued writes into one transaction with one fsync
+//! (`Durability::Immediate`), and only then completes them. Writes reach the disk in queue order, so a vote never overtakes an append.
+//! Readers use redb's snapshots and never wait for the writer.
 
-use crate::ground::{Backend, Medium, Workers};
-use crate::identity::Identity;
-use crate::seal::{self, BadRecord};
+use crate::ground::{BlockStore, RedbBackend, Workers};
+use crate::identity::StoreIdentity;
+use crate::seal::{self, DecodeError};
 use crate::types::{LogEntry, LogId, SnapshotHead, Vote};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
@@ -22,33 +22,34 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// Big-endian index to sealed [`LogEntry`]; big-endian, so that key order is log order.
+/// Maps an index to an encoded [`LogEntry`]. The index is big-endian, so that key order is log order.
 const LOG: TableDefinition<'_, [u8; 8], &[u8]> = TableDefinition::new("log");
-/// Sealed records by name.
+/// Encoded records by name.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// `head` and `data` of the current snapshot, sealed.
+/// The encoded `head` and `data` of the current snapshot.
 const SNAPSHOT: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("snapshot");
 
 const IDENTITY: &str = "identity";
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
-const ACQUAINTANCES: &str = "acquaintances";
-const PAST: &str = "past";
+const PEER_STORES: &str = "acquaintances";
+const INCARNATIONS: &str = "past";
 const HEAD: &str = "head";
 const DATA: &str = "data";
 
 /// Only the newest entries are read often. redb's default of 1 GiB would keep every snapshot and large document in memory.
 const CACHE_BYTES: usize = 8 << 20;
-/// Most queued writes that become one transaction. Bounds the memory of a transaction, not its safety.
+/// Maximum number of queued writes per transaction. Bounds memory use; safety does not depend on it.
 const BATCH_MAX: usize = 1024;
-/// A transaction that takes longer counts as hanging. Lower: a busy disk is reported. Higher: the member is counted on for longer.
+/// A transaction that takes longer counts as hung. If lower, a busy disk is reported. If higher, the cluster relies on the member for
+/// longer.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
-/// Only a write shows that a disk hangs, and an idle cluster has none. Lower: more wear.
+/// Only a write reveals a hung disk, and an idle cluster makes none. If lower, the disk wears faster.
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 
-/// When the transaction began that is being written.
-type Busy = Arc<Mutex<Option<Instant>>>;
+/// The start time of the transaction in progress.
+type BusySince = Arc<Mutex<Option<Instant>>>;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum DiskError {
@@ -62,7 +63,7 @@ pub(crate) enum DiskError {
     Record {
         what: String,
         #[source]
-        source: Arc<BadRecord>,
+        source: Arc<DecodeError>,
     },
     #[error("{0}")]
     Inconsistent(String),
@@ -84,20 +85,20 @@ fn engine<E: Into<redb::Error>>(doing: &'static str) -> impl FnOnce(E) -> DiskEr
 }
 
 fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, DiskError> {
-    seal::seal(value).map_err(|source| DiskError::Encode { what, source: Arc::new(source) })
+    seal::encode(value).map_err(|source| DiskError::Encode { what, source: Arc::new(source) })
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8], what: impl FnOnce() -> String) -> Result<T, DiskError> {
-    seal::open(bytes).map_err(|source| DiskError::Record { what: what(), source: Arc::new(source) })
+    seal::decode(bytes).map_err(|source| DiskError::Record { what: what(), source: Arc::new(source) })
 }
 
 /// Log entries as they are stored, each with its key.
-pub(crate) struct Encoded(Vec<([u8; 8], Vec<u8>)>);
+pub(crate) struct EncodedEntries(Vec<([u8; 8], Vec<u8>)>);
 
-impl Encoded {
-    pub(crate) fn of(entries: &[LogEntry]) -> Result<Encoded, DiskError> {
+impl EncodedEntries {
+    pub(crate) fn of(entries: &[LogEntry]) -> Result<EncodedEntries, DiskError> {
         let record = |entry: &LogEntry| Ok((entry.id.index.to_be_bytes(), encode("a log entry", entry)?));
-        entries.iter().map(record).collect::<Result<_, _>>().map(Encoded)
+        entries.iter().map(record).collect::<Result<_, _>>().map(EncodedEntries)
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -105,44 +106,44 @@ impl Encoded {
     }
 }
 
-/// One change. Everything is encoded before it is queued, so that the writer has nothing left to refuse.
-enum Write {
-    Append(Encoded),
+/// One change. It is encoded before it is queued, so that the writer has no encoding errors to handle.
+enum DiskWrite {
+    Append(EncodedEntries),
     Truncate { from: u64 },
     Purge { upto: u64, record: Vec<u8> },
     Meta { key: &'static str, record: Vec<u8> },
     Snapshot { last: Option<LogId>, head: Vec<u8>, data: Vec<u8> },
 }
 
-/// The record of how far the log is committed, until it is written. It is only a hint, so nobody waits for it: it goes to disk
-/// with the next write, or when the store is closed.
-type Hint = Arc<Mutex<Option<Vec<u8>>>>;
+/// The commit position that is not written yet. It is only a hint, so nothing waits for it: it is written with the next write or on
+/// close.
+type CommitHint = Arc<Mutex<Option<Vec<u8>>>>;
 
-fn take(hint: &Hint) -> Option<Write> {
+fn take(hint: &CommitHint) -> Option<DiskWrite> {
     let record = hint.lock().unwrap_or_else(PoisonError::into_inner).take()?;
-    Some(Write::Meta { key: COMMITTED, record })
+    Some(DiskWrite::Meta { key: COMMITTED, record })
 }
 
-struct Queued {
-    write: Write,
+struct QueuedWrite {
+    write: DiskWrite,
     done: oneshot::Sender<Result<(), DiskError>>,
 }
 
 /// The open store. Shared by everything that reads or writes it.
 #[derive(Debug)]
-pub(crate) struct Disk {
+pub(crate) struct RaftDisk {
     /// `None` once closed.
     db: Arc<RwLock<Option<Database>>>,
-    queue: Mutex<Option<mpsc::UnboundedSender<Queued>>>,
-    committed: Hint,
+    queue: Mutex<Option<mpsc::UnboundedSender<QueuedWrite>>>,
+    committed: CommitHint,
     failed: Arc<OnceLock<DiskError>>,
-    busy: Busy,
+    busy: BusySince,
     pub(crate) workers: Workers,
     writer: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
 
 /// The file is closed when this returns, so that it can be opened again at once.
-impl Drop for Disk {
+impl Drop for RaftDisk {
     fn drop(&mut self) {
         self.close();
     }
@@ -154,49 +155,52 @@ pub(crate) struct LogBounds {
     pub(crate) last: Option<LogId>,
 }
 
-impl Disk {
-    /// Makes a store that holds nothing but `identity`.
-    pub(crate) fn create(path: &Path, identity: &Identity) -> Result<(), DiskError> {
-        Disk::fill(&Database::create(path).map_err(engine("create the store"))?, identity)
+impl RaftDisk {
+    /// Creates a store that contains only `identity`.
+    pub(crate) fn create(path: &Path, identity: &StoreIdentity) -> Result<(), DiskError> {
+        RaftDisk::fill(&Database::create(path).map_err(engine("create the store"))?, identity)
     }
 
-    /// The same on a medium.
-    pub(crate) fn create_on(medium: &Arc<dyn Medium>, identity: &Identity) -> Result<(), DiskError> {
-        let db = Database::builder().create_with_backend(Backend(Arc::clone(medium)));
-        Disk::fill(&db.map_err(engine("create the store"))?, identity)
+    /// Like `create`, on a block store.
+    pub(crate) fn create_on(
+        block_store: &Arc<dyn BlockStore>,
+        identity: &StoreIdentity,
+    ) -> Result<(), DiskError> {
+        let db = Database::builder().create_with_backend(RedbBackend(Arc::clone(block_store)));
+        RaftDisk::fill(&db.map_err(engine("create the store"))?, identity)
     }
 
-    pub(crate) fn fill(db: &Database, identity: &Identity) -> Result<(), DiskError> {
+    pub(crate) fn fill(db: &Database, identity: &StoreIdentity) -> Result<(), DiskError> {
         let record = encode("the identity", identity)?;
         let transaction = begin(db)?;
         transaction.open_table(LOG).map_err(engine("create the log table"))?;
         transaction.open_table(SNAPSHOT).map_err(engine("create the snapshot table"))?;
-        write(&transaction, Write::Meta { key: IDENTITY, record })?;
+        write(&transaction, DiskWrite::Meta { key: IDENTITY, record })?;
         transaction.commit().map_err(engine("write the identity"))
     }
 
     /// Opens an existing store.
-    pub(crate) fn open(path: &Path) -> Result<(Disk, Identity), DiskError> {
-        Disk::over(engine_settings().open(path).map_err(engine("open the store"))?)
+    pub(crate) fn open(path: &Path) -> Result<(RaftDisk, StoreIdentity), DiskError> {
+        RaftDisk::from_database(engine_settings().open(path).map_err(engine("open the store"))?)
     }
 
-    /// Opens an existing store on a medium. Must be called within a runtime.
-    pub(crate) fn open_on(medium: &Arc<dyn Medium>) -> Result<(Disk, Identity), DiskError> {
-        let db = engine_settings().create_with_backend(Backend(Arc::clone(medium)));
-        Disk::start(db.map_err(engine("open the store"))?, Workers::Tasks(Arc::clone(medium)))
+    /// Opens an existing store on a block store. Must be called within a runtime.
+    pub(crate) fn open_on(block_store: &Arc<dyn BlockStore>) -> Result<(RaftDisk, StoreIdentity), DiskError> {
+        let db = engine_settings().create_with_backend(RedbBackend(Arc::clone(block_store)));
+        RaftDisk::start(db.map_err(engine("open the store"))?, Workers::Tasks(Arc::clone(block_store)))
     }
 
-    /// The same for a store that is not in a file of its own.
-    pub(crate) fn over(db: Database) -> Result<(Disk, Identity), DiskError> {
-        Disk::start(db, Workers::Threads)
+    /// Opens an existing store from a database that is already open.
+    pub(crate) fn from_database(db: Database) -> Result<(RaftDisk, StoreIdentity), DiskError> {
+        RaftDisk::start(db, Workers::Threads)
     }
 
-    /// Reads all of it once, every record must be whole and the log without a hole, and starts the writer.
-    fn start(db: Database, workers: Workers) -> Result<(Disk, Identity), DiskError> {
+    /// Starts the writer and verifies the whole store: every record must be intact and the log must have no gap.
+    fn start(db: Database, workers: Workers) -> Result<(RaftDisk, StoreIdentity), DiskError> {
         let db = Arc::new(RwLock::new(Some(db)));
         let (queue, waiting) = mpsc::unbounded_channel();
-        let (committed, failed, busy) = (Hint::default(), Arc::default(), Busy::default());
-        let writer = Writer {
+        let (committed, failed, busy) = (CommitHint::default(), Arc::default(), BusySince::default());
+        let writer = DiskWriter {
             db: Arc::clone(&db),
             waiting,
             committed: Arc::clone(&committed),
@@ -211,12 +215,12 @@ impl Disk {
                     |error| DiskError::Inconsistent(format!("cannot start the writer thread: {error}"));
                 Some(thread.map_err(failed)?)
             }
-            Workers::Tasks(medium) => {
-                drop(tokio::spawn(writer.run_at_the_pace_of(Arc::clone(medium))));
+            Workers::Tasks(block_store) => {
+                drop(tokio::spawn(writer.run_simulated(Arc::clone(block_store))));
                 None
             }
         };
-        let disk = Disk {
+        let disk = RaftDisk {
             db,
             queue: Mutex::new(Some(queue)),
             committed,
@@ -226,7 +230,7 @@ impl Disk {
             writer: Mutex::new(thread),
         };
         let identity = disk
-            .meta::<Identity>(IDENTITY)?
+            .meta::<StoreIdentity>(IDENTITY)?
             .ok_or_else(|| DiskError::Inconsistent("its identity record is missing".to_owned()))?;
         disk.check()?;
         Ok((disk, identity))
@@ -256,7 +260,7 @@ impl Disk {
         self.busy.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|it| it.elapsed() >= HANGS_AFTER)
     }
 
-    /// Writes an empty transaction now and then. Returns when one fails.
+    /// Writes an empty transaction periodically. Returns when one fails.
     pub(crate) async fn probe(&self) -> DiskError {
         loop {
             tokio::time::sleep(PROBE_EVERY).await;
@@ -269,29 +273,29 @@ impl Disk {
     // --- writing ---
 
     pub(crate) async fn append(&self, entries: &[LogEntry]) -> Result<(), DiskError> {
-        self.begin_append(Encoded::of(entries)?).await
+        self.begin_append(EncodedEntries::of(entries)?).await
     }
 
     /// Queues the records at once; the future only waits.
     pub(crate) fn begin_append(
         &self,
-        records: Encoded,
+        records: EncodedEntries,
     ) -> impl Future<Output = Result<(), DiskError>> + use<> {
-        self.write(Write::Append(records))
+        self.write(DiskWrite::Append(records))
     }
 
-    /// Forgets the entries from `from` on.
+    /// Deletes the entries from `from` on.
     pub(crate) async fn truncate(&self, from: u64) -> Result<(), DiskError> {
-        self.write(Write::Truncate { from }).await
+        self.write(DiskWrite::Truncate { from }).await
     }
 
-    /// Forgets the entries up to `upto`.
+    /// Deletes the entries up to `upto`.
     pub(crate) async fn purge(&self, upto: LogId) -> Result<(), DiskError> {
-        self.write(Write::Purge { upto: upto.index, record: encode("the purged position", &upto)? }).await
+        self.write(DiskWrite::Purge { upto: upto.index, record: encode("the purged position", &upto)? }).await
     }
 
     pub(crate) async fn save_vote(&self, vote: Vote) -> Result<(), DiskError> {
-        self.write(Write::Meta { key: VOTE, record: encode("the vote", &vote)? }).await
+        self.write(DiskWrite::Meta { key: VOTE, record: encode("the vote", &vote)? }).await
     }
 
     pub(crate) fn save_committed(&self, committed: Option<LogId>) -> Result<(), DiskError> {
@@ -300,20 +304,20 @@ impl Disk {
         Ok(())
     }
 
-    /// Replaces the snapshot, unless the one that is there is newer: a snapshot that was being built while the leader's was
-    /// installed must not take its place, for the log may be purged up to the newer one. `data` is sealed already.
+    /// Replaces the snapshot unless the stored one is newer. A snapshot that was being built while the leader's was installed must not
+    /// replace it, because the log may be purged up to the newer one. `data` is already encoded.
     pub(crate) async fn save_snapshot(&self, head: &SnapshotHead, data: Vec<u8>) -> Result<(), DiskError> {
         let record = encode("the snapshot's header", head)?;
-        self.write(Write::Snapshot { last: head.last, head: record, data }).await
+        self.write(DiskWrite::Snapshot { last: head.last, head: record, data }).await
     }
 
-    fn write(&self, write: Write) -> impl Future<Output = Result<(), DiskError>> + use<> {
-        let (done, answer) = oneshot::channel();
+    fn write(&self, write: DiskWrite) -> impl Future<Output = Result<(), DiskError>> + use<> {
+        let (done, result) = oneshot::channel();
         if let Some(queue) = &*self.queue.lock().unwrap_or_else(PoisonError::into_inner) {
-            // If the writer has ended, `done` is dropped, and the answer says so.
-            drop(queue.send(Queued { write, done }));
+            // If the writer has ended, `done` is dropped and the receiver returns an error.
+            drop(queue.send(QueuedWrite { write, done }));
         }
-        async { answer.await.map_err(|_gone| DiskError::Closed)? }
+        async { result.await.map_err(|_gone| DiskError::Closed)? }
     }
 
     // --- reading ---
@@ -356,25 +360,25 @@ impl Disk {
         self.meta(VOTE)
     }
 
-    pub(crate) async fn save_acquaintances(&self, known: &BTreeMap<u64, u64>) -> Result<(), DiskError> {
-        self.write(Write::Meta { key: ACQUAINTANCES, record: encode("the known members", known)? }).await
+    pub(crate) async fn save_peer_stores(&self, known: &BTreeMap<u64, u64>) -> Result<(), DiskError> {
+        self.write(DiskWrite::Meta { key: PEER_STORES, record: encode("the known members", known)? }).await
     }
 
-    pub(crate) fn past(&self) -> Result<crate::card::Past, DiskError> {
-        Ok(self.meta(PAST)?.unwrap_or_default())
+    pub(crate) fn incarnations(&self) -> Result<crate::card::IncarnationLog, DiskError> {
+        Ok(self.meta(INCARNATIONS)?.unwrap_or_default())
     }
 
-    pub(crate) async fn save_past(&self, past: &crate::card::Past) -> Result<(), DiskError> {
-        self.write(Write::Meta { key: PAST, record: encode("the member's marks", past)? }).await
+    pub(crate) async fn save_incarnations(&self, log: &crate::card::IncarnationLog) -> Result<(), DiskError> {
+        self.write(DiskWrite::Meta { key: INCARNATIONS, record: encode("the member's marks", log)? }).await
     }
 
-    /// Which store each member that we ever talked to had.
-    pub(crate) fn acquaintances(&self) -> Result<BTreeMap<u64, u64>, DiskError> {
-        Ok(self.meta(ACQUAINTANCES)?.unwrap_or_default())
+    /// The store id of every member that we have ever connected with.
+    pub(crate) fn peer_stores(&self) -> Result<BTreeMap<u64, u64>, DiskError> {
+        Ok(self.meta(PEER_STORES)?.unwrap_or_default())
     }
 
-    /// How far the log was known to be committed. It is a hint that may be older than the truth, or newer than a log
-    /// that was truncated by hand; openraft takes the smaller of it and what it finds.
+    /// The last known commit position. It is a hint that may be stale, or ahead of a manually truncated log; openraft uses the smaller
+    /// of it and the end of the log.
     pub(crate) fn committed(&self) -> Result<Option<LogId>, DiskError> {
         let unwritten = self.committed.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match unwritten {
@@ -383,7 +387,7 @@ impl Disk {
         }
     }
 
-    /// The entries of `range`, at most `bytes_max` bytes of them but at least one if there is any.
+    /// Returns the entries in `from..until`, up to `bytes_max` bytes but at least one if there is any.
     pub(crate) fn entries(
         &self,
         from: u64,
@@ -422,7 +426,7 @@ impl Disk {
         self.record(SNAPSHOT, HEAD)
     }
 
-    /// Head and sealed data of the current snapshot.
+    /// The head and encoded data of the current snapshot.
     pub(crate) fn snapshot(&self) -> Result<Option<(SnapshotHead, Vec<u8>)>, DiskError> {
         let Some(head) = self.snapshot_head()? else { return Ok(None) };
         let data = self.bytes(SNAPSHOT, DATA)?;
@@ -430,7 +434,7 @@ impl Disk {
         data.map(|data| Some((head, data))).ok_or_else(missing)
     }
 
-    /// Reads everything once. openraft believes a store without looking, so we look.
+    /// Reads and verifies every record, because openraft trusts the store unchecked.
     fn check(&self) -> Result<(), DiskError> {
         self.vote()?;
         self.committed()?;
@@ -458,9 +462,8 @@ impl Disk {
     }
 }
 
-/// How the store is opened. redb believes a file that was closed in order: a damaged key in one of its pages would
-/// merely not be found, and a vote that is not found can be given twice. So every page's checksum is looked at first;
-/// the whole file is read at opening anyway.
+/// The redb settings for opening the store. redb trusts a cleanly closed file: a corrupt key would simply not be found, and a vote that
+/// is not found can be cast twice. So every page's checksum is verified first; the whole file is read on open anyway.
 pub(crate) fn engine_settings() -> redb::Builder {
     let mut settings = Database::builder();
     settings.set_check_integrity_on_open(true);
@@ -483,35 +486,35 @@ fn begin(db: &Database) -> Result<WriteTransaction, DiskError> {
     Ok(transaction)
 }
 
-fn write(transaction: &WriteTransaction, write: Write) -> Result<(), DiskError> {
+fn write(transaction: &WriteTransaction, write: DiskWrite) -> Result<(), DiskError> {
     match write {
-        Write::Append(Encoded(entries)) => {
+        DiskWrite::Append(EncodedEntries(entries)) => {
             let mut log = transaction.open_table(LOG).map_err(engine("open the log"))?;
             for (index, record) in entries {
                 log.insert(index, record.as_slice()).map_err(engine("append to the log"))?;
             }
         }
-        Write::Truncate { from } => {
+        DiskWrite::Truncate { from } => {
             let mut log = transaction.open_table(LOG).map_err(engine("open the log"))?;
             log.retain_in(from.to_be_bytes().., |_, _| false).map_err(engine("truncate the log"))?;
         }
-        Write::Purge { upto, record } => {
-            // `purged` first: should the order ever matter, a log that says too much was purged is safe.
+        DiskWrite::Purge { upto, record } => {
+            // Write `purged` first: if the order ever matters, overstating the purged position is safe.
             let mut meta = transaction.open_table(META).map_err(engine("open the records"))?;
             meta.insert(PURGED, record.as_slice()).map_err(engine("write the purged position"))?;
             let mut log = transaction.open_table(LOG).map_err(engine("open the log"))?;
             log.retain_in(..=upto.to_be_bytes(), |_, _| false).map_err(engine("purge the log"))?;
         }
-        Write::Meta { key, record } => {
+        DiskWrite::Meta { key, record } => {
             let mut meta = transaction.open_table(META).map_err(engine("open the records"))?;
             meta.insert(key, record.as_slice()).map_err(engine("write a record"))?;
         }
-        Write::Snapshot { last, head, data } => {
+        DiskWrite::Snapshot { last, head, data } => {
             let mut snapshot = transaction.open_table(SNAPSHOT).map_err(engine("open the snapshot"))?;
-            let there = snapshot.get(HEAD).map_err(engine("read the snapshot's header"))?;
-            let there =
-                there.map(|head| decode::<SnapshotHead>(head.value(), || "the snapshot's header".to_owned()));
-            if there.transpose()?.is_some_and(|there| there.last > last) {
+            let existing = snapshot.get(HEAD).map_err(engine("read the snapshot's header"))?;
+            let existing = existing
+                .map(|head| decode::<SnapshotHead>(head.value(), || "the snapshot's header".to_owned()));
+            if existing.transpose()?.is_some_and(|existing| existing.last > last) {
                 return Ok(());
             }
             snapshot.insert(HEAD, head.as_slice()).map_err(engine("write the snapshot's header"))?;
@@ -522,7 +525,7 @@ fn write(transaction: &WriteTransaction, write: Write) -> Result<(), DiskError> 
 }
 
 /// One transaction for all of `writes`.
-fn commit(db: &RwLock<Option<Database>>, writes: Vec<Write>) -> Result<(), DiskError> {
+fn commit(db: &RwLock<Option<Database>>, writes: Vec<DiskWrite>) -> Result<(), DiskError> {
     let db = db.read().unwrap_or_else(PoisonError::into_inner);
     let db = db.as_ref().ok_or(DiskError::Closed)?;
     let transaction = begin(db)?;
@@ -532,16 +535,16 @@ fn commit(db: &RwLock<Option<Database>>, writes: Vec<Write>) -> Result<(), DiskE
     transaction.commit().map_err(engine("commit to disk"))
 }
 
-/// The one that writes: ends when the store is closed. After a failure it only refuses.
-struct Writer {
+/// The single writer. It ends when the store is closed, and rejects all writes after a failure.
+struct DiskWriter {
     db: Arc<RwLock<Option<Database>>>,
-    waiting: mpsc::UnboundedReceiver<Queued>,
-    committed: Hint,
+    waiting: mpsc::UnboundedReceiver<QueuedWrite>,
+    committed: CommitHint,
     failed: Arc<OnceLock<DiskError>>,
-    busy: Busy,
+    busy: BusySince,
 }
 
-impl Writer {
+impl DiskWriter {
     fn set_busy(&self, since: Option<Instant>) {
         *self.busy.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
@@ -553,16 +556,16 @@ impl Writer {
         }
     }
 
-    async fn run_at_the_pace_of(mut self, medium: Arc<dyn Medium>) {
+    async fn run_simulated(mut self, block_store: Arc<dyn BlockStore>) {
         while let Some(first) = self.waiting.recv().await {
             self.set_busy(Some(Instant::now()));
-            tokio::time::sleep(medium.pace()).await;
+            tokio::time::sleep(block_store.latency()).await;
             self.write(first);
         }
     }
 
-    /// One transaction for `first` and everything else that waits by now; then the answers.
-    fn write(&mut self, first: Queued) {
+    /// Commits `first` and all other queued writes in one transaction, then sends the results.
+    fn write(&mut self, first: QueuedWrite) {
         // Taken first, so that it never overtakes a write that was queued before it.
         let hint = take(&self.committed);
         let waiting = std::iter::from_fn(|| self.waiting.try_recv().ok());
@@ -582,7 +585,7 @@ impl Writer {
         }
         self.set_busy(None);
         for done in done {
-            // Whoever asked may have been cancelled; the write is on disk all the same.
+            // The caller may have been cancelled; the write is on disk regardless.
             drop(done.send(result.clone()));
         }
     }

@@ -1,75 +1,74 @@
 //! The flight recorder: what this member observed, in blocks, one sled database a day.
 //!
-//! Why it exists: a policy that is not in force can be tried on what really happened (docs/policies.md).
-//! What it never does: stop or slow the member. Whoever records hands over and goes on; what the disk does not take is
-//! counted as lost, said once, and then everything is told anew. Both bounds drop whole days; if one day alone is above
-//! the bound in bytes, the rest of it is not kept.
+//! Why it exists: a policy can be replayed on real observations before it is put in force (docs/policies.md).
+//! What it never does: stop or slow the member. Recording only enqueues. Records that cannot be written are counted as lost and logged
+//! once, and the full state is then recorded again. Both limits delete whole days; if a single day exceeds the size limit, the rest of
+//! that day is not stored.
 //!
-//! A block is some records, one after the other (`policies::flight`). Keys are `moment of its first record: u64 big
-//! endian | number: u64 big endian`; a day is a UTC day by the member's own clock.
+//! A block is a sequence of records (`policies::flight`). Keys are `time of its first record: u64 big endian | number: u64 big endian`;
+//! a day is a UTC day by the member's own clock.
 
-use crate::days::{Days, DaysError, day_of};
+use crate::days::{DailyDb, DailyDbError, day_of};
 use jiff::civil::Date;
-use policies::flight::Record;
+use policies::flight::FlightEntry;
 use policies::{Millis, Wall};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Messages that wait to be written; most hold one record, and one holds all nodes. A full queue means that the disk
-/// hangs.
+/// Maximum number of queued messages. Most hold one record; one holds all nodes. A full queue means that the disk hangs.
 const QUEUE_MAX: usize = 4096;
-/// Largest block: large enough that sled's own bytes do not count, small enough for one insert.
+/// Maximum block size: large enough to make sled's overhead negligible, small enough for one insert.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
-/// The directory is measured after so many bytes: a walk over some tens of files.
+/// The directory size is measured each time this many bytes were written. That walks some tens of files.
 const MEASURE_EVERY_BYTES: usize = 1 << 20;
-/// Bytes that one read gives at least, if there are so many.
+/// Minimum number of bytes that one read returns, if available.
 const READ_BYTES: usize = 1 << 20;
 
-/// How the recorder is, for the metrics and for whoever records. Clones of a [`Tape`] share it.
+/// The recorder's counters and flags, shared by all clones of a [`FlightWriter`].
 #[derive(Debug, Default)]
-pub struct TapeState {
-    pub kept: AtomicU64,
+pub struct FlightStats {
+    pub stored: AtomicU64,
     pub lost: AtomicU64,
-    /// What all days took on disk when last measured.
+    /// The disk usage of all days when last measured.
     pub bytes: AtomicU64,
-    /// Set when everything must be told anew.
-    anew: AtomicBool,
-    /// Set while the disk does not take records, so that it is said once.
+    /// Set when the full state must be recorded again.
+    needs_full_state: AtomicBool,
+    /// Set while writes fail, so that the failure is logged once.
     failing: AtomicBool,
 }
 
-impl TapeState {
-    /// Counts what could not be kept, and says so the first time.
+impl FlightStats {
+    /// Counts dropped records, and logs the first failure.
     fn lose(&self, records: usize, why: &str) {
         self.lost.fetch_add(records as u64, Relaxed);
-        self.anew.store(true, Relaxed);
+        self.needs_full_state.store(true, Relaxed);
         if !self.failing.swap(true, Relaxed) {
             tracing::warn!(why, "dropping flight records; only `hactl policy replay` is affected");
         }
     }
 }
 
-/// The record, for whoever writes it. Never waits, never fails. Cheap to clone.
+/// The write handle of the flight record. Never blocks or fails. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Tape {
-    to: Option<(SyncSender<Vec<Record>>, Arc<TapeState>)>,
+pub struct FlightWriter {
+    to: Option<(SyncSender<Vec<FlightEntry>>, Arc<FlightStats>)>,
 }
 
-impl Tape {
-    /// Keeps nothing: for members that stand on no disk.
+impl FlightWriter {
+    /// Returns a writer that discards everything, for members without a disk.
     pub fn none() -> Self {
-        Tape { to: None }
+        FlightWriter { to: None }
     }
 
-    /// True if what is handed over is kept.
-    pub fn runs(&self) -> bool {
+    /// Whether records are stored.
+    pub fn is_enabled(&self) -> bool {
         self.to.is_some()
     }
 
-    /// Hands records over to be written.
-    pub fn keep(&self, records: Vec<Record>) {
+    /// Queues records for writing.
+    pub fn append(&self, records: Vec<FlightEntry>) {
         let Some((queue, state)) = &self.to else { return };
         let count = records.len();
         if queue.try_send(records).is_err() {
@@ -77,72 +76,72 @@ impl Tape {
         }
     }
 
-    /// True once after a new day began or records were lost: everything must be told anew.
-    pub fn wants_all(&self) -> bool {
-        self.to.as_ref().is_some_and(|(_, state)| state.anew.swap(false, Relaxed))
+    /// Returns true once after a new day began or records were lost. The caller must then record the full state again.
+    pub fn take_needs_full_state(&self) -> bool {
+        self.to.as_ref().is_some_and(|(_, state)| state.needs_full_state.swap(false, Relaxed))
     }
 
-    pub fn state(&self) -> Option<&TapeState> {
+    pub fn state(&self) -> Option<&FlightStats> {
         self.to.as_ref().map(|(_, state)| state.as_ref())
     }
 }
 
-/// Where a read goes on.
+/// The position at which a read continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     day: Date,
     key: Option<[u8; 16]>,
 }
 
-/// Some blocks, and where to go on; `None`: that was all.
+/// One page of blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocks {
     /// Oldest first.
     pub blocks: Vec<Vec<u8>>,
-    /// For the next read.
+    /// The cursor for the next read; `None` at the end.
     pub next: Option<Cursor>,
 }
 
-/// The record, for readers. Cheap to clone.
+/// The read handle of the flight record. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Flight {
-    days: Arc<Mutex<Days>>,
+pub struct FlightReader {
+    days: Arc<Mutex<DailyDb>>,
 }
 
-impl Flight {
-    /// Opens the record in `dir`. Cannot fail: what does not open is moved aside, or the member goes without. Nothing is
-    /// opened before the first record or read: by then the store must hold its lock.
-    pub fn open(dir: PathBuf, keep: Millis, bytes_max: u64) -> (Flight, Tape) {
-        let days = Arc::new(Mutex::new(Days::new("flight record", dir, keep)));
+impl FlightReader {
+    /// Opens the record in `dir`. Never fails: a day that does not open is moved aside, or the member runs without a record. Files are
+    /// opened only on the first write or read, by which time the store must hold its lock.
+    pub fn open(dir: PathBuf, keep: Millis, bytes_max: u64) -> (FlightReader, FlightWriter) {
+        let days = Arc::new(Mutex::new(DailyDb::new("flight record", dir, keep)));
         let (queue, waiting) = sync_channel(QUEUE_MAX);
-        let state = Arc::new(TapeState::default());
-        let flight = Flight { days: Arc::clone(&days) };
+        let state = Arc::new(FlightStats::default());
+        let flight = FlightReader { days: Arc::clone(&days) };
         let writer =
-            Writer { days, state: Arc::clone(&state), bytes_max, number: 0, day: None, unmeasured: 0 };
+            BlockWriter { days, state: Arc::clone(&state), bytes_max, number: 0, day: None, unmeasured: 0 };
         let run = move || writer.write_all(&waiting);
         match std::thread::Builder::new().name("flight".to_owned()).spawn(run) {
-            Ok(_) => (flight, Tape { to: Some((queue, state)) }),
+            Ok(_) => (flight, FlightWriter { to: Some((queue, state)) }),
             Err(error) => {
                 tracing::warn!(%error, "cannot start the flight record thread; this member keeps no flight record until \
                      it is restarted");
-                (flight, Tape::none())
+                (flight, FlightWriter::none())
             }
         }
     }
 
-    /// Where the record of the day of this moment begins, or of the first day after it that there is.
+    /// Returns a cursor at the start of the day of `since`, or of the next stored day.
     ///
     /// # Errors
-    /// [`DaysError`] if the directory could not be read.
-    pub fn begin(&self, since: Wall) -> Result<Option<Cursor>, DaysError> {
+    /// [`DailyDbError`] if the directory could not be read.
+    pub fn begin(&self, since: Wall) -> Result<Option<Cursor>, DailyDbError> {
         Ok(self.day_from(day_of(since))?.map(|day| Cursor { day, key: None }))
     }
 
-    /// Some blocks from there on. May read from the disk: not for async threads.
+    /// Reads a page of blocks from the cursor. May block on the disk, so do not call it on async threads.
     ///
     /// # Errors
-    /// [`DaysError`] if a day could not be read.
-    pub fn read(&self, from: Cursor) -> Result<Blocks, DaysError> {
+    /// [`DailyDbError`] if a day could not be read.
+    pub fn read(&self, from: Cursor) -> Result<Blocks, DailyDbError> {
         let db = self.lock().day(from.day)?;
         let mut blocks = Blocks { blocks: vec![], next: None };
         let mut bytes = 0;
@@ -154,7 +153,7 @@ impl Flight {
         };
         for item in after {
             let path = self.lock().path(from.day);
-            let (key, block) = item.map_err(|source| DaysError::Engine { doing: "read", path, source })?;
+            let (key, block) = item.map_err(|source| DailyDbError::Engine { doing: "read", path, source })?;
             bytes += block.len();
             blocks.blocks.push(block.to_vec());
             if bytes >= READ_BYTES {
@@ -168,32 +167,32 @@ impl Flight {
         Ok(blocks)
     }
 
-    /// Closes it, for good: the next process may open it.
+    /// Closes the record permanently, so that the next process can open it.
     pub fn close(&self) {
         self.lock().close();
     }
 
-    fn day_from(&self, first: Date) -> Result<Option<Date>, DaysError> {
+    fn day_from(&self, first: Date) -> Result<Option<Date>, DailyDbError> {
         Ok(self.lock().stored()?.into_iter().find(|day| *day >= first))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Days> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, DailyDb> {
         self.days.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What stands between the queue and the days.
-struct Writer {
-    days: Arc<Mutex<Days>>,
-    state: Arc<TapeState>,
+/// Packs queued records into blocks and stores them.
+struct BlockWriter {
+    days: Arc<Mutex<DailyDb>>,
+    state: Arc<FlightStats>,
     bytes_max: u64,
     number: u64,
     day: Option<Date>,
     unmeasured: usize,
 }
 
-impl Writer {
-    fn write_all(mut self, waiting: &Receiver<Vec<Record>>) {
+impl BlockWriter {
+    fn write_all(mut self, waiting: &Receiver<Vec<FlightEntry>>) {
         while let Ok(first) = waiting.recv() {
             let (mut block, mut count, mut begins) = (vec![], 0, None);
             for record in first.into_iter().chain(waiting.try_iter().flatten()) {
@@ -213,9 +212,9 @@ impl Writer {
 
     fn write(&mut self, at: Wall, block: Vec<u8>, count: usize) {
         let day = day_of(at);
-        // A reader that begins with a day must find all nodes in it.
+        // A reader that starts at any day must find all nodes in it.
         if self.day.replace(day).is_some_and(|before| before != day) {
-            self.state.anew.store(true, Relaxed);
+            self.state.needs_full_state.store(true, Relaxed);
         }
         self.unmeasured += block.len();
         self.number += 1;
@@ -223,7 +222,7 @@ impl Writer {
         let written = self.insert(day, key, block);
         match written {
             Ok(true) => {
-                self.state.kept.fetch_add(count as u64, Relaxed);
+                self.state.stored.fetch_add(count as u64, Relaxed);
                 if self.state.failing.swap(false, Relaxed) {
                     tracing::info!("flight recording resumed");
                 }
@@ -232,13 +231,13 @@ impl Writer {
                 .state
                 .lose(count, "today's records alone have reached flight.bytes_max; raise that limit"),
             // The member is shutting down.
-            Err(DaysError::Closed) => {}
+            Err(DailyDbError::Closed) => {}
             Err(error) => self.state.lose(count, &policies::causes(&error)),
         }
     }
 
-    /// Keeps the block, unless this day alone is too large already.
-    fn insert(&mut self, day: Date, key: [u8; 16], block: Vec<u8>) -> Result<bool, DaysError> {
+    /// Stores the block, unless this day alone already exceeds the size limit.
+    fn insert(&mut self, day: Date, key: [u8; 16], block: Vec<u8>) -> Result<bool, DailyDbError> {
         let mut days = self.days.lock().unwrap_or_else(PoisonError::into_inner);
         if self.unmeasured >= MEASURE_EVERY_BYTES || self.state.bytes.load(Relaxed) > self.bytes_max {
             self.unmeasured = 0;
@@ -262,7 +261,7 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use policies::flight::{Fact, Sign};
+    use policies::flight::{Fact, NodeFact};
 
     const DAY: u64 = 86_400_000;
 
@@ -271,18 +270,18 @@ mod tests {
         u64::try_from(now).unwrap() / DAY * DAY
     }
 
-    fn gap(at: u64, lasting: u64) -> Record {
-        let sign = Sign::Gap { lasting: Millis(lasting) };
-        Record { at: Wall(at), fact: Fact::Node("n1".parse().unwrap(), sign) }
+    fn gap(at: u64, lasting: u64) -> FlightEntry {
+        let sign = NodeFact::Gap { lasting: Millis(lasting) };
+        FlightEntry { at: Wall(at), fact: Fact::Node("n1".parse().unwrap(), sign) }
     }
 
-    fn read_all(flight: &Flight, since: u64) -> Vec<Record> {
+    fn read_all(flight: &FlightReader, since: u64) -> Vec<FlightEntry> {
         let (mut records, mut next) = (vec![], flight.begin(Wall(since)).unwrap());
         while let Some(cursor) = next {
             let read = flight.read(cursor).unwrap();
             for block in &read.blocks {
                 let mut rest = block.as_slice();
-                while let Some(record) = Record::decode(&mut rest).unwrap() {
+                while let Some(record) = FlightEntry::decode(&mut rest).unwrap() {
                     records.push(record);
                 }
             }
@@ -291,16 +290,16 @@ mod tests {
         records
     }
 
-    /// Ends the writer, so that all is written.
-    fn writer(dir: &std::path::Path, keep: u64, bytes_max: u64) -> (Writer, Flight) {
-        let days = Arc::new(Mutex::new(Days::new("flight record", dir.to_owned(), Millis(keep))));
+    /// Returns a block writer and a reader for the same directory.
+    fn writer(dir: &std::path::Path, keep: u64, bytes_max: u64) -> (BlockWriter, FlightReader) {
+        let days = Arc::new(Mutex::new(DailyDb::new("flight record", dir.to_owned(), Millis(keep))));
         let state = Arc::default();
         let writer =
-            Writer { days: Arc::clone(&days), state, bytes_max, number: 0, day: None, unmeasured: 0 };
-        (writer, Flight { days })
+            BlockWriter { days: Arc::clone(&days), state, bytes_max, number: 0, day: None, unmeasured: 0 };
+        (writer, FlightReader { days })
     }
 
-    fn write(writer: Writer, records: &[Record]) {
+    fn write(writer: BlockWriter, records: &[FlightEntry]) {
         let (queue, waiting) = sync_channel(records.len());
         records.iter().for_each(|record| queue.try_send(vec![record.clone()]).unwrap());
         drop(queue);
@@ -312,9 +311,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (writer, flight) = writer(dir.path(), 30 * DAY, u64::MAX);
         let begin = today() - 3 * DAY;
-        let records: Vec<Record> = (0..90).map(|hour| gap(begin + hour * 3_600_000, hour)).collect();
+        let records: Vec<FlightEntry> = (0..90).map(|hour| gap(begin + hour * 3_600_000, hour)).collect();
         write(writer, &records);
-        // A day's last block may reach a little into the next day; nothing is lost or comes twice.
+        // A day's last block may extend a little into the next day; nothing is lost or duplicated.
         assert_eq!(read_all(&flight, begin), records);
         let later = read_all(&flight, begin + DAY + 5);
         assert!(later.len() >= 60 && records.ends_with(&later), "{}", later.len());
@@ -325,7 +324,7 @@ mod tests {
     fn a_large_record_is_read_in_pieces() {
         let dir = tempfile::tempdir().unwrap();
         let (writer, flight) = writer(dir.path(), 30 * DAY, u64::MAX);
-        let records: Vec<Record> = (0..200_000).map(|number| gap(today() + number, number)).collect();
+        let records: Vec<FlightEntry> = (0..200_000).map(|number| gap(today() + number, number)).collect();
         write(writer, &records);
         let first = flight.read(flight.begin(Wall(today())).unwrap().unwrap()).unwrap();
         assert!(first.next.is_some() && first.blocks.len() > 1);
@@ -345,7 +344,7 @@ mod tests {
         write(again, &[gap(today(), 3)]);
         let days: Vec<u64> = read_all(&flight, 0).iter().map(|record| record.at.0).collect();
         assert!(!days.contains(&(today() - DAY)), "{days:?}");
-        assert_eq!(state.kept.load(Relaxed) + state.lost.load(Relaxed), 3);
+        assert_eq!(state.stored.load(Relaxed) + state.lost.load(Relaxed), 3);
     }
 
     #[test]
@@ -356,14 +355,14 @@ mod tests {
         let (writer, _flight) = writer(&blocked, 30 * DAY, u64::MAX);
         let state = Arc::clone(&writer.state);
         write(writer, &[gap(today(), 1), gap(today() + 1, 2)]);
-        assert_eq!((state.kept.load(Relaxed), state.lost.load(Relaxed)), (0, 2));
-        assert!(state.anew.load(Relaxed));
+        assert_eq!((state.stored.load(Relaxed), state.lost.load(Relaxed)), (0, 2));
+        assert!(state.needs_full_state.load(Relaxed));
     }
 
     #[test]
     fn no_tape_keeps_nothing() {
-        let tape = Tape::none();
-        tape.keep(vec![gap(1, 1)]);
-        assert!(!tape.runs() && !tape.wants_all());
+        let flight_writer = FlightWriter::none();
+        flight_writer.append(vec![gap(1, 1)]);
+        assert!(!flight_writer.is_enabled() && !flight_writer.take_needs_full_state());
     }
 }

@@ -1,4 +1,4 @@
-//! What members say to each other: frames and hellos, as pure functions.
+//! The wire format between members: frames and handshake messages.
 //!
 //! Why it exists: this is the only place where bytes from the network become values. Everything is bounded before it
 //! is allocated, and no input panics (see the property tests).
@@ -7,8 +7,8 @@
 //! ```text
 //! frame = length: u32 big endian, of all that follows | kind: u8 | id: u64 big endian | body
 //! ```
-//! The first frame of a connection is a hello; the accepting side answers with a welcome or a refusal.
-//! Then requests and replies follow, matched by id. There is no checksum: TLS has one.
+//! The first frame of a connection is a hello; the accepting side responds with a welcome or a refusal. Requests and replies follow,
+//! matched by id. There is no checksum, because TLS has one.
 
 use crate::types::{LogEntry, LogId, SnapshotHead, Vote};
 use serde::de::DeserializeOwned;
@@ -16,21 +16,21 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Version of everything in this file. Another version is refused in the hello, by name.
+/// The protocol version. A hello with a different version is refused with an error that names both.
 pub(crate) const PROTOCOL: u32 = 1;
 /// Kind and id.
 const HEAD_BYTES: usize = 9;
-/// A hello is small, and comes from a peer that we know only by certificate yet.
+/// Maximum size of a hello. It is small, and so far the peer is known only by its certificate.
 pub(crate) const HELLO_BYTES_MAX: usize = 4 << 10;
 /// Largest frame. Append calls hold at most 1 MiB of log (`log.rs`) plus one proposal; snapshots come in chunks.
 pub(crate) const FRAME_BYTES_MAX: usize = 8 << 20;
-/// Largest piece of a snapshot in one frame.
+/// Maximum size of a snapshot chunk in one frame.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 /// Largest snapshot that is taken from a peer. 10,000 nodes with their history of failovers are a few tens of MiB.
 pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FrameKind {
     Hello,
     Welcome,
     Refused,
@@ -43,40 +43,40 @@ pub(crate) enum Kind {
     Message,
 }
 
-const KINDS: [Kind; 10] = [
-    Kind::Hello,
-    Kind::Welcome,
-    Kind::Refused,
-    Kind::Append,
-    Kind::Vote,
-    Kind::Snapshot,
-    Kind::Campaign,
-    Kind::Reply,
-    Kind::Failed,
-    Kind::Message,
+const KINDS: [FrameKind; 10] = [
+    FrameKind::Hello,
+    FrameKind::Welcome,
+    FrameKind::Refused,
+    FrameKind::Append,
+    FrameKind::Vote,
+    FrameKind::Snapshot,
+    FrameKind::Campaign,
+    FrameKind::Reply,
+    FrameKind::Failed,
+    FrameKind::Message,
 ];
 
-impl Kind {
+impl FrameKind {
     fn number(self) -> u8 {
         match self {
-            Kind::Hello => 1,
-            Kind::Welcome => 2,
-            Kind::Refused => 3,
-            Kind::Append => 4,
-            Kind::Vote => 5,
-            Kind::Snapshot => 6,
-            Kind::Campaign => 7,
-            Kind::Reply => 8,
-            Kind::Failed => 9,
-            Kind::Message => 10,
+            FrameKind::Hello => 1,
+            FrameKind::Welcome => 2,
+            FrameKind::Refused => 3,
+            FrameKind::Append => 4,
+            FrameKind::Vote => 5,
+            FrameKind::Snapshot => 6,
+            FrameKind::Campaign => 7,
+            FrameKind::Reply => 8,
+            FrameKind::Failed => 9,
+            FrameKind::Message => 10,
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
-    pub(crate) kind: Kind,
-    /// Chosen by who asks; the reply repeats it.
+    pub(crate) kind: FrameKind,
+    /// Chosen by the caller and repeated in the reply.
     pub(crate) id: u64,
     pub(crate) body: Vec<u8>,
 }
@@ -91,7 +91,7 @@ pub(crate) enum BadFrame {
     Kind(u8),
     #[error("cannot parse a {kind:?} frame")]
     Content {
-        kind: Kind,
+        kind: FrameKind,
         #[source]
         source: serde_json::Error,
     },
@@ -100,7 +100,7 @@ pub(crate) enum BadFrame {
 }
 
 impl Frame {
-    pub(crate) fn json<T: Serialize>(kind: Kind, id: u64, body: &T) -> Result<Frame, BadFrame> {
+    pub(crate) fn json<T: Serialize>(kind: FrameKind, id: u64, body: &T) -> Result<Frame, BadFrame> {
         let body = serde_json::to_vec(body).map_err(|source| BadFrame::Content { kind, source })?;
         Ok(Frame { kind, id, body })
     }
@@ -163,7 +163,7 @@ pub(crate) async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> 
     to.flush().await
 }
 
-/// What a connection is for. Each has its own, so that a large append or snapshot never delays a heartbeat.
+/// What a connection is for. Each purpose has its own connection, so that a large append or snapshot never delays a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Purpose {
@@ -178,43 +178,43 @@ pub(crate) enum Purpose {
 /// The first frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
-    /// The highest cluster level that the sender supports; 0 from a program that names none.
+    /// The highest cluster level that the sender supports; 0 from releases without levels.
     #[serde(default)]
     pub(crate) level: u32,
-    /// The longest lease that the sender takes as a leader; absent from a program that names none.
+    /// The longest lease that the sender takes as a leader; absent from releases that do not announce it.
     #[serde(default)]
     pub(crate) lease_ms: Option<u64>,
     pub(crate) protocol: u32,
     pub(crate) cluster: String,
-    /// Who speaks; must match the certificate.
+    /// The sender's id; must match its certificate.
     pub(crate) member: u64,
-    /// Which store it speaks for (see `identity.rs`).
+    /// The sender's store id (see `identity.rs`).
     pub(crate) store: u64,
     pub(crate) purpose: Purpose,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) card: Option<crate::card::Card>,
+    #[serde(rename = "card", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) status: Option<crate::card::PeerStatus>,
 }
 
-/// The answer to a hello that was accepted.
+/// The response to an accepted hello.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Welcome {
-    /// The highest cluster level that the sender supports; 0 from a program that names none.
+    /// The highest cluster level that the sender supports; 0 from releases without levels.
     #[serde(default)]
     pub(crate) level: u32,
     pub(crate) store: u64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) card: Option<crate::card::Card>,
+    #[serde(rename = "card", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) status: Option<crate::card::PeerStatus>,
 }
 
-/// The answer to a hello or request that was not.
+/// The response to a rejected hello or request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Refusal {
+pub(crate) struct ErrorReply {
     pub(crate) why: String,
 }
 
 /// An append call or heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Append {
+pub(crate) struct AppendRequest {
     pub(crate) vote: Vote,
     pub(crate) previous: Option<LogId>,
     pub(crate) entries: Vec<LogEntry>,
@@ -223,57 +223,61 @@ pub(crate) struct Append {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Appended {
+pub(crate) enum AppendReply {
     All,
     Upto(Option<LogId>),
     Conflict,
     HigherVote(Vote),
 }
 
-/// A candidate asks for a vote.
+/// A candidate's vote request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ballot {
+pub(crate) struct BallotRequest {
     pub(crate) vote: Vote,
     pub(crate) last: Option<LogId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Voted {
+pub(crate) struct BallotReply {
     pub(crate) vote: Vote,
     pub(crate) granted: bool,
     pub(crate) last: Option<LogId>,
 }
 
-/// A piece of a snapshot; the raw bytes follow the JSON in the frame.
+/// A chunk of a snapshot; the raw bytes follow the JSON in the frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Chunk {
+pub(crate) struct SnapshotChunk {
     pub(crate) vote: Vote,
     pub(crate) head: SnapshotHead,
-    /// Where the piece begins; pieces come in order on one connection.
+    /// The chunk's offset. Chunks arrive in order on one connection.
     pub(crate) offset: u64,
     pub(crate) done: bool,
 }
 
 /// Puts `data` behind the chunk's JSON: `length of JSON: u32 big endian | JSON | data`.
-pub(crate) fn snapshot_frame(chunk: &Chunk, data: &[u8]) -> Result<Frame, BadFrame> {
-    let json = Frame::json(Kind::Snapshot, 0, chunk)?.body;
+pub(crate) fn snapshot_frame(chunk: &SnapshotChunk, data: &[u8]) -> Result<Frame, BadFrame> {
+    let json = Frame::json(FrameKind::Snapshot, 0, chunk)?.body;
     let length = u32::try_from(json.len()).map_err(|_too_large| BadFrame::Snapshot)?;
-    Ok(Frame { kind: Kind::Snapshot, id: 0, body: [&length.to_be_bytes(), json.as_slice(), data].concat() })
+    Ok(Frame {
+        kind: FrameKind::Snapshot,
+        id: 0,
+        body: [&length.to_be_bytes(), json.as_slice(), data].concat(),
+    })
 }
 
-/// Takes them apart again.
-pub(crate) fn parse_snapshot(frame: &Frame) -> Result<(Chunk, Vec<u8>), BadFrame> {
+/// Splits a snapshot frame into its chunk header and data.
+pub(crate) fn parse_snapshot(frame: &Frame) -> Result<(SnapshotChunk, Vec<u8>), BadFrame> {
     let (&length, rest) = frame.body.split_first_chunk::<4>().ok_or(BadFrame::Snapshot)?;
     let length = usize::try_from(u32::from_be_bytes(length)).map_err(|_too_large| BadFrame::Snapshot)?;
     let (json, data) = rest.split_at_checked(length).ok_or(BadFrame::Snapshot)?;
-    let chunk: Chunk =
+    let chunk: SnapshotChunk =
         serde_json::from_slice(json).map_err(|source| BadFrame::Content { kind: frame.kind, source })?;
     Ok((chunk, data.to_vec()))
 }
 
-/// A leader asks a caught-up voter to campaign now (see `transfer.rs`).
+/// A leader's request that a caught-up voter campaign now (see `members.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Campaign {
+pub(crate) struct CampaignRequest {
     /// The leadership that is being handed over; a newer one makes the request void.
     pub(crate) vote: Vote,
 }
@@ -301,7 +305,7 @@ mod tests {
         let error = read(&mut wire.as_slice(), HELLO_BYTES_MAX).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
         assert!(error.to_string().contains("4294967295 bytes exceeds the limit of 4096"), "{error}");
-        let huge = Frame { kind: Kind::Append, id: 1, body: vec![0; FRAME_BYTES_MAX] };
+        let huge = Frame { kind: FrameKind::Append, id: 1, body: vec![0; FRAME_BYTES_MAX] };
         assert!(matches!(huge.encode(), Err(BadFrame::TooLarge { .. })));
     }
 
@@ -310,7 +314,7 @@ mod tests {
         let vote = Vote { term: 2, member: 1, committed: true };
         let last = Some(LogId { term: 2, member: 1, index: 9 });
         let head = SnapshotHead { last, members_at: None, members: Default::default(), id: "x".into() };
-        let chunk = Chunk { vote, head, offset: 3, done: false };
+        let chunk = SnapshotChunk { vote, head, offset: 3, done: false };
         let frame = snapshot_frame(&chunk, b"\x00raw\xff").unwrap();
         assert_eq!(parse_snapshot(&frame).unwrap(), (chunk, b"\x00raw\xff".to_vec()));
     }
@@ -318,12 +322,12 @@ mod tests {
     fn parse_everything(frame: &Frame) {
         drop(frame.parse::<Hello>());
         drop(frame.parse::<Welcome>());
-        drop(frame.parse::<Refusal>());
-        drop(frame.parse::<Append>());
-        drop(frame.parse::<Appended>());
-        drop(frame.parse::<Ballot>());
-        drop(frame.parse::<Voted>());
-        drop(frame.parse::<Campaign>());
+        drop(frame.parse::<ErrorReply>());
+        drop(frame.parse::<AppendRequest>());
+        drop(frame.parse::<AppendReply>());
+        drop(frame.parse::<BallotRequest>());
+        drop(frame.parse::<BallotReply>());
+        drop(frame.parse::<CampaignRequest>());
         drop(parse_snapshot(frame));
     }
 
@@ -340,13 +344,13 @@ mod tests {
                 parse_everything(&frame);
                 prop_assert_eq!(&frame.encode().unwrap()[4..], bytes.as_slice());
             }
-            parse_everything(&Frame { kind: Kind::Snapshot, id: 0, body: bytes });
+            parse_everything(&Frame { kind: FrameKind::Snapshot, id: 0, body: bytes });
         }
 
         #[test]
         fn a_damaged_hello_never_panics(at in 0_usize..100, to in any::<u8>(), cluster in ".{0,40}") {
-            let hello = Hello { level: 2, lease_ms: Some(250), protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append, card: None };
-            let mut frame = Frame::json(Kind::Hello, 0, &hello).unwrap();
+            let hello = Hello { level: 2, lease_ms: Some(250), protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append, status: None };
+            let mut frame = Frame::json(FrameKind::Hello, 0, &hello).unwrap();
             prop_assert_eq!(&frame.parse::<Hello>().unwrap(), &hello);
             if let Some(byte) = frame.body.get_mut(at) {
                 *byte = to;

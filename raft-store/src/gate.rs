@@ -1,12 +1,11 @@
-//! Which vote requests openraft gets to see.
+//! Filters vote requests before they reach openraft.
 //!
-//! Why it exists: a lease is only as good as the voters' promises, and openraft keeps neither of these two. A process
-//! that has just started has forgotten when it last heard the leader, so it refuses for `election_max`; only a store
-//! that never took part in anything has nothing to remember. And a leader that handed out a lease votes for nobody
-//! until that lease is over. A refused candidate is answered as if we could not be reached.
-//! What it never does: hold back anything but vote requests.
+//! Why it exists: a lease depends on two promises that openraft does not keep. First, a restarted process has forgotten its last
+//! contact with the leader, so it refuses to vote for `election_max`, unless its store is fresh. Second, a leader that issued a lease
+//! votes for nobody until that lease expires. To a refused candidate, this member appears unreachable.
+//! What it never does: block anything but vote requests.
 
-use crate::lease::Lease;
+use crate::lease::LeaderLease;
 use crate::types::Vote;
 use policies::{Millis, Mono};
 use std::collections::BTreeSet;
@@ -14,52 +13,52 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The gate, and the lease that it guards.
 #[derive(Debug)]
-pub(crate) struct Gate {
-    lease: Mutex<Lease>,
+pub(crate) struct VoteGate {
+    lease: Mutex<LeaderLease>,
     opens_at: Mono,
 }
 
 /// Why a vote request was held back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Closed {
+pub(crate) enum VoteBlocked {
     #[error("this member has just started and cannot vote for another {0}")]
     JustStarted(Millis),
     #[error("this member's leader lease is valid for another {0}")]
-    LeaseRuns(Millis),
+    LeaseActive(Millis),
 }
 
-impl Gate {
+impl VoteGate {
     /// A gate that opens `election_max` after `now`, or at once if the store is fresh.
-    pub(crate) fn new(fresh: bool, now: Mono, election_max: Millis) -> Gate {
+    pub(crate) fn new(fresh: bool, now: Mono, election_max: Millis) -> VoteGate {
         let opens_at = if fresh { Mono(0) } else { now + election_max };
-        Gate { lease: Mutex::default(), opens_at }
+        VoteGate { lease: Mutex::default(), opens_at }
     }
 
-    fn lease(&self) -> MutexGuard<'_, Lease> {
+    fn lease(&self) -> MutexGuard<'_, LeaderLease> {
         self.lease.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets a vote request through, or not.
-    pub(crate) fn admit(&self, now: Mono, candidate: Vote) -> Result<VoteInHand<'_>, Closed> {
+    /// Admits or rejects a vote request.
+    pub(crate) fn admit(&self, now: Mono, candidate: Vote) -> Result<PendingVote<'_>, VoteBlocked> {
         if now < self.opens_at {
-            return Err(Closed::JustStarted(self.opens_at.since(now)));
+            return Err(VoteBlocked::JustStarted(self.opens_at.since(now)));
         }
-        self.lease().vote_begins(now).map_err(|runs| Closed::LeaseRuns(runs.left))?;
-        Ok(VoteInHand { gate: self, granted: Some(candidate) })
+        self.lease().vote_begins(now).map_err(|runs| VoteBlocked::LeaseActive(runs.left))?;
+        Ok(PendingVote { gate: self, granted: Some(candidate) })
     }
 
-    /// See [`Lease::acknowledge`].
+    /// See [`LeaderLease::acknowledge`].
     pub(crate) fn acknowledge(&self, vote: Vote, voter: u64, sent: Mono) {
         self.lease().acknowledge(vote, voter, sent);
     }
 
-    /// See [`Lease::acknowledged`].
+    /// See [`LeaderLease::acknowledged`].
     pub(crate) fn acknowledged(&self, member: u64) -> Option<Mono> {
         self.lease().acknowledged(member)
     }
 
-    /// See [`Lease::hand_out`].
-    pub(crate) fn hand_out(
+    /// See [`LeaderLease::issue`].
+    pub(crate) fn issue_lease(
         &self,
         vote: Vote,
         me: u64,
@@ -67,30 +66,30 @@ impl Gate {
         now: Mono,
         election_min: Millis,
     ) -> Option<Mono> {
-        self.lease().hand_out(vote, me, voters, now, election_min)
+        self.lease().issue(vote, me, voters, now, election_min)
     }
 
-    /// See [`Lease::promised`].
+    /// See [`LeaderLease::promised`].
     pub(crate) fn promised(&self) -> Mono {
         self.lease().promised()
     }
 }
 
-/// A vote request that openraft is looking at. Dropped without [`VoteInHand::refused`], it counts as granted.
+/// A vote request that openraft is processing. If dropped without [`PendingVote::refused`], it counts as granted.
 #[derive(Debug)]
-pub(crate) struct VoteInHand<'a> {
-    gate: &'a Gate,
+pub(crate) struct PendingVote<'a> {
+    gate: &'a VoteGate,
     granted: Option<Vote>,
 }
 
-impl VoteInHand<'_> {
-    /// openraft surely did not grant it.
+impl PendingVote<'_> {
+    /// Records that openraft definitely did not grant the vote.
     pub(crate) fn refused(mut self) {
         self.granted = None;
     }
 }
 
-impl Drop for VoteInHand<'_> {
+impl Drop for PendingVote<'_> {
     fn drop(&mut self) {
         self.gate.lease().vote_done(self.granted);
     }
@@ -105,19 +104,22 @@ mod tests {
 
     #[test]
     fn a_restarted_process_votes_only_after_the_longest_election_time() {
-        let gate = Gate::new(false, Mono(1000), MAX);
-        assert_eq!(gate.admit(Mono(1599), CANDIDATE).unwrap_err(), Closed::JustStarted(Millis(1)));
+        let gate = VoteGate::new(false, Mono(1000), MAX);
+        assert_eq!(gate.admit(Mono(1599), CANDIDATE).unwrap_err(), VoteBlocked::JustStarted(Millis(1)));
         assert!(gate.admit(Mono(1600), CANDIDATE).is_ok());
-        assert!(Gate::new(true, Mono(1000), MAX).admit(Mono(1000), CANDIDATE).is_ok(), "nothing to remember");
+        assert!(
+            VoteGate::new(true, Mono(1000), MAX).admit(Mono(1000), CANDIDATE).is_ok(),
+            "nothing to remember"
+        );
     }
 
     #[test]
     fn a_vote_whose_answer_is_lost_counts_as_given() {
-        let gate = Gate::new(true, Mono(0), MAX);
+        let gate = VoteGate::new(true, Mono(0), MAX);
         let (mine, voters) = (Vote { term: 3, member: 1, committed: true }, [BTreeSet::from([1])]);
         gate.admit(Mono(10), CANDIDATE).unwrap().refused();
-        assert!(gate.hand_out(mine, 1, &voters, Mono(11), Millis(300)).is_some());
+        assert!(gate.issue_lease(mine, 1, &voters, Mono(11), Millis(300)).is_some());
         drop(gate.admit(Mono(1000), CANDIDATE).unwrap());
-        assert_eq!(gate.hand_out(mine, 1, &voters, Mono(1001), Millis(300)), None);
+        assert_eq!(gate.issue_lease(mine, 1, &voters, Mono(1001), Millis(300)), None);
     }
 }

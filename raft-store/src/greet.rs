@@ -1,13 +1,13 @@
-//! Keeps the members' cards current, and brings an old copy back into the cluster.
+//! Keeps the members' statuses current, and brings an old copy back into the cluster.
 //!
-//! A greeting is a handshake and nothing else. An idle member greets every 10 s.
+//! Statuses are exchanged on connections that only perform a handshake. An idle member does so every 10 s.
 
 use crate::candidacy;
-use crate::card::{Mark, bound};
+use crate::card::{Watermark, bound};
 use crate::frame::Purpose;
 use crate::link;
 use crate::peers::Peers;
-use crate::standing::{Concern, Stage, Standing, Unfit};
+use crate::standing::{Ineligible, MemberIssue, RecoveryStage, RollbackDetector};
 use crate::store::{Store, StoreEvent};
 use crate::types::{Types, Vote};
 use openraft::raft::VoteRequest;
@@ -22,123 +22,124 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often progress is marked for the other members. Lower: more fsyncs and handshakes.
-const MARK_EVERY: Duration = Duration::from_secs(1);
-/// The least pause between two marks for the nodes. A rollback by less than this and a heartbeat can go unnoticed. Lower: more
-/// fsyncs while the log grows, and steps could outrun those that `survivor.rs` skips.
-const PROMPT_MARK_PAUSE: Duration = Duration::from_millis(200);
-/// Without news. Bounds the age of what is known about another member's clock.
-const GREET_EVERY: Duration = Duration::from_secs(10);
-/// The least pause between two rounds, whoever asks for one.
+/// How often a watermark is recorded for the other members. If lower, there are more fsyncs and handshakes.
+const WATERMARK_EVERY: Duration = Duration::from_secs(1);
+/// Minimum interval between watermarks for the nodes. A rollback by less than this plus a heartbeat can go unnoticed. If lower, there
+/// are more fsyncs while the log grows, and sequence numbers could overtake the range that `survivor.rs` skips.
+const PROMPT_WATERMARK_PAUSE: Duration = Duration::from_millis(200);
+/// The handshake interval when nothing changes. Bounds the age of other members' clock readings.
+const HANDSHAKE_EVERY: Duration = Duration::from_secs(10);
+/// Minimum interval between two rounds, whatever triggers them.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Runs until it is dropped, or tells why the process must end.
+/// Runs until it is dropped, or until it reports a fatal error.
 pub(crate) async fn run(raft: Raft<Types>, peers: Arc<Peers>, events: mpsc::UnboundedSender<StoreEvent>) {
-    if let Err(why) = keep_up(&raft, &peers).await {
+    if let Err(reason) = exchange_loop(&raft, &peers).await {
         // Fails only when the supervisor has dropped its end, at shutdown.
-        drop(events.send(StoreEvent::Fatal(why.to_string())));
+        drop(events.send(StoreEvent::Fatal(reason.to_string())));
     }
 }
 
-async fn keep_up(raft: &Raft<Types>, peers: &Peers) -> Result<(), Unfit> {
-    let standing = &peers.acquaintances.standing;
-    let (mut marked, mut told, mut greeted) = (None, Default::default(), Instant::now());
-    let (mut is_asked, mut abstains) = (true, false);
-    let mut greetings = JoinSet::new();
+async fn exchange_loop(raft: &Raft<Types>, peers: &Peers) -> Result<(), Ineligible> {
+    let detector = &peers.registry.detector;
+    let (mut marked, mut announced, mut last_round) = (None, Default::default(), Instant::now());
+    let (mut is_requested, mut abstains) = (true, false);
+    let mut handshakes = JoinSet::new();
     loop {
         let metrics = raft.metrics().borrow().clone();
-        standing.go_on_alone();
-        let fit = standing.may_lead();
+        detector.resume_if_sole_voter();
+        let fit = detector.may_lead();
         if fit.is_err() != abstains {
-            peers.keep(|_| abstains);
+            peers.retain(|_| abstains);
         }
         abstains = fit.is_err();
-        candidacy::update(raft, standing);
-        // openraft cannot be told to step down; after the restart this member is a follower.
+        candidacy::update(raft, detector);
+        // openraft cannot be made to step down, so exit; after the restart this member is a follower.
         if metrics.state == ServerState::Leader {
             fit?;
         }
-        come_back(raft, standing).await?;
-        // A candidate without a quorum raises its term for ever; nobody counts on that.
+        advance_recovery(raft, detector).await?;
+        // Ignore uncommitted votes: a candidate without a quorum raises its term forever, and nothing relies on that.
         let position = Some((metrics.last_log_index, metrics.vote.committed.then_some(metrics.vote)));
         let has_moved = std::mem::replace(&mut marked, position) != position;
-        standing
-            .record(|past| {
+        detector
+            .record(|log| {
                 if has_moved {
-                    past.advance(standing.run);
+                    log.advance(detector.incarnation);
                 }
             })
             .await?;
-        let own = standing.concerns().into_iter().filter(|(id, _)| id.0 == standing.me);
-        let own: Vec<_> = own.map(|(_, concern)| discriminant(&concern)).collect();
-        let own = (own, Vec::from_iter(standing.one_way().into_keys()));
-        let is_old = standing.known().stage != Stage::Sound;
-        // Nobody may be able to call it, and it has to know who leads and who could.
-        let is_asking = is_asked || !standing.known().is_capable;
-        if is_asking || has_moved || is_old || own != told || greeted.elapsed() >= GREET_EVERY {
-            (told, greeted) = (own, Instant::now());
-            for (id, address) in metrics.membership_config.nodes().filter(|(id, _)| **id != standing.me) {
+        let own = detector.issues().into_iter().filter(|(id, _)| id.0 == detector.me);
+        let own: Vec<_> = own.map(|(_, issue)| discriminant(&issue)).collect();
+        let own = (own, Vec::from_iter(detector.one_way().into_keys()));
+        let is_old = detector.lock().stage != RecoveryStage::Current;
+        // An incapable member may be unreachable, so it must connect to learn who leads and who could.
+        let must_connect = is_requested || !detector.lock().is_capable;
+        if must_connect || has_moved || is_old || own != announced || last_round.elapsed() >= HANDSHAKE_EVERY
+        {
+            (announced, last_round) = (own, Instant::now());
+            for (id, address) in metrics.membership_config.nodes().filter(|(id, _)| **id != detector.me) {
                 let route = peers.route(*id, &address.peer, Purpose::Message, Duration::ZERO);
                 // The links report a member that cannot be reached.
-                greetings.spawn(async move { drop(link::connect(&route).await) });
+                handshakes.spawn(async move { drop(link::connect(&route).await) });
             }
         }
-        standing.news.send_replace(());
+        detector.changed.send_replace(());
         sleep(PAUSE).await;
-        while greetings.try_join_next().is_some() {}
-        let rest = if is_old { Duration::ZERO } else { MARK_EVERY - PAUSE };
-        // What the greetings brought is written now, not a second later.
-        standing.record(|_| {}).await?;
-        is_asked = timeout(rest, standing.greet.notified()).await.is_ok();
+        while handshakes.try_join_next().is_some() {}
+        let rest = if is_old { Duration::ZERO } else { WATERMARK_EVERY - PAUSE };
+        // Persist the results of the handshakes now, not a second later.
+        detector.record(|_| {}).await?;
+        is_requested = timeout(rest, detector.handshake_now.notified()).await.is_ok();
     }
 }
 
-/// Takes an old copy one stage further, if it can go.
-async fn come_back(raft: &Raft<Types>, standing: &Standing) -> Result<(), Unfit> {
-    let stage = standing.known().stage.clone();
+/// Advances an old copy to its next recovery stage, if possible.
+async fn advance_recovery(raft: &Raft<Types>, detector: &RollbackDetector) -> Result<(), Ineligible> {
+    let stage = detector.lock().stage.clone();
     let next = match &stage {
-        Stage::Sound => return Ok(()),
-        Stage::Asking(_) if standing.is_hearing() => return Ok(()),
-        Stage::Asking(witnesses) => {
-            let Some((term, last)) = bound(standing.me, witnesses) else { return Ok(()) };
-            standing.weigh(witnesses).await?;
-            // A vote for nobody, in a new term: none is given twice, and a leader that still counts lost entries is deposed.
+        RecoveryStage::Current => return Ok(()),
+        RecoveryStage::CollectingPositions(_) if detector.in_startup_grace() => return Ok(()),
+        RecoveryStage::CollectingPositions(positions) => {
+            let Some((term, last)) = bound(detector.me, positions) else { return Ok(()) };
+            detector.assess_rollback(positions).await?;
+            // Vote for nobody in a new term, so that no vote is cast twice and a leader that still counts lost entries is deposed.
             let vote = Vote { term: term.saturating_add(1), member: 0, committed: false };
-            let request = VoteRequest::new(vote.into(), standing.disk.bounds()?.last.map(Into::into));
+            let request = VoteRequest::new(vote.into(), detector.disk.bounds()?.last.map(Into::into));
             // A dead core is reported by `store::watch`.
-            if !raft.vote(request).await.is_ok_and(|answer| Vote::from(answer.vote) >= vote) {
+            if !raft.vote(request).await.is_ok_and(|response| Vote::from(response.vote) >= vote) {
                 return Ok(());
             }
-            Stage::CatchingUp(last)
+            RecoveryStage::CatchingUp(last)
         }
-        Stage::CatchingUp(last) if standing.disk.bounds()?.last >= *last => Stage::Sound,
-        Stage::CatchingUp(_) => return Ok(()),
+        RecoveryStage::CatchingUp(last) if detector.disk.bounds()?.last >= *last => RecoveryStage::Current,
+        RecoveryStage::CatchingUp(_) => return Ok(()),
     };
-    let mut known = standing.known();
-    if known.stage == stage {
-        if next == Stage::Sound {
+    let mut inner = detector.lock();
+    if inner.stage == stage {
+        if next == RecoveryStage::Current {
             tracing::info!("this member has caught up and votes again");
         }
-        known.stage = next;
+        inner.stage = next;
     }
     Ok(())
 }
 
 impl Store {
-    pub(crate) fn standing(&self) -> &Standing {
-        &self.inner.network.peers.acquaintances.standing
+    pub(crate) fn detector(&self) -> &RollbackDetector {
+        &self.inner.network.peers.registry.detector
     }
 
-    /// Puts a new mark on disk at once, with the marks of the others that are not there yet.
-    pub async fn mark(&self) {
-        let standing = self.standing();
-        if let Err(error) = standing.record(|past| past.advance(standing.run)).await {
+    /// Persists a new watermark now, together with any unsaved watermarks of other members.
+    pub async fn save_watermark(&self) {
+        let detector = self.detector();
+        if let Err(error) = detector.record(|log| log.advance(detector.incarnation)).await {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot record this member's progress");
         }
     }
 
-    /// Marks each change of the log at once, or after a short pause. Runs until the store is gone.
-    pub async fn mark_promptly(&self) {
+    /// Persists a watermark after each change of the log, at once or after a short pause. Runs until the store is dropped.
+    pub async fn save_watermarks_promptly(&self) {
         let mut metrics = self.inner.raft.metrics();
         let mut marked = None;
         loop {
@@ -147,23 +148,24 @@ impl Store {
                 Some((now.last_log_index, now.last_applied))
             };
             if std::mem::replace(&mut marked, position) != position {
-                self.mark().await;
-                self.standing().news.send_replace(());
-                sleep(PROMPT_MARK_PAUSE).await;
+                self.save_watermark().await;
+                self.detector().changed.send_replace(());
+                sleep(PROMPT_WATERMARK_PAUSE).await;
             } else if metrics.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    /// The newest mark of this process that is on disk. [`Store::news`] tells of another.
-    pub fn own_mark(&self) -> Option<Mark> {
-        Some(self.standing().known().past.mark()).filter(|mark| mark.run == self.standing().run)
+    /// The newest persisted watermark of this process. [`Store::status_changes`] signals a new one.
+    pub fn own_watermark(&self) -> Option<Watermark> {
+        Some(self.detector().lock().incarnations.watermark())
+            .filter(|watermark| watermark.incarnation == self.detector().incarnation)
     }
 
-    /// Checks a mark that a node hands back. The caller must have proven that this member made it.
-    pub async fn handed_back(&self, mark: Mark) {
-        if let Err(error) = self.standing().check_echo(mark).await {
+    /// Checks a watermark that a node echoed. The caller must have verified that this member created it.
+    pub async fn check_echoed_watermark(&self, watermark: Watermark) {
+        if let Err(error) = self.detector().check_echo(watermark).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "cannot record that this member is an old copy"
@@ -171,59 +173,60 @@ impl Store {
         }
     }
 
-    /// While this is set there is no lease: confirmed changes may be lost, and the log does not say so yet. It outlasts a restart.
-    pub fn set_doubts(&self, doubts: bool) {
-        self.standing().known().doubts = doubts;
-        self.standing().greet.notify_one();
+    /// Sets whether confirmed changes may be lost without the log recording that yet. While set, there is no lease. It survives a
+    /// restart.
+    pub fn set_suspects_loss(&self, suspects_loss: bool) {
+        self.detector().lock().suspects_loss = suspects_loss;
+        self.detector().handshake_now.notify_one();
     }
 
-    /// See [`Store::set_doubts`]. The store also sets it by itself.
-    pub fn doubts(&self) -> bool {
-        self.standing().known().doubts
+    /// See [`Store::set_suspects_loss`]. The store also sets it by itself.
+    pub fn suspects_loss(&self) -> bool {
+        self.detector().lock().suspects_loss
     }
 
-    /// What is wrong with this member and with those that it hears from.
-    pub fn concerns(&self) -> Vec<(MemberId, Concern)> {
-        self.standing().concerns()
+    /// The current issues of this member and of the members that it is in contact with.
+    pub fn issues(&self) -> Vec<(MemberId, MemberIssue)> {
+        self.detector().issues()
     }
 
-    /// Changes whenever [`Store::concerns`] or [`Store::time_offset`] may have, and once a second.
-    pub fn news(&self) -> watch::Receiver<()> {
-        self.standing().news.subscribe()
+    /// Signals whenever [`Store::issues`] or [`Store::time_offset`] may have changed, and once a second.
+    pub fn status_changes(&self) -> watch::Receiver<()> {
+        self.detector().changed.subscribe()
     }
 
-    /// The cluster's time of day less CLOCK_BOOTTIME, in milliseconds (`time.rs`).
+    /// The cluster's time of day minus CLOCK_BOOTTIME, in milliseconds (`time.rs`).
     pub fn time_offset(&self) -> i64 {
-        self.standing().time()
+        self.detector().time()
     }
 
-    /// True if this store's file is a copy, as are those of all members that it has met: the whole cluster may be out of date.
-    /// It gets no lease until [`Store::accept_copy`].
+    /// Whether this store's file and those of all members seen so far are copies, so that the whole cluster may be out of date. There
+    /// is no lease until [`Store::accept_copy`] is called.
     pub fn is_copy(&self) -> bool {
-        self.standing().known().copied
+        self.detector().lock().copied
     }
 
-    /// Call it once the log says that the state may be out of date.
+    /// Clears [`Store::is_copy`]. Call it once the log records that the state may be out of date.
     pub fn accept_copy(&self) {
-        self.standing().known().copied = false;
-        self.standing().greet.notify_one();
+        self.detector().lock().copied = false;
+        self.detector().handshake_now.notify_one();
     }
 
-    /// Tells the other members where this one receives heartbeats.
+    /// Announces this member's heartbeat address to the other members.
     pub fn announce(&self, heartbeats: Option<SocketAddr>) {
-        self.standing().known().heartbeats = heartbeats;
-        self.standing().greet.notify_one();
+        self.detector().lock().heartbeats = heartbeats;
+        self.detector().handshake_now.notify_one();
     }
 
-    /// The entry that set the members, and what each has announced since this process started.
+    /// Returns the index of the membership entry, and the address that each member has announced since this process started.
     pub fn heartbeat_addresses(&self) -> (LogIndex, BTreeMap<MemberId, Option<SocketAddr>>) {
         let members = Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
-        let addresses = members.nodes().map(|(id, _)| (MemberId(*id), self.standing().heartbeats_of(*id)));
+        let addresses = members.nodes().map(|(id, _)| (MemberId(*id), self.detector().heartbeats_of(*id)));
         (LogIndex(members.log_id().map_or(0, |id| id.index)), addresses.collect())
     }
 
     /// True for a member that an operator has removed.
     pub fn is_removed(&self, id: MemberId) -> bool {
-        self.standing().is_removed(id.0)
+        self.detector().is_removed(id.0)
     }
 }

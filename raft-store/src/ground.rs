@@ -1,8 +1,8 @@
-//! What a member's memory stands on: the bytes of its file, the way to other members, and who does slow work.
+//! The store's environment: block storage, connections to other members, and workers for slow tasks.
 //!
-//! Why it exists: the memory that runs on a machine must be the one that is tried in a simulation, line for line. So
-//! what it stands on is given to it. [`crate::Store::open`] gives it a machine; a simulation gives it something worse.
-//! What it never does: know which of the two it is.
+//! Why it exists: the simulation must run exactly the production code, so the environment is injected. [`crate::Store::open`] supplies
+//! a real machine; a simulation supplies one with faults.
+//! What it never does: distinguish between the two.
 
 use redb::StorageBackend;
 use redb::backends::InMemoryBackend;
@@ -14,15 +14,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Something that will be there later.
-pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+/// A boxed future.
+pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// The bytes of a store. What was written counts only once it was synced.
-pub trait Medium: Debug + Send + Sync + 'static {
+/// Byte storage for a store. Writes are durable only after a sync.
+pub trait BlockStore: Debug + Send + Sync + 'static {
     /// Length in bytes.
     ///
     /// # Errors
-    /// The device failed, as for all of these.
+    /// The device failed.
     fn len(&self) -> io::Result<u64>;
     /// Whether nothing was ever written.
     ///
@@ -39,73 +39,70 @@ pub trait Medium: Debug + Send + Sync + 'static {
     /// Writes `data` at `offset`.
     ///
     /// # Errors
-    /// The device failed; then nothing is known of what is there.
+    /// The device failed; the stored bytes are then undefined.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// Cuts, or fills up with zeros.
+    /// Truncates, or extends with zeros.
     ///
     /// # Errors
     /// The device failed.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Returns when all that was written is safe.
+    /// Returns when all writes are durable.
     ///
     /// # Errors
     /// The device failed; what was written since the last sync may be lost.
     fn sync(&self) -> io::Result<()>;
     /// How long the next transaction will take.
-    fn pace(&self) -> Duration;
-    /// When it was created, if that is known. A copy has another time.
-    fn born(&self) -> Option<u64> {
+    fn latency(&self) -> Duration;
+    /// The creation time, if known. A copy has a different one.
+    fn created_at(&self) -> Option<u64> {
         None
     }
 }
 
 /// A byte stream to or from another member.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+pub trait PeerStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> PeerStream for S {}
 
-/// Whether the far end has proven to be the member with this number.
-pub type Proven = Box<dyn Fn(u64) -> bool + Send + Sync>;
+/// Returns whether the peer is authenticated as the member with this number.
+pub type IdentityCheck = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
-/// A connection that is being made from outside.
-pub struct Knock {
-    /// From where, for the log.
+/// An incoming connection that is not authenticated yet.
+pub struct Incoming {
+    /// The remote address, for the log.
     pub from: String,
-    /// The stream, once the peer has proven who it is.
-    pub enters: Later<io::Result<(Box<dyn Stream>, Proven)>>,
+    /// Resolves to the stream once the peer is authenticated.
+    pub authenticated: BoxFuture<io::Result<(Box<dyn PeerStream>, IdentityCheck)>>,
 }
 
-/// How other members are reached. Whoever is at the far end of a stream has proven its identity.
-pub trait Wire: Send + Sync + 'static {
-    /// Connects to `member`, which is said to be at `address`.
-    fn dial(&self, member: u64, address: &str) -> Later<io::Result<Box<dyn Stream>>>;
+/// Opens authenticated connections to other members.
+pub trait Dialer: Send + Sync + 'static {
+    /// Connects to `member` at `address`.
+    fn dial(&self, member: u64, address: &str) -> BoxFuture<io::Result<Box<dyn PeerStream>>>;
 }
 
-/// Where other members connect to us. Closed when it is dropped.
-pub trait Door: Send + Sync + 'static {
-    /// The next one that connects to us.
-    fn accept(&self) -> Later<io::Result<Knock>>;
+/// Accepts connections from other members. Closed on drop.
+pub trait Listener: Send + Sync + 'static {
+    /// Waits for the next incoming connection.
+    fn accept(&self) -> BoxFuture<io::Result<Incoming>>;
 }
 
-pub struct Ground {
-    /// Where the store is.
-    pub medium: Arc<dyn Medium>,
-    /// How members are reached.
-    pub wire: Arc<dyn Wire>,
-    /// Where they reach us.
-    pub door: Box<dyn Door>,
+pub struct Environment {
+    pub block_store: Arc<dyn BlockStore>,
+    pub dialer: Arc<dyn Dialer>,
+    pub listener: Box<dyn Listener>,
 }
 
-/// Who does slow work, such as writing to disk.
+/// Where blocking work, such as writing to disk, runs.
 #[derive(Clone, Debug)]
 pub(crate) enum Workers {
-    /// Threads of their own.
+    /// Dedicated threads.
     Threads,
-    /// Tasks of the runtime; a transaction takes as long as the medium says.
-    Tasks(Arc<dyn Medium>),
+    /// Runtime tasks; a transaction takes the block store's `latency`.
+    Tasks(Arc<dyn BlockStore>),
 }
 
 impl Workers {
-    /// Does work that would hold the runtime up.
+    /// Runs work that would block the runtime.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -117,11 +114,11 @@ impl Workers {
     }
 }
 
-/// A medium as the storage engine wants it.
+/// Adapts a [`BlockStore`] to redb's backend trait.
 #[derive(Debug)]
-pub(crate) struct Backend(pub(crate) Arc<dyn Medium>);
+pub(crate) struct RedbBackend(pub(crate) Arc<dyn BlockStore>);
 
-impl StorageBackend for Backend {
+impl StorageBackend for RedbBackend {
     fn len(&self) -> Result<u64, io::Error> {
         self.0.len()
     }
@@ -139,26 +136,26 @@ impl StorageBackend for Backend {
     }
 }
 
-/// A medium that is gone when the process is: for copies of a file.
+/// An in-memory block store, for copies of a file.
 #[derive(Debug, Default)]
-pub struct Memory(InMemoryBackend);
+pub struct MemoryBlockStore(InMemoryBackend);
 
-impl Memory {
-    /// One that holds these bytes.
+impl MemoryBlockStore {
+    /// Creates a block store with this content.
     ///
     /// # Errors
-    /// There are more than fit.
+    /// If the content is too large.
     pub fn of(bytes: &[u8]) -> io::Result<Self> {
-        let memory = Memory::default();
+        let memory = MemoryBlockStore::default();
         memory.0.set_len(bytes.len() as u64)?;
         memory.0.write(0, bytes)?;
         Ok(memory)
     }
 
-    /// What it holds.
+    /// Returns the content.
     ///
     /// # Errors
-    /// There are more than fit.
+    /// If the content is too large.
     pub fn bytes(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; usize::try_from(self.0.len()?).map_err(io::Error::other)?];
         self.0.read(0, &mut bytes)?;
@@ -166,12 +163,12 @@ impl Memory {
     }
 }
 
-impl Medium for Memory {
+impl BlockStore for MemoryBlockStore {
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        // The engine's own panics where there are no such bytes.
+        // redb's in-memory backend panics on an out-of-range read.
         let end = offset.checked_add(out.len() as u64);
         if end.is_none_or(|end| self.0.len().is_ok_and(|length| end > length)) {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -187,7 +184,7 @@ impl Medium for Memory {
     fn sync(&self) -> io::Result<()> {
         Ok(())
     }
-    fn pace(&self) -> Duration {
+    fn latency(&self) -> Duration {
         Duration::ZERO
     }
 }

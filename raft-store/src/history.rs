@@ -2,14 +2,14 @@
 //!
 //! Why it exists: operators ask what happened, weeks later, and the replicated state must not grow for that. Each
 //! member keeps its own copy, fed from the log.
-//! What it never does: stop the member. It can be lost: sled 0.34's `flush` is no fsync, it may refuse to open after
-//! a torn write, and it does not give purged space back (ADR 0002). So a day that does not open is moved aside and
-//! begun anew, a day that is too old is dropped whole, and events are dropped rather than waited for.
+//! What it never does: stop the member. The history can be lost: sled 0.34's `flush` is not an fsync, it may refuse to open after a
+//! torn write, and it does not free purged space (ADR 0002). So a day that fails to open is moved aside and recreated, an expired day
+//! is deleted, and events are dropped instead of blocking.
 //!
 //! Keys are `index of the entry: u64 big endian | number of the event within it: u32 big endian`, so applying an
 //! entry again after a restart writes the same event in the same place.
 
-use crate::days::{Days, DaysError, day_of};
+use crate::days::{DailyDb, DailyDbError, day_of};
 use jiff::civil::Date;
 use policies::{Event, LogIndex, Millis, Wall};
 use std::io;
@@ -18,14 +18,14 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::broadcast;
 
-/// Events that wait to be written. A failover gives some tens; a full queue means that the disk hangs.
+/// Maximum number of queued writes. A failover produces some tens of events; a full queue means that the disk hangs.
 const QUEUE_MAX: usize = 4096;
-/// Events that a slow subscriber may lag behind before it is told that it missed some.
+/// Maximum number of events by which a subscriber may lag before it gets a lag error.
 const SUBSCRIBER_LAG_MAX: usize = 1024;
 /// Most events that one query returns.
 pub const QUERY_EVENTS_MAX: usize = 10_000;
 
-/// What to look for. The default finds the newest events.
+/// A history filter. The default returns the newest events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
     /// Not before this stamp.
@@ -34,7 +34,7 @@ pub struct Query {
     pub until: Option<Wall>,
     /// Only events about this, as in `node/n1`.
     pub about: Option<String>,
-    /// At most so many, the newest ones; never more than [`QUERY_EVENTS_MAX`]. `None` is 100.
+    /// Return only this many of the newest events, at most [`QUERY_EVENTS_MAX`]. `None` means 100.
     pub limit: Option<usize>,
 }
 
@@ -51,44 +51,44 @@ impl Query {
     }
 }
 
-/// The history, for readers. Cheap to clone.
+/// The read handle of the history. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct History {
-    days: Arc<Mutex<Days>>,
+pub struct EventHistory {
+    days: Arc<Mutex<DailyDb>>,
     live: broadcast::Sender<Event>,
 }
 
-/// The history, for the state machine.
+/// The write handle of the history, for the state machine.
 #[derive(Clone, Debug)]
-pub(crate) struct Recorder {
+pub(crate) struct HistoryWriter {
     queue: SyncSender<Vec<Event>>,
 }
 
-/// Opens the history in `dir`. Cannot fail: what does not open is moved aside or goes without history.
-pub(crate) fn open(dir: PathBuf, keep: Millis) -> (History, Recorder) {
+/// Opens the history in `dir`. Never fails: a day that does not open is moved aside, or the member runs without history.
+pub(crate) fn open(dir: PathBuf, keep: Millis) -> (EventHistory, HistoryWriter) {
     let (queue, waiting) = sync_channel(QUEUE_MAX);
-    let days = Arc::new(Mutex::new(Days::new("history", dir, keep)));
-    let history = History { days, live: broadcast::Sender::new(SUBSCRIBER_LAG_MAX) };
+    let days = Arc::new(Mutex::new(DailyDb::new("history", dir, keep)));
+    let history = EventHistory { days, live: broadcast::Sender::new(SUBSCRIBER_LAG_MAX) };
     let writer = history.clone();
     let started =
         std::thread::Builder::new().name("history".to_owned()).spawn(move || writer.write_all(&waiting));
     if let Err(error) = started {
         tracing::warn!(%error, "cannot start the history thread; this member keeps no event history until it is restarted");
     }
-    (history, Recorder { queue })
+    (history, HistoryWriter { queue })
 }
 
-/// No history: whoever stands on a medium has no directory for it. Nothing is found in it.
-pub(crate) fn none() -> (History, Recorder) {
+/// Returns a closed history, for a store on a block store, which has no directory.
+pub(crate) fn none() -> (EventHistory, HistoryWriter) {
     let (queue, _nobody) = sync_channel(1);
-    let mut days = Days::new("history", PathBuf::new(), Millis(0));
+    let mut days = DailyDb::new("history", PathBuf::new(), Millis(0));
     days.close();
-    let history = History { days: Arc::new(Mutex::new(days)), live: broadcast::Sender::new(1) };
-    (history, Recorder { queue })
+    let history = EventHistory { days: Arc::new(Mutex::new(days)), live: broadcast::Sender::new(1) };
+    (history, HistoryWriter { queue })
 }
 
-impl Recorder {
-    /// Hands events over to be written. Never waits.
+impl HistoryWriter {
+    /// Queues events for writing. Never blocks.
     pub(crate) fn record(&self, events: &[Event]) {
         if events.is_empty() {
             return;
@@ -103,8 +103,8 @@ impl Recorder {
     }
 }
 
-impl History {
-    /// Events from now on. An event is stored before it is sent: who subscribes first and queries then misses none.
+impl EventHistory {
+    /// Subscribes to new events. An event is stored before it is sent, so subscribing and then querying misses none.
     pub fn subscribe(&self) -> broadcast::Receiver<Event> {
         self.live.subscribe()
     }
@@ -112,51 +112,53 @@ impl History {
     /// The newest events that match, oldest first.
     ///
     /// # Errors
-    /// [`DaysError`] if a day could not be read; the cluster is not affected.
-    pub async fn query(&self, query: Query) -> Result<Vec<Event>, DaysError> {
-        self.query_seen(query, |_| true).await
+    /// [`DailyDbError`] if a day could not be read; the cluster is not affected.
+    pub async fn query(&self, query: Query) -> Result<Vec<Event>, DailyDbError> {
+        self.query_visible(query, |_| true).await
     }
 
-    /// The same for who may not see all of them: the newest of those that match and are seen.
+    /// Like [`Self::query`], but returns only events that pass `is_visible`.
     ///
     /// # Errors
-    /// As [`History::query`].
-    pub async fn query_seen(
+    /// As [`EventHistory::query`].
+    pub async fn query_visible(
         &self,
         query: Query,
-        sees: impl Fn(&Event) -> bool + Send + 'static,
-    ) -> Result<Vec<Event>, DaysError> {
+        is_visible: impl Fn(&Event) -> bool + Send + 'static,
+    ) -> Result<Vec<Event>, DailyDbError> {
         let days = Arc::clone(&self.days);
-        let search = move || search(&mut days.lock().unwrap_or_else(PoisonError::into_inner), &query, sees);
-        tokio::task::spawn_blocking(search).await.map_err(DaysError::Stopped)?
+        let search =
+            move || search(&mut days.lock().unwrap_or_else(PoisonError::into_inner), &query, is_visible);
+        tokio::task::spawn_blocking(search).await.map_err(DailyDbError::Stopped)?
     }
 
     /// The events of one entry. They are written a moment after it is applied.
     ///
     /// # Errors
-    /// As [`History::query`].
-    pub async fn of_entry(&self, index: LogIndex) -> Result<Vec<Event>, DaysError> {
+    /// As [`EventHistory::query`].
+    pub async fn of_entry(&self, index: LogIndex) -> Result<Vec<Event>, DailyDbError> {
         let days = Arc::clone(&self.days);
         let find = move || of_entry(&mut days.lock().unwrap_or_else(PoisonError::into_inner), index);
-        tokio::task::spawn_blocking(find).await.map_err(DaysError::Stopped)?
+        tokio::task::spawn_blocking(find).await.map_err(DailyDbError::Stopped)?
     }
 
-    /// The first [`QUERY_EVENTS_MAX`] events after this entry that `sees` takes, oldest first. `at`: the entry's stamp.
+    /// The first [`QUERY_EVENTS_MAX`] events after this entry that pass `is_visible`, oldest first. `at` is the entry's timestamp.
     ///
     /// # Errors
-    /// As [`History::query`].
+    /// As [`EventHistory::query`].
     pub async fn after(
         &self,
         index: LogIndex,
         at: Wall,
-        sees: impl Fn(&Event) -> bool + Send + 'static,
-    ) -> Result<Vec<Event>, DaysError> {
+        is_visible: impl Fn(&Event) -> bool + Send + 'static,
+    ) -> Result<Vec<Event>, DailyDbError> {
         let days = Arc::clone(&self.days);
-        let find = move || after(&mut days.lock().unwrap_or_else(PoisonError::into_inner), index, at, sees);
-        tokio::task::spawn_blocking(find).await.map_err(DaysError::Stopped)?
+        let find =
+            move || after(&mut days.lock().unwrap_or_else(PoisonError::into_inner), index, at, is_visible);
+        tokio::task::spawn_blocking(find).await.map_err(DailyDbError::Stopped)?
     }
 
-    /// Closes all days, for good: the next process may open them.
+    /// Closes all days permanently, so that the next process can open them.
     pub(crate) fn close(&self) {
         self.days.lock().unwrap_or_else(PoisonError::into_inner).close();
     }
@@ -172,7 +174,7 @@ impl History {
                     );
                 }
                 drop(days);
-                // Nobody may be listening.
+                // There may be no subscribers.
                 drop(self.live.send(event));
             }
         }
@@ -186,11 +188,11 @@ fn key_of(index: LogIndex, number: u32) -> [u8; 12] {
     key
 }
 
-fn write(days: &mut Days, number: u32, event: &Event) -> Result<(), DaysError> {
+fn write(days: &mut DailyDb, number: u32, event: &Event) -> Result<(), DailyDbError> {
     let day = day_of(event.at);
     let json = serde_json::to_vec(event).map_err(io::Error::other);
     let path = days.path(day);
-    let json = json.map_err(|source| DaysError::Files { doing: "encode an event for", path, source })?;
+    let json = json.map_err(|source| DailyDbError::Files { doing: "encode an event for", path, source })?;
     days.insert(day, key_of(event.index, number), json)
 }
 
@@ -199,12 +201,12 @@ fn read(day: Date, json: &[u8]) -> Option<Event> {
     serde_json::from_slice(json).inspect_err(skip).ok()
 }
 
-fn of_entry(days: &mut Days, index: LogIndex) -> Result<Vec<Event>, DaysError> {
+fn of_entry(days: &mut DailyDb, index: LogIndex) -> Result<Vec<Event>, DailyDbError> {
     let mut found = Vec::new();
     for day in days.stored()?.into_iter().rev() {
         let path = days.path(day);
         for item in days.day(day)?.scan_prefix(index.0.to_be_bytes()).values() {
-            let engine = |source| DaysError::Engine { doing: "read", path: path.clone(), source };
+            let engine = |source| DailyDbError::Engine { doing: "read", path: path.clone(), source };
             found.extend(read(day, &item.map_err(engine)?));
         }
         if !found.is_empty() {
@@ -215,11 +217,11 @@ fn of_entry(days: &mut Days, index: LogIndex) -> Result<Vec<Event>, DaysError> {
 }
 
 fn after(
-    days: &mut Days,
+    days: &mut DailyDb,
     index: LogIndex,
     at: Wall,
-    sees: impl Fn(&Event) -> bool,
-) -> Result<Vec<Event>, DaysError> {
+    is_visible: impl Fn(&Event) -> bool,
+) -> Result<Vec<Event>, DailyDbError> {
     /// How far the clock of a later leader may be behind.
     const SKEW_MAX: Millis = Millis(3_600_000);
     let (mut found, first) = (Vec::new(), day_of(Wall(at.0.saturating_sub(SKEW_MAX.0))));
@@ -229,15 +231,19 @@ fn after(
             if found.len() >= QUERY_EVENTS_MAX {
                 break;
             }
-            let engine = |source| DaysError::Engine { doing: "read", path: path.clone(), source };
-            found.extend(read(day, &item.map_err(engine)?).filter(&sees));
+            let engine = |source| DailyDbError::Engine { doing: "read", path: path.clone(), source };
+            found.extend(read(day, &item.map_err(engine)?).filter(&is_visible));
         }
     }
     found.sort_by_key(|event| event.index);
     Ok(found)
 }
 
-fn search(days: &mut Days, query: &Query, sees: impl Fn(&Event) -> bool) -> Result<Vec<Event>, DaysError> {
+fn search(
+    days: &mut DailyDb,
+    query: &Query,
+    is_visible: impl Fn(&Event) -> bool,
+) -> Result<Vec<Event>, DailyDbError> {
     let mut found = Vec::new();
     let in_range = |day: &Date| {
         query.since.is_none_or(|since| *day >= day_of(since))
@@ -249,9 +255,9 @@ fn search(days: &mut Days, query: &Query, sees: impl Fn(&Event) -> bool) -> Resu
             if found.len() >= query.limit() {
                 break;
             }
-            let engine = |source| DaysError::Engine { doing: "read", path: path.clone(), source };
+            let engine = |source| DailyDbError::Engine { doing: "read", path: path.clone(), source };
             found.extend(
-                read(day, &item.map_err(engine)?).filter(|event| query.matches(event) && sees(event)),
+                read(day, &item.map_err(engine)?).filter(|event| query.matches(event) && is_visible(event)),
             );
         }
     }
@@ -277,8 +283,8 @@ mod tests {
         }
     }
 
-    fn days(dir: &Path, keep: u64) -> Days {
-        Days::new("history", dir.to_owned(), Millis(keep))
+    fn days(dir: &Path, keep: u64) -> DailyDb {
+        DailyDb::new("history", dir.to_owned(), Millis(keep))
     }
 
     fn texts(events: Vec<Event>) -> Vec<u64> {

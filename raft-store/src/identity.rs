@@ -1,12 +1,12 @@
-//! Whose directory is this? Opening it, and refusing to start empty where a store used to be.
+//! Opens a member's directory, checks its owner, and refuses to start empty where a store used to be.
 //!
 //! Why it exists: a member that lost its store lost its vote. If it started empty under its old id it could vote a
 //! second time in a term, or help to elect a leader that misses committed entries. So a marker outside the
 //! store remembers that there was one, and a lock keeps a second process out.
 //! What it never does: delete or repair anything.
 
-use crate::disk::{Disk, DiskError};
-use crate::ground::Medium;
+use crate::disk::{DiskError, RaftDisk};
+use crate::ground::BlockStore;
 use policies::{MemberId, causes};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions, TryLockError};
@@ -20,16 +20,16 @@ const MARKER: &str = "member";
 const MARKER_NEW: &str = "member.new";
 const LOCK: &str = "lock";
 
-/// Who a store belongs to.
+/// Identifies a store and its owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub(crate) struct StoreIdentity {
     pub(crate) member: MemberId,
     pub(crate) cluster: String,
-    /// Drawn at random when the store was made. Peers remember it: the same id with another store is refused.
+    /// Chosen at random when the store was created. Peers record it, and refuse the same member id with a different store.
     pub(crate) store: u64,
 }
 
-/// Why a member's memory does not open. Each says what to do.
+/// Why a member's store cannot be opened. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error("invalid member configuration")]
@@ -43,9 +43,9 @@ pub enum OpenError {
     },
     #[error("{} is in use by another process; stop that one first", path.display())]
     InUse { path: PathBuf },
-    #[error("the store of {me} is gone: {} is missing, but {me} has been part of a cluster. {}", path.display(), way_out(*me))]
+    #[error("the store of {me} is gone: {} is missing, but {me} has been part of a cluster. {}", path.display(), remedy(*me))]
     Missing { path: PathBuf, me: MemberId },
-    #[error("the store {} of {me} cannot be used: {what}. {}", path.display(), way_out(*me))]
+    #[error("the store {} of {me} cannot be used: {what}. {}", path.display(), remedy(*me))]
     Damaged {
         path: PathBuf,
         me: MemberId,
@@ -74,15 +74,15 @@ pub enum OpenError {
     Core(String),
 }
 
-fn way_out(me: MemberId) -> String {
+fn remedy(me: MemberId) -> String {
     format!(
         "It must not start empty under the same id, because it could vote twice: run `hactl member \
          remove {me}` on another member, delete the directory, and join again under a new id"
     )
 }
 
-/// The store in `dir` cannot be used. What only hinders us now must not be taken for damage, since the way out of
-/// damage is to give the member up.
+/// Classifies an error from opening the store in `dir`. A transient error must not be reported as damage, because the remedy for damage
+/// is to remove the member.
 pub(crate) fn damaged(dir: &Path, me: MemberId, error: &DiskError) -> OpenError {
     let path = dir.join(STORE);
     let what = causes(error);
@@ -99,26 +99,26 @@ pub(crate) fn damaged(dir: &Path, me: MemberId, error: &DiskError) -> OpenError 
     OpenError::Damaged { path, me, what }
 }
 
-/// Whether an I/O error speaks of what is in the file, and not of the way to it.
+/// Whether an I/O error concerns the file's content and not access to the file.
 fn is_content(kind: io::ErrorKind) -> bool {
     matches!(kind, io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
-/// An opened directory. Dropping it lets the next process in.
+/// An open store directory. Dropping it releases the lock.
 #[derive(Debug)]
-pub(crate) struct Home {
-    pub(crate) disk: Disk,
-    pub(crate) identity: Identity,
+pub(crate) struct StoreDir {
+    pub(crate) disk: RaftDisk,
+    pub(crate) identity: StoreIdentity,
     /// The store has never voted or stored an entry.
     pub(crate) fresh: bool,
-    /// See [`born`].
-    pub(crate) born: Option<u64>,
-    /// Locked as long as it is open; a medium has nobody else to be locked against.
+    /// See [`created_at`].
+    pub(crate) created_at: Option<u64>,
+    /// Held while the directory is open. `None` on a block store, which needs no lock.
     pub(crate) lock: Option<DirLock>,
 }
 
-/// Opens the store in `dir`, or makes it if nothing says that there ever was one.
-pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<Home, OpenError> {
+/// Opens the store in `dir`, or creates it if there is no trace of an earlier one.
+pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<StoreDir, OpenError> {
     let files = |doing, path: &Path| {
         let path = path.to_owned();
         move |source| OpenError::Files { doing, path, source }
@@ -130,13 +130,13 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<Home, 
     match (exists(&store)?, exists(&marker)?) {
         (false, true) => return Err(OpenError::Missing { path: store, me: member }),
         (false, false) => {
-            let identity = Identity { member, cluster: cluster.to_owned(), store: rand::random() };
+            let identity = StoreIdentity { member, cluster: cluster.to_owned(), store: rand::random() };
             create(dir, &identity)?;
         }
         (true, _) => {}
     }
     let damaged = |error: DiskError| damaged(dir, member, &error);
-    let (disk, identity) = Disk::open(&store).map_err(damaged)?;
+    let (disk, identity) = RaftDisk::open(&store).map_err(damaged)?;
     if identity.member != member || identity.cluster != cluster {
         return Err(OpenError::NotOurs {
             path: dir.to_owned(),
@@ -146,35 +146,39 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<Home, 
             found_cluster: identity.cluster,
         });
     }
-    // The marker comes after the store and before the first vote: it never names a store that was not there.
+    // The marker is written after the store and before the first vote, so it never refers to a store that did not exist.
     if !exists(&marker)? {
         let text = format!("member {} of cluster {:?}, store {:016x}\n", member, cluster, identity.store);
         replace(dir, MARKER_NEW, MARKER, text.as_bytes()).map_err(files("write", &marker))?;
     }
     let fresh = disk.is_fresh().map_err(damaged)?;
-    Ok(Home { disk, identity, fresh, born: born(dir), lock: Some(lock) })
+    Ok(StoreDir { disk, identity, fresh, created_at: created_at(dir), lock: Some(lock) })
 }
 
-/// When the store's file was created, if the file system knows. A copy has another time, however it was made.
-pub(crate) fn born(dir: &Path) -> Option<u64> {
+/// The creation time of the store file, if the file system records it. A copy has a different one, however it was made.
+pub(crate) fn created_at(dir: &Path) -> Option<u64> {
     let created = dir.join(STORE).metadata().and_then(|file| file.created()).ok()?;
     u64::try_from(created.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos()).ok()
 }
 
-/// The same on a medium, whose owner vouches that it never was another member's and is empty only the first time.
-pub(crate) fn open_on(medium: &Arc<dyn Medium>, member: MemberId, cluster: &str) -> Result<Home, OpenError> {
+/// Like [`open`], on a block store. The caller guarantees that it never belonged to another member and is empty only on first use.
+pub(crate) fn open_on(
+    block_store: &Arc<dyn BlockStore>,
+    member: MemberId,
+    cluster: &str,
+) -> Result<StoreDir, OpenError> {
     let damaged = |error: DiskError| damaged(Path::new("the medium"), member, &error);
     let unread = |error| DiskError::Inconsistent(format!("cannot access the store: {error}"));
-    if medium.is_empty().map_err(unread).map_err(damaged)? {
-        let identity = Identity { member, cluster: cluster.to_owned(), store: rand::random() };
-        Disk::create_on(medium, &identity).map_err(damaged)?;
+    if block_store.is_empty().map_err(unread).map_err(damaged)? {
+        let identity = StoreIdentity { member, cluster: cluster.to_owned(), store: rand::random() };
+        RaftDisk::create_on(block_store, &identity).map_err(damaged)?;
     }
-    let (disk, identity) = Disk::open_on(medium).map_err(damaged)?;
+    let (disk, identity) = RaftDisk::open_on(block_store).map_err(damaged)?;
     let fresh = disk.is_fresh().map_err(damaged)?;
-    Ok(Home { disk, identity, fresh, born: medium.born(), lock: None })
+    Ok(StoreDir { disk, identity, fresh, created_at: block_store.created_at(), lock: None })
 }
 
-/// The directory is ours as long as this lives.
+/// An exclusive lock on the directory, released on drop.
 ///
 /// Closing the file would not be enough: a child process that another thread is starting right now has a copy of it
 /// until its `exec`, and flock(2) holds until the last copy is closed *or* one of them is unlocked.
@@ -200,8 +204,8 @@ fn lock(dir: &Path) -> Result<DirLock, OpenError> {
     }
 }
 
-/// Makes the store under another name first, so that a crash leaves either nothing or a whole store.
-fn create(dir: &Path, identity: &Identity) -> Result<(), OpenError> {
+/// Creates the store under a temporary name first, so that a crash leaves either nothing or a complete store.
+fn create(dir: &Path, identity: &StoreIdentity) -> Result<(), OpenError> {
     let new = dir.join(STORE_NEW);
     let files = |doing| {
         let path = new.clone();
@@ -212,7 +216,7 @@ fn create(dir: &Path, identity: &Identity) -> Result<(), OpenError> {
         Ok(()) | Err(_) => {}
     }
     let failed = |error: DiskError| files("create")(io::Error::other(causes(&error)));
-    Disk::create(&new, identity).map_err(failed)?;
+    RaftDisk::create(&new, identity).map_err(failed)?;
     std::fs::rename(&new, dir.join(STORE)).map_err(files("rename"))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(files("sync the directory of"))
 }

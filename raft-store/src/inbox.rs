@@ -1,17 +1,18 @@
-//! Messages from other members that wait to be read. A reader that is late loses the oldest, so it never stays behind.
+//! Unread messages from other members. A slow reader loses the oldest, so it never falls behind.
 
 use policies::MemberId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 
-/// Messages kept from one member. Lower: a short stall loses a whole report, which then has to be asked for. Higher: more memory.
+/// Maximum number of queued messages per member. If lower, a short stall loses a full report, which must then be requested again. If
+/// higher, more memory is used.
 const WAITING_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Inbox(Mutex<BTreeMap<MemberId, VecDeque<Vec<u8>>>>);
 
 impl Inbox {
-    /// True if it is the only one that waits from this member, so the reader has to be told.
+    /// Queues a message. Returns true if it is the only one from this member, in which case the reader must be notified.
     pub(crate) fn put(&self, from: MemberId, message: Vec<u8>) -> bool {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = all.entry(from).or_default();

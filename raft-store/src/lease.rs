@@ -1,26 +1,25 @@
-//! The leader's lease: until when nobody else can be leader (R5).
+//! The leader's lease: the time until which no other member can be leader (R5).
 //!
 //! Why it exists: an effect may be sent only while no other member can have become leader. openraft 0.9 has no lease
 //! for the leader, so it is computed here from what our own network layer saw: when the newest heartbeat that each
 //! voter acknowledged was *sent*.
 //! What it never does: trust a clock of another machine, or openraft's own notion of being leader.
 //!
-//! Why it holds. A voter that accepted a heartbeat of this leadership refuses every vote request for `election_max`
-//! after it received it (openraft 0.9.25 `engine_impl.rs:284-316`), does not campaign before
-//! `election_max + election_min` (`raft_core.rs:1475-1490`), and after a restart of its process refuses votes for
-//! `election_max` again ([`crate::gate`]). We, too, refuse to vote while a lease that we handed out lasts. Every
-//! electing quorum shares a voter with the quorum that acknowledged, so nobody is elected before the send time plus
-//! `election_max`; the lease is the shorter `election_min`, less the difference of two clocks' rates.
-//! A voter may campaign sooner, but never within the `election_min` that we named to it ([`crate::succession`]).
-//! Voters measure with CLOCK_MONOTONIC, which stands still in suspend and so only lengthens their promise; the leader
-//! measures with CLOCK_BOOTTIME, which does not.
+//! Why it holds. A voter that accepted a heartbeat of this leadership refuses every vote request for `election_max` after it received
+//! it (openraft 0.9.25 `engine_impl.rs:284-316`), does not campaign before `election_max + election_min` (`raft_core.rs:1475-1490`),
+//! and after a restart of its process refuses votes for `election_max` again ([`crate::gate`]). The leader also refuses to vote while a
+//! lease that it issued lasts. Every electing quorum shares a voter with the quorum that acknowledged, so nobody is elected before the
+//! send time plus `election_max`; the lease is the shorter `election_min`, minus an allowance for clock drift.
+//! A voter may campaign sooner, but never within the `election_min` that we announced to it ([`crate::succession`]).
+//! Voters measure with CLOCK_MONOTONIC, which stops during suspend and so only lengthens their promise; the leader measures with
+//! CLOCK_BOOTTIME, which keeps running.
 
 use crate::types::Vote;
 use policies::{Millis, Mono};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One part in this many is taken off the lease: two clocks may differ in rate by 2 %. Quartz clocks differ by less
-/// than 0.02 %, and NTP slews by at most 0.05 %; 2 % leaves room for virtual machines.
+/// The lease is shortened by 1/50, to allow 2 % of clock drift. Quartz clocks differ by less than 0.02 %, and NTP slews by at most 0.05
+/// %; 2 % leaves room for virtual machines.
 const CLOCK_RATE_PART: u64 = 50;
 
 /// The newest time such that a quorum of every voter set acknowledged something sent at or after it. `None` if a set
@@ -43,29 +42,29 @@ pub(crate) fn lease_end(from: Mono, election_min: Millis) -> Mono {
     from + Millis(election_min.0 - election_min.0.div_ceil(CLOCK_RATE_PART).min(election_min.0))
 }
 
-/// What this member knows about its own lease, and what it promised.
+/// The state of this member's own lease and vote promises.
 #[derive(Debug, Default)]
-pub(crate) struct Lease {
+pub(crate) struct LeaderLease {
     /// The leadership that the acknowledgements belong to.
     vote: Option<Vote>,
     /// Per voter: send time of the newest request of this leadership that it acknowledged.
     acknowledged: BTreeMap<u64, Mono>,
-    /// The end of the longest lease that was handed out. Until then we vote for nobody.
+    /// The end of the longest lease issued. Until then we vote for nobody.
     promised: Mono,
-    /// Vote requests that openraft is looking at; while there are any we may have voted already.
-    votes_in_hand: u32,
+    /// Number of vote requests that openraft is processing. While there are any, we may already have voted.
+    votes_pending: u32,
     /// The newest vote that we may have granted: an older leadership never gets a lease again.
     granted: Option<Vote>,
 }
 
-/// A vote request may not be looked at now.
+/// A vote request cannot be processed, because a lease is still active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LeaseRuns {
-    /// How much longer.
+pub(crate) struct LeaseActive {
+    /// The remaining time of the lease.
     pub left: Millis,
 }
 
-impl Lease {
+impl LeaderLease {
     /// `voter` acknowledged a request of leadership `vote` that was sent at `sent`.
     pub(crate) fn acknowledge(&mut self, vote: Vote, voter: u64, sent: Mono) {
         if self.vote != Some(vote) {
@@ -79,8 +78,8 @@ impl Lease {
         *newest = (*newest).max(sent);
     }
 
-    /// Hands out the lease of leadership `vote` as of `now`; from then on we keep our part of it. The end may be past.
-    pub(crate) fn hand_out(
+    /// Issues the lease of leadership `vote` as of `now`, and promises not to vote until it ends. The returned end may be in the past.
+    pub(crate) fn issue(
         &mut self,
         vote: Vote,
         me: u64,
@@ -88,7 +87,7 @@ impl Lease {
         now: Mono,
         election_min: Millis,
     ) -> Option<Mono> {
-        if self.votes_in_hand > 0 || self.granted > Some(vote) {
+        if self.votes_pending > 0 || self.granted > Some(vote) {
             return None;
         }
         let same = self.vote == Some(vote);
@@ -106,23 +105,23 @@ impl Lease {
         self.acknowledged.get(&member).copied()
     }
 
-    /// The end of the longest lease that was handed out.
+    /// The end of the longest lease issued.
     pub(crate) fn promised(&self) -> Mono {
         self.promised
     }
 
-    /// A vote request came in. If it may be looked at, [`Lease::vote_done`] must follow.
-    pub(crate) fn vote_begins(&mut self, now: Mono) -> Result<(), LeaseRuns> {
+    /// Registers an incoming vote request. On `Ok`, [`LeaderLease::vote_done`] must follow.
+    pub(crate) fn vote_begins(&mut self, now: Mono) -> Result<(), LeaseActive> {
         if now < self.promised {
-            return Err(LeaseRuns { left: self.promised.since(now) });
+            return Err(LeaseActive { left: self.promised.since(now) });
         }
-        self.votes_in_hand += 1;
+        self.votes_pending += 1;
         Ok(())
     }
 
-    /// openraft answered the vote request. `granted` is the vote that we gave or, if we cannot tell, may have given.
+    /// Records openraft's decision on a vote request. `granted` is the vote that we cast or, if unknown, may have cast.
     pub(crate) fn vote_done(&mut self, granted: Option<Vote>) {
-        self.votes_in_hand = self.votes_in_hand.saturating_sub(1);
+        self.votes_pending = self.votes_pending.saturating_sub(1);
         self.granted = self.granted.max(granted);
     }
 }
@@ -163,17 +162,17 @@ mod tests {
 
     #[test]
     fn the_lease_counts_from_the_send_time_and_is_shortened_by_the_clock_rate() {
-        let mut lease = Lease::default();
+        let mut lease = LeaderLease::default();
         let voters = [set(&[1, 2, 3])];
-        assert_eq!(lease.hand_out(VOTE, 1, &voters, Mono(1000), MIN), None);
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1000), MIN), None);
         lease.acknowledge(VOTE, 2, Mono(900));
-        assert_eq!(lease.hand_out(VOTE, 1, &voters, Mono(1000), MIN), Some(Mono(900 + 294)));
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1000), MIN), Some(Mono(900 + 294)));
         lease.acknowledge(VOTE, 2, Mono(800));
-        assert_eq!(lease.hand_out(VOTE, 1, &voters, Mono(1000), MIN), Some(Mono(1194)));
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1000), MIN), Some(Mono(1194)));
         lease.acknowledge(VOTE, 3, Mono(990));
-        assert_eq!(lease.hand_out(VOTE, 1, &voters, Mono(1000), MIN), Some(Mono(1284)));
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1000), MIN), Some(Mono(1284)));
         assert_eq!(
-            lease.hand_out(VOTE, 1, &voters, Mono(5000), MIN),
+            lease.issue(VOTE, 1, &voters, Mono(5000), MIN),
             Some(Mono(1284)),
             "long past, and says so"
         );
@@ -181,34 +180,34 @@ mod tests {
 
     #[test]
     fn acknowledgements_of_another_leadership_do_not_count() {
-        let mut lease = Lease::default();
+        let mut lease = LeaderLease::default();
         let next = Vote { term: 4, ..VOTE };
         lease.acknowledge(VOTE, 2, Mono(900));
-        assert_eq!(lease.hand_out(next, 1, &[set(&[1, 2])], Mono(950), MIN), None);
+        assert_eq!(lease.issue(next, 1, &[set(&[1, 2])], Mono(950), MIN), None);
         lease.acknowledge(next, 2, Mono(940));
         lease.acknowledge(VOTE, 2, Mono(949));
-        assert_eq!(lease.hand_out(next, 1, &[set(&[1, 2])], Mono(950), MIN), Some(Mono(940 + 294)));
+        assert_eq!(lease.issue(next, 1, &[set(&[1, 2])], Mono(950), MIN), Some(Mono(940 + 294)));
     }
 
     #[test]
     fn we_vote_for_nobody_while_a_lease_lasts_and_have_none_while_we_may_be_voting() {
-        let mut lease = Lease::default();
+        let mut lease = LeaderLease::default();
         let voters = [set(&[1, 2, 3])];
         lease.acknowledge(VOTE, 2, Mono(900));
-        assert_eq!(lease.hand_out(VOTE, 1, &voters, Mono(1000), MIN), Some(Mono(1194)));
-        assert_eq!(lease.vote_begins(Mono(1193)), Err(LeaseRuns { left: Millis(1) }));
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1000), MIN), Some(Mono(1194)));
+        assert_eq!(lease.vote_begins(Mono(1193)), Err(LeaseActive { left: Millis(1) }));
         assert_eq!(lease.vote_begins(Mono(1194)), Ok(()));
         lease.acknowledge(VOTE, 2, Mono(1190));
-        assert_eq!(lease.hand_out(VOTE, 1, &voters, Mono(1195), MIN), None, "a vote is in hand");
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1195), MIN), None, "a vote is in hand");
         lease.vote_done(None);
-        assert!(lease.hand_out(VOTE, 1, &voters, Mono(1195), MIN).is_some(), "it was refused");
+        assert!(lease.issue(VOTE, 1, &voters, Mono(1195), MIN).is_some(), "it was refused");
         assert_eq!(lease.vote_begins(Mono(2000)), Ok(()));
         lease.vote_done(Some(Vote { term: 4, member: 2, committed: false }));
         lease.acknowledge(VOTE, 2, Mono(2000));
-        assert_eq!(lease.hand_out(VOTE, 1, &voters, Mono(2001), MIN), None, "this leadership is over");
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(2001), MIN), None, "this leadership is over");
         let next = Vote { term: 5, ..VOTE };
         lease.acknowledge(next, 2, Mono(3000));
-        assert!(lease.hand_out(next, 1, &voters, Mono(3001), MIN).is_some(), "elected again, later");
+        assert!(lease.issue(next, 1, &voters, Mono(3001), MIN).is_some(), "elected again, later");
     }
 
     proptest! {

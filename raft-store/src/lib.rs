@@ -1,30 +1,26 @@
-//! The memory of a member: the replicated log, the state that it makes, and the history of it.
+//! A member's store: the replicated log, the state derived from it, and the event history.
 //!
-//! Why it exists: what one member decided, all members must remember, through any crash. Raft (openraft) agrees on the
-//! log, redb keeps it on disk, sled keeps a searchable copy of what happened. Only this crate names the three.
-//! What it never does: decide anything about nodes. What a log entry means is `policies::ClusterState::apply`'s
-//! business.
+//! Why it exists: every decision must survive any crash on all members. Raft (openraft) replicates the log, redb stores it, and sled
+//! stores a searchable history. Only this crate depends on the three.
+//! What it never does: decide anything about nodes. `policies::ClusterState::apply` interprets the log entries.
 //!
-//! ```text
-//! store    propose, read, barrier, lease_end, members      the interface
-//!   members  learner, voter, removal, transfer
-//! openraft  <- log (redb), machine (policies), network     what openraft asks for
-//! disk     one writer thread, one fsync for all that waits
-//! identity whose directory; never an empty start by mistake
-//! standing old copies, clones, removed members; by cards (card) in handshakes (greet), which also carry the time
-//! candidacy whether this member stands for election; connectivity: members that are reachable in one direction only
-//! survivor a cluster of one, from a stopped member or a backup
-//! lease    until when nobody else can lead; gate: which votes we may give
-//! network -> peers -> link  ===TLS===>  listen             four connections per pair, heartbeats on their own
-//! ground   what all this stands on: a machine (tls_wire), or a simulation
-//! parse    the readers of frames, records and stores, for the fuzz harness
-//! frame    the bytes between members;  seal: the bytes on disk;  types: both without openraft's structs
-//! history, flight  over days: sled, one database a day, may be lost
-//! ```
+//! - `store`: the interface (propose, read, barrier, `lease_end`); `members`: learners, voters, removal, transfer.
+//! - `log` (redb), `machine` (policies), `network`: the traits that openraft requires.
+//! - `disk`: one writer thread, one fsync per batch; `identity`: the directory's owner, and no accidental empty start.
+//! - `rollback`: detects old copies, clones and removed members from the `peer_status` in each `handshake`.
+//! - `time`: the cluster's time of day, from the clocks in those statuses.
+//! - `candidacy`: whether this member stands for election; `connectivity`: members reachable in one direction only.
+//! - `survivor`: a cluster of one, from a stopped member or a backup.
+//! - `lease`: the time in which no other member can lead; `gate`: which votes this member may cast.
+//! - `network` -> `peers` -> `link` -> TLS -> `listen`: four connections per pair, one of them for heartbeats.
+//! - `environment`: storage and network, on a real machine (`tls_wire`) or in a simulation.
+//! - `parse`: the parsers of frames, records and stores, for the fuzz harness.
+//! - `frame`: the wire format; `record`: the disk format; `types`: our own structs for both.
+//! - `history`, `flight`: stored in `daily_db`, one sled database per day; may be lost.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-// The harness of the cluster tests, which names this crate from outside, serves the crash tests inside as well.
+// Lets the crash tests in this crate use the cluster tests' harness, which refers to the crate by name.
 #[cfg(test)]
 extern crate self as raft_store;
 
@@ -72,17 +68,17 @@ mod time;
 mod tls_wire;
 mod types;
 
-pub use card::Mark;
-pub use config::{BadConfig, Config, Settings, Snapshots, Timing, Tls};
-pub use days::DaysError;
-pub use flight::{Blocks, Cursor, Flight, Tape, TapeState};
-pub use history::{History, QUERY_EVENTS_MAX, Query};
+pub use card::Watermark;
+pub use config::{BadConfig, Config, MemberTls, SnapshotConfig, StoreSettings, Timing};
+pub use days::DailyDbError;
+pub use flight::{Blocks, Cursor, FlightReader, FlightStats, FlightWriter};
+pub use history::{EventHistory, QUERY_EVENTS_MAX, Query};
 pub use identity::OpenError;
 pub use members::MemberError;
-pub use places::{Guest, Places, Vacancy};
-pub use standing::Concern;
+pub use places::{ConnectionLimiter, Slot, SlotPermit};
+pub use standing::MemberIssue;
 pub use store::{
-    BarrierError, BootstrapError, DEPOSED_MEANWHILE, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX, Progress,
+    BarrierError, BootstrapError, DEPOSED_MEANWHILE, LogProgress, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX,
     ProposeError, Store, StoreEvent,
 };
 pub use survivor::Survivor;

@@ -1,9 +1,9 @@
 //! openraft's view of the store: the log and the vote.
 //!
-//! Why it exists: to close two traps of openraft 0.9 (see ADR 0003) and to translate.
+//! Why it exists: it translates to openraft's types and works around two pitfalls of openraft 0.9 (see ADR 0003).
 //! What it never does: let a follower acknowledge, or a leader commit, what is not on disk (`tail.rs`).
 
-use crate::disk::{Disk, DiskError};
+use crate::disk::{DiskError, RaftDisk};
 use crate::tail::Tail;
 use crate::types::{Entry, Types, Vote};
 use openraft::storage::{LogFlushed, RaftLogStorage};
@@ -18,13 +18,13 @@ use std::sync::Arc;
 /// call short enough for its time limit. At least one entry is always sent.
 const REPLICATE_BYTES_MAX: usize = 128 << 10;
 
-/// The log, as openraft wants it. Cheap to clone: every replication task has one.
+/// The log storage for openraft. Cheap to clone; every replication task has one.
 #[derive(Clone, Debug)]
-pub(crate) struct Log {
+pub(crate) struct RaftLog {
     me: u64,
-    disk: Arc<Disk>,
+    disk: Arc<RaftDisk>,
     pub(crate) tail: Tail,
-    /// The newest vote that this process saved made us leader.
+    /// Whether the newest vote saved by this process made us leader.
     leads: bool,
 }
 
@@ -34,12 +34,12 @@ fn wrap(kind: fn(AnyError) -> IoError) -> impl Fn(DiskError) -> StorageError<u64
     move |error| StorageError::IO { source: kind(AnyError::error(causes(&error))) }
 }
 
-impl Log {
-    pub(crate) fn new(me: u64, disk: Arc<Disk>) -> Log {
-        Log { me, disk, tail: Tail::default(), leads: false }
+impl RaftLog {
+    pub(crate) fn new(me: u64, disk: Arc<RaftDisk>) -> RaftLog {
+        RaftLog { me, disk, tail: Tail::default(), leads: false }
     }
 
-    /// All of `from..until`, or with a `limit` in bytes the first of them.
+    /// Returns the entries in `from..until`, or a prefix of them if `limit` (in bytes) is set.
     fn entries(&self, from: u64, until: u64, limit: Option<usize>) -> Result<Vec<Entry>, DiskError> {
         let bytes_max = limit.unwrap_or(usize::MAX);
         let (stored, newest) = self.tail.read(from, until, bytes_max);
@@ -53,7 +53,7 @@ impl Log {
     }
 }
 
-impl RaftLogReader<Types> for Log {
+impl RaftLogReader<Types> for RaftLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -80,8 +80,8 @@ impl RaftLogReader<Types> for Log {
     }
 }
 
-impl RaftLogStorage<Types> for Log {
-    type LogReader = Log;
+impl RaftLogStorage<Types> for RaftLog {
+    type LogReader = RaftLog;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError<u64>> {
         self.tail.on_disk(u64::MAX).await.map_err(wrap(IoError::write_logs))?;
@@ -92,7 +92,7 @@ impl RaftLogStorage<Types> for Log {
         })
     }
 
-    async fn get_log_reader(&mut self) -> Log {
+    async fn get_log_reader(&mut self) -> RaftLog {
         self.clone()
     }
 

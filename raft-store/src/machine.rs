@@ -1,14 +1,14 @@
-//! openraft's view of the state machine: applies proposals, makes and installs snapshots, tells the supervisor.
+//! The state machine for openraft: applies proposals, builds and installs snapshots, and notifies the supervisor.
 //!
-//! Why it exists: `policies::ClusterState` is pure; somebody must hold it, feed it committed entries in order, and
-//! keep its snapshots on disk.
-//! What it never does: decide. What an entry means is `ClusterState::apply`'s business alone.
+//! Why it exists: `policies::ClusterState` is pure, so this module owns it, feeds it committed entries in order, and stores its
+//! snapshots.
+//! What it never does: decide. Only `ClusterState::apply` interprets entries.
 
-use crate::disk::{Disk, DiskError};
-use crate::history::Recorder;
-use crate::seal::{self, BadRecord};
+use crate::disk::{DiskError, RaftDisk};
+use crate::history::HistoryWriter;
+use crate::seal::{self, DecodeError};
 use crate::store::StoreEvent;
-use crate::types::{Address, Entry, Reply, SnapshotHead, SnapshotMeta, Types};
+use crate::types::{ApplyReply, Entry, MemberAddress, SnapshotHead, SnapshotMeta, Types};
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::{
     AnyError, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, StorageError, StorageIOError,
@@ -19,43 +19,43 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinError;
 
 type IoError = StorageIOError<u64>;
-type StoredMembership = openraft::StoredMembership<u64, Address>;
+type StoredMembership = openraft::StoredMembership<u64, MemberAddress>;
 
 /// The replicated state, shared with readers.
-pub(crate) type Shared = Arc<RwLock<ClusterState>>;
+pub(crate) type SharedState = Arc<RwLock<ClusterState>>;
 
 /// The newest leadership that was applied here, with the term and the member that put its entry into the log.
-pub(crate) type TookOver = Arc<Mutex<Option<(LeaderEpoch, u64, u64)>>>;
+pub(crate) type LatestLeadership = Arc<Mutex<Option<(LeaderEpoch, u64, u64)>>>;
 
 /// Holds the state and what openraft must know about it.
 #[derive(Debug)]
-pub(crate) struct Machine {
-    disk: Arc<Disk>,
-    state: Shared,
-    took_over: TookOver,
+pub(crate) struct StateMachine {
+    disk: Arc<RaftDisk>,
+    state: SharedState,
+    took_over: LatestLeadership,
     applied: Option<LogId<u64>>,
     membership: StoredMembership,
     events: UnboundedSender<StoreEvent>,
-    history: Recorder,
+    history: HistoryWriter,
 }
 
-impl Machine {
+impl StateMachine {
     /// Starts from the snapshot on disk, or from the beginning, and announces that state.
     pub(crate) fn open(
-        disk: Arc<Disk>,
+        disk: Arc<RaftDisk>,
         events: UnboundedSender<StoreEvent>,
-        history: Recorder,
-    ) -> Result<Machine, DiskError> {
+        history: HistoryWriter,
+    ) -> Result<StateMachine, DiskError> {
         let damaged =
             |source| DiskError::Record { what: "the snapshot's data".to_owned(), source: Arc::new(source) };
         let (state, meta) = match disk.snapshot()? {
             None => (ClusterState::default(), SnapshotMeta::default()),
-            Some((head, data)) => (seal::open(&data).map_err(damaged)?, SnapshotMeta::from(head)),
+            Some((head, data)) => (seal::decode(&data).map_err(damaged)?, SnapshotMeta::from(head)),
         };
-        let machine = Machine {
+        let machine = StateMachine {
             disk,
             state: Arc::default(),
-            took_over: TookOver::default(),
+            took_over: LatestLeadership::default(),
             applied: meta.last_log_id,
             membership: meta.last_membership,
             events,
@@ -65,12 +65,12 @@ impl Machine {
         Ok(machine)
     }
 
-    pub(crate) fn shared(&self) -> Shared {
+    pub(crate) fn shared(&self) -> SharedState {
         Arc::clone(&self.state)
     }
 
     /// The newest leadership, for the lease.
-    pub(crate) fn took_over(&self) -> TookOver {
+    pub(crate) fn took_over(&self) -> LatestLeadership {
         Arc::clone(&self.took_over)
     }
 
@@ -78,7 +78,7 @@ impl Machine {
         *self.took_over.lock().unwrap_or_else(PoisonError::into_inner) = leadership;
     }
 
-    /// A send fails only when the supervisor has dropped its end, at shutdown; then nobody is left to be told.
+    /// Sends an event. This fails only at shutdown, when the supervisor has dropped its receiver.
     fn announce(&self, event: StoreEvent) {
         drop(self.events.send(event));
     }
@@ -86,18 +86,18 @@ impl Machine {
     fn replace(&self, state: ClusterState) {
         let mut current = self.state.write().unwrap_or_else(PoisonError::into_inner);
         *current = state.clone();
-        // A snapshot does not say in which term its leadership began; whoever got one has to take over anew.
+        // A snapshot does not record the term in which its leadership began, so a member that installed one must take over again.
         self.remember_leadership(None);
         self.announce(StoreEvent::Installed(Arc::new(state)));
     }
 
-    async fn apply_one(&mut self, entry: Entry) -> Result<Reply, JoinError> {
+    async fn apply_one(&mut self, entry: Entry) -> Result<ApplyReply, JoinError> {
         self.applied = Some(entry.log_id);
         match entry.payload {
-            EntryPayload::Blank => Ok(Reply(None)),
+            EntryPayload::Blank => Ok(ApplyReply(None)),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                Ok(Reply(None))
+                Ok(ApplyReply(None))
             }
             EntryPayload::Normal(proposal) => {
                 let (index, by) = (entry.log_id.index, entry.log_id.leader_id);
@@ -109,17 +109,24 @@ impl Machine {
         }
     }
 
-    async fn apply_proposal(&self, index: LogIndex, proposal: Arc<Proposal>) -> Result<Reply, JoinError> {
-        // Documents are checked against the whole inventory. On the runtime, or under the lock, that could cost the leadership.
-        let mut beside = None;
-        if matches!(proposal.command.unforced(), Command::Describe(_) | Command::Piece { last: true, .. }) {
+    async fn apply_proposal(
+        &self,
+        index: LogIndex,
+        proposal: Arc<Proposal>,
+    ) -> Result<ApplyReply, JoinError> {
+        // Documents are validated against the whole inventory. Doing that on the runtime or under the lock could cost the leadership.
+        let mut precomputed = None;
+        if matches!(
+            proposal.command.unforced(),
+            Command::ApplyInventory(_) | Command::Chunk { last: true, .. }
+        ) {
             let mut next = self.state.read().unwrap_or_else(PoisonError::into_inner).clone();
             let proposal = Arc::clone(&proposal);
-            beside = Some(self.disk.workers.run(move || (next.apply(index, &proposal), next)).await?);
+            precomputed = Some(self.disk.workers.run(move || (next.apply(index, &proposal), next)).await?);
         }
-        // Announced under the lock: whoever reads this state finds its event already on the way. Neither waits.
+        // The event is sent under the lock, so a reader of this state finds it already queued. Neither recording nor sending blocks.
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-        let result = match beside {
+        let result = match precomputed {
             Some((result, next)) => {
                 *state = next;
                 result
@@ -130,11 +137,11 @@ impl Machine {
             self.history.record(&applied.events);
         }
         self.announce(StoreEvent::Applied { index, proposal });
-        Ok(Reply(Some(result)))
+        Ok(ApplyReply(Some(result)))
     }
 }
 
-fn bad_snapshot(error: &BadRecord) -> StorageError<u64> {
+fn bad_snapshot(error: &DecodeError) -> StorageError<u64> {
     StorageError::IO { source: IoError::read_snapshot(None, AnyError::error(causes(error))) }
 }
 
@@ -142,14 +149,14 @@ fn unwritten_snapshot(error: &DiskError) -> StorageError<u64> {
     StorageError::IO { source: IoError::write_snapshot(None, AnyError::error(causes(error))) }
 }
 
-impl RaftStateMachine<Types> for Machine {
-    type SnapshotBuilder = Builder;
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotBuilder = SnapshotWriter;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership), StorageError<u64>> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Reply>, StorageError<u64>>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyReply>, StorageError<u64>>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -163,8 +170,8 @@ impl RaftStateMachine<Types> for Machine {
         Ok(replies)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
+        SnapshotWriter {
             disk: Arc::clone(&self.disk),
             state: Arc::new(self.state.read().unwrap_or_else(PoisonError::into_inner).clone()),
             applied: self.applied,
@@ -182,7 +189,7 @@ impl RaftStateMachine<Types> for Machine {
         snapshot: Box<Vec<u8>>,
     ) -> Result<(), StorageError<u64>> {
         let data = *snapshot;
-        let state = seal::open(&data).map_err(|error| bad_snapshot(&error))?;
+        let state = seal::decode(&data).map_err(|error| bad_snapshot(&error))?;
         let head = SnapshotHead::from(meta);
         self.disk.save_snapshot(&head, data).await.map_err(|error| unwritten_snapshot(&error))?;
         self.applied = meta.last_log_id;
@@ -200,16 +207,16 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// A copy of the state on its way to disk, so that applying goes on meanwhile.
+/// A copy of the state to be written to disk, so that applying can continue meanwhile.
 #[derive(Debug)]
-pub(crate) struct Builder {
-    disk: Arc<Disk>,
+pub(crate) struct SnapshotWriter {
+    disk: Arc<RaftDisk>,
     state: Arc<ClusterState>,
     applied: Option<LogId<u64>>,
     membership: StoredMembership,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for SnapshotWriter {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError<u64>> {
         let meta = SnapshotMeta {
             last_log_id: self.applied,
@@ -218,10 +225,11 @@ impl RaftSnapshotBuilder<Types> for Builder {
         };
         // Off the runtime: tens of megabytes take long enough to delay a heartbeat.
         let state = Arc::clone(&self.state);
-        let sealed = self.disk.workers.run(move || seal::seal_state(&state)).await;
-        let unsealed = |error: AnyError| StorageError::IO { source: IoError::write_snapshot(None, error) };
-        let sealed = sealed.map_err(|error| unsealed(AnyError::error(causes(&error))))?;
-        let data = sealed.map_err(|error| unsealed(AnyError::error(causes(&error))))?;
+        let encoded = self.disk.workers.run(move || seal::encode_state(&state)).await;
+        let encode_error =
+            |error: AnyError| StorageError::IO { source: IoError::write_snapshot(None, error) };
+        let encoded = encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?;
+        let data = encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?;
         let head = SnapshotHead::from(&meta);
         self.disk.save_snapshot(&head, data.clone()).await.map_err(|error| unwritten_snapshot(&error))?;
         Ok(Snapshot { meta, snapshot: Box::new(data) })

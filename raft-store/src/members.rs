@@ -1,15 +1,15 @@
-//! Changing who belongs to the cluster, and handing leadership over.
+//! Membership changes and leadership transfer.
 //!
-//! Why it exists: members come and go while the cluster works. A newcomer learns first and votes later; a leader that
-//! is about to be restarted hands over instead of being missed.
-//! What it never does: change two things at once, or propose voters of whom no majority answers. Raft counts the new
-//! voters as soon as the change is in the log, so such a change could neither be committed nor taken back.
+//! Why it exists: members join and leave while the cluster runs. A new member starts as a learner and votes later, and a leader hands
+//! over before a planned restart.
+//! What it never does: make two changes at once, or propose voters of which no majority responds. Raft counts the new voters as soon as
+//! the change is in the log, so such a change could be neither committed nor undone.
 
 use crate::clock::boottime;
 use crate::frame::Purpose;
 use crate::link;
 use crate::store::{ProposeError, Store};
-use crate::types::{Address, Member, Vote};
+use crate::types::{Member, MemberAddress, Vote};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::metrics::RaftMetrics;
@@ -18,8 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A learner may be promoted when it lacks no more entries than this. More, and the new quorum could stand still
-/// until it has caught up.
+/// Maximum number of entries that a learner may lack when it is promoted. With more, the new quorum could stall until it has caught up.
 const BEHIND_MAX: u64 = 100;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,8 +33,8 @@ pub enum MemberError {
     Taken(MemberId),
     #[error("{0} is a learner; make it a voter with `hactl member add` first")]
     NotAVoter(MemberId),
-    #[error("{id} does not answer at {address}: {why}")]
-    Unreachable { id: MemberId, address: String, why: String },
+    #[error("{id} does not answer at {address}: {reason}")]
+    Unreachable { id: MemberId, address: String, reason: String },
     #[error("{0} is not receiving the log")]
     Silent(MemberId),
     #[error(
@@ -48,23 +47,20 @@ pub enum MemberError {
     LastVoter(MemberId),
     #[error("another membership change or leadership transfer is still in progress")]
     Busy,
-    /// Leadership did not move in time; whoever is elected leads.
+    /// Leadership did not move in time; a normal election decides.
     #[error("{to} did not become leader within {waited}")]
     NotElected { to: MemberId, waited: Millis },
-    /// It may have been committed, or may be yet: look at the members.
-    #[error("the outcome is unknown: {why}")]
-    OutcomeUnknown {
-        /// What happened instead of an answer.
-        why: String,
-    },
+    /// The change may have been committed, or may still be. Check the member list.
+    #[error("the outcome is unknown: {reason}")]
+    OutcomeUnknown { reason: String },
     #[error("this member's store has failed: {0}")]
     Fatal(String),
 }
 
 impl Store {
     fn must_lead(&self) -> Result<(), MemberError> {
-        match (self.dead(), self.is_leader()) {
-            (Some(why), _) => Err(MemberError::Fatal(why)),
+        match (self.fatal_error(), self.is_leader()) {
+            (Some(reason), _) => Err(MemberError::Fatal(reason)),
             (None, true) => Ok(()),
             (None, false) => Err(MemberError::NotLeader(ProposeError::NotLeader { leader: self.leader() })),
         }
@@ -76,7 +72,7 @@ impl Store {
 
     async fn change(
         &self,
-        change: impl Into<ChangeMembers<u64, Address>>,
+        change: impl Into<ChangeMembers<u64, MemberAddress>>,
         retain: bool,
     ) -> Result<(), MemberError> {
         if self.inner.transferring.load(Ordering::SeqCst) {
@@ -85,12 +81,12 @@ impl Store {
         let limit = self.inner.timing.propose_limit;
         let changed = self.inner.raft.change_membership(change, retain);
         let late =
-            |_elapsed| MemberError::OutcomeUnknown { why: format!("it was not committed within {limit}") };
+            |_elapsed| MemberError::OutcomeUnknown { reason: format!("it was not committed within {limit}") };
         let changed = tokio::time::timeout(Duration::from_millis(limit.0), changed).await.map_err(late)?;
         changed.map(|_written| ()).map_err(|error| match error {
             RaftError::Fatal(fatal) => MemberError::Fatal(fatal.to_string()),
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => MemberError::OutcomeUnknown {
-                why: "this member lost leadership during the change".to_owned(),
+                reason: "this member lost leadership during the change".to_owned(),
             },
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
                 ChangeMembershipError::InProgress(_) => MemberError::Busy,
@@ -112,7 +108,7 @@ impl Store {
         membership.nodes().map(|(id, _)| self.supports(MemberId(*id))).min().flatten().unwrap_or_default()
     }
 
-    /// Checks that this very member, of this cluster, completes a handshake at its address. Proposes nothing.
+    /// Checks that this member of this cluster completes a handshake at its address. Proposes nothing.
     ///
     /// # Errors
     /// [`MemberError::Unreachable`].
@@ -123,27 +119,27 @@ impl Store {
         Err(MemberError::Unreachable {
             id: member.id,
             address: member.address.clone(),
-            why: error.to_string(),
+            reason: error.to_string(),
         })
     }
 
-    /// Waits briefly until a majority of `voters`, and the newcomer among them, acknowledge a heartbeat sent after this
-    /// call. Older acknowledgements say nothing about a member that has just died.
-    async fn roll_call(
+    /// Waits briefly until a majority of `voters`, including the newcomer, acknowledge a heartbeat sent after this call. Older
+    /// acknowledgements could come from a member that has just died.
+    async fn await_live_majority(
         &self,
         voters: &BTreeSet<MemberId>,
         newcomer: Option<MemberId>,
     ) -> Result<(), MemberError> {
         let (began, timing) = (boottime(), self.inner.timing);
-        let answers = |id: MemberId| id == self.inner.me || self.inner.gate.acknowledged(id.0) > Some(began);
+        let responds = |id: MemberId| id == self.inner.me || self.inner.gate.acknowledged(id.0) > Some(began);
         loop {
             self.must_lead()?;
             if self.inner.transferring.load(Ordering::SeqCst) {
                 return Err(MemberError::Busy);
             }
-            let answering = voters.iter().filter(|id| answers(**id)).count();
+            let answering = voters.iter().filter(|id| responds(**id)).count();
             let missing = match newcomer.map(|id| (id, behind(&self.inner.raft.metrics().borrow(), id))) {
-                Some((id, _)) if !answers(id) => MemberError::Silent(id),
+                Some((id, _)) if !responds(id) => MemberError::Silent(id),
                 Some((id, behind)) if behind > BEHIND_MAX => MemberError::Behind { id, behind },
                 _ if answering * 2 > voters.len() => return Ok(()),
                 _ => MemberError::LosesQuorum { answering, voters: voters.len() },
@@ -178,10 +174,10 @@ impl Store {
         if self.must_be_member(id)?.voter {
             return self.finish_change().await;
         }
-        let _alone = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        let _lock = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
         let mut voters = self.voters();
         voters.insert(id);
-        self.roll_call(&voters, Some(id)).await?;
+        self.await_live_majority(&voters, Some(id)).await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id.0])), true).await
     }
 
@@ -194,7 +190,7 @@ impl Store {
         if self.inner.raft.metrics().borrow().membership_config.membership().get_joint_config().len() < 2 {
             return Ok(());
         }
-        let _alone = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        let _lock = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
     }
 
@@ -209,21 +205,21 @@ impl Store {
         if !self.must_be_member(id)?.voter {
             return self.change(ChangeMembers::RemoveNodes(ids), true).await;
         }
-        let _alone = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        let _lock = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
         let mut voters = self.voters();
         voters.remove(&id);
         if voters.is_empty() {
             return Err(MemberError::LastVoter(id));
         }
-        self.roll_call(&voters, None).await?;
+        self.await_live_majority(&voters, None).await?;
         self.change(ChangeMembers::RemoveVoters(ids), false).await
     }
 
     /// Hands leadership over to `to`. Takes `election_max` and a little; nothing can be proposed meanwhile.
     ///
-    /// openraft 0.9 has no transfer, so: propose nothing more, let `to` catch up, fall silent until the lease that we
-    /// handed out and every follower's promise to us are over, and only then ask `to` to campaign. It campaigns
-    /// before any other follower would. If it is not elected in time we go on as leader, if we still are.
+    /// openraft 0.9 has no transfer, so this stops proposals, lets `to` catch up, stops heartbeats until our lease and every follower's
+    /// promise have expired, and only then requests that `to` campaign. It campaigns before any other follower would. If it is not
+    /// elected in time and we still lead, we resume.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -236,9 +232,9 @@ impl Store {
         if !target.voter {
             return Err(MemberError::NotAVoter(to));
         }
-        let silence = Silence::begin(self)?;
+        let guard = TransferGuard::begin(self)?;
         let limit = Millis(self.inner.timing.election_max.0.saturating_mul(2));
-        let caught_up = |metrics: &RaftMetrics<u64, Address>| behind(metrics, to) == 0;
+        let caught_up = |metrics: &RaftMetrics<u64, MemberAddress>| behind(metrics, to) == 0;
         if !self.wait(limit, caught_up).await {
             let behind = behind(&self.inner.raft.metrics().borrow(), to);
             return Err(MemberError::Behind { id: to, behind });
@@ -251,40 +247,46 @@ impl Store {
             .map_err(|_late| not_elected.clone())?;
         self.must_lead()?;
         let vote = Vote::from(self.inner.raft.metrics().borrow().vote);
-        let answer_limit = Duration::from_millis(self.inner.timing.election_min.0);
-        let asked = self.inner.network.campaign(to.0, &target.to_address(), vote, answer_limit).await;
-        if let Err(error) = asked {
+        let reply_limit = Duration::from_millis(self.inner.timing.election_min.0);
+        let requested = self.inner.network.campaign(to.0, &target.to_address(), vote, reply_limit).await;
+        if let Err(error) = requested {
             tracing::warn!(%to, error = &error as &dyn std::error::Error, "cannot transfer leadership");
             return Err(not_elected);
         }
-        let elected = |metrics: &RaftMetrics<u64, Address>| metrics.current_leader == Some(to.0);
+        let elected = |metrics: &RaftMetrics<u64, MemberAddress>| metrics.current_leader == Some(to.0);
         let elected = self.wait(limit, elected).await;
-        drop(silence);
+        drop(guard);
         if elected { Ok(()) } else { Err(not_elected) }
     }
 
-    /// Falls silent until the others have elected a leader, or have had the time to. For a leader with which no heir can catch up.
+    /// Stops heartbeats until the others have elected a leader, or have had time to. Use it when no successor can catch up.
     ///
     /// # Errors
     /// [`MemberError`].
     pub async fn resign(&self) -> Result<(), MemberError> {
         self.must_lead()?;
-        let _silence = Silence::begin(self)?;
+        let _guard = TransferGuard::begin(self)?;
         self.inner.raft.runtime_config().heartbeat(false);
         let limit = Millis(self.inner.timing.election_max.0.saturating_mul(6));
         match self.wait(limit, |metrics| !metrics.state.is_leader()).await {
             true => Ok(()),
-            false => Err(MemberError::OutcomeUnknown { why: format!("nobody was elected within {limit}") }),
+            false => {
+                Err(MemberError::OutcomeUnknown { reason: format!("nobody was elected within {limit}") })
+            }
         }
     }
 
-    async fn wait(&self, limit: Millis, until: impl Fn(&RaftMetrics<u64, Address>) -> bool + Send) -> bool {
+    async fn wait(
+        &self,
+        limit: Millis,
+        until: impl Fn(&RaftMetrics<u64, MemberAddress>) -> bool + Send,
+    ) -> bool {
         let limit = Some(Duration::from_millis(limit.0));
         self.inner.raft.wait(limit).metrics(until, "leadership is handed over").await.is_ok()
     }
 
-    /// Returns when the longest lease that we handed out is over and every follower may vote again: `election_max`
-    /// after the last call that we sent, and a heartbeat more for its way and its handling.
+    /// Returns when our longest lease has expired and every follower may vote again: `election_max` after our last call, plus one
+    /// heartbeat for delivery and processing.
     async fn wait_for_promises(&self) {
         let timing = self.inner.timing;
         loop {
@@ -300,27 +302,27 @@ impl Store {
 }
 
 /// How many entries `id` lacks, as far as the leader knows.
-fn behind(metrics: &RaftMetrics<u64, Address>, id: MemberId) -> u64 {
+fn behind(metrics: &RaftMetrics<u64, MemberAddress>, id: MemberId) -> u64 {
     let next = |index: Option<u64>| index.map_or(0, |index| index + 1);
     let replicated = metrics.replication.as_ref().and_then(|members| members.get(&id.0).copied().flatten());
     next(metrics.last_log_index).saturating_sub(next(replicated.map(|last| last.index)))
 }
 
-/// While it lives, this member proposes nothing, gives no lease and, once told so, sends no heartbeats.
-struct Silence<'a> {
+/// While this guard lives, the member proposes nothing and issues no lease. Dropping it also re-enables heartbeats.
+struct TransferGuard<'a> {
     store: &'a Store,
 }
 
-impl<'a> Silence<'a> {
-    fn begin(store: &'a Store) -> Result<Silence<'a>, MemberError> {
+impl<'a> TransferGuard<'a> {
+    fn begin(store: &'a Store) -> Result<TransferGuard<'a>, MemberError> {
         match store.inner.transferring.swap(true, Ordering::SeqCst) {
             true => Err(MemberError::Busy),
-            false => Ok(Silence { store }),
+            false => Ok(TransferGuard { store }),
         }
     }
 }
 
-impl Drop for Silence<'_> {
+impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
         self.store.inner.raft.runtime_config().heartbeat(true);
         self.store.inner.transferring.store(false, Ordering::SeqCst);

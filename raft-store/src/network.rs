@@ -1,19 +1,19 @@
 //! openraft's view of the network: calls to one member.
 //!
-//! Why it exists: to put each call on the right connection and to note, for the lease, when what was sent that a
-//! voter acknowledged.
+//! Why it exists: it routes each call to the right connection and records, for the lease, the send time of each request that a voter
+//! acknowledged.
 //! What it never does: serve incoming calls; that is `listen.rs`.
 
 use crate::clock::boottime;
 use crate::frame::{
-    Append, Appended, BadFrame, Ballot, Campaign, Chunk, Frame, Kind, SNAPSHOT_CHUNK_BYTES, Voted,
-    snapshot_frame,
+    AppendReply, AppendRequest, BadFrame, BallotReply, BallotRequest, CampaignRequest, Frame, FrameKind,
+    SNAPSHOT_CHUNK_BYTES, SnapshotChunk, snapshot_frame,
 };
-use crate::gate::Gate;
-use crate::link::CallError;
+use crate::gate::VoteGate;
+use crate::link::PeerCallError;
 use crate::peers::{Links, Peers, SNAPSHOT_CALL_LIMIT};
 use crate::tail::Tail;
-use crate::types::{Address, LogEntry, LogId, SnapshotHead, Types, Vote};
+use crate::types::{LogEntry, LogId, MemberAddress, SnapshotHead, Types, Vote};
 use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
@@ -28,13 +28,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-type RpcError = RPCError<u64, Address, RaftError<u64>>;
+type RpcError = RPCError<u64, MemberAddress, RaftError<u64>>;
 
 /// Makes clients that share connections.
 #[derive(Clone)]
-pub(crate) struct Network {
+pub(crate) struct RaftClientFactory {
     pub(crate) peers: Arc<Peers>,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) gate: Arc<VoteGate>,
     pub(crate) tail: Tail,
     /// When we last sent an append call or heartbeat to anybody, in [`boottime`] milliseconds.
     pub(crate) last_sent: Arc<AtomicU64>,
@@ -47,48 +47,48 @@ pub(crate) struct Client {
     member: u64,
     links: Links,
     tail: Tail,
-    gate: Arc<Gate>,
+    gate: Arc<VoteGate>,
     last_sent: Arc<AtomicU64>,
     pause: Duration,
 }
 
-impl RaftNetworkFactory<Types> for Network {
+impl RaftNetworkFactory<Types> for RaftClientFactory {
     type Network = Client;
 
-    async fn new_client(&mut self, member: u64, address: &Address) -> Client {
+    async fn new_client(&mut self, member: u64, address: &MemberAddress) -> Client {
         let links = self.peers.links(member, &address.peer);
         let (gate, last_sent) = (Arc::clone(&self.gate), Arc::clone(&self.last_sent));
         Client { member, links, tail: self.tail.clone(), gate, last_sent, pause: self.pause }
     }
 }
 
-impl Network {
+impl RaftClientFactory {
     /// Asks a voter to campaign now.
     pub(crate) async fn campaign(
         &self,
         member: u64,
-        address: &Address,
+        address: &MemberAddress,
         vote: Vote,
         limit: Duration,
-    ) -> Result<(), CallError> {
+    ) -> Result<(), PeerCallError> {
         let link = self.peers.links(member, &address.peer).heartbeat;
-        let bad = |source| CallError::Frame { peer: MemberId(member), source };
-        let frame = Frame::json(Kind::Campaign, 0, &Campaign { vote }).map_err(bad)?;
+        let bad = |source| PeerCallError::Frame { peer: MemberId(member), source };
+        let frame = Frame::json(FrameKind::Campaign, 0, &CampaignRequest { vote }).map_err(bad)?;
         link.call(frame, limit).await.map(|_done| ())
     }
 }
 
 impl Client {
-    fn bad(&self) -> impl Fn(BadFrame) -> CallError {
+    fn bad(&self) -> impl Fn(BadFrame) -> PeerCallError {
         let peer = MemberId(self.member);
-        move |source| CallError::Frame { peer, source }
+        move |source| PeerCallError::Frame { peer, source }
     }
 
-    fn json<T: Serialize>(&self, kind: Kind, body: &T) -> Result<Frame, CallError> {
+    fn json<T: Serialize>(&self, kind: FrameKind, body: &T) -> Result<Frame, PeerCallError> {
         Frame::json(kind, 0, body).map_err(self.bad())
     }
 
-    fn parse<T: DeserializeOwned>(&self, frame: &Frame) -> Result<T, CallError> {
+    fn parse<T: DeserializeOwned>(&self, frame: &Frame) -> Result<T, PeerCallError> {
         frame.parse().map_err(self.bad())
     }
 
@@ -96,52 +96,52 @@ impl Client {
         &self,
         request: AppendEntriesRequest<Types>,
         limit: Duration,
-    ) -> Result<Appended, CallError> {
+    ) -> Result<AppendReply, PeerCallError> {
         let link = if request.entries.is_empty() { &self.links.heartbeat } else { &self.links.append };
-        let append = Append {
+        let append = AppendRequest {
             vote: request.vote.into(),
             previous: request.prev_log_id.map(LogId::from),
             entries: request.entries.iter().map(LogEntry::from).collect(),
             committed: request.leader_commit.map(LogId::from),
         };
-        let frame = self.json(Kind::Append, &append)?;
+        let frame = self.json(FrameKind::Append, &append)?;
         // Taken before the frame is even queued: for the lease, too early is safe and too late is not.
         let sent = boottime();
         self.last_sent.fetch_max(sent.0, Ordering::SeqCst);
         let appended = self.parse(&link.call(frame, limit).await?)?;
         match appended {
-            Appended::All | Appended::Upto(_) => self.gate.acknowledge(append.vote, self.member, sent),
-            Appended::Conflict | Appended::HigherVote(_) => {}
+            AppendReply::All | AppendReply::Upto(_) => self.gate.acknowledge(append.vote, self.member, sent),
+            AppendReply::Conflict | AppendReply::HigherVote(_) => {}
         }
         Ok(appended)
     }
 
-    async fn ballot(&self, ballot: &Ballot, limit: Duration) -> Result<Voted, CallError> {
-        let frame = self.json(Kind::Vote, ballot)?;
+    async fn ballot(&self, ballot: &BallotRequest, limit: Duration) -> Result<BallotReply, PeerCallError> {
+        let frame = self.json(FrameKind::Vote, ballot)?;
         self.parse(&self.links.heartbeat.call(frame, limit).await?)
     }
 
-    /// Sends a snapshot in pieces. A failure anywhere fails the whole transfer; openraft begins a new one.
-    async fn snapshot(&self, vote: Vote, head: SnapshotHead, data: &[u8]) -> Result<Vote, CallError> {
-        let pieces = data.chunks(usize::try_from(SNAPSHOT_CHUNK_BYTES).unwrap_or(usize::MAX));
-        let last = pieces.len().saturating_sub(1);
-        let mut chunk = Chunk { vote, head, offset: 0, done: false };
+    /// Sends a snapshot in chunks. Any failure fails the whole transfer, and openraft starts a new one.
+    async fn snapshot(&self, vote: Vote, head: SnapshotHead, data: &[u8]) -> Result<Vote, PeerCallError> {
+        let slices = data.chunks(usize::try_from(SNAPSHOT_CHUNK_BYTES).unwrap_or(usize::MAX));
+        let last = slices.len().saturating_sub(1);
+        let mut chunk = SnapshotChunk { vote, head, offset: 0, done: false };
         let mut newest = vote;
-        for (number, piece) in pieces.enumerate() {
+        for (number, slice) in slices.enumerate() {
             chunk.done = number == last;
-            let frame = snapshot_frame(&chunk, piece).map_err(self.bad())?;
+            let frame = snapshot_frame(&chunk, slice).map_err(self.bad())?;
             newest = self.parse(&self.links.snapshot.call(frame, SNAPSHOT_CALL_LIMIT).await?)?;
             if newest > vote {
                 break;
             }
-            chunk.offset += u64::try_from(piece.len()).unwrap_or(u64::MAX);
+            chunk.offset += u64::try_from(slice.len()).unwrap_or(u64::MAX);
         }
         Ok(newest)
     }
 }
 
 /// openraft waits before it calls an unreachable member again; any other error it would repeat at once.
-fn unreachable(error: &CallError) -> Unreachable {
+fn unreachable(error: &PeerCallError) -> Unreachable {
     Unreachable::new(error)
 }
 
@@ -155,10 +155,10 @@ impl RaftNetwork<Types> for Client {
         self.tail.on_disk(committed).await.map_err(|error| Unreachable::new(&error))?;
         let appended = self.append(request, option.hard_ttl()).await.map_err(|error| unreachable(&error))?;
         Ok(match appended {
-            Appended::All => AppendEntriesResponse::Success,
-            Appended::Upto(last) => AppendEntriesResponse::PartialSuccess(last.map(openraft::LogId::from)),
-            Appended::Conflict => AppendEntriesResponse::Conflict,
-            Appended::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
+            AppendReply::All => AppendEntriesResponse::Success,
+            AppendReply::Upto(last) => AppendEntriesResponse::PartialSuccess(last.map(openraft::LogId::from)),
+            AppendReply::Conflict => AppendEntriesResponse::Conflict,
+            AppendReply::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
         })
     }
 
@@ -167,7 +167,7 @@ impl RaftNetwork<Types> for Client {
         request: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, RpcError> {
-        let ballot = Ballot { vote: request.vote.into(), last: request.last_log_id.map(LogId::from) };
+        let ballot = BallotRequest { vote: request.vote.into(), last: request.last_log_id.map(LogId::from) };
         let voted = self.ballot(&ballot, option.hard_ttl()).await.map_err(|error| unreachable(&error))?;
         let vote = openraft::Vote::from(voted.vote);
         Ok(VoteResponse::new(vote, voted.last.map(openraft::LogId::from), voted.granted))

@@ -1,28 +1,28 @@
-//! All links to other members, and what we remember about them.
+//! The links to other members, and the record of their stores and levels.
 //!
-//! Why it exists: openraft asks for a new client for every vote and read; they must share connections. And a member
-//! whose directory was wiped must not come back under its old id: its certificate is right, but its vote is gone.
+//! Why it exists: openraft requests a new client for every vote and read, and these must share connections. Also, a member whose
+//! directory was wiped must not return under its old id: its certificate is valid, but its vote is lost.
 //! What it never does: decide who is a member.
 
 use crate::config::Timing;
-use crate::disk::{Disk, DiskError};
-use crate::frame::{Frame, Kind, Purpose};
-use crate::ground::Wire;
-use crate::identity::Identity;
-use crate::link::{Link, Route};
-use crate::machine::Shared;
-use crate::standing::Standing;
+use crate::disk::{DiskError, RaftDisk};
+use crate::frame::{Frame, FrameKind, Purpose};
+use crate::ground::Dialer;
+use crate::identity::StoreIdentity;
+use crate::link::{LinkConfig, PeerLink};
+use crate::machine::SharedState;
+use crate::standing::RollbackDetector;
 use policies::{Level, MemberId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// One call of a snapshot transfer may take this long: the last one is answered only when the state is on disk.
+/// Timeout of one call of a snapshot transfer. The last call returns only when the state is on disk.
 pub(crate) const SNAPSHOT_CALL_LIMIT: Duration = Duration::from_secs(10);
 
-/// Why a peer is not talked to.
+/// Why a peer is rejected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Stranger {
+pub(crate) enum PeerRejected {
     #[error(
         "{member} has a different store ({found:016x}, expected {known:016x}): it lost its data and \
          could vote twice; run `hactl member remove {member}` and join it again under a new id"
@@ -40,29 +40,29 @@ pub(crate) enum Stranger {
     },
 }
 
-/// Which store each member had when we first met it. Kept on disk, for ever: ids are never used again.
+/// The store id that each member had at first contact. Persisted forever, because ids are never reused.
 #[derive(Debug)]
-pub(crate) struct Acquaintances {
-    disk: Arc<Disk>,
+pub(crate) struct PeerRegistry {
+    disk: Arc<RaftDisk>,
     /// Locked while it is written, so that an older list never follows a newer one to disk.
     known: tokio::sync::Mutex<BTreeMap<u64, u64>>,
-    /// What each member supported at its last handshake. Not on disk: its program may be another by our next start.
+    /// The level that each member supported at its last handshake. Not persisted, because its version may change before our next start.
     levels: Mutex<BTreeMap<MemberId, Level>>,
     /// The highest level that we announce.
     pub(crate) ours: Level,
-    pub(crate) standing: Standing,
-    state: Shared,
+    pub(crate) detector: RollbackDetector,
+    state: SharedState,
 }
 
-impl Acquaintances {
+impl PeerRegistry {
     pub(crate) fn open(
-        disk: Arc<Disk>,
-        state: Shared,
+        disk: Arc<RaftDisk>,
+        state: SharedState,
         ours: Level,
-        standing: Standing,
-    ) -> Result<Acquaintances, DiskError> {
-        let known = tokio::sync::Mutex::new(disk.acquaintances()?);
-        Ok(Acquaintances { disk, known, levels: Mutex::default(), ours, standing, state })
+        detector: RollbackDetector,
+    ) -> Result<PeerRegistry, DiskError> {
+        let known = tokio::sync::Mutex::new(disk.peer_stores()?);
+        Ok(PeerRegistry { disk, known, levels: Mutex::default(), ours, detector, state })
     }
 
     pub(crate) fn cluster_level(&self) -> Level {
@@ -73,23 +73,28 @@ impl Acquaintances {
         self.levels.lock().unwrap_or_else(PoisonError::into_inner).get(&member).copied()
     }
 
-    /// Compares `store` with what we remember of `member`, and remembers it if that is nothing. Refuses a program
-    /// that would apply the log by other rules than ours.
-    pub(crate) async fn meet(&self, member: MemberId, store: u64, announced: u32) -> Result<(), Stranger> {
+    /// Checks `store` against the recorded store id of `member`, or records it on first contact. Rejects a peer that does not support
+    /// the cluster level.
+    pub(crate) async fn admit(
+        &self,
+        member: MemberId,
+        store: u64,
+        announced: u32,
+    ) -> Result<(), PeerRejected> {
         let supports = Level::shared_with(announced).min(self.ours);
         self.levels.lock().unwrap_or_else(PoisonError::into_inner).insert(member, supports);
         let level = self.cluster_level();
         if supports < level {
-            return Err(Stranger::TooOld { member, supports, level });
+            return Err(PeerRejected::TooOld { member, supports, level });
         }
         let mut known = self.known.lock().await;
         match known.get(&member.0) {
             Some(&same) if same == store => Ok(()),
-            Some(&known) => Err(Stranger::OtherStore { member, known, found: store }),
+            Some(&known) => Err(PeerRejected::OtherStore { member, known, found: store }),
             None => {
                 known.insert(member.0, store);
-                let failed = |source| Stranger::Disk { member, source };
-                self.disk.save_acquaintances(&known).await.map_err(failed)
+                let failed = |source| PeerRejected::Disk { member, source };
+                self.disk.save_peer_stores(&known).await.map_err(failed)
             }
         }
     }
@@ -98,30 +103,30 @@ impl Acquaintances {
 /// The links to one member.
 #[derive(Debug, Clone)]
 pub(crate) struct Links {
-    pub(crate) heartbeat: Link,
-    pub(crate) append: Link,
-    pub(crate) snapshot: Link,
-    message: Link,
+    pub(crate) heartbeat: PeerLink,
+    pub(crate) append: PeerLink,
+    pub(crate) snapshot: PeerLink,
+    message: PeerLink,
 }
 
 /// The links to all members.
 pub(crate) struct Peers {
-    identity: Identity,
-    wire: Arc<dyn Wire>,
+    identity: StoreIdentity,
+    dialer: Arc<dyn Dialer>,
     timing: Timing,
-    pub(crate) acquaintances: Arc<Acquaintances>,
-    /// With the address that they lead to: a member that moved gets new ones.
+    pub(crate) registry: Arc<PeerRegistry>,
+    /// Stored with their address, so that a member that moved gets new links.
     links: Mutex<BTreeMap<u64, (String, Links)>>,
 }
 
 impl Peers {
     pub(crate) fn new(
-        identity: Identity,
-        wire: Arc<dyn Wire>,
+        identity: StoreIdentity,
+        dialer: Arc<dyn Dialer>,
         timing: Timing,
-        acquaintances: Arc<Acquaintances>,
+        registry: Arc<PeerRegistry>,
     ) -> Peers {
-        Peers { identity, wire, timing, acquaintances, links: Mutex::default() }
+        Peers { identity, dialer, timing, registry, links: Mutex::default() }
     }
 
     pub(crate) fn links(&self, member: u64, address: &str) -> Links {
@@ -136,8 +141,14 @@ impl Peers {
         }
     }
 
-    pub(crate) fn route(&self, member: u64, address: &str, purpose: Purpose, silence_max: Duration) -> Route {
-        Route {
+    pub(crate) fn route(
+        &self,
+        member: u64,
+        address: &str,
+        purpose: Purpose,
+        silence_max: Duration,
+    ) -> LinkConfig {
+        LinkConfig {
             peer: MemberId(member),
             address: address.to_owned(),
             purpose,
@@ -145,8 +156,8 @@ impl Peers {
             cluster: self.identity.cluster.clone(),
             store: self.identity.store,
             lease: self.timing.election_min,
-            wire: Arc::clone(&self.wire),
-            acquaintances: Arc::clone(&self.acquaintances),
+            dialer: Arc::clone(&self.dialer),
+            registry: Arc::clone(&self.registry),
             connect_limit: Duration::from_millis(self.timing.election_max.0),
             silence_max,
         }
@@ -154,7 +165,7 @@ impl Peers {
 
     fn connect(&self, member: u64, address: &str) -> Links {
         let election_max = Duration::from_millis(self.timing.election_max.0);
-        let link = |purpose, silence_max| Link::new(self.route(member, address, purpose, silence_max));
+        let link = |purpose, silence_max| PeerLink::new(self.route(member, address, purpose, silence_max));
         Links {
             heartbeat: link(Purpose::Heartbeat, election_max),
             append: link(Purpose::Append, election_max),
@@ -166,15 +177,15 @@ impl Peers {
     /// Sends `bytes` to each of `members`, best effort.
     pub(crate) fn broadcast(&self, members: impl Iterator<Item = (u64, String)>, bytes: &[u8]) {
         for (member, address) in members {
-            let frame = Frame { kind: Kind::Message, id: 0, body: bytes.to_vec() };
+            let frame = Frame { kind: FrameKind::Message, id: 0, body: bytes.to_vec() };
             if !self.links(member, &address).message.send(frame) {
                 tracing::debug!(peer = %MemberId(member), "a message was dropped: too many wait already");
             }
         }
     }
 
-    /// Closes the links to everybody else.
-    pub(crate) fn keep(&self, still: impl Fn(u64) -> bool) {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner).retain(|&member, _| still(member));
+    /// Closes the links to all members for which `keep` returns false.
+    pub(crate) fn retain(&self, keep: impl Fn(u64) -> bool) {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).retain(|&member, _| keep(member));
     }
 }

@@ -1,4 +1,4 @@
-//! A limit on connections that strangers cannot use up: when it is reached, the oldest stranger makes room.
+//! A connection limit that unauthenticated peers cannot exhaust: at the limit, the oldest unauthenticated connection is evicted.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,76 +7,77 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-/// The connections of one listener.
-pub struct Places {
+/// Limits the connections of one listener.
+pub struct ConnectionLimiter {
     free: Arc<Semaphore>,
-    /// With the time from which each may be closed, oldest first.
-    strangers: VecDeque<(Instant, Weak<Flags>)>,
+    /// Unauthenticated connections, oldest first, with the time from which each may be evicted.
+    unauthenticated: VecDeque<(Instant, Weak<Flags>)>,
     grace: Duration,
 }
 
 #[derive(Debug, Default)]
 struct Flags {
-    is_known: AtomicBool,
+    is_authenticated: AtomicBool,
     evicted: Notify,
 }
 
-/// Whoever is at the far end of a connection.
+/// One connection's slot in the limiter.
 #[derive(Clone, Debug)]
-pub struct Guest(Arc<Flags>);
+pub struct Slot(Arc<Flags>);
 
-impl Guest {
-    /// It has authenticated, and keeps its place.
-    pub fn recognise(&self) {
-        self.0.is_known.store(true, Ordering::Relaxed);
+impl Slot {
+    /// Marks the peer as authenticated, which protects it from eviction.
+    pub fn set_authenticated(&self) {
+        self.0.is_authenticated.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_known(&self) -> bool {
-        self.0.is_known.load(Ordering::Relaxed)
+    pub fn is_authenticated(&self) -> bool {
+        self.0.is_authenticated.load(Ordering::Relaxed)
     }
 }
 
-pub struct Vacancy(OwnedSemaphorePermit);
+pub struct SlotPermit(OwnedSemaphorePermit);
 
-impl Places {
-    /// `grace`: how long everybody has to authenticate, however many wait.
-    pub fn new(max: usize, grace: Duration) -> Places {
-        Places { free: Arc::new(Semaphore::new(max)), strangers: VecDeque::new(), grace }
+impl ConnectionLimiter {
+    /// `grace` is the time that every peer gets to authenticate, however many are waiting.
+    pub fn new(max: usize, grace: Duration) -> ConnectionLimiter {
+        ConnectionLimiter { free: Arc::new(Semaphore::new(max)), unauthenticated: VecDeque::new(), grace }
     }
 
-    /// Waits for a free place, and frees one if a stranger holds it.
-    pub async fn vacancy(&mut self) -> Option<Vacancy> {
-        while let Some((due, flags)) = self.strangers.front() {
+    /// Waits for a free slot, evicting an unauthenticated connection if necessary.
+    pub async fn acquire(&mut self) -> Option<SlotPermit> {
+        while let Some((due, flags)) = self.unauthenticated.front() {
             if let Ok(free) = timeout_at(*due, Arc::clone(&self.free).acquire_owned()).await {
-                return free.ok().map(Vacancy);
+                return free.ok().map(SlotPermit);
             }
-            let stranger = flags.upgrade().map(Guest).filter(|guest| !guest.is_known());
-            self.strangers.pop_front();
-            if let Some(stranger) = stranger {
-                stranger.0.evicted.notify_one();
+            let victim = flags.upgrade().map(Slot).filter(|slot| !slot.is_authenticated());
+            self.unauthenticated.pop_front();
+            if let Some(victim) = victim {
+                victim.0.evicted.notify_one();
                 break;
             }
         }
-        Arc::clone(&self.free).acquire_owned().await.ok().map(Vacancy)
+        Arc::clone(&self.free).acquire_owned().await.ok().map(SlotPermit)
     }
 
-    /// Serves a new connection until it ends or has to make room.
-    pub fn seat<F: Future<Output = ()>, S: FnOnce(Guest) -> F>(
+    /// Serves a new connection until it ends or is evicted.
+    pub fn admit<F: Future<Output = ()>, S: FnOnce(Slot) -> F>(
         &mut self,
-        Vacancy(place): Vacancy,
+        SlotPermit(permit): SlotPermit,
         serve: S,
     ) -> impl Future<Output = ()> + use<F, S> {
-        let guest = Guest(Arc::default());
-        self.strangers.retain(|(_, flags)| flags.upgrade().is_some_and(|flags| !Guest(flags).is_known()));
-        self.strangers.push_back((Instant::now() + self.grace, Arc::downgrade(&guest.0)));
-        let serving = serve(guest.clone());
+        let slot = Slot(Arc::default());
+        self.unauthenticated
+            .retain(|(_, flags)| flags.upgrade().is_some_and(|flags| !Slot(flags).is_authenticated()));
+        self.unauthenticated.push_back((Instant::now() + self.grace, Arc::downgrade(&slot.0)));
+        let serving = serve(slot.clone());
         async move {
             tokio::select! {
                 biased;
-                () = guest.0.evicted.notified() => {}
+                () = slot.0.evicted.notified() => {}
                 () = serving => {}
             }
-            drop(place);
+            drop(permit);
         }
     }
 }
@@ -87,19 +88,19 @@ mod tests {
 
     #[tokio::test]
     async fn the_oldest_stranger_makes_room_and_nobody_else() {
-        let mut places = Places::new(3, Duration::ZERO);
+        let mut limiter = ConnectionLimiter::new(3, Duration::ZERO);
         let mut seated = vec![];
         for is_known in [true, false, false] {
-            let vacancy = places.vacancy().await.unwrap();
-            let serve = move |guest: Guest| {
+            let vacancy = limiter.acquire().await.unwrap();
+            let serve = move |slot: Slot| {
                 if is_known {
-                    guest.recognise();
+                    slot.set_authenticated();
                 }
                 std::future::pending()
             };
-            seated.push(tokio::spawn(places.seat(vacancy, serve)));
+            seated.push(tokio::spawn(limiter.admit(vacancy, serve)));
         }
-        tokio::time::timeout(Duration::from_secs(10), places.vacancy()).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(10), limiter.acquire()).await.unwrap().unwrap();
         let ended: Vec<bool> = seated.iter().map(tokio::task::JoinHandle::is_finished).collect();
         assert_eq!(ended, [false, true, false]);
     }

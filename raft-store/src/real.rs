@@ -6,8 +6,8 @@
 use crate::common::{Authority, config, note, text_of};
 use crate::identity;
 use crate::store::{Store, StoreEvent};
-use crate::types::Content;
-use crate::{Config, Snapshots, Timing};
+use crate::types::EntryContent;
+use crate::{Config, SnapshotConfig, Timing};
 use policies::{MemberId, Millis};
 use rand::Rng;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ fn child_config(dir: &Path) -> Config {
         propose_limit: Millis(10_000),
         ..Timing::default()
     };
-    let snapshots = Snapshots { after_entries: 150, keep_entries: 1500 };
+    let snapshots = SnapshotConfig { after_entries: 150, keep_entries: 1500 };
     Config { timing, snapshots, ..config(dir, ME, Authority::new().tls("member-1")) }
 }
 
@@ -51,33 +51,33 @@ async fn child() {
             for number in 0.. {
                 let text = format!("{}-{task}-{number}", std::process::id());
                 match store.propose(note(&text)).await {
-                    Ok((index, _)) => say(&format!("ack {} {text}\n", index.0)),
+                    Ok((index, _)) => print_line(&format!("ack {} {text}\n", index.0)),
                     Err(_) => tokio::task::yield_now().await,
                 }
             }
         });
     }
     loop {
-        if let StoreEvent::Fatal(why) = events.recv().await.unwrap() {
-            say(&format!("fatal {why}\n"));
+        if let StoreEvent::Fatal(reason) = events.recv().await.unwrap() {
+            print_line(&format!("fatal {reason}\n"));
             assert!(matches!(store.propose(note("x")).await, Err(crate::ProposeError::Fatal(_))));
             assert!(matches!(store.barrier().await, Err(crate::BarrierError::Fatal(_))));
             assert!(matches!(store.remove(ME).await, Err(crate::MemberError::Fatal(_))));
             assert!(!store.is_leader() && store.lease_end().is_none());
-            say("every call fails\n");
+            print_line("every call fails\n");
             return;
         }
     }
 }
 
 /// One write call, so that no line is torn between tasks.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(line.as_bytes()).unwrap();
     out.flush().unwrap();
 }
 
-/// Starts the child, behind `wrapper` if there is one, and gives the lines that it says.
+/// Starts the child, under `wrapper` if given, and returns its output lines.
 fn start(dir: &Path, wrapper: &[&str]) -> (Child, Receiver<String>) {
     let this = std::env::current_exe().unwrap();
     let mut command = match wrapper {
@@ -90,7 +90,7 @@ fn start(dir: &Path, wrapper: &[&str]) -> (Child, Receiver<String>) {
     };
     command.args(["real::child", "--exact", "--ignored", "--nocapture"]).env(CHILD, dir);
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
-    let (lines, said) = channel();
+    let (lines, output) = channel();
     let out = BufReader::new(child.stdout.take().unwrap());
     std::thread::spawn(move || {
         for line in out.lines().map_while(Result::ok) {
@@ -99,10 +99,10 @@ fn start(dir: &Path, wrapper: &[&str]) -> (Child, Receiver<String>) {
             }
         }
     });
-    (child, said)
+    (child, output)
 }
 
-/// What was acknowledged, by index.
+/// The acknowledged texts, by index.
 #[derive(Default)]
 struct Acknowledged(BTreeMap<u64, String>);
 
@@ -115,7 +115,7 @@ impl Acknowledged {
         true
     }
 
-    /// Everything acknowledged is on disk, word for word, or covered by the snapshot.
+    /// Checks that everything acknowledged is on disk unchanged, or covered by the snapshot.
     fn check(&self, dir: &Path) {
         let home = identity::open(dir, ME, "rack-7").unwrap();
         let bounds = home.disk.bounds().unwrap();
@@ -123,8 +123,8 @@ impl Acknowledged {
         let stored: BTreeMap<u64, String> = entries
             .into_iter()
             .filter_map(|entry| match entry.content {
-                Content::Proposal(proposal) => Some((entry.id.index, text_of(&proposal)?)),
-                Content::Blank | Content::Members(_) => None,
+                EntryContent::Proposal(proposal) => Some((entry.id.index, text_of(&proposal)?)),
+                EntryContent::Blank | EntryContent::Members(_) => None,
             })
             .collect();
         let purged = bounds.purged.map_or(0, |id| id.index);
@@ -136,9 +136,9 @@ impl Acknowledged {
     }
 }
 
-/// Takes what the child says until `end`.
-fn listen(said: &Receiver<String>, end: Instant, acknowledged: &mut Acknowledged) {
-    while let Ok(line) = said.recv_timeout(end.saturating_duration_since(Instant::now())) {
+/// Collects the child's output until `end`.
+fn listen(output: &Receiver<String>, end: Instant, acknowledged: &mut Acknowledged) {
+    while let Ok(line) = output.recv_timeout(end.saturating_duration_since(Instant::now())) {
         acknowledged.note(&line);
     }
 }
@@ -151,18 +151,18 @@ fn nothing_acknowledged_is_lost_in_two_hundred_kills_at_random_points() {
     let mut rounds_with_acks = 0;
     for round in 0..ROUNDS {
         let before = acknowledged.0.len();
-        let (mut child, said) = start(dir.path(), &[]);
-        // Most rounds die while they work; each eighth dies anywhere, in its opening or election as well.
+        let (mut child, output) = start(dir.path(), &[]);
+        // Most rounds kill the child while it proposes; every eighth kills it at any point, including startup and election.
         if round % 8 != 7 {
-            let first = std::iter::from_fn(|| said.recv_timeout(PATIENCE).ok());
+            let first = std::iter::from_fn(|| output.recv_timeout(PATIENCE).ok());
             let worked = first.into_iter().any(|line| acknowledged.note(&line));
             assert!(worked, "round {round}: the child acknowledged nothing");
         }
         let life = Duration::from_micros(rand::rng().random_range(0..40_000));
-        listen(&said, Instant::now() + life, &mut acknowledged);
+        listen(&output, Instant::now() + life, &mut acknowledged);
         child.kill().unwrap();
         child.wait().unwrap();
-        listen(&said, Instant::now() + PATIENCE, &mut acknowledged);
+        listen(&output, Instant::now() + PATIENCE, &mut acknowledged);
         acknowledged.check(dir.path());
         rounds_with_acks += usize::from(acknowledged.0.len() > before);
     }
@@ -176,10 +176,10 @@ fn a_member_that_cannot_write_says_so_stops_and_keeps_what_it_acknowledged() {
     let mut acknowledged = Acknowledged::default();
     // From here on no file may grow beyond 300 KiB (600 blocks of 512 bytes): the write fails with EFBIG.
     let limited = ["sh", "-c", "trap '' XFSZ; ulimit -f 600; exec \"$@\"", "sh"];
-    let (mut child, said) = start(dir.path(), &limited);
+    let (mut child, output) = start(dir.path(), &limited);
     let mut rest = Vec::new();
     let end = Instant::now() + PATIENCE;
-    while let Ok(line) = said.recv_timeout(end.saturating_duration_since(Instant::now())) {
+    while let Ok(line) = output.recv_timeout(end.saturating_duration_since(Instant::now())) {
         if !acknowledged.note(&line) {
             rest.push(line);
         }

@@ -1,26 +1,26 @@
-//! The memory of a member: propose, read, watch, change members.
+//! The store's interface: propose, read, watch, change members.
 //!
 //! Why it exists: this is all that the rest of the program sees of Raft. No type of openraft, redb or sled leaves
 //! this crate.
-//! What it never does: live on half dead. When the Raft core or the disk fails, [`StoreEvent::Fatal`] is sent, every
-//! call fails, and the process should exit; a restart is the repair.
+//! What it never does: keep running after a failure. When the Raft core or the disk fails, [`StoreEvent::Fatal`] is sent, every call
+//! fails, and the process should exit and be restarted.
 
 use crate::clock::boottime;
-use crate::config::{Config, Settings, Timing};
-use crate::disk::Disk;
-use crate::gate::Gate;
-use crate::ground::{Door, Ground, Wire};
-use crate::history::{self, History, Recorder};
-use crate::identity::{self, DirLock, Home, OpenError};
+use crate::config::{Config, StoreSettings, Timing};
+use crate::disk::RaftDisk;
+use crate::gate::VoteGate;
+use crate::ground::{Dialer, Environment, Listener};
+use crate::history::{self, EventHistory, HistoryWriter};
+use crate::identity::{self, DirLock, OpenError, StoreDir};
 use crate::inbox::Inbox;
-use crate::listen::{self, Service};
-use crate::log::Log;
-use crate::machine::{Machine, Shared, TookOver};
-use crate::network::Network;
-use crate::peers::{Acquaintances, Peers};
-use crate::standing::Standing;
-use crate::tls_wire::{TlsDoor, TlsWire};
-use crate::types::{Address, Member, Types, Vote};
+use crate::listen::{self, PeerService};
+use crate::log::RaftLog;
+use crate::machine::{LatestLeadership, SharedState, StateMachine};
+use crate::network::RaftClientFactory;
+use crate::peers::{PeerRegistry, Peers};
+use crate::standing::RollbackDetector;
+use crate::tls_wire::{TlsDialer, TlsListener};
+use crate::types::{Member, MemberAddress, Types, Vote};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, InitializeError, RaftError};
 use openraft::metrics::RaftMetrics;
 use openraft::{Raft, ServerState, SnapshotPolicy};
@@ -43,24 +43,24 @@ pub const PROPOSAL_BYTES_MAX: usize = 1 << 20;
 /// Largest message between members: a report on the most nodes, all silent, with the longest names.
 pub const MESSAGE_BYTES_MAX: usize = 5 << 20;
 
-/// What happened to the member's memory.
+/// An event from the member's store.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StoreEvent {
-    /// A committed entry was applied. In order, each once per process and [`StoreEvent::Installed`].
+    /// A committed entry was applied. Entries arrive in order, each once per process and [`StoreEvent::Installed`].
     Applied { index: LogIndex, proposal: Arc<Proposal> },
     /// The whole state was replaced: at opening, and when a snapshot came from the leader.
     Installed(Arc<ClusterState>),
     /// Leadership changed, as far as we can see.
     Leader { term_leader: Option<MemberId>, me: bool },
-    /// Another member of the cluster sent something: call [`Store::take_messages`]. TLS vouches for the sender.
+    /// Another member sent a message; call [`Store::take_messages`]. TLS authenticates the sender.
     Message { from: MemberId },
-    /// The memory is dead; the process should exit. The text says why.
+    /// The store has failed for this reason, and the process should exit.
     Fatal(String),
 }
 
-/// How far the log is; for people and metrics.
+/// Log positions, for display and metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct LogProgress {
     /// The last entry in our log.
     pub last: Option<LogIndex>,
     /// The last entry applied here.
@@ -76,14 +76,11 @@ pub struct Progress {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// We are not the leader; nothing was proposed.
-    #[error("this member is not the leader{}", says(leader.as_ref()))]
+    #[error("this member is not the leader{}", leader_hint(leader.as_ref()))]
     NotLeader { leader: Option<Member> },
     /// It may have been committed, or may be yet.
-    #[error("the outcome is unknown: {why}")]
-    OutcomeUnknown {
-        /// What happened instead of an answer.
-        why: String,
-    },
+    #[error("the outcome is unknown: {reason}")]
+    OutcomeUnknown { reason: String },
     /// It is too large; nothing was proposed.
     #[error("the proposal has {found} bytes, more than {PROPOSAL_BYTES_MAX}")]
     TooLarge { found: usize },
@@ -92,7 +89,7 @@ pub enum ProposeError {
     AboveLevel {
         needs: Level,
         level: Level,
-        /// Members that are not known to support it. None: the level is about to be raised.
+        /// Members that are not known to support it. Empty if the level is about to be raised.
         behind: Vec<MemberId>,
     },
     #[error("this member's store has failed: {0}")]
@@ -101,10 +98,10 @@ pub enum ProposeError {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BarrierError {
-    #[error("this member is not the leader{}", says(leader.as_ref()))]
+    #[error("this member is not the leader{}", leader_hint(leader.as_ref()))]
     NotLeader { leader: Option<Member> },
-    #[error("no quorum confirms this member as leader: {why}")]
-    NoQuorum { why: String },
+    #[error("no quorum confirms this member as leader: {reason}")]
+    NoQuorum { reason: String },
     #[error("this member's store has failed: {0}")]
     Fatal(String),
 }
@@ -119,52 +116,52 @@ pub enum BootstrapError {
     Fatal(String),
 }
 
-fn says(leader: Option<&Member>) -> String {
+fn leader_hint(leader: Option<&Member>) -> String {
     leader.map_or_else(String::new, |leader| format!("; the leader is {}, at {}", leader.id, leader.api))
 }
 
-/// The memory of one member. Cheap to clone; all clones are the same memory.
+/// A member's store. Cheap to clone; all clones share the same state.
 #[derive(Clone)]
 pub struct Store {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<StoreInner>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct StoreInner {
     pub(crate) me: MemberId,
     pub(crate) timing: Timing,
     pub(crate) raft: Raft<Types>,
-    pub(crate) gate: Arc<Gate>,
-    pub(crate) network: Network,
-    /// While leadership is being handed over, nothing is proposed and no lease is given.
+    pub(crate) gate: Arc<VoteGate>,
+    pub(crate) network: RaftClientFactory,
+    /// Set during a leadership transfer, when nothing is proposed and no lease is issued.
     pub(crate) transferring: AtomicBool,
     /// Two changes of the voters that each keep the quorum could lose it together.
     pub(crate) changing_voters: tokio::sync::Mutex<()>,
-    /// What a majority had when this leader's newer entries began to wait, and since when.
+    /// The index that a majority had when this leader's newer entries began to wait, and that time.
     pub(crate) uncommitted: Mutex<Option<(Option<LogIndex>, Instant)>>,
     inbox: Arc<Inbox>,
-    disk: Arc<Disk>,
-    state: Shared,
-    took_over: TookOver,
-    history: History,
+    disk: Arc<RaftDisk>,
+    state: SharedState,
+    took_over: LatestLeadership,
+    history: EventHistory,
     local: SocketAddr,
     tasks: Mutex<JoinSet<()>>,
     closing: Arc<AtomicBool>,
     lock: Mutex<Option<DirLock>>,
 }
 
-/// What a memory is made of, whatever it stands on.
-struct Base {
+/// The parts from which a store is assembled, in any environment.
+struct StoreParts {
     started: Mono,
-    home: Home,
-    wire: Arc<dyn Wire>,
-    door: Box<dyn Door>,
-    history: (History, Recorder),
+    store_dir: StoreDir,
+    dialer: Arc<dyn Dialer>,
+    listener: Box<dyn Listener>,
+    history: (EventHistory, HistoryWriter),
     local: SocketAddr,
     dir: PathBuf,
 }
 
 impl Store {
-    /// Opens the memory in `config.dir`, or makes an empty one if there never was one, and joins the member traffic.
+    /// Opens the store in `config.dir`, or creates an empty one if there never was one, and starts serving other members.
     ///
     /// The first event is [`StoreEvent::Installed`] with the state of the last snapshot; the committed entries after
     /// it follow as [`StoreEvent::Applied`].
@@ -175,67 +172,93 @@ impl Store {
         config.validate()?;
         let started = boottime();
         let (dir, me, cluster) = (config.dir.clone(), config.me, config.cluster.clone());
-        let home = tokio::task::spawn_blocking(move || identity::open(&dir, me, &cluster)).await;
-        let home = home.map_err(|error| OpenError::Core(causes(&error)))??;
+        let store_dir = tokio::task::spawn_blocking(move || identity::open(&dir, me, &cluster)).await;
+        let store_dir = store_dir.map_err(|error| OpenError::Core(causes(&error)))??;
         let listen = |source| OpenError::Listen { address: config.listen, source };
         let listener = TcpListener::bind(config.listen).await.map_err(listen)?;
         let local = listener.local_addr().map_err(listen)?;
-        let wire = Arc::new(TlsWire::new(&config.tls));
-        let door = Box::new(TlsDoor::new(listener, &config.tls));
+        let dialer = Arc::new(TlsDialer::new(&config.tls));
+        let acceptor = Box::new(TlsListener::new(listener, &config.tls));
         let history = history::open(config.dir.join("history"), config.history_keep);
-        Self::assemble(config.settings(), Base { started, home, wire, door, history, local, dir: config.dir })
-            .await
+        Self::assemble(
+            config.settings(),
+            StoreParts { started, store_dir, dialer, listener: acceptor, history, local, dir: config.dir },
+        )
+        .await
     }
 
-    /// Opens the memory on something else than a machine; without a searchable history.
+    /// Opens the store in an injected environment, without a searchable history.
     ///
     /// # Errors
     /// As [`Store::open`].
     pub async fn open_on(
-        ground: Ground,
-        settings: Settings,
+        environment: Environment,
+        settings: StoreSettings,
     ) -> Result<(Store, mpsc::UnboundedReceiver<StoreEvent>), OpenError> {
         settings.validate()?;
         let started = boottime();
-        let home = identity::open_on(&ground.medium, settings.me, &settings.cluster)?;
+        let store_dir = identity::open_on(&environment.block_store, settings.me, &settings.cluster)?;
         let (history, local, dir) = (history::none(), SocketAddr::from(([0; 4], 0)), PathBuf::new());
         Self::assemble(
             settings,
-            Base { started, home, wire: ground.wire, door: ground.door, history, local, dir },
+            StoreParts {
+                started,
+                store_dir,
+                dialer: environment.dialer,
+                listener: environment.listener,
+                history,
+                local,
+                dir,
+            },
         )
         .await
     }
 
     async fn assemble(
-        settings: Settings,
-        base: Base,
+        settings: StoreSettings,
+        base: StoreParts,
     ) -> Result<(Store, mpsc::UnboundedReceiver<StoreEvent>), OpenError> {
-        let Base { started, home, wire, door, history: (history, recorder), local, dir } = base;
+        let StoreParts {
+            started,
+            store_dir: home,
+            dialer: wire,
+            listener: door,
+            history: (history, recorder),
+            local,
+            dir,
+        } = base;
         let (me, timing) = (settings.me, settings.timing);
         let (events, receiver) = mpsc::unbounded_channel();
         let disk = Arc::new(home.disk);
         let damaged = |error| identity::damaged(&dir, me, &error);
-        let machine = Machine::open(Arc::clone(&disk), events.clone(), recorder).map_err(damaged)?;
+        let machine = StateMachine::open(Arc::clone(&disk), events.clone(), recorder).map_err(damaged)?;
         let (state, took_over) = (machine.shared(), machine.took_over());
-        let gate = Arc::new(Gate::new(home.fresh, started, timing.election_max.max(timing.hearing)));
-        let hearing = Duration::from_millis(if home.fresh { 0 } else { timing.hearing.0 });
+        let gate =
+            Arc::new(VoteGate::new(home.fresh, started, timing.election_max.max(timing.startup_grace)));
+        let startup_grace = Duration::from_millis(if home.fresh { 0 } else { timing.startup_grace.0 });
         let stands_after =
-            hearing.max(Duration::from_millis(if home.fresh { 0 } else { timing.election_min.0 }));
-        let standing =
-            Standing::open(me.0, Arc::clone(&disk), Arc::clone(&state), home.born, hearing, stands_after)
-                .map_err(damaged)?;
-        let acquaintances = Arc::new(
-            Acquaintances::open(Arc::clone(&disk), Arc::clone(&state), settings.supports, standing)
+            startup_grace.max(Duration::from_millis(if home.fresh { 0 } else { timing.election_min.0 }));
+        let detector = RollbackDetector::open(
+            me.0,
+            Arc::clone(&disk),
+            Arc::clone(&state),
+            home.created_at,
+            startup_grace,
+            stands_after,
+        )
+        .map_err(damaged)?;
+        let registry = Arc::new(
+            PeerRegistry::open(Arc::clone(&disk), Arc::clone(&state), settings.supports, detector)
                 .map_err(damaged)?,
         );
-        let log = Log::new(me.0, Arc::clone(&disk));
-        let network = Network {
+        let log = RaftLog::new(me.0, Arc::clone(&disk));
+        let network = RaftClientFactory {
             tail: log.tail.clone(),
             peers: Arc::new(Peers::new(
                 home.identity.clone(),
                 Arc::clone(&wire),
                 timing,
-                Arc::clone(&acquaintances),
+                Arc::clone(&registry),
             )),
             gate: Arc::clone(&gate),
             last_sent: Arc::default(),
@@ -244,21 +267,21 @@ impl Store {
         let core = core_config(&settings, home.fresh)?;
         let raft = Raft::new(me.0, Arc::new(core), network.clone(), log, machine).await;
         let raft = raft.map_err(|error| OpenError::Core(causes(&error)))?;
-        // The core publishes who the members are before it takes its first question.
+        // The core publishes the membership before it serves its first request.
         raft.with_raft_state(|_| ()).await.map_err(|error| OpenError::Core(causes(&error)))?;
-        acquaintances.standing.metrics.get_or_init(|| raft.metrics());
+        registry.detector.metrics.get_or_init(|| raft.metrics());
 
         let inbox = Arc::<Inbox>::default();
-        let service = Service {
+        let service = PeerService {
             inbox: Arc::clone(&inbox),
             identity: home.identity,
             raft: raft.clone(),
             gate: Arc::clone(&gate),
-            acquaintances,
+            registry,
             events: events.clone(),
             timing,
-            wire,
-            hearing: RwLock::default(),
+            dialer: wire,
+            campaign_lock: RwLock::default(),
         };
         let closing = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
@@ -271,7 +294,7 @@ impl Store {
         if !home.fresh {
             tasks.spawn(campaign_later(raft.clone(), Arc::clone(&network.peers)));
         }
-        let inner = Inner {
+        let inner = StoreInner {
             me,
             timing,
             raft,
@@ -326,17 +349,17 @@ impl Store {
         if found > PROPOSAL_BYTES_MAX {
             return Err(ProposeError::TooLarge { found });
         }
-        // Asked here, because openraft's `ForwardToLeader` does not tell "never proposed" from "proposed, then
-        // truncated by a new leader"; the latter may still be committed by a third.
+        // Checked here, because openraft's `ForwardToLeader` does not distinguish "never proposed" from "proposed, then truncated by a
+        // new leader". A third member may still commit the latter.
         if !self.is_leader() || self.inner.transferring.load(Ordering::SeqCst) {
-            return Err(self.dead().map_or_else(
+            return Err(self.fatal_error().map_or_else(
                 || ProposeError::NotLeader {
                     leader: self.leader().filter(|leader| leader.id != self.inner.me),
                 },
                 ProposeError::Fatal,
             ));
         }
-        let (needs, level) = (proposal.command.needs(), self.read(|state| state.level));
+        let (needs, level) = (proposal.command.required_level(), self.read(|state| state.level));
         if needs > level {
             let members = self.members().into_iter().map(|member| member.id);
             let behind = members.filter(|id| self.supports(*id) < Some(needs)).collect();
@@ -344,7 +367,7 @@ impl Store {
         }
         let limit = self.inner.timing.propose_limit;
         let written = self.inner.raft.client_write(proposal);
-        let unknown = |why| ProposeError::OutcomeUnknown { why };
+        let unknown = |reason| ProposeError::OutcomeUnknown { reason };
         let late = |_elapsed| unknown(format!("it was not committed within {limit}"));
         let written = tokio::time::timeout(Duration::from_millis(limit.0), written).await.map_err(late)?;
         let written = written.map_err(|error| match error {
@@ -359,9 +382,9 @@ impl Store {
         Ok((index, result))
     }
 
-    /// Looks at the state as of the last entry applied here. Keep `look` short: applying waits for it.
-    pub fn read<T>(&self, look: impl FnOnce(&ClusterState) -> T) -> T {
-        look(&self.inner.state.read().unwrap_or_else(PoisonError::into_inner))
+    /// Reads the state as of the last entry applied here. Keep `inspect` short, because it blocks applying.
+    pub fn read<T>(&self, inspect: impl FnOnce(&ClusterState) -> T) -> T {
+        inspect(&self.inner.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// After this, [`Store::read`] shows everything that was committed anywhere before the call (ReadIndex, Raft
@@ -370,7 +393,7 @@ impl Store {
     /// # Errors
     /// [`BarrierError`]; then it may show an older state.
     pub async fn barrier(&self) -> Result<(), BarrierError> {
-        // openraft gives up when one round of heartbeats is late. That is no loss of the quorum before an election could begin.
+        // openraft gives up when one round of heartbeats is late. Retry until an election could have begun.
         let timing = self.inner.timing;
         let until = Instant::now()
             + Duration::from_millis(timing.election_max.0.saturating_add(timing.election_min.0));
@@ -390,7 +413,7 @@ impl Store {
             return Err(BarrierError::NotLeader { leader: None });
         }
         let limit = self.inner.timing.propose_limit;
-        let late = |_elapsed| BarrierError::NoQuorum { why: format!("no answer within {limit}") };
+        let late = |_elapsed| BarrierError::NoQuorum { reason: format!("no answer within {limit}") };
         let confirmed = self.inner.raft.ensure_linearizable();
         let confirmed =
             tokio::time::timeout(Duration::from_millis(limit.0), confirmed).await.map_err(late)?;
@@ -400,21 +423,21 @@ impl Store {
                 BarrierError::NotLeader { leader }
             }
             RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(error)) => {
-                BarrierError::NoQuorum { why: causes(&error) }
+                BarrierError::NoQuorum { reason: causes(&error) }
             }
             RaftError::Fatal(fatal) => BarrierError::Fatal(causes(&fatal)),
         })
     }
 
-    /// Until when nobody else can be leader, on CLOCK_BOOTTIME (R5); it may be past. `None` if we are not leader.
+    /// The time, on CLOCK_BOOTTIME, until which no other member can be leader (R5); it may be in the past. `None` if we do not lead.
     ///
-    /// Asking is promising: until the returned time this member votes for nobody.
+    /// Calling this makes a promise: until the returned time, this member votes for nobody.
     pub fn lease_end(&self) -> Option<Mono> {
         self.lease(|_| true)
     }
 
-    /// The same, if `leadership` is what this member leads by now. A member that was deposed and elected again may not
-    /// have noticed, and would go on with what it wanted before; others have decided since (R10).
+    /// Like [`Store::lease_end`], but only if `leadership` is this member's current one. A member that was deposed and re-elected may
+    /// not have noticed, and would act on decisions that others have since superseded (R10).
     pub fn lease_end_of(&self, leadership: LeaderEpoch) -> Option<Mono> {
         let took_over = *self.inner.took_over.lock().unwrap_or_else(PoisonError::into_inner);
         let (newest, term, member) = took_over?;
@@ -422,10 +445,10 @@ impl Store {
     }
 
     fn lease(&self, fits: impl Fn(Vote) -> bool) -> Option<Mono> {
-        if self.inner.transferring.load(Ordering::SeqCst) || self.dead().is_some() {
+        if self.inner.transferring.load(Ordering::SeqCst) || self.fatal_error().is_some() {
             return None;
         }
-        if self.is_copy() || self.doubts() || self.standing().may_lead().is_err() {
+        if self.is_copy() || self.suspects_loss() || self.detector().may_lead().is_err() {
             return None;
         }
         let metrics = self.inner.raft.metrics();
@@ -438,7 +461,7 @@ impl Store {
             return None;
         }
         let voters = membership.membership().get_joint_config();
-        self.inner.gate.hand_out(vote, self.inner.me.0, voters, boottime(), self.inner.timing.election_min)
+        self.inner.gate.issue_lease(vote, self.inner.me.0, voters, boottime(), self.inner.timing.election_min)
     }
 
     /// The members, by id, as of the newest membership that we know.
@@ -450,12 +473,12 @@ impl Store {
         self.members().into_iter().find(|member| member.id == id)
     }
 
-    /// The highest cluster level that both this member and that one support; `None` if they have not spoken since our start.
+    /// The highest cluster level that both this member and `id` support; `None` if they have had no handshake since our start.
     pub fn supports(&self, id: MemberId) -> Option<Level> {
         if id == self.inner.me {
-            Some(self.inner.network.peers.acquaintances.ours)
+            Some(self.inner.network.peers.registry.ours)
         } else {
-            self.inner.network.peers.acquaintances.supports(id)
+            self.inner.network.peers.registry.supports(id)
         }
     }
 
@@ -467,18 +490,18 @@ impl Store {
 
     /// Whether we lead, as far as we can see. Not enough to act on: see [`Store::lease_end`].
     pub fn is_leader(&self) -> bool {
-        let leads = |now: &RaftMetrics<u64, Address>| {
+        let leads = |now: &RaftMetrics<u64, MemberAddress>| {
             leading(now, self.inner.me).is_some() && known_leader(now, &self.inner.disk).is_some()
         };
-        self.dead().is_none() && leads(&self.inner.raft.metrics().borrow())
+        self.fatal_error().is_none() && leads(&self.inner.raft.metrics().borrow())
     }
 
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> LogProgress {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
         let index = |id: Option<openraft::LogId<u64>>| id.map(|id| LogIndex(id.index));
         let replicated = metrics.replication.iter().flatten();
-        Progress {
+        LogProgress {
             last: metrics.last_log_index.map(LogIndex),
             applied: index(metrics.last_applied),
             snapshot: index(metrics.snapshot),
@@ -510,19 +533,19 @@ impl Store {
         true
     }
 
-    /// The newest messages of this member that were not taken yet, oldest first.
+    /// Takes the unread messages from this member, oldest first.
     pub fn take_messages(&self, from: MemberId) -> Vec<Vec<u8>> {
         self.inner.inbox.take(from).into()
     }
 
-    pub fn history(&self) -> &History {
+    pub fn history(&self) -> &EventHistory {
         &self.inner.history
     }
 
     /// Stops and closes everything. Queued writes are finished; every later call fails.
     pub async fn shutdown(&self) {
-        if !self.inner.closing.swap(true, Ordering::SeqCst) && self.dead().is_none() {
-            self.mark().await;
+        if !self.inner.closing.swap(true, Ordering::SeqCst) && self.fatal_error().is_none() {
+            self.save_watermark().await;
         }
         let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         // Awaited, so that the port is free for the next start.
@@ -530,7 +553,7 @@ impl Store {
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(%error, "the Raft core did not stop cleanly");
         }
-        self.inner.network.peers.keep(|_| false);
+        self.inner.network.peers.retain(|_| false);
         let inner = Arc::clone(&self.inner);
         let close = move || {
             inner.disk.close();
@@ -542,8 +565,8 @@ impl Store {
         }
     }
 
-    /// Why the memory is dead, if it is.
-    pub(crate) fn dead(&self) -> Option<String> {
+    /// Returns the reason if the store has failed.
+    pub(crate) fn fatal_error(&self) -> Option<String> {
         let metrics = self.inner.raft.metrics();
         let stopped = metrics.borrow().running_state.as_ref().err().map(|fatal| causes(fatal));
         let panicked = metrics.has_changed().is_err().then(|| "the Raft core stopped".to_owned());
@@ -552,7 +575,7 @@ impl Store {
 }
 
 /// `Some` if `me` is an established leader.
-pub(crate) fn leading(metrics: &RaftMetrics<u64, Address>, me: MemberId) -> Option<()> {
+pub(crate) fn leading(metrics: &RaftMetrics<u64, MemberAddress>, me: MemberId) -> Option<()> {
     let leads = metrics.state == ServerState::Leader
         && metrics.vote.committed
         && metrics.vote.leader_id.node_id == me.0
@@ -561,20 +584,20 @@ pub(crate) fn leading(metrics: &RaftMetrics<u64, Address>, me: MemberId) -> Opti
 }
 
 /// True for a leader whose disk hangs, if others could lead. Its core waits for the disk, and would not learn of their election.
-fn is_stalled(metrics: &RaftMetrics<u64, Address>, disk: &Disk) -> bool {
+fn is_stalled(metrics: &RaftMetrics<u64, MemberAddress>, disk: &RaftDisk) -> bool {
     metrics.current_leader == Some(metrics.id)
         && disk.hangs()
         && metrics.membership_config.voter_ids().count() > 1
 }
 
-fn known_leader(metrics: &RaftMetrics<u64, Address>, disk: &Disk) -> Option<MemberId> {
+fn known_leader(metrics: &RaftMetrics<u64, MemberAddress>, disk: &RaftDisk) -> Option<MemberId> {
     metrics.current_leader.filter(|_| !is_stalled(metrics, disk)).map(MemberId)
 }
 
-fn members_of(metrics: &RaftMetrics<u64, Address>) -> Vec<Member> {
+fn members_of(metrics: &RaftMetrics<u64, MemberAddress>) -> Vec<Member> {
     let membership = metrics.membership_config.membership();
     let voter = |id: u64| membership.get_joint_config().iter().any(|voters| voters.contains(&id));
-    let member = |(&id, address): (&u64, &Address)| Member {
+    let member = |(&id, address): (&u64, &MemberAddress)| Member {
         id: MemberId(id),
         address: address.peer.clone(),
         api: address.api.clone(),
@@ -583,7 +606,7 @@ fn members_of(metrics: &RaftMetrics<u64, Address>) -> Vec<Member> {
     membership.nodes().map(member).collect()
 }
 
-fn core_config(config: &Settings, fresh: bool) -> Result<openraft::Config, OpenError> {
+fn core_config(config: &StoreSettings, fresh: bool) -> Result<openraft::Config, OpenError> {
     let timing = config.timing;
     let core = openraft::Config {
         cluster_name: config.cluster.clone(),
@@ -598,19 +621,18 @@ fn core_config(config: &Settings, fresh: bool) -> Result<openraft::Config, OpenE
     core.validate().map_err(|error| OpenError::Core(causes(&error)))
 }
 
-/// A restarted member campaigns no sooner than `election_min` after its start. openraft sees to that where there are
-/// several voters, because the age of the stored vote counts from the start (0.9.25 `storage/helper.rs:172`,
-/// `raft_core.rs:1494`), but a single voter elects itself at the first tick (`raft_core.rs:1463`), and its own lease
-/// from before the restart may still run.
+/// Delays a restarted member's first campaign by at least `election_min`. With several voters openraft ensures that, because the age of
+/// the stored vote counts from the start (0.9.25 `storage/helper.rs:172`, `raft_core.rs:1494`). But a single voter elects itself at the
+/// first tick (`raft_core.rs:1463`), while its own lease from before the restart may still be active.
 async fn campaign_later(raft: Raft<Types>, peers: Arc<Peers>) {
-    tokio::time::sleep_until(peers.acquaintances.standing.stands_from).await;
-    crate::candidacy::update(&raft, &peers.acquaintances.standing);
+    tokio::time::sleep_until(peers.registry.detector.stands_from).await;
+    crate::candidacy::update(&raft, &peers.registry.detector);
 }
 
-/// Nothing announces that a disk has begun to hang.
+/// A hung disk raises no event, so it is polled.
 const DISK_CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Tells the supervisor who leads and when the core died, and forgets connections to former members.
+/// Notifies the supervisor of leader changes and core failures, and closes the links to former members.
 async fn watch(
     raft: Raft<Types>,
     peers: Arc<Peers>,
@@ -619,48 +641,48 @@ async fn watch(
     closing: Arc<AtomicBool>,
 ) {
     let mut metrics = raft.metrics();
-    let (mut told, mut was_stalled) = (None, false);
+    let (mut reported, mut was_stalled) = (None, false);
     loop {
         let (leader, term, stopped, membership) = {
             let now = metrics.borrow_and_update();
-            let known = known_leader(&now, &peers.acquaintances.standing.disk);
+            let known = known_leader(&now, &peers.registry.detector.disk);
             let leader = (known, known.is_some() && leading(&now, me).is_some());
             let term = leader.1.then_some(now.vote.leader_id.term);
-            // openraft says the causes with the error; to follow them would say them again.
-            let stopped = now.running_state.as_ref().err().map(|fatal| said_plainly(fatal.to_string()));
+            // openraft's message already includes the causes, so `causes` would repeat them.
+            let stopped = now.running_state.as_ref().err().map(|fatal| explain_fatal(fatal.to_string()));
             (leader, term, stopped, Arc::clone(&now.membership_config))
         };
         // An idle core has not touched the disk, and its heartbeats would keep the others from electing.
-        let is_stalled = is_stalled(&metrics.borrow(), &peers.acquaintances.standing.disk);
+        let is_stalled = is_stalled(&metrics.borrow(), &peers.registry.detector.disk);
         if std::mem::replace(&mut was_stalled, is_stalled) || is_stalled {
             raft.runtime_config().heartbeat(!is_stalled);
         }
-        // A failed send means that the supervisor has dropped its end, at shutdown: nobody is left to be told.
-        if told != Some((leader, term)) {
-            // Another leadership of ours, and we missed the one between: else nobody would take over anew.
-            if leader.1 && told.is_some_and(|(before, _): ((_, bool), _)| before.1) {
+        // A send fails only at shutdown, when the supervisor has dropped its receiver.
+        if reported != Some((leader, term)) {
+            // We lead in a new term and missed the change in between. Report it, or the supervisor would not take over again.
+            if leader.1 && reported.is_some_and(|(before, _): ((_, bool), _)| before.1) {
                 drop(events.send(StoreEvent::Leader { term_leader: None, me: false }));
             }
-            told = Some((leader, term));
+            reported = Some((leader, term));
             drop(events.send(StoreEvent::Leader { term_leader: leader.0, me: leader.1 }));
         }
-        peers.keep(|id| membership.membership().get_node(&id).is_some());
+        peers.retain(|id| membership.membership().get_node(&id).is_some());
         let changed = tokio::time::timeout(DISK_CHECK_EVERY, metrics.changed()).await;
         let ended = matches!(changed, Ok(Err(_))).then(|| "the Raft core stopped".to_owned());
-        if let Some(why) = stopped.or(ended) {
+        if let Some(reason) = stopped.or(ended) {
             if !closing.load(Ordering::SeqCst) {
-                drop(events.send(StoreEvent::Fatal(why)));
+                drop(events.send(StoreEvent::Fatal(reason)));
             }
             return;
         }
     }
 }
-/// Why a leader's Raft core ended that was deposed while it began to send a snapshot: openraft 0.9.25 (`raft_core.rs`,
-/// `Command::Replicate`) takes the end of a replication task that has just seen a newer vote for a failed disk. The process
-/// ends and is started again; it would have become a follower.
+/// The message for a Raft core that stopped because its leader was deposed while starting to send a snapshot. openraft 0.9.25
+/// (`raft_core.rs`, `Command::Replicate`) mistakes the exit of a replication task that has just seen a newer vote for a disk failure.
+/// The process exits and is restarted instead of becoming a follower.
 pub const DEPOSED_MEANWHILE: &str = "another member became leader while this one was starting to send a snapshot, and openraft \
      stopped instead of following it; nothing is wrong with the disk";
 
-fn said_plainly(fatal: String) -> String {
+fn explain_fatal(fatal: String) -> String {
     if fatal.contains("replication channel closed") { DEPOSED_MEANWHILE.to_owned() } else { fatal }
 }

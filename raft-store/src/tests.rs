@@ -2,11 +2,11 @@
 
 use crate::disk::DiskError;
 use crate::history;
-use crate::identity::{self, Home, OpenError};
-use crate::log::Log;
-use crate::machine::Machine;
+use crate::identity::{self, OpenError, StoreDir};
+use crate::log::RaftLog;
+use crate::machine::StateMachine;
 use crate::seal;
-use crate::types::{Address, Content, LogEntry, LogId, Members, SnapshotHead, Types, Vote};
+use crate::types::{EntryContent, LogEntry, LogId, MemberAddress, SnapshotHead, StoredMembers, Types, Vote};
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{RaftLogReader, StorageError};
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 const ME: MemberId = MemberId(3);
 const CLUSTER: &str = "test";
 
-fn open(dir: &Path) -> Home {
+fn open(dir: &Path) -> StoreDir {
     identity::open(dir, ME, CLUSTER).unwrap()
 }
 
@@ -33,19 +33,19 @@ fn note(text: &str) -> Proposal {
 }
 
 fn entry(index: u64, text: &str) -> LogEntry {
-    LogEntry { id: id(1, index), content: Content::Proposal(note(text)) }
+    LogEntry { id: id(1, index), content: EntryContent::Proposal(note(text)) }
 }
 
 struct Builder;
 
-impl StoreBuilder<Types, Log, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<u64>> {
+impl StoreBuilder<Types, RaftLog, StateMachine, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, RaftLog, StateMachine), StorageError<u64>> {
         let dir = tempfile::tempdir().unwrap();
         let disk = Arc::new(open(dir.path()).disk);
         let (_history, recorder) = history::open(dir.path().join("history"), Millis::secs(86_400));
         let (events, _receiver) = tokio::sync::mpsc::unbounded_channel();
-        let machine = Machine::open(Arc::clone(&disk), events, recorder).unwrap();
-        Ok((dir, Log::new(ME.0, disk), machine))
+        let machine = StateMachine::open(Arc::clone(&disk), events, recorder).unwrap();
+        Ok((dir, RaftLog::new(ME.0, disk), machine))
     }
 }
 
@@ -59,7 +59,7 @@ async fn everything_is_there_after_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let vote = Vote { term: 4, member: 1, committed: true };
     let head = SnapshotHead { last: Some(id(1, 2)), members_at: None, members: members(), id: "s".into() };
-    let data = seal::seal(&policies::ClusterState::default()).unwrap();
+    let data = seal::encode(&policies::ClusterState::default()).unwrap();
     let home = open(dir.path());
     assert!(home.fresh);
     let entries: Vec<_> = (0..6).map(|index| entry(index, &format!("note {index}"))).collect();
@@ -69,7 +69,7 @@ async fn everything_is_there_after_reopening() {
     home.disk.purge(id(1, 1)).await.unwrap();
     home.disk.truncate(5).await.unwrap();
     home.disk.save_committed(Some(id(1, 3))).unwrap();
-    home.disk.save_acquaintances(&BTreeMap::from([(1, 17)])).await.unwrap();
+    home.disk.save_peer_stores(&BTreeMap::from([(1, 17)])).await.unwrap();
     let store = home.identity.store;
     home.disk.close();
     assert!(matches!(home.disk.vote(), Err(DiskError::Closed)));
@@ -84,7 +84,7 @@ async fn everything_is_there_after_reopening() {
     assert_eq!(home.disk.vote().unwrap(), Some(vote));
     assert_eq!(home.disk.snapshot().unwrap(), Some((head, data)));
     assert_eq!(home.disk.committed().unwrap(), Some(id(1, 3)));
-    assert_eq!(home.disk.acquaintances().unwrap(), BTreeMap::from([(1, 17)]));
+    assert_eq!(home.disk.peer_stores().unwrap(), BTreeMap::from([(1, 17)]));
 }
 
 #[tokio::test]
@@ -98,8 +98,8 @@ async fn the_committed_position_is_written_at_closing_if_no_write_took_it_along(
     assert_eq!(open(dir.path()).disk.committed().unwrap(), Some(id(1, 0)));
 }
 
-/// Seed 2700 of the simulator: a build that took long replaced the snapshot that the leader had sent meanwhile, the log
-/// was purged up to that one, and the member could never start again.
+/// Simulator seed 2700: a slow snapshot build replaced the snapshot that the leader had sent meanwhile. The log was purged up to the
+/// leader's snapshot, so the member could never start again.
 #[tokio::test]
 async fn an_older_snapshot_does_not_replace_a_newer_one() {
     let dir = tempfile::tempdir().unwrap();
@@ -132,7 +132,7 @@ async fn a_call_takes_entries_up_to_its_size_but_never_none() {
 async fn our_own_committed_vote_comes_back_uncommitted_and_anybody_elses_as_it_was() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(open(dir.path()).disk);
-    let mut log = Log::new(ME.0, Arc::clone(&disk));
+    let mut log = RaftLog::new(ME.0, Arc::clone(&disk));
     disk.save_vote(Vote { term: 7, member: ME.0, committed: true }).await.unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(openraft::Vote::new(7, ME.0)));
     disk.save_vote(Vote { term: 8, member: 1, committed: true }).await.unwrap();
@@ -150,7 +150,7 @@ fn a_second_process_is_refused() {
     drop(home);
     drop(open(dir.path()));
     drop(copy_of_a_child);
-    // The lock counts even while there is no store to lock: two first starts must not both make one.
+    // The lock also applies before a store exists, so that two first starts cannot both create one.
     std::fs::remove_file(dir.path().join("raft.redb")).unwrap();
     std::fs::remove_file(dir.path().join("member")).unwrap();
     let other = std::fs::File::open(dir.path().join("lock")).unwrap();
@@ -189,7 +189,7 @@ fn a_directory_of_somebody_else_is_refused() {
     }
 }
 
-/// Changes the store behind our back.
+/// Modifies the store file directly.
 fn tamper(dir: &Path, change: impl FnOnce(&redb::WriteTransaction)) {
     let db = redb::Database::open(dir.join("raft.redb")).unwrap();
     let transaction = db.begin_write().unwrap();
@@ -238,14 +238,14 @@ async fn damage_is_found_at_opening_and_named() {
     assert!(text.contains("\"vote\" is damaged: it was written in version 9"), "{text}");
 
     let purged = |transaction: &redb::WriteTransaction| {
-        let record = seal::seal(&id(1, 2)).unwrap();
+        let record = seal::encode(&id(1, 2)).unwrap();
         transaction.open_table(META).unwrap().insert("purged", record.as_slice()).unwrap();
     };
     let text = damage(purged).await;
     assert!(text.contains("but the snapshot reaches only None"), "{text}");
 }
 
-/// A vote that is not found can be given twice. The damage is in redb's own page, where no checksum of ours looks.
+/// A vote that is not found can be cast twice. The corruption is in redb's own page, which our checksums do not cover.
 #[tokio::test]
 async fn a_vote_whose_name_is_damaged_is_not_a_vote_that_was_never_given() {
     let dir = tempfile::tempdir().unwrap();
@@ -272,15 +272,16 @@ fn a_file_that_is_no_store_is_an_error() {
     assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
 }
 
-fn members() -> Members {
-    let address = |n: u32| Address { peer: format!("10.0.0.{n}:7800"), api: format!("10.0.0.{n}:7801") };
-    Members {
+fn members() -> StoredMembers {
+    let address =
+        |n: u32| MemberAddress { peer: format!("10.0.0.{n}:7800"), api: format!("10.0.0.{n}:7801") };
+    StoredMembers {
         voters: vec![BTreeSet::from([1, 2]), BTreeSet::from([1, 3])],
         addresses: (1_u32..4).map(|n| (u64::from(n), address(n))).collect(),
     }
 }
 
-/// A leader's record of a node's hardware, with every word that hardware has.
+/// A leader's record of a node's hardware, with every capability set.
 fn discover() -> LogEntry {
     let found = r#"{"cpu_arch":"x86_64","cpu_model":"AMD EPYC 9354","cpus":64,"memory":"384GiB","disks":[{"type":"nvme",
         "size":"3840GB","count":4},{"type":"ssd","size":"480GB"},{"type":"hdd","size":"4TB"}],"nics":[{"speed":"25Gbps",
@@ -291,7 +292,7 @@ fn discover() -> LogEntry {
     let step = policies::Step::Discover { node: "n1".parse().unwrap(), found };
     let command = policies::Command::Lead { leader: policies::LeaderEpoch(40), step };
     let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".to_owned(), command };
-    LogEntry { id: id(7, 45), content: Content::Proposal(proposal) }
+    LogEntry { id: id(7, 45), content: EntryContent::Proposal(proposal) }
 }
 
 /// An operator's forced deletion.
@@ -301,15 +302,15 @@ fn forced_deletion() -> LogEntry {
     let command =
         policies::Command::Forced { order, gaps: vec!["instance/web: there is no spare".to_owned()] };
     let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".to_owned(), command };
-    LogEntry { id: id(7, 46), content: Content::Proposal(proposal) }
+    LogEntry { id: id(7, 46), content: EntryContent::Proposal(proposal) }
 }
 
-/// What an operator does to a node by hand.
-fn by_hand() -> LogEntry {
+/// An operator's manual power command.
+fn manual_power() -> LogEntry {
     let (node, reason) = ("n1".parse().unwrap(), "it hangs".to_owned());
-    let command = policies::Command::ByHand { node, hand: policies::Hand::Interrupt, reason };
+    let command = policies::Command::ManualPower { node, action: policies::PowerAction::Interrupt, reason };
     let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".to_owned(), command };
-    LogEntry { id: id(7, 47), content: Content::Proposal(proposal) }
+    LogEntry { id: id(7, 47), content: EntryContent::Proposal(proposal) }
 }
 
 /// A backup that an operator orders.
@@ -317,11 +318,11 @@ fn backup() -> LogEntry {
     let (instance, reason) = ("web".parse().unwrap(), "before the upgrade".to_owned());
     let command = policies::Command::Backup { instance, reason };
     let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".to_owned(), command };
-    LogEntry { id: id(7, 48), content: Content::Proposal(proposal) }
+    LogEntry { id: id(7, 48), content: EntryContent::Proposal(proposal) }
 }
 
-/// What the leader records of it before it keeps a volume.
-fn keep() -> LogEntry {
+/// The intent that the leader records before it snapshots a volume for that backup.
+fn snapshot_intent() -> LogEntry {
     let action = policies::Action::Snapshot {
         node: "n1".parse().unwrap(),
         provider: "cloud".parse().unwrap(),
@@ -332,7 +333,7 @@ fn keep() -> LogEntry {
     let step = policies::Step::Keep { instance: "web".parse().unwrap(), action };
     let command = policies::Command::Lead { leader: policies::LeaderEpoch(40), step };
     let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".to_owned(), command };
-    LogEntry { id: id(7, 49), content: Content::Proposal(proposal) }
+    LogEntry { id: id(7, 49), content: EntryContent::Proposal(proposal) }
 }
 
 fn drill() -> LogEntry {
@@ -340,21 +341,24 @@ fn drill() -> LogEntry {
     let step = policies::Step::Drill { node: "s1".parse().unwrap(), step };
     let command = policies::Command::Lead { leader: policies::LeaderEpoch(40), step };
     let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".to_owned(), command };
-    LogEntry { id: id(7, 50), content: Content::Proposal(proposal) }
+    LogEntry { id: id(7, 50), content: EntryContent::Proposal(proposal) }
 }
 
-/// What is on disk today must be readable for ever. To see why a line changed, read it: it is JSON behind five bytes.
+/// Today's disk format must stay readable forever. Each line is a five-byte header followed by JSON, so a change is easy to read.
 #[test]
 fn the_bytes_on_disk_do_not_change() {
     let records: [(&str, Vec<u8>); 12] = [
-        ("vote", seal::seal(&Vote { term: 7, member: 3, committed: true }).unwrap()),
-        ("purged", seal::seal(&id(7, 41)).unwrap()),
-        ("blank", seal::seal(&LogEntry { id: id(7, 42), content: Content::Blank }).unwrap()),
-        ("members", seal::seal(&LogEntry { id: id(7, 43), content: Content::Members(members()) }).unwrap()),
-        ("proposal", seal::seal(&entry(44, "a remark")).unwrap()),
+        ("vote", seal::encode(&Vote { term: 7, member: 3, committed: true }).unwrap()),
+        ("purged", seal::encode(&id(7, 41)).unwrap()),
+        ("blank", seal::encode(&LogEntry { id: id(7, 42), content: EntryContent::Blank }).unwrap()),
+        (
+            "members",
+            seal::encode(&LogEntry { id: id(7, 43), content: EntryContent::Members(members()) }).unwrap(),
+        ),
+        ("proposal", seal::encode(&entry(44, "a remark")).unwrap()),
         (
             "head",
-            seal::seal(&SnapshotHead {
+            seal::encode(&SnapshotHead {
                 last: Some(id(7, 44)),
                 members_at: Some(id(7, 43)),
                 members: members(),
@@ -362,12 +366,12 @@ fn the_bytes_on_disk_do_not_change() {
             })
             .unwrap(),
         ),
-        ("discover", seal::seal(&discover()).unwrap()),
-        ("delete", seal::seal(&forced_deletion()).unwrap()),
-        ("by_hand", seal::seal(&by_hand()).unwrap()),
-        ("backup", seal::seal(&backup()).unwrap()),
-        ("keep", seal::seal(&keep()).unwrap()),
-        ("drill", seal::seal(&drill()).unwrap()),
+        ("discover", seal::encode(&discover()).unwrap()),
+        ("delete", seal::encode(&forced_deletion()).unwrap()),
+        ("by_hand", seal::encode(&manual_power()).unwrap()),
+        ("backup", seal::encode(&backup()).unwrap()),
+        ("keep", seal::encode(&snapshot_intent()).unwrap()),
+        ("drill", seal::encode(&drill()).unwrap()),
     ];
     let escape = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let found: String = records.iter().map(|(name, bytes)| format!("{name} {}\n", escape(bytes))).collect();
@@ -380,13 +384,13 @@ fn the_bytes_on_disk_do_not_change() {
         std::fs::read_to_string(&path).unwrap(),
         "run with UPDATE_EXPECT=1 and read the difference"
     );
-    assert_eq!(seal::open::<LogEntry>(&records[4].1).unwrap(), entry(44, "a remark"));
-    assert_eq!(seal::open::<LogEntry>(&records[6].1).unwrap(), discover());
-    assert_eq!(seal::open::<LogEntry>(&records[7].1).unwrap(), forced_deletion());
-    assert_eq!(seal::open::<LogEntry>(&records[8].1).unwrap(), by_hand());
-    assert_eq!(seal::open::<LogEntry>(&records[9].1).unwrap(), backup());
-    assert_eq!(seal::open::<LogEntry>(&records[10].1).unwrap(), keep());
-    assert_eq!(seal::open::<LogEntry>(&records[3].1).unwrap().content, Content::Members(members()));
+    assert_eq!(seal::decode::<LogEntry>(&records[4].1).unwrap(), entry(44, "a remark"));
+    assert_eq!(seal::decode::<LogEntry>(&records[6].1).unwrap(), discover());
+    assert_eq!(seal::decode::<LogEntry>(&records[7].1).unwrap(), forced_deletion());
+    assert_eq!(seal::decode::<LogEntry>(&records[8].1).unwrap(), manual_power());
+    assert_eq!(seal::decode::<LogEntry>(&records[9].1).unwrap(), backup());
+    assert_eq!(seal::decode::<LogEntry>(&records[10].1).unwrap(), snapshot_intent());
+    assert_eq!(seal::decode::<LogEntry>(&records[3].1).unwrap().content, EntryContent::Members(members()));
 }
 
 #[tokio::test]
@@ -394,9 +398,9 @@ async fn the_log_is_read_by_any_range() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(open(dir.path()).disk);
     disk.append(&(0..5).map(|index| entry(index, "x")).collect::<Vec<_>>()).await.unwrap();
-    let mut log = Log::new(ME.0, disk);
+    let mut log = RaftLog::new(ME.0, disk);
     async fn read(
-        log: &mut Log,
+        log: &mut RaftLog,
         range: impl std::ops::RangeBounds<u64> + Clone + std::fmt::Debug + Send,
     ) -> Vec<u64> {
         log.try_get_log_entries(range).await.unwrap().iter().map(|entry| entry.log_id.index).collect()

@@ -1,10 +1,10 @@
-//! The way to other members on a machine: mutual TLS over TCP.
+//! The production transport between members: mutual TLS over TCP.
 //!
-//! Why it exists: whoever is at the far end must hold a certificate of the cluster's authority with its own name.
-//! What it never does: look at what is said over the stream.
+//! Why it exists: every peer must present a certificate for its own name from the cluster's CA.
+//! What it never does: inspect the data on the stream.
 
-use crate::config::Tls;
-use crate::ground::{Door, Knock, Later, Proven, Stream, Wire};
+use crate::config::MemberTls;
+use crate::ground::{BoxFuture, Dialer, IdentityCheck, Incoming, Listener, PeerStream};
 use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
@@ -12,50 +12,50 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// Our keys for connections that we make.
-pub(crate) struct TlsWire(TlsConnector);
+/// Opens outgoing TLS connections.
+pub(crate) struct TlsDialer(TlsConnector);
 
-impl TlsWire {
-    pub(crate) fn new(tls: &Tls) -> TlsWire {
-        TlsWire(Arc::clone(&tls.client).into())
+impl TlsDialer {
+    pub(crate) fn new(tls: &MemberTls) -> TlsDialer {
+        TlsDialer(Arc::clone(&tls.client).into())
     }
 }
 
-/// The listener, and our keys for connections that others make.
-pub(crate) struct TlsDoor {
+/// Accepts incoming TLS connections.
+pub(crate) struct TlsListener {
     listener: Arc<TcpListener>,
     acceptor: TlsAcceptor,
 }
 
-impl TlsDoor {
-    pub(crate) fn new(listener: TcpListener, tls: &Tls) -> TlsDoor {
-        TlsDoor { listener: Arc::new(listener), acceptor: Arc::clone(&tls.server).into() }
+impl TlsListener {
+    pub(crate) fn new(listener: TcpListener, tls: &MemberTls) -> TlsListener {
+        TlsListener { listener: Arc::new(listener), acceptor: Arc::clone(&tls.server).into() }
     }
 }
 
-impl Wire for TlsWire {
-    fn dial(&self, member: u64, address: &str) -> Later<io::Result<Box<dyn Stream>>> {
+impl Dialer for TlsDialer {
+    fn dial(&self, member: u64, address: &str) -> BoxFuture<io::Result<Box<dyn PeerStream>>> {
         let (connector, address) = (self.0.clone(), address.to_owned());
         Box::pin(async move {
             let tcp = transport::tcp::connect(&address).await?;
             let name = server_name(member).map_err(io::Error::other)?;
-            Ok(Box::new(connector.connect(name, tcp).await?) as Box<dyn Stream>)
+            Ok(Box::new(connector.connect(name, tcp).await?) as Box<dyn PeerStream>)
         })
     }
 }
 
-impl Door for TlsDoor {
-    fn accept(&self) -> Later<io::Result<Knock>> {
+impl Listener for TlsListener {
+    fn accept(&self) -> BoxFuture<io::Result<Incoming>> {
         let (listener, acceptor) = (Arc::clone(&self.listener), self.acceptor.clone());
         Box::pin(async move {
             let (tcp, address) = listener.accept().await?;
-            let enters = async move {
+            let authenticated = async move {
                 tcp.set_nodelay(true)?;
                 let stream = acceptor.accept(tcp).await?;
-                let proven = proven(&stream);
-                Ok((Box::new(stream) as Box<dyn Stream>, proven))
+                let is_member = identity_check(&stream);
+                Ok((Box::new(stream) as Box<dyn PeerStream>, is_member))
             };
-            Ok(Knock { from: address.to_string(), enters: Box::pin(enters) })
+            Ok(Incoming { from: address.to_string(), authenticated: Box::pin(authenticated) })
         })
     }
 }
@@ -65,8 +65,8 @@ fn server_name(member: u64) -> Result<ServerName<'static>, rustls::pki_types::In
     ServerName::try_from(format!("member-{member}"))
 }
 
-/// Asks the peer's certificate, which rustls has verified, whether it carries the name of a member.
-fn proven(stream: &TlsStream<TcpStream>) -> Proven {
+/// Returns a check of whether the peer's certificate, which rustls has verified, carries a given member's name.
+fn identity_check(stream: &TlsStream<TcpStream>) -> IdentityCheck {
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let certificate = certificates.first().map(|certificate| certificate.clone().into_owned());
     Box::new(move |member| {

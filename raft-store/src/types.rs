@@ -1,7 +1,7 @@
-//! Our own form of everything that is stored or sent.
+//! Our own types for everything that is stored or sent.
 //!
-//! Why it exists: openraft's structs may change shape with any release; a disk or a peer of another version must not
-//! notice. So every openraft value crosses this file, in both directions, field by field.
+//! Why it exists: openraft's structs may change with any release, which must not affect the disk or wire format. So this file converts
+//! every openraft value field by field, in both directions.
 //! What it never does: I/O.
 
 use openraft::{CommittedLeaderId, EntryPayload};
@@ -13,24 +13,24 @@ openraft::declare_raft_types!(
     /// The types that openraft works with.
     pub(crate) Types:
         D = Proposal,
-        R = Reply,
+        R = ApplyReply,
         NodeId = u64,
-        Node = Address,
+        Node = MemberAddress,
         Entry = openraft::Entry<Types>,
         SnapshotData = Vec<u8>,
         AsyncRuntime = openraft::TokioRuntime,
 );
 
 pub(crate) type Entry = openraft::Entry<Types>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Address>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, MemberAddress>;
 
-/// What applying an entry gave; `None` for entries that are openraft's own.
+/// The result of applying an entry; `None` for openraft's own entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reply(pub(crate) Option<Result<Applied, Rejected>>);
+pub(crate) struct ApplyReply(pub(crate) Option<Result<Applied, Rejected>>);
 
 /// Where a member is reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Address {
+pub(crate) struct MemberAddress {
     /// `host:port` of the traffic between members.
     pub(crate) peer: String,
     /// `host:port` of its HTTPS API.
@@ -50,8 +50,8 @@ pub struct Member {
 }
 
 impl Member {
-    pub(crate) fn to_address(&self) -> Address {
-        Address { peer: self.address.clone(), api: self.api.clone() }
+    pub(crate) fn to_address(&self) -> MemberAddress {
+        MemberAddress { peer: self.address.clone(), api: self.api.clone() }
     }
 }
 
@@ -72,26 +72,26 @@ pub(crate) struct Vote {
     pub(crate) committed: bool,
 }
 
-/// Who votes (two sets while the voters are being changed) and where everybody is.
+/// The voters (two sets during a membership change) and every member's address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Members {
+pub(crate) struct StoredMembers {
     pub(crate) voters: Vec<BTreeSet<u64>>,
-    pub(crate) addresses: BTreeMap<u64, Address>,
+    pub(crate) addresses: BTreeMap<u64, MemberAddress>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogEntry {
     pub(crate) id: LogId,
-    pub(crate) content: Content,
+    pub(crate) content: EntryContent,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Content {
-    /// Nothing: a new leader's first entry.
+pub(crate) enum EntryContent {
+    /// A new leader's empty first entry.
     Blank,
     Proposal(Proposal),
-    Members(Members),
+    Members(StoredMembers),
 }
 
 /// What a snapshot covers.
@@ -99,7 +99,7 @@ pub(crate) enum Content {
 pub(crate) struct SnapshotHead {
     pub(crate) last: Option<LogId>,
     pub(crate) members_at: Option<LogId>,
-    pub(crate) members: Members,
+    pub(crate) members: StoredMembers,
     pub(crate) id: String,
 }
 
@@ -130,15 +130,15 @@ impl From<Vote> for openraft::Vote<u64> {
     }
 }
 
-impl From<&openraft::Membership<u64, Address>> for Members {
-    fn from(membership: &openraft::Membership<u64, Address>) -> Self {
+impl From<&openraft::Membership<u64, MemberAddress>> for StoredMembers {
+    fn from(membership: &openraft::Membership<u64, MemberAddress>) -> Self {
         let addresses = membership.nodes().map(|(&id, address)| (id, address.clone())).collect();
-        Members { voters: membership.get_joint_config().clone(), addresses }
+        StoredMembers { voters: membership.get_joint_config().clone(), addresses }
     }
 }
 
-impl From<Members> for openraft::Membership<u64, Address> {
-    fn from(members: Members) -> Self {
+impl From<StoredMembers> for openraft::Membership<u64, MemberAddress> {
+    fn from(members: StoredMembers) -> Self {
         openraft::Membership::new(members.voters, members.addresses)
     }
 }
@@ -146,9 +146,9 @@ impl From<Members> for openraft::Membership<u64, Address> {
 impl From<&Entry> for LogEntry {
     fn from(entry: &Entry) -> Self {
         let content = match &entry.payload {
-            EntryPayload::Blank => Content::Blank,
-            EntryPayload::Normal(proposal) => Content::Proposal(proposal.clone()),
-            EntryPayload::Membership(membership) => Content::Members(membership.into()),
+            EntryPayload::Blank => EntryContent::Blank,
+            EntryPayload::Normal(proposal) => EntryContent::Proposal(proposal.clone()),
+            EntryPayload::Membership(membership) => EntryContent::Members(membership.into()),
         };
         LogEntry { id: entry.log_id.into(), content }
     }
@@ -157,9 +157,9 @@ impl From<&Entry> for LogEntry {
 impl From<LogEntry> for Entry {
     fn from(entry: LogEntry) -> Self {
         let payload = match entry.content {
-            Content::Blank => EntryPayload::Blank,
-            Content::Proposal(proposal) => EntryPayload::Normal(proposal),
-            Content::Members(members) => EntryPayload::Membership(members.into()),
+            EntryContent::Blank => EntryPayload::Blank,
+            EntryContent::Proposal(proposal) => EntryPayload::Normal(proposal),
+            EntryContent::Members(members) => EntryPayload::Membership(members.into()),
         };
         Entry { log_id: entry.id.into(), payload }
     }

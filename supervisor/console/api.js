@@ -1,9 +1,9 @@
-// The only place that speaks to the member.
+// The API client. Pages send their requests to the member through it.
 
-/** Longer than the member's own limit for a request. */
+/** Longer than the member's own request timeout. */
 const WAIT_MAX_MS = 15000;
 
-/** The API's error: `code`, `message` and `hint`. `unreachable` is the page's own code. */
+/** An API error: `code`, `message` and `hint`. The code `unreachable` is generated in the browser. */
 export class Refused extends Error {
   constructor({ code, error, hint }) {
     super(error);
@@ -13,7 +13,7 @@ export class Refused extends Error {
 
 export const session = {
   me: null,
-  /** Why the last answers are this member's own and not the leader's, if they are. */
+  /** The error that forced the latest reads to use this member's local state instead of the leader's, if any. */
   leaderless: null,
 };
 export const isOwner = () => session.me.project !== null;
@@ -42,7 +42,7 @@ export function withQuery(path, query) {
 
 const answers = new Map();
 
-/** Reads, or returns what was read since the last `forget`. Without a leader it takes what this member knows. */
+/** Sends a GET request, cached until the next `forget`. Without a leader it falls back to this member's local state. */
 export function get(path, query = {}) {
   const url = withQuery(path, query);
   if (!answers.has(url)) {
@@ -57,7 +57,7 @@ export function get(path, query = {}) {
   return answers.get(url);
 }
 
-/** The history changes only with an event, and is expensive to search. */
+/** Clears the cache. History responses stay unless `history` is set: they change only with an event, and are expensive to search. */
 export function forget({ history }) {
   session.leaderless = null;
   for (const url of answers.keys()) if (history || !/^\/v1\/(events|refusals)/.test(url)) answers.delete(url);

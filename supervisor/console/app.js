@@ -1,5 +1,5 @@
-// The frame: who is signed in, which page is shown, and whether it is live.
-// A page is a function of the name in its address and of `view`, which holds what the reader has typed or chosen there.
+// The application shell: the signed-in user, routing, and the live indicator.
+// A page is a function of the name in its URL and of `view`, which holds the user's input and selections on that page.
 
 import { Refused, forget, get, isOwner, send, session } from './api.js';
 import { $, h, icon, show } from './dom.js';
@@ -9,7 +9,7 @@ import { overviewPage, verdict } from './overview.js';
 import { crumb, head } from './parts.js';
 import { cap, clock, sum } from './words.js';
 
-/** The modules that the first paint of the overview does not wait for. All are asked for at once, so none waits for another. */
+/** Modules that load after the overview's first paint. They are all requested in parallel. */
 const LATER = ['events', 'failovers', 'instance', 'lists', 'map', 'node', 'policies', 'waterfall'];
 let modules;
 const loadPages = () => (modules ??= Promise.all(LATER.map((name) => import(`./${name}.js`))).then((all) => Object.assign({}, ...all)));
@@ -28,9 +28,9 @@ const PAGES = new Map(Object.entries({
 }));
 
 let view, overview;
-/** The number of the newest drawing that was begun, and of the one that is shown. */
+/** Sequence numbers of the latest render that was started, and of the one on screen. */
 let begun = 0, shown = 0;
-/** When the last live answer came, and why none has come since. */
+/** The time of the last live response, and the error that has prevented a newer one. */
 let liveAt = null, trouble = null;
 
 function address() {
@@ -71,7 +71,7 @@ function drawFrame() {
     h('span', { class: 'who cut small muted' }, name),
     h('button', { class: 'plain', onclick: signOut }, 'Sign out'));
   show($('banner'), trouble && banner());
-  // The next live drawing takes this back.
+  // The next live render enables them again.
   if (trouble) for (const button of $('main').querySelectorAll('[data-order]')) button.disabled = true;
   const tabs = [...PAGES].map(([to, page]) => [to, isOwner() ? page.owners : page.title]).filter(([, title]) => title);
   $('nav').hidden = false;
@@ -79,7 +79,7 @@ function drawFrame() {
     title, !to && critical > 0 && h('span', { class: 'n bad' }, critical, h('span', { class: 'vh' }, ' critical')))))));
 }
 
-/** Returns whether the page is live. If it is not, what it had stays. What the reader has chosen does not wait for the overview. */
+/** Renders the page and returns whether it is live; if not, the old content stays. Renders caused by user input do not wait for the overview. */
 async function draw({ isChosen = false } = {}) {
   const mine = ++begun, drawn = view;
   try {
@@ -102,7 +102,7 @@ async function draw({ isChosen = false } = {}) {
   } catch (error) {
     if (!session.me) return true;
     if (error.code === 'not_authenticated') {
-      // Nothing of the ended session stays in the page.
+      // Reload, so that no data from the ended session stays in the page.
       session.me = null;
       location.reload();
       return true;
@@ -117,7 +117,7 @@ async function draw({ isChosen = false } = {}) {
 async function refresh(what) {
   if (!session.me) return true;
   forget(what);
-  // A role may be taken away, and another tab may sign in as somebody else.
+  // The role may have changed, or another tab may have signed in as another user.
   const [me, isLive] = await Promise.all([get('/v1/me').catch(() => session.me), draw()]);
   if (me && session.me && ['name', 'role', 'project'].some((key) => me[key] !== session.me[key])) location.reload();
   return isLive;
@@ -128,7 +128,7 @@ function open(takesFocus) {
   return draw();
 }
 
-/** The code leaves the address before anything else happens, so that it is in no history. */
+/** Redeems a sign-in code. The code is first removed from the URL, to keep it out of the browser history. */
 async function redeem() {
   const [, code] = location.hash.match(/^#code=(.*)/) ?? [];
   if (!code) return null;
@@ -139,7 +139,7 @@ async function redeem() {
 async function start() {
   let refusal;
   const note = (error) => { refusal = error; };
-  // index.html has asked for both. The overview is refused to an owner and before a sign-in, and is not kept then.
+  // index.html preloads both. The overview request fails for owners and before sign-in, and is then not cached.
   const early = Promise.allSettled([send('GET', '/v1/session'), get('/v1/overview')]);
   if (/^#\/./.test(location.hash)) loadPages();
   const me = await redeem().catch(note);
@@ -153,7 +153,7 @@ async function start() {
     trouble = new Refused({ code: 'unreachable', error: 'this member has been silent for 12 s' });
     drawFrame();
   });
-  // While the member still answers, and is of the same release.
+  // Load the other pages now, while the member is reachable and still runs the same release.
   requestAnimationFrame(() => setTimeout(loadPages));
 }
 

@@ -1,4 +1,4 @@
-// Builds and updates elements. Text only ever becomes text nodes: names, reasons and consoles are other people's words.
+// Builds and updates elements. Strings always become text nodes, because names, reasons and console output are untrusted.
 
 export const $ = (id) => document.getElementById(id);
 
@@ -30,7 +30,7 @@ export function icon(name, tone = '') {
   return svg;
 }
 
-/** Gives an element these children. It changes only what differs, so focus, scrolling and typed text stay. */
+/** Sets an element's children. Only differences are applied, which preserves focus, scroll position and typed text. */
 export function show(parent, ...kids) {
   const wanted = nodes(kids);
   const present = [...parent.childNodes];

@@ -1,4 +1,4 @@
-// The cluster's log.
+// The event history page.
 
 import { get } from './api.js';
 import { h } from './dom.js';

@@ -1,4 +1,4 @@
-// What was moved and why, and what was deliberately left alone.
+// The failover pages: which instances were moved and why, and which failures were deliberately not acted on.
 
 import { get, isOwner, row } from './api.js';
 import { h } from './dom.js';
@@ -8,7 +8,7 @@ import { button, check, checks, crumb, evidence, failoverTable, head, link, page
 import { split, waterfall } from './waterfall.js';
 import { CAUSES, awaitsCheck, because, cap, clock, day, downtime, isOver, many, moment, outcome, sentence, silence, took, variant, why } from './words.js';
 
-/** A failover that is stuck tries again for ever. */
+/** A stuck failover retries forever, so only its latest attempts are shown. */
 const TRIES_SHOWN_MAX = 3;
 const REFUSALS_SHOWN_MAX = 50;
 
@@ -65,7 +65,7 @@ function steps({ intents, decision }) {
 
 const MILESTONES = { mounted: 'Volumes mounted', addresses_added: 'Addresses added', units_started: 'Units started', check_passed: 'Check passed' };
 
-/** Each from the one before it. */
+/** One row per milestone, timed from the previous one. */
 export function milestoneRows({ intents, milestones = [] }) {
   const start = intents.find(({ action }) => action.do === 'start_service');
   return Object.entries(start ? MILESTONES : {}).map(([key, name]) => {

@@ -1,4 +1,4 @@
-// One instance, for its owner too: where it runs, why it moved, its console, and orders.
+// The instance page, also shown to owners: placement, failovers, console and orders.
 
 import { get, isOwner, mayOrder, row } from './api.js';
 import { h } from './dom.js';
@@ -123,7 +123,7 @@ export async function instancePage(name, view) {
     get(`/v1/instances/${name}`), row('instances', name), get(`/v1/instances/${name}/power`), get('/v1/events', { about: `instance/${name}`, limit: EVENTS_READ_MAX }),
     get(`/v1/instances/${name}/policy`), get('/v1/orders'),
   ]);
-  // A failover's page has its steps.
+  // Omit step events, which the failover's page shows.
   const news = events.filter(({ code }) => !['step_begun', 'step_ended'].includes(code)).slice(-EVENTS_SHOWN_MAX);
   const { networks = [], volumes = [], mounts, addresses, units, boot } = record.instance;
   return [

@@ -1,4 +1,4 @@
-// Nodes and instances. The member searches and pages, so the page is as fast with ten thousand as with ten.
+// The node and instance lists. Search and pagination are server-side, so 10,000 rows load as fast as 10.
 
 import { get, isOwner } from './api.js';
 import { h } from './dom.js';
@@ -25,7 +25,7 @@ export const nodesPage = async (_, view) => [head('Nodes'), listing(await find('
   ['Power', (row) => row.power ?? 'not read', 'cut wide'],
 ], view)];
 
-/** For an owner: tone, headline and sentence. */
+/** Returns the tone, headline and text of an owner's status summary. */
 function ownersVerdict({ counts, protected: safe }) {
   const { moving = 0, starting = 0, service_unknown: unknown = 0, service_starting: recovering = 0, off = 0 } = counts;
   const down = (counts.down ?? 0) + (counts.service_down ?? 0), all = sum(counts), bare = all - safe - starting - off;

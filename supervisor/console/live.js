@@ -1,4 +1,4 @@
-// Says when to read again: after each event, and every five seconds, because beliefs change without one.
+// Schedules refreshes: after each event, and every five seconds, because the leader's view can change without an event.
 // Tabs share one HTTP/2 connection, and a hidden tab has no stream.
 
 const PAUSE_MS = 400;
@@ -6,7 +6,7 @@ const RETRY_MS = 1000;
 /** The member sends `alive` every 5 s. */
 const SILENCE_MAX_MS = 12000;
 
-/** `refresh({ history })` reads and draws, and returns whether that worked. `onSilence` is told when the stream is mute. */
+/** `refresh({ history })` fetches and renders, and returns whether it succeeded. `onSilence` is called when the stream times out. */
 export function follow(refresh, onSilence) {
   let stream, timer, isRunning = false, isDue = false, hasEvents = false;
 
@@ -17,7 +17,7 @@ export function follow(refresh, onSilence) {
     isRunning = true;
     while (isDue && !document.hidden) {
       const asked = { history: hasEvents };
-      // What the leader believes follows an event by a moment, so an event is followed by two readings.
+      // The leader's view lags slightly behind an event, so refresh twice after each event.
       [isDue, hasEvents] = [hasEvents, false];
       const worked = await refresh(asked);
       isDue ||= !worked;
@@ -38,7 +38,7 @@ export function follow(refresh, onSilence) {
     stream = new EventSource('/v1/events/follow?limit=1');
     stream.onopen = stream.onmessage = () => wake(true);
     stream.addEventListener('alive', () => { expect(); wake(false); });
-    // A browser gives up by itself once a member has answered with an error.
+    // Reconnect manually, because the browser stops retrying after an error response.
     stream.onerror = () => {
       stream.close();
       clearTimeout(timer);

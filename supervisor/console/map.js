@@ -1,4 +1,4 @@
-// What runs where, and where it would go.
+// The rack map: where each instance runs, and which spare would take over.
 
 import { get } from './api.js';
 import { h, icon } from './dom.js';

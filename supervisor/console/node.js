@@ -1,4 +1,4 @@
-// One node.
+// The node page.
 
 import { get, row } from './api.js';
 import { h } from './dom.js';

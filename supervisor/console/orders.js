@@ -1,4 +1,4 @@
-// Orders: always with a reason, and with a typed name or serial number where they cannot be taken back. None is sent twice.
+// Order dialogs. Every order needs a reason; irreversible ones also need a typed name or serial number. No order is sent twice.
 
 import { Refused, isOwner, mayOrder, send } from './api.js';
 import { $, h, show } from './dom.js';
@@ -110,7 +110,7 @@ const ORDERS = {
   }),
 };
 
-/** Repeats a request while the cluster says that it has done nothing, as during a change of leader. */
+/** Retries a request while the error shows that nothing was changed, such as during a leader change. */
 async function whenPossible(method, path, body) {
   for (;;) {
     await new Promise((go) => setTimeout(go, LOOK_AGAIN_MS));
@@ -131,7 +131,7 @@ async function startWhenOff({ instance }, { index }, reason, tell) {
   }
 }
 
-/** As in hactl: whoever stands before the machine types its serial number. Owners do not. */
+/** Returns the confirmation prompt. As in hactl, operators type the serial number printed on the machine; owners type the name. */
 async function toType({ instance, node, name = instance ?? node }) {
   if (isOwner() || !(instance ?? node)) return { label: `Type ${name} to confirm`, fits: (typed) => typed === name };
   node ??= (await send('GET', `/v1/instances/${instance}`)).record.node;
@@ -141,7 +141,7 @@ async function toType({ instance, node, name = instance ?? node }) {
     : { label: `Type ${name} to confirm`, fits: (typed) => typed === name };
 }
 
-/** A message that begins with a name keeps its small letter. */
+/** Formats an error. A message that begins with an object's name is not capitalized. */
 export const problemText = (error) => sentence(`${error.message.replace(/^[a-z]+ /, cap)}. ${error.hint ? `${cap(error.hint)}.` : ''}`);
 
 async function ask(order, onDone) {
@@ -195,7 +195,7 @@ async function ask(order, onDone) {
   dialog.showModal();
 }
 
-/** A button that opens the dialog of an order; nothing for those who may only read. */
+/** Returns a button that opens an order's dialog, or nothing for the role reader. */
 export function orderButton(kind, name, { body, onDone, ...attributes } = {}) {
   const order = ORDERS[kind](name, body);
   return mayOrder() && h('button', { 'data-order': kind, onclick: () => ask(order, onDone), ...attributes }, `${order.label}…`);

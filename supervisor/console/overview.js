@@ -1,4 +1,4 @@
-// Is everything protected? If not: what is wrong, and what to do.
+// The overview page: whether all instances are protected, the current problems, and what to do about them.
 
 import { get } from './api.js';
 import { h, icon } from './dom.js';
@@ -12,10 +12,10 @@ export const commonCause = (common) => (common.length
   ? `All of them are in ${common.map((domain) => domain.replace('/', ' ')).join(' and ')}: check its power and switches first.`
   : 'They share no rack, so check what they all use: switches, storage, the network to the members.');
 
-/** The server's next step, with its command line as code. */
+/** Formats the server's suggested next step, with its command line as code. */
 export const advice = (next) => sentence(next.includes('`') ? cap(next) : cap(next.replace(/hactl .*/, '`$&`')));
 
-/** The title of a problem. `who` is what it touches, `is` the verb that fits. The server says the rest. */
+/** Problem titles. `who` names the affected objects and `is` is the matching verb form. The server provides the details. */
 const TITLES = {
   not_acting: () => 'This member has no leader to ask',
   unverified: () => 'The cluster’s records may be out of date',
@@ -82,7 +82,7 @@ const firstSteps = (voters) => [
 const has = ({ problems }, code) => problems.some((it) => it.code === code);
 const isHeld = ({ problems }) => problems.some((it) => it.code === 'down' && it.reason?.code === 'hold');
 
-/** Shape, tone, a few words, a headline and a sentence. */
+/** Returns the cluster's overall status: icon, tone, short label, headline and text. */
 export function verdict(overview) {
   const { instances, armed, covered, losses_total, losses_covered } = overview;
   const { down = 0, moving = 0, degraded = 0, unknown = 0, off = 0, service_down, service_unknown, service_starting } = instances;

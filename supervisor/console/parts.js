@@ -1,4 +1,4 @@
-// Pieces that several pages are made of.
+// Components shared by several pages.
 
 import { isOwner } from './api.js';
 import { h, icon } from './dom.js';
@@ -29,12 +29,12 @@ export const answer = (shape, tone, heading, ...text) => h('section', { class: `
 export const pairs = (...lines) => h('dl', { class: 'pad kv' },
   lines.filter(Boolean).map(([key, value]) => [h('dt', {}, key), h('dd', {}, value)]));
 
-/** A column is its title, the cell of a row, and classes; `wide` hides it on a phone. */
+/** Each column is `[title, cell renderer, classes]`; the class `wide` hides it on a phone. */
 export const table = (columns, rows, kind) => h('table', { class: kind },
   h('thead', {}, h('tr', {}, columns.map(([title, , classes]) => h('th', { class: classes }, title)))),
   h('tbody', {}, rows.map((row) => h('tr', { class: 'link' }, columns.map(([, cell, classes]) => h('td', { class: classes }, cell(row)))))));
 
-/** `view` is what the reader has chosen on this page; `view.set` changes it and draws again. */
+/** `view` holds the user's selections on this page; `view.set` updates them and renders again. */
 export const search = (label, view) => h('input', {
   id: 'search', type: 'search', placeholder: `${label}  ( / )`, 'aria-label': label, value: view.q, maxlength: 200,
   oninput: ({ target }) => view.set({ q: target.value, pages: [] }),
@@ -84,7 +84,7 @@ const PAGES = { node: 'nodes', instance: 'instances', failover: 'failovers', pol
 
 const VERDICTS = { healthy: ['yes', 'ok', 'is running'], gray: ['warn', 'warn', 'is degraded'], unknown: ['unknown', 'rest', 'is not seen'] };
 
-/** Shape, tone and words for an event's code. Without words, or without a code, its own sentence is shown. */
+/** Icon, tone and text for each event code. Events without a code or text here show their recorded text. */
 const EVENTS = {
   node_judged({ node, verdict }) {
     const [shape, tone, text] = VERDICTS[verdict] ?? ['down', 'bad', `is down: it ${CAUSES[verdict.failed]}`];
@@ -106,7 +106,7 @@ const EVENTS = {
   service_changed: ({ state: now }) => ({ running: ['yes', 'ok'], restarting: ['warn', 'warn'], failed: ['down', 'bad'] })[now] ?? ['dot', 'rest'],
 };
 
-/** Shape, tone and words of an event. `asRecorded`: always its own sentence, for that is what a search looks at. */
+/** Returns an event's icon, tone and text. `asRecorded` forces the recorded text, which is what a search matches. */
 export function told({ code, values, about, text }, asRecorded) {
   const usual = about.some((object) => object.startsWith('failover/')) ? ['moving', 'busy'] : [values?.by ? 'person' : 'dot', 'rest'];
   const [shape, tone, words] = EVENTS[code]?.(values) ?? usual;

@@ -1,4 +1,4 @@
-// Policies, and what a change would do to the cluster as it is now.
+// The policy pages, with a preview of how a change would affect the cluster now.
 
 import { Refused, get, mayOrder, send } from './api.js';
 import { h, icon } from './dom.js';
@@ -6,7 +6,7 @@ import { orderButton, problemText } from './orders.js';
 import { crumb, head, link, panel, stack, table } from './parts.js';
 import { because, many, moment, names } from './words.js';
 
-/** A preview copies the whole cluster, so it waits for a pause in the typing. */
+/** Debounce delay for previews, each of which copies the whole cluster state. */
 const TYPING_PAUSE_MS = 300;
 const VERSIONS_SHOWN_MAX = 5;
 
@@ -66,7 +66,7 @@ function effects({ covers, fences, verdicts, losses, protected: others = {}, una
   return groups.map(([shape, tone, noun, what, some, more]) => effect(shape, tone, `${many(some.length, noun)} ${what}`, `${names(some.map(([name]) => name).sort(byNumber))}. `, more));
 }
 
-/** `view.edit` has the changed keys, and the version that they were made to. */
+/** `view.edit` holds the changed keys, and the policy version that they are based on. */
 function editor(name, policy, version, view) {
   const changes = view.edit?.changes ?? [];
   const undo = () => { document.getElementById('keys')?.reset(); view.set({ edit: null, preview: null }); };

@@ -1,4 +1,4 @@
-// The page for whoever has no session.
+// The sign-in page.
 
 import { send } from './api.js';
 import { $, h, show } from './dom.js';

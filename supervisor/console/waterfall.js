@@ -27,7 +27,7 @@ export function waterfall(rows, begin, end) {
     h('tbody', {}, rows.map(line)));
 }
 
-/** One bar of the phases that took any time. */
+/** Renders the phases with a non-zero duration as one stacked bar. */
 export function split(phases, begin, end) {
   const parts = phases.filter(({ from, to }) => from && to > from);
   return h('div', { class: 'pad' },

@@ -1,9 +1,9 @@
-// The API's codes and numbers in plain words. An unknown code falls back to the sentence that comes with it.
+// Formats the API's codes and numbers as text. An unknown code falls back to the text that the API sends with it.
 
 import { isOwner } from './api.js';
 import { h } from './dom.js';
 
-// Not by Intl, whose first use delays the first paint.
+// Avoids `Intl`, whose first use delays the first paint.
 export const number = (n) => String(n).replace(/\B(?=(\d{3})+$)/g, ',');
 export const many = (n, one, more = `${one}s`) => `${number(n)} ${n === 1 ? one : more}`;
 export const cap = (text) => text.charAt(0).toUpperCase() + text.slice(1);
@@ -35,13 +35,13 @@ export const downtime = ({ back_at, check_passed_at, down_since, down_since_exac
 const UNITS = { ms: 1, s: 1000, m: 60000, h: 3600000, d: 86400000 };
 export const millis = (text) => [...text.matchAll(/(\d+)(ms|[smhd])/g)].reduce((all, [, n, unit]) => all + n * UNITS[unit], 0);
 
-/** An enum of the API as its name and its values. */
+/** Splits a serialized API enum into its variant name and values. */
 export const variant = (value) => (typeof value === 'string' ? [value, null] : Object.entries(value)[0]);
 
-/** A sentence of the API, with what stands in backticks set as code. */
+/** Renders text from the API, with the parts in backticks as code. */
 export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? h('code', {}, part) : part));
 
-/** Shape, tone and word. Round is well, square is not; filled carries an instance, hollow does not. */
+/** Icon, tone and label for each condition. Round icons are healthy and square ones are not; filled icons have an instance and hollow ones do not. */
 export const CONDITIONS = {
   down: ['down', 'bad', 'Down'],
   service_down: ['down', 'bad', 'Service down'],
@@ -107,7 +107,7 @@ export function why(reason) {
   return (isOwner() && OWNERS_REASONS[code]) || REASONS[code]?.(values) || text || code.replaceAll('_', ' ');
 }
 
-/** The same as a sentence of its own. One that begins with a name keeps its small letter. */
+/** Formats a reason as a full sentence. The prefix avoids capitalizing a name at its start. */
 export const because = (reason) => sentence(`Reason: ${why(reason)}.`);
 
 const KERNEL = { mute: 'no answer on the network', asking: 'network check not finished', answers: 'but answers on the network' };
@@ -122,7 +122,7 @@ export function sight(seen) {
 
 export const silence = (evidence) => Math.max(0, ...Object.values(evidence.members).map((seen) => millis(seen.silent?.lasting ?? '')));
 
-/** Tone, shape and words for how a step ended. A reading is in the provider's words. */
+/** Returns the tone, icon and text for a step's outcome. A value that was read back is shown as the provider reported it. */
 export function outcome(end, withReading = true) {
   if (!end) return ['busy', 'moving', 'under way'];
   const [result, detail] = variant(end[0]), [kind, values] = variant(detail);

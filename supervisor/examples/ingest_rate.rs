@@ -9,7 +9,7 @@
 use ha_agent::key::Key;
 use ha_agent::wire::{Beat, NodeTag, encode};
 use nix::time::{ClockId, clock_gettime};
-use policies::watch::Limits;
+use policies::watch::WatchLimits;
 use policies::{BootId, Epoch, Heartbeat, Millis, NodeId};
 use std::error::Error;
 use std::io::Write;
@@ -41,7 +41,8 @@ async fn measure(nodes: u64, seconds: u64) -> Result<(), Failure> {
     let (noticed, mut batches) = mpsc::channel(64);
     let running = tokio::spawn(ingest.run(obeyed, noticed));
     tokio::spawn(async move { while batches.recv().await.is_some() {} });
-    let limits = Limits { suspect_after: Millis::secs(2), write_stale_after: Millis::secs(30), paths_min: 1 };
+    let limits =
+        WatchLimits { suspect_after: Millis::secs(2), write_stale_after: Millis::secs(30), paths_min: 1 };
     for number in 0..nodes {
         let (node, key) = node(number)?;
         commands.send(Command::Enroll { node, agent_name: None, key, limits }).await?;
@@ -95,10 +96,16 @@ impl Sender {
     /// Sends a burst; how many it was.
     fn burst(&mut self) -> Result<u64, Failure> {
         let said =
-            Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: Some(Millis(1)), last_gasp: None };
+            Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: Some(Millis(1)), down_report: None };
         for (node, key) in self.nodes.iter().cycle().skip(self.sent % self.nodes.len()).take(BURST) {
             self.sent += 1;
-            let beat = Beat { node: *node, path: 0, sequence: self.sent as u64, asks: false, said };
+            let beat = Beat {
+                node: *node,
+                path: 0,
+                sequence: self.sent as u64,
+                wants_reply: false,
+                heartbeat: said,
+            };
             self.socket.send(&encode(&beat, key))?;
         }
         Ok(BURST as u64)

@@ -5,8 +5,8 @@
 //!
 //! `cargo run --release -p supervisor --example replay_rate -- [NODES] [DAYS] [SEED]`
 
-use policies::flight::{Duty, Fact, MARK_EVERY, Record, Sign, Standing};
-use policies::replay::{self, Trial};
+use policies::flight::{Fact, FlightEntry, MARK_EVERY, NodeFact, NodeProfile, NodeRole};
+use policies::replay::{self, ReplayParams};
 use policies::{BootId, Epoch, MemberId, Millis, NodeId, Policy, Wall};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -35,7 +35,7 @@ fn main() -> Result<(), Failure> {
     let made = began.elapsed();
     let presets = Policy::presets();
     let (name, cautious) = presets.first().ok_or("no presets")?;
-    let trial = Trial {
+    let trial = ReplayParams {
         in_force: presets.iter().cloned().collect(),
         name: name.clone(),
         candidate: cautious.with([("detection.suspect_after", "800ms")])?,
@@ -47,7 +47,7 @@ fn main() -> Result<(), Failure> {
     let mut count = 0_u64;
     let read = tapes.iter().map(|(member, tape)| {
         let mut rest = tape.as_slice();
-        (*member, std::iter::from_fn(move || Record::decode(&mut rest).ok().flatten()))
+        (*member, std::iter::from_fn(move || FlightEntry::decode(&mut rest).ok().flatten()))
     });
     let records = replay::in_order(read).inspect(|_| count += 1);
     let replay = replay::replay(&trial, records)?;
@@ -69,10 +69,11 @@ fn node(number: u64) -> Result<NodeId, Failure> {
     Ok(format!("node-{number}").parse()?)
 }
 
-fn standing(number: u64) -> Result<Sign, Failure> {
-    let duty = if number.is_multiple_of(10) { Duty::Spare } else { Duty::Protected("cautious".parse()?) };
+fn standing(number: u64) -> Result<NodeFact, Failure> {
+    let duty =
+        if number.is_multiple_of(10) { NodeRole::Spare } else { NodeRole::Protected("cautious".parse()?) };
     let domains = [("rack".to_owned(), format!("r{}", number / RACK))].into();
-    Ok(Sign::Stands(Standing { duty, has_probe: true, has_agent: true, domains }))
+    Ok(NodeFact::Profile(NodeProfile { role: duty, has_probe: true, has_agent: true, domains }))
 }
 
 /// The tape of each member.
@@ -91,13 +92,13 @@ fn month(nodes: u64, days: u64, seed: u64) -> Result<Vec<Vec<u8>>, Failure> {
 }
 
 /// One member's day: everything told anew, marks, and what happened.
-fn today(nodes: u64, begin: u64, noise: Vec<Record>) -> Result<Vec<Record>, Failure> {
+fn today(nodes: u64, begin: u64, noise: Vec<FlightEntry>) -> Result<Vec<FlightEntry>, Failure> {
     let mut records = vec![];
-    let mut put = |at, fact| records.push(Record { at: Wall(at), fact });
+    let mut put = |at, fact| records.push(FlightEntry { at: Wall(at), fact });
     put(begin, Fact::Began { boot: BootId(1), lost: 0, domain: "room".to_owned() });
     for number in 0..nodes {
         put(begin, Fact::Node(node(number)?, standing(number)?));
-        put(begin, Fact::Node(node(number)?, Sign::Heard { epoch: Epoch(1) }));
+        put(begin, Fact::Node(node(number)?, NodeFact::Alive { epoch: Epoch(1) }));
     }
     for at in (begin + MARK_EVERY.0..begin + DAY).step_by(10_000) {
         put(at, Fact::Mark);
@@ -108,7 +109,7 @@ fn today(nodes: u64, begin: u64, noise: Vec<Record>) -> Result<Vec<Record>, Fail
 }
 
 /// What happened to the nodes in a day, for each member.
-fn noise(nodes: u64, begin: u64, dice: &mut StdRng) -> Result<Vec<Vec<Record>>, Failure> {
+fn noise(nodes: u64, begin: u64, dice: &mut StdRng) -> Result<Vec<Vec<FlightEntry>>, Failure> {
     let mut noise = vec![vec![]; MEMBERS];
     for number in 0..nodes {
         let name = node(number)?;
@@ -142,14 +143,14 @@ fn noise(nodes: u64, begin: u64, dice: &mut StdRng) -> Result<Vec<Vec<Record>>, 
     Ok(noise)
 }
 
-fn silence(name: &NodeId, at: u64, lasting: u64) -> Vec<Record> {
-    let record = |at, sign| Record { at: Wall(at), fact: Fact::Node(name.clone(), sign) };
+fn silence(name: &NodeId, at: u64, lasting: u64) -> Vec<FlightEntry> {
+    let record = |at, sign| FlightEntry { at: Wall(at), fact: Fact::Node(name.clone(), sign) };
     if lasting <= 2000 {
-        return vec![record(at + lasting, Sign::Gap { lasting: Millis(lasting) })];
+        return vec![record(at + lasting, NodeFact::Gap { lasting: Millis(lasting) })];
     }
     vec![
-        record(at + 2000, Sign::Silent { lasting: Millis(2000) }),
-        record(at + 2200, Sign::Asked(Some(false))),
-        record(at + lasting, Sign::Heard { epoch: Epoch(1) }),
+        record(at + 2000, NodeFact::Silent { lasting: Millis(2000) }),
+        record(at + 2200, NodeFact::Probed(Some(false))),
+        record(at + lasting, NodeFact::Alive { epoch: Epoch(1) }),
     ]
 }

@@ -1,10 +1,10 @@
-//! Who is asking, and what they may do.
+//! Authentication: identifies the caller of a request and its permissions.
 //!
-//! Why it exists: every request is answered in someone's name, and that name goes into the log with the command. What
-//! it never does: let a request without a certificate or token through, keep a token, or say why one was refused.
+//! The caller's name is logged with each command. This module never accepts a request without a certificate or token, stores a token,
+//! or reveals why one was refused.
 //!
-//! Tokens are 256 random bits, so a plain hash protects them at rest; BLAKE3 in key-derivation mode keeps the hash from
-//! meaning anything elsewhere. The time of a comparison tells at most something about a hash.
+//! Tokens are 256 random bits, so a plain hash protects them at rest; BLAKE3's key-derivation mode makes the hash useless elsewhere.
+//! Comparison timing can leak at most information about a hash.
 
 use crate::document::{self, DocumentError};
 use crate::files::{self, Access, FileError};
@@ -25,9 +25,9 @@ use zeroize::Zeroizing;
 
 const TOKEN_PREFIX: &str = "hat_";
 const TOKEN_BYTES: usize = 32;
-/// Longer texts are no tokens of ours; they are not hashed.
+/// Longer strings cannot be valid tokens and are not hashed.
 const TOKEN_CHARS_MAX: usize = TOKEN_PREFIX.len() + 2 * TOKEN_BYTES;
-/// Tokens in one file: each request with a token compares with all of them. 1,000 comparisons are some 10 µs.
+/// Maximum number of tokens in one file. Each request is compared with all of them; 1,000 comparisons take about 10 µs.
 const TOKENS_MAX: usize = 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,17 +35,17 @@ pub struct Caller {
     /// For the log: `admin`, `operator-eve`, `member-2`, `user/anna`, `token/ci`, `tenant/PROJECT/USER`.
     pub name: String,
     pub role: Role,
-    pub reach: Reach,
+    pub scope: Scope,
 }
 
-/// With what someone may do it.
+/// The objects that a caller's role applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum Scope {
     Cluster,
-    /// With what belongs to a tenant, as far as tenants may.
+    /// Only the tenant's own objects, and only the operations open to tenants.
     Tenant {
         tenant: TenantId,
-        /// When their token is to be looked up again.
+        /// When the caller's token must be validated again.
         until: Instant,
     },
 }
@@ -56,44 +56,44 @@ pub enum AuthError {
     File(#[source] FileError),
     #[error("cannot read the tokens file")]
     Document(#[source] DocumentError),
-    #[error("{file}: {why}")]
-    Value { file: String, why: String },
+    #[error("{file}: {reason}")]
+    Value { file: String, reason: String },
     #[error("cannot get random bytes for a token")]
     Random(#[source] rand::rand_core::OsError),
 }
 
 impl Caller {
-    /// Within its reach. A console can show anything, secrets too.
+    /// Whether the caller may read the consoles in its scope. A console can show anything, including secrets.
     pub(crate) fn reads_consoles(&self) -> bool {
         self.role >= Role::Operator
     }
 
     pub(crate) fn of_user(name: &UserId, user: &User) -> Caller {
-        let (name, reach) = match user.project.clone() {
-            None => (format!("user/{name}"), Reach::Cluster),
+        let (name, scope) = match user.project.clone() {
+            None => (format!("user/{name}"), Scope::Cluster),
             Some(tenant) => (
                 format!("tenant/{tenant}/user/{name}"),
-                Reach::Tenant { tenant, until: Instant::now() + crate::tenants::BELIEVED_MAX },
+                Scope::Tenant { tenant, until: Instant::now() + crate::tenants::CACHE_TTL_MAX },
             ),
         };
-        Caller { name, role: user.role, reach }
+        Caller { name, role: user.role, scope }
     }
 }
 
-/// Who has a certificate from the CA with this name; `None` if the name has no role.
+/// Returns the caller for the name in a CA-issued certificate; `None` if the name has no role.
 pub(crate) fn caller_named(name: &str) -> Option<Caller> {
     let role = match name.strip_prefix("operator-") {
         Some(who) => (!who.is_empty()).then_some(Role::Operator),
         None => (name == "admin" || member_named(name).is_some()).then_some(Role::Admin),
     };
-    Some(Caller { name: name.to_owned(), role: role?, reach: Reach::Cluster })
+    Some(Caller { name: name.to_owned(), role: role?, scope: Scope::Cluster })
 }
 
 pub(crate) fn member_named(name: &str) -> Option<MemberId> {
     name.strip_prefix("member-")?.parse().ok().map(MemberId)
 }
 
-/// The name in a certificate, if it has a role. Only the CA can give such a name: `tls` accepts it from nobody else.
+/// The name in a certificate, if it has a role. `tls` accepts such a name only from the cluster's CA.
 pub(crate) fn name_with_role(cert: &CertificateDer<'_>) -> Option<String> {
     tls::common_name(cert).filter(|name| caller_named(name).is_some())
 }
@@ -103,13 +103,13 @@ pub(crate) fn fingerprint(cert: &CertificateDer<'_>) -> String {
     hex(&Sha256::digest(cert))
 }
 
-pub(crate) fn draw_token() -> Result<Zeroizing<String>, AuthError> {
+pub(crate) fn generate_token() -> Result<Zeroizing<String>, AuthError> {
     let mut bytes = Zeroizing::new([0; TOKEN_BYTES]);
     rand::rngs::OsRng.try_fill_bytes(bytes.as_mut()).map_err(AuthError::Random)?;
     Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", *Zeroizing::new(hex(bytes.as_ref())))))
 }
 
-/// A token as the cluster knows it.
+/// Returns the hashed form in which the cluster stores a token.
 pub(crate) fn credential_of(token: &str) -> Credential {
     Credential::Token(hash(token).to_hex().to_string())
 }
@@ -117,7 +117,7 @@ pub(crate) fn credential_of(token: &str) -> Credential {
 /// One line of a tokens file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Token {
+struct TokenEntry {
     name: String,
     role: Role,
     blake3: String,
@@ -128,46 +128,46 @@ struct Token {
 #[serde(deny_unknown_fields)]
 struct TokenFile {
     #[serde(default)]
-    token: Vec<Token>,
+    token: Vec<TokenEntry>,
 }
 
 /// The tokens of a member. The file is read again when it has changed, so a removed token stops working at once.
 #[derive(Debug)]
 pub struct Tokens {
     path: PathBuf,
-    read: Mutex<Option<Read>>,
+    cache: Mutex<Option<CachedTokens>>,
 }
 
 #[derive(Clone, Debug)]
-struct Read {
+struct CachedTokens {
     stamp: (SystemTime, u64),
     tokens: Vec<(Caller, blake3::Hash)>,
 }
 
 impl Tokens {
-    /// The tokens in this file; that it is missing means that there are none.
+    /// Loads the tokens in this file. A missing file means no tokens.
     ///
     /// # Errors
-    /// [`AuthError`] if it is there and is not a tokens file.
+    /// [`AuthError`] if the file exists but is invalid.
     pub fn open(path: PathBuf) -> Result<Tokens, AuthError> {
-        let tokens = Tokens { path, read: Mutex::new(None) };
+        let tokens = Tokens { path, cache: Mutex::new(None) };
         tokens.refresh()?;
         Ok(tokens)
     }
 
-    /// Who shows this token; `None` if nobody may.
+    /// Returns the caller that this token identifies; `None` if the token is unknown.
     ///
     /// # Errors
-    /// [`AuthError`] if the file has changed to something that is no tokens file; then no token is accepted.
+    /// [`AuthError`] if the file has become invalid; then no token is accepted.
     pub fn caller(&self, token: &str) -> Result<Option<Caller>, AuthError> {
         if token.len() > TOKEN_CHARS_MAX {
             return Ok(None);
         }
-        let shown = hash(token);
+        let presented = hash(token);
         let tokens = self.refresh()?;
-        // `blake3::Hash` compares in constant time; all are compared, so the time does not tell which one matched.
+        // `blake3::Hash` compares in constant time, and all entries are compared, so timing does not reveal which one matched.
         let matching =
-            tokens.iter().filter(|(_, hash)| *hash == shown).fold(None, |_, (caller, _)| Some(caller));
+            tokens.iter().filter(|(_, hash)| *hash == presented).fold(None, |_, (caller, _)| Some(caller));
         Ok(matching.cloned())
     }
 
@@ -176,7 +176,7 @@ impl Tokens {
     }
 
     fn refresh(&self) -> Result<Vec<(Caller, blake3::Hash)>, AuthError> {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         let Ok(meta) = std::fs::metadata(&self.path) else {
             *read = None;
             return Ok(vec![]);
@@ -187,22 +187,22 @@ impl Tokens {
         }
         *read = None;
         let tokens = parse(&self.path, &files::read_text(&self.path).map_err(AuthError::File)?)?;
-        *read = Some(Read { stamp, tokens: tokens.clone() });
+        *read = Some(CachedTokens { stamp, tokens: tokens.clone() });
         Ok(tokens)
     }
 }
 
 pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(Caller, blake3::Hash)>, AuthError> {
     let file = path.display().to_string();
-    let wrong = |why: String| AuthError::Value { file: file.clone(), why };
+    let invalid = |reason: String| AuthError::Value { file: file.clone(), reason };
     let read: TokenFile = document::read(&file, text).map_err(AuthError::Document)?;
     if read.token.len() > TOKENS_MAX {
-        return Err(wrong(format!("{} tokens; at most {TOKENS_MAX} are allowed", read.token.len())));
+        return Err(invalid(format!("{} tokens; at most {TOKENS_MAX} are allowed", read.token.len())));
     }
-    let one = |token: Token| {
+    let one = |token: TokenEntry| {
         let hash = blake3::Hash::from_hex(&token.blake3)
-            .map_err(|_| wrong(format!("token {:?}: blake3 must be 64 hexadecimal digits", token.name)))?;
-        Ok((Caller { name: format!("token/{}", token.name), role: token.role, reach: Reach::Cluster }, hash))
+            .map_err(|_| invalid(format!("token {:?}: blake3 must be 64 hexadecimal digits", token.name)))?;
+        Ok((Caller { name: format!("token/{}", token.name), role: token.role, scope: Scope::Cluster }, hash))
     };
     read.token.into_iter().map(one).collect()
 }
@@ -211,7 +211,7 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(Caller, blake3::Hash
 /// entry, to be copied to the other members' files.
 ///
 /// # Errors
-/// [`AuthError`]; then the file is as it was.
+/// [`AuthError`]; the file is then unchanged.
 pub fn create_token(
     path: &Path,
     name: &str,
@@ -219,19 +219,19 @@ pub fn create_token(
     now: Wall,
 ) -> Result<(Zeroizing<String>, String), AuthError> {
     let file = path.display().to_string();
-    let wrong = |why: String| AuthError::Value { file: file.clone(), why };
-    name.parse::<UserId>().map_err(|error| wrong(error.to_string()))?;
+    let invalid = |reason: String| AuthError::Value { file: file.clone(), reason };
+    name.parse::<UserId>().map_err(|error| invalid(error.to_string()))?;
     let text = if path.exists() { files::read_text(path).map_err(AuthError::File)? } else { String::new() };
     let read: TokenFile = document::read(&file, &text).map_err(AuthError::Document)?;
     if read.token.iter().any(|token| token.name == name) {
-        return Err(wrong(format!(
+        return Err(invalid(format!(
             "token {name:?} already exists; choose another name, or delete its entry to revoke it"
         )));
     }
     if read.token.len() >= TOKENS_MAX {
-        return Err(wrong(format!("at most {TOKENS_MAX} tokens are allowed")));
+        return Err(invalid(format!("at most {TOKENS_MAX} tokens are allowed")));
     }
-    let token = draw_token()?;
+    let token = generate_token()?;
     let created = crate::time::utc(now);
     let entry = format!(
         "[[token]]\nname = \"{name}\"\nrole = \"{role}\"\nblake3 = \"{}\"\ncreated = \"{created}\"\n",

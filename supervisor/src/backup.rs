@@ -1,6 +1,7 @@
 //! The backup file: the whole replicated state, encrypted with a key derived from `seal.key`.
 //!
-//! A line that names the format, a random nonce, and JSON under XChaCha20-Poly1305. It holds no key, so it can be kept anywhere.
+//! It consists of a format line, a random nonce, and JSON encrypted with XChaCha20-Poly1305. It contains no key, so it can be stored
+//! anywhere.
 
 use crate::config::Cluster;
 use crate::seal::Seal;
@@ -11,9 +12,9 @@ use raft_store::Member;
 use rand::TryRngCore;
 use serde::{Deserialize, Serialize};
 
-/// How every backup begins.
-pub const HEAD: &[u8] = b"ha-supervisor backup 1\n";
-/// As the largest snapshot.
+/// The first line of every backup.
+pub const HEADER: &[u8] = b"ha-supervisor backup 1\n";
+/// Same limit as for a snapshot.
 pub const BYTES_MAX: usize = 1 << 30;
 const NONCE_BYTES: usize = 24;
 
@@ -28,9 +29,9 @@ pub struct Backup {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("it is not a file from `hactl backup`, or a newer release wrote it")]
-    Foreign,
+    UnknownFormat,
     #[error("it is damaged, or the key is not the seal.key of the cluster that made it")]
-    DoesNotOpen,
+    Decrypt,
     #[error("its content cannot be read; use the release that made it, or a newer one")]
     Content(#[source] serde_json::Error),
     #[error("cannot encrypt the backup")]
@@ -44,15 +45,15 @@ impl Backup {
         let json = serde_json::to_vec(self).map_err(BackupError::Content)?;
         let mut nonce = [0; NONCE_BYTES];
         rand::rngs::OsRng.try_fill_bytes(&mut nonce).map_err(BackupError::Random)?;
-        let sealed = seal.backups.encrypt(XNonce::from_slice(&nonce), Payload { msg: &json, aad: HEAD });
-        Ok([HEAD, &nonce, &sealed.map_err(|_| BackupError::Encrypt)?].concat())
+        let sealed = seal.backups.encrypt(XNonce::from_slice(&nonce), Payload { msg: &json, aad: HEADER });
+        Ok([HEADER, &nonce, &sealed.map_err(|_| BackupError::Encrypt)?].concat())
     }
 
     pub fn open(file: &[u8], seal: &Seal) -> Result<Backup, BackupError> {
-        let rest = file.strip_prefix(HEAD).ok_or(BackupError::Foreign)?;
-        let (nonce, msg) = rest.split_at_checked(NONCE_BYTES).ok_or(BackupError::DoesNotOpen)?;
-        let json = seal.backups.decrypt(XNonce::from_slice(nonce), Payload { msg, aad: HEAD });
-        serde_json::from_slice(&json.map_err(|_| BackupError::DoesNotOpen)?).map_err(BackupError::Content)
+        let rest = file.strip_prefix(HEADER).ok_or(BackupError::UnknownFormat)?;
+        let (nonce, msg) = rest.split_at_checked(NONCE_BYTES).ok_or(BackupError::Decrypt)?;
+        let json = seal.backups.decrypt(XNonce::from_slice(nonce), Payload { msg, aad: HEADER });
+        serde_json::from_slice(&json.map_err(|_| BackupError::Decrypt)?).map_err(BackupError::Content)
     }
 }
 
@@ -64,12 +65,13 @@ mod tests {
     fn it_opens_only_whole_and_with_its_key() {
         let (seal, other) = (Seal::new(&[1; 32], "a").unwrap(), Seal::new(&[2; 32], "a").unwrap());
         let cluster = Cluster { name: "prod".into(), id: "a".into() };
-        let backup = Backup { cluster, taken: Wall(7), members: vec![], state: crate::story::calm().state };
+        let backup =
+            Backup { cluster, taken: Wall(7), members: vec![], state: crate::story::healthy().state };
         let file = backup.seal(&seal).unwrap();
         assert_eq!(Backup::open(&file, &seal).unwrap(), backup);
         assert!(!String::from_utf8_lossy(&file).contains("prod"));
-        assert!(matches!(Backup::open(&file, &other), Err(BackupError::DoesNotOpen)));
-        for length in [0, 5, HEAD.len(), HEAD.len() + NONCE_BYTES, file.len() - 1] {
+        assert!(matches!(Backup::open(&file, &other), Err(BackupError::Decrypt)));
+        for length in [0, 5, HEADER.len(), HEADER.len() + NONCE_BYTES, file.len() - 1] {
             assert!(Backup::open(&file[..length], &seal).is_err());
         }
     }

@@ -1,13 +1,13 @@
-//! The API client: finds a member that can answer, and reports whether a request may have taken effect.
+//! The API client: finds a member that can respond, and reports whether a request may have taken effect.
 //!
 //! It never resends a change that may have arrived, follows a redirect away from TLS, trusts a certificate from another CA,
 //! or sends two kinds of token at once.
 
 mod survey;
 
-pub use survey::SURVEY_AFTER;
+pub use survey::QUORUM_CHECK_AFTER;
 
-use crate::api::{Code, Problem, TENANT_PROVIDER, TENANT_TOKEN};
+use crate::api::{ErrorCode, Problem, TENANT_PROVIDER, TENANT_TOKEN};
 use crate::document::{self, DocumentError};
 use crate::files::{self, FileError};
 use crate::init::Context;
@@ -23,15 +23,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use zeroize::Zeroizing;
 
-/// Limit of one attempt to connect. A member in the same site answers within milliseconds; a dead one must not hold up
-/// the question to the next.
+/// Timeout of one connection attempt. A member in the same site responds within milliseconds, and a dead one must not delay trying the
+/// next.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
-/// Redirects in one attempt. One is normal; a second happens when the leader changes meanwhile.
+/// Maximum number of redirects in one attempt. One is normal; a second happens when the leader changes meanwhile.
 const REDIRECTS_MAX: usize = 4;
-/// Pause before all members are asked again while there is no leader.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// Largest answer in bytes: a list of 10,000 nodes has some 6 MB.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Delay before retrying all members while there is no leader.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Maximum response size in bytes. A list of 10,000 nodes is about 6 MB.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -43,57 +43,57 @@ pub enum ClientError {
     Document(#[source] DocumentError),
     #[error("cannot use the context's certificates")]
     Tls(#[source] TlsError),
-    /// Its Keystone gave no token; nothing was asked of a member.
+    /// Keystone did not issue a token; no request was sent to a member.
     #[error("cannot log in to OpenStack")]
     Keystone(#[source] CallError),
-    /// No member could be asked; nothing was changed.
+    /// No member could be reached; nothing was changed.
     #[error("no member can be reached: {}", .0.join("; "))]
     Unreachable(Vec<String>),
     #[error("{}", .0.error)]
     Refused(Problem),
     #[error("invalid response from {endpoint}: {why}")]
-    BadAnswer { endpoint: String, why: String },
+    BadResponse { endpoint: String, why: String },
 }
 
 #[derive(Clone, Debug)]
 pub struct Client {
     http: reqwest::Client,
     endpoints: Vec<Url>,
-    identity: Identity,
-    patience: Duration,
+    identity: ClientAuth,
+    timeout: Duration,
     fails_fast: bool,
 }
 
-/// How a tenant gets a token that says who it is.
-pub enum Entrance {
+/// How a tenant obtains its token.
+pub enum TenantLogin {
     Keystone(Settings),
-    /// It has one.
+    /// An existing token.
     Token(Zeroizing<String>),
 }
 
-impl std::fmt::Debug for Entrance {
+impl std::fmt::Debug for TenantLogin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Entrance::Keystone(settings) => write!(f, "Keystone({settings:?})"),
-            Entrance::Token(_) => f.write_str("Token(..)"),
+            TenantLogin::Keystone(settings) => write!(f, "Keystone({settings:?})"),
+            TenantLogin::Token(_) => f.write_str("Token(..)"),
         }
     }
 }
 
-/// How a client says who it is.
+/// How a client authenticates.
 #[derive(Clone, Debug)]
-enum Identity {
-    /// By its certificate, or not at all.
+enum ClientAuth {
+    /// With its client certificate, or not at all.
     Certificate,
-    /// By a token of the cluster's own.
+    /// With a token issued by the cluster.
     Token(Zeroizing<String>),
-    /// By a token of a cloud's Keystone, and the provider that this cloud is, if it was named.
+    /// With a Keystone token, and optionally the name of the cloud's provider.
     Tenant { by: TokenSource, provider: Option<String> },
 }
 
 #[derive(Clone)]
 enum TokenSource {
-    /// From there; it is renewed while it is needed.
+    /// Fetched from Keystone and renewed as needed.
     Keystone(Cloud),
     Given(Zeroizing<String>),
 }
@@ -107,19 +107,19 @@ impl std::fmt::Debug for TokenSource {
     }
 }
 
-/// What goes with each request to say who it is from.
-enum Shown {
+/// The authentication headers sent with each request.
+enum AuthHeaders {
     Nothing,
     Bearer(HeaderValue),
     Tenant(HeaderValue, Option<String>),
 }
 
-impl Shown {
-    fn on(&self, request: RequestBuilder) -> RequestBuilder {
+impl AuthHeaders {
+    fn add_to(&self, request: RequestBuilder) -> RequestBuilder {
         match self {
-            Shown::Nothing => request,
-            Shown::Bearer(token) => request.header("authorization", token),
-            Shown::Tenant(token, provider) => {
+            AuthHeaders::Nothing => request,
+            AuthHeaders::Bearer(token) => request.header("authorization", token),
+            AuthHeaders::Tenant(token, provider) => {
                 let request = request.header(TENANT_TOKEN, token);
                 match provider {
                     Some(provider) => request.header(TENANT_PROVIDER, provider),
@@ -131,50 +131,53 @@ impl Shown {
 }
 
 /// A header that is never logged. Invalid text is sent as an empty value.
-fn hidden(text: &str) -> HeaderValue {
+fn sensitive_header(text: &str) -> HeaderValue {
     let mut value = HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""));
     value.set_sensitive(true);
     value
 }
 
-impl Identity {
-    async fn shown(&self, patience: Duration) -> Result<Shown, ClientError> {
+impl ClientAuth {
+    async fn headers(&self, timeout: Duration) -> Result<AuthHeaders, ClientError> {
         Ok(match self {
-            Identity::Certificate => Shown::Nothing,
-            Identity::Token(token) => {
-                Shown::Bearer(hidden(&Zeroizing::new(format!("Bearer {}", token.as_str()))))
+            ClientAuth::Certificate => AuthHeaders::Nothing,
+            ClientAuth::Token(token) => {
+                AuthHeaders::Bearer(sensitive_header(&Zeroizing::new(format!("Bearer {}", token.as_str()))))
             }
-            Identity::Tenant { by: TokenSource::Given(token), provider } => {
-                Shown::Tenant(hidden(token), provider.clone())
+            ClientAuth::Tenant { by: TokenSource::Given(token), provider } => {
+                AuthHeaders::Tenant(sensitive_header(token), provider.clone())
             }
-            Identity::Tenant { by: TokenSource::Keystone(cloud), provider } => {
-                let token = cloud.own_token(tokio::time::Instant::now() + patience).await;
-                Shown::Tenant(hidden(&token.map_err(ClientError::Keystone)?), provider.clone())
+            ClientAuth::Tenant { by: TokenSource::Keystone(cloud), provider } => {
+                let token = cloud.own_token(tokio::time::Instant::now() + timeout).await;
+                AuthHeaders::Tenant(
+                    sensitive_header(&token.map_err(ClientError::Keystone)?),
+                    provider.clone(),
+                )
             }
         })
     }
 }
 
-enum Attempt {
-    Answer(Response),
-    /// It certainly did not arrive.
+enum AttemptOutcome {
+    Responded(Response),
+    /// The request certainly did not arrive.
     NotSent(String),
-    /// It did not arrive, because one side rejected the other's certificate.
+    /// The request did not arrive, because one side rejected the other's certificate.
     Untrusted(String),
-    /// It may have arrived.
-    NoAnswer(String),
+    /// The request may have arrived.
+    NoResponse(String),
 }
 
 impl Client {
-    /// From the context file of one cluster. `patience`: how long to look for a member that can answer.
-    pub fn open(file: &Path, patience: Duration) -> Result<Client, ClientError> {
+    /// Creates a client from a cluster's context file. `timeout` limits the search for a member that can respond.
+    pub fn open(file: &Path, timeout: Duration) -> Result<Client, ClientError> {
         let text = files::read_text(file).map_err(ClientError::File)?;
         let context = document::read(&file.display().to_string(), &text).map_err(ClientError::Document)?;
-        Client::of(&context, file, patience)
+        Client::of(&context, file, timeout)
     }
 
-    /// As [`Client::open`], of a context that stands in this file.
-    pub fn of(context: &Context, file: &Path, patience: Duration) -> Result<Client, ClientError> {
+    /// Like [`Client::open`], for a context that was already read from `file`.
+    pub fn of(context: &Context, file: &Path, timeout: Duration) -> Result<Client, ClientError> {
         let dir = dir_of(file);
         let ca = dir.join(&context.ca);
         let tls = match (&context.cert, &context.key) {
@@ -183,45 +186,45 @@ impl Client {
             }
             (None, None) => tls::token_client(&ca),
             (Some(_), None) | (None, Some(_)) => {
-                let why = format!("{}: set both `cert` and `key`, or neither", file.display());
-                return Err(ClientError::Context(why));
+                let reason = format!("{}: set both `cert` and `key`, or neither", file.display());
+                return Err(ClientError::Context(reason));
             }
         };
         let identity = match &context.token_file {
             Some(token) => {
                 let text = Zeroizing::new(files::read_text(&dir.join(token)).map_err(ClientError::File)?);
-                Identity::Token(Zeroizing::new(text.trim().to_owned()))
+                ClientAuth::Token(Zeroizing::new(text.trim().to_owned()))
             }
-            None => Identity::Certificate,
+            None => ClientAuth::Certificate,
         };
-        Client::new(tls.map_err(ClientError::Tls)?, endpoints_of(file, context)?, identity, patience)
+        Client::new(tls.map_err(ClientError::Tls)?, endpoints_of(file, context)?, identity, timeout)
     }
 
-    /// As [`Client::of`], as a tenant: of the context only where the members are is used, and who signed their
-    /// certificates. `provider`: which of the cluster's clouds that is, if it has several.
+    /// Like [`Client::of`], for a tenant. Uses only the context's endpoints and CA. `provider` selects the cloud if the cluster has
+    /// several.
     pub fn of_tenant(
         context: &Context,
         file: &Path,
-        entrance: Entrance,
+        login: TenantLogin,
         provider: Option<String>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Client, ClientError> {
         let tls = tls::token_client(&dir_of(file).join(&context.ca)).map_err(ClientError::Tls)?;
-        let by = match entrance {
-            Entrance::Token(token) => TokenSource::Given(token),
-            Entrance::Keystone(settings) => {
+        let by = match login {
+            TenantLogin::Token(token) => TokenSource::Given(token),
+            TenantLogin::Keystone(settings) => {
                 TokenSource::Keystone(Cloud::new(settings).map_err(ClientError::Keystone)?)
             }
         };
-        let identity = Identity::Tenant { by, provider };
-        Client::new(tls, endpoints_of(file, context)?, identity, patience)
+        let identity = ClientAuth::Tenant { by, provider };
+        Client::new(tls, endpoints_of(file, context)?, identity, timeout)
     }
 
     fn new(
         tls: rustls::ClientConfig,
         endpoints: Vec<Url>,
-        identity: Identity,
-        patience: Duration,
+        identity: ClientAuth,
+        timeout: Duration,
     ) -> Result<Client, ClientError> {
         if endpoints.is_empty() {
             return Err(ClientError::Context(
@@ -233,57 +236,57 @@ impl Client {
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
             .dns_resolver(crate::names::Resolver)
-            .connect_timeout(CONNECT_TIME_MAX.min(patience))
+            .connect_timeout(CONNECT_TIME_MAX.min(timeout))
             .build()
             .map_err(|error| {
                 ClientError::Context(format!("cannot set up HTTPS: {}", policies::causes(&error)))
             })?;
-        Ok(Client { http, endpoints, identity, patience, fails_fast: false })
+        Ok(Client { http, endpoints, identity, timeout, fails_fast: false })
     }
 
-    /// Asks. Any member that can answer will do, so it is asked again until there is an answer.
+    /// Sends a GET request. Retries on all members until one responds or the timeout expires.
     pub async fn get<A: DeserializeOwned>(&self, path: &str) -> Result<A, ClientError> {
         let response = self.send(Method::GET, path, None).await?;
-        read_answer(response).await
+        read_response(response).await
     }
 
     pub async fn get_text(&self, path: &str) -> Result<String, ClientError> {
         let response = self.send(Method::GET, path, None).await?;
-        let endpoint = place(response.url());
+        let endpoint = authority(response.url());
         let body =
             read_body(response).await.and_then(|body| String::from_utf8(body).map_err(|e| e.to_string()));
-        body.map_err(|why| ClientError::BadAnswer { endpoint, why })
+        body.map_err(|reason| ClientError::BadResponse { endpoint, why: reason })
     }
 
-    /// The way to one member alone, whose API is at `host:port`.
+    /// Returns a client for the single member whose API is at `host:port`.
     ///
     /// # Errors
-    /// [`ClientError::Context`] if that is no address.
-    pub fn at(&self, api: &str, patience: Duration) -> Result<Client, ClientError> {
+    /// [`ClientError::Context`] if the address is invalid.
+    pub fn at(&self, api: &str, timeout: Duration) -> Result<Client, ClientError> {
         let endpoints = vec![endpoint_url(Path::new("member list"), &format!("https://{api}"))?];
-        Ok(Client { endpoints, patience, ..self.clone() })
+        Ok(Client { endpoints, timeout, ..self.clone() })
     }
 
-    /// The same, for an answer that takes so much longer.
+    /// Returns a copy whose timeout is longer by `by`.
     #[must_use]
-    pub fn waiting_longer(&self, by: Duration) -> Client {
-        Client { patience: self.patience + by, ..self.clone() }
+    pub fn with_extra_timeout(&self, by: Duration) -> Client {
+        Client { timeout: self.timeout + by, ..self.clone() }
     }
 
     /// The secrets to redact, except tokens fetched from Keystone.
     pub fn secrets(&self) -> Vec<Zeroizing<String>> {
         match &self.identity {
-            Identity::Token(token) | Identity::Tenant { by: TokenSource::Given(token), .. } => {
+            ClientAuth::Token(token) | ClientAuth::Tenant { by: TokenSource::Given(token), .. } => {
                 vec![token.clone()]
             }
-            Identity::Certificate | Identity::Tenant { by: TokenSource::Keystone(_), .. } => vec![],
+            ClientAuth::Certificate | ClientAuth::Tenant { by: TokenSource::Keystone(_), .. } => vec![],
         }
     }
 
-    /// Orders. Sent again only while it is certain that it did not arrive.
+    /// Sends a request that changes state. Retries only while it is certain that the request did not arrive.
     ///
     /// # Errors
-    /// [`ClientError`]; [`Code::OutcomeUnknown`] if it may have happened.
+    /// [`ClientError`]; [`ErrorCode::OutcomeUnknown`] if the change may have taken effect.
     pub async fn order<A: DeserializeOwned>(
         &self,
         method: Method,
@@ -291,11 +294,11 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<A, ClientError> {
         let response = self.order_raw(method, path, body).await?;
-        read_answer(response).await
+        read_response(response).await
     }
 
-    /// As [`Client::order`], for orders that are answered without a body.
-    pub async fn order_quietly(
+    /// Like [`Client::order`], for orders whose response has no body.
+    pub async fn order_no_content(
         &self,
         method: Method,
         path: &str,
@@ -319,145 +322,157 @@ impl Client {
         self.send(Method::GET, path, None).await
     }
 
-    /// Opens a stream at this member (`host:port` of its API) and no other; it is asked once.
+    /// Opens a stream from one member (`host:port` of its API), without retrying.
     pub async fn stream_from(&self, api: &str, path: &str) -> Result<Response, ClientError> {
         let endpoint = endpoint_url(Path::new("member list"), &format!("https://{api}"))?;
-        self.ask_once(&endpoint, path).await
+        self.request_once(&endpoint, path).await
     }
 
     /// One client for each member in the context.
-    pub fn each(&self, patience: Duration) -> Vec<Client> {
+    pub fn each(&self, timeout: Duration) -> Vec<Client> {
         let one = |endpoint: &Url| {
             let endpoints = vec![endpoint.clone()];
-            Client { endpoints, patience, ..self.clone() }
+            Client { endpoints, timeout, ..self.clone() }
         };
         self.endpoints.iter().map(one).collect()
     }
 
-    /// Asks the first member only, without retrying.
+    /// Sends a GET request to the first member only, without retrying.
     pub async fn get_once<A: DeserializeOwned>(&self, path: &str) -> Result<A, ClientError> {
         let endpoint = self.endpoints.first().ok_or(ClientError::Unreachable(vec![]))?;
-        read_answer(self.ask_once(endpoint, path).await?).await
+        read_response(self.request_once(endpoint, path).await?).await
     }
 
-    async fn ask_once(&self, endpoint: &Url, path: &str) -> Result<Response, ClientError> {
-        let shown = self.identity.shown(self.patience).await?;
-        match self.attempt(endpoint, &shown, &Method::GET, path, None, self.patience).await {
-            Attempt::Answer(response) if response.status().is_success() => Ok(response),
-            Attempt::Answer(response) => Err(ClientError::Refused(read_problem(response).await?)),
-            Attempt::NotSent(why) | Attempt::Untrusted(why) | Attempt::NoAnswer(why) => {
-                Err(ClientError::Unreachable(vec![format!("{}: {why}", place(endpoint))]))
+    async fn request_once(&self, endpoint: &Url, path: &str) -> Result<Response, ClientError> {
+        let auth = self.identity.headers(self.timeout).await?;
+        match self.attempt(endpoint, &auth, &Method::GET, path, None, self.timeout).await {
+            AttemptOutcome::Responded(response) if response.status().is_success() => Ok(response),
+            AttemptOutcome::Responded(response) => Err(ClientError::Refused(read_problem(response).await?)),
+            AttemptOutcome::NotSent(reason)
+            | AttemptOutcome::Untrusted(reason)
+            | AttemptOutcome::NoResponse(reason) => {
+                Err(ClientError::Unreachable(vec![format!("{}: {reason}", authority(endpoint))]))
             }
         }
     }
 
     async fn send(&self, method: Method, path: &str, body: Option<Vec<u8>>) -> Result<Response, ClientError> {
         let began = Instant::now();
-        let shown = self.identity.shown(self.patience).await?;
+        let auth = self.identity.headers(self.timeout).await?;
         let mut surveyed = began;
         loop {
             let (mut failures, mut untrusted) = (vec![], vec![]);
             let mut refused = None;
             for endpoint in &self.endpoints {
                 let left =
-                    self.patience.saturating_sub(began.elapsed()).max(CONNECT_TIME_MAX.min(self.patience));
-                match self.attempt(endpoint, &shown, &method, path, body.as_deref(), left).await {
-                    Attempt::Answer(response) if response.status().is_success() => return Ok(response),
-                    Attempt::Answer(response) => {
+                    self.timeout.saturating_sub(began.elapsed()).max(CONNECT_TIME_MAX.min(self.timeout));
+                match self.attempt(endpoint, &auth, &method, path, body.as_deref(), left).await {
+                    AttemptOutcome::Responded(response) if response.status().is_success() => {
+                        return Ok(response);
+                    }
+                    AttemptOutcome::Responded(response) => {
                         let problem = read_problem(response).await?;
                         match problem.code {
-                            // The leader's reason says more than a member that sees no leader.
-                            Code::NoQuorum if matches!(refused, Some(Problem { code: Code::NotYet, .. })) => {
+                            // Prefer the leader's error, which is more informative than that of a member that sees no leader.
+                            ErrorCode::NoQuorum
+                                if matches!(refused, Some(Problem { code: ErrorCode::NotYet, .. })) => {}
+                            ErrorCode::NoQuorum | ErrorCode::NotYet | ErrorCode::Broken => {
+                                refused = Some(problem);
                             }
-                            Code::NoQuorum | Code::NotYet | Code::Broken => refused = Some(problem),
-                            Code::BadRequest
-                            | Code::NotAuthenticated
-                            | Code::NotAllowed
-                            | Code::NotThere
-                            | Code::Rejected
-                            | Code::BreaksCoverage
-                            | Code::MemberUnreachable
-                            | Code::TooLarge
-                            | Code::OutcomeUnknown => return Err(ClientError::Refused(problem)),
+                            ErrorCode::BadRequest
+                            | ErrorCode::NotAuthenticated
+                            | ErrorCode::NotAllowed
+                            | ErrorCode::NotThere
+                            | ErrorCode::Rejected
+                            | ErrorCode::BreaksCoverage
+                            | ErrorCode::MemberUnreachable
+                            | ErrorCode::TooLarge
+                            | ErrorCode::OutcomeUnknown => return Err(ClientError::Refused(problem)),
                         }
                     }
-                    Attempt::Untrusted(why) => untrusted.push(format!("{}: {why}", place(endpoint))),
-                    Attempt::NotSent(why) => failures.push(format!("{}: {why}", place(endpoint))),
-                    Attempt::NoAnswer(why) if method == Method::GET => {
-                        failures.push(format!("{}: {why}", place(endpoint)));
+                    AttemptOutcome::Untrusted(reason) => {
+                        untrusted.push(format!("{}: {reason}", authority(endpoint)));
                     }
-                    Attempt::NoAnswer(_) => return Err(ClientError::Refused(Problem::outcome_unknown())),
+                    AttemptOutcome::NotSent(reason) => {
+                        failures.push(format!("{}: {reason}", authority(endpoint)));
+                    }
+                    AttemptOutcome::NoResponse(reason) if method == Method::GET => {
+                        failures.push(format!("{}: {reason}", authority(endpoint)));
+                    }
+                    AttemptOutcome::NoResponse(_) => {
+                        return Err(ClientError::Refused(Problem::outcome_unknown()));
+                    }
                 }
             }
-            // A minority may be outdated endpoints, whose addresses another cluster has taken over.
+            // Require more untrusted endpoints than unreachable ones: a few may be stale addresses that another cluster now uses.
             let is_foreign = refused.is_none() && untrusted.len() > failures.len();
-            if let Some(why) = untrusted.first().filter(|_| is_foreign) {
-                let error = format!("cannot authenticate with {why}");
+            if let Some(reason) = untrusted.first().filter(|_| is_foreign) {
+                let error = format!("cannot authenticate with {reason}");
                 let hint = "check the endpoints and certificates in `hactl context show`, or choose another --context";
-                return Err(ClientError::Refused(Problem::new(Code::NotAuthenticated, error, hint)));
+                return Err(ClientError::Refused(Problem::new(ErrorCode::NotAuthenticated, error, hint)));
             }
-            if began.elapsed() + AGAIN_AFTER >= self.patience {
+            if began.elapsed() + RETRY_DELAY >= self.timeout {
                 return Err(match refused {
                     Some(problem) => ClientError::Refused(problem),
                     None => ClientError::Unreachable([untrusted, failures].concat()),
                 });
             }
-            let no_quorum = refused.is_some_and(|problem| problem.code == Code::NoQuorum);
+            let no_quorum = refused.is_some_and(|problem| problem.code == ErrorCode::NoQuorum);
             // Between attempts, so that no change is in flight when we give up.
-            if self.fails_fast && no_quorum && surveyed.elapsed() >= SURVEY_AFTER {
+            if self.fails_fast && no_quorum && surveyed.elapsed() >= QUORUM_CHECK_AFTER {
                 self.check_quorum().await?;
                 surveyed = Instant::now();
             }
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// One member, and where it sends us.
+    /// Sends the request to one member and follows its redirects.
     async fn attempt(
         &self,
         endpoint: &Url,
-        shown: &Shown,
+        auth: &AuthHeaders,
         method: &Method,
         path: &str,
         body: Option<&[u8]>,
         left: Duration,
-    ) -> Attempt {
+    ) -> AttemptOutcome {
         let Ok(mut url) = endpoint.join(path) else {
-            return Attempt::NotSent(format!("invalid request path {path:?}"));
+            return AttemptOutcome::NotSent(format!("invalid request path {path:?}"));
         };
         for redirects in 0..REDIRECTS_MAX {
-            let mut request = shown.on(self.http.request(method.clone(), url.clone()));
+            let mut request = auth.add_to(self.http.request(method.clone(), url.clone()));
             if let Some(body) = body {
                 request = request.header("content-type", "application/json").body(body.to_vec());
             }
-            // Only the time to the answer's head is limited: a stream of events has no end.
+            // The timeout covers only the response headers, because an event stream never ends.
             let response = match tokio::time::timeout(left, request.send()).await {
                 Ok(Ok(response)) => response,
                 Ok(Err(error)) if error.is_connect() || certainly_unread(&error) => {
-                    return match distrust(innermost(&error)) {
-                        Some(why) if redirects == 0 => Attempt::Untrusted(why.to_owned()),
-                        Some(_) | None => Attempt::NotSent(root(&error)),
+                    return match certificate_error(innermost(&error)) {
+                        Some(reason) if redirects == 0 => AttemptOutcome::Untrusted(reason.to_owned()),
+                        Some(_) | None => AttemptOutcome::NotSent(root_cause(&error)),
                     };
                 }
-                Ok(Err(error)) => return Attempt::NoAnswer(root(&error)),
-                Err(_) => return Attempt::NoAnswer(format!("no answer within {left:?}")),
+                Ok(Err(error)) => return AttemptOutcome::NoResponse(root_cause(&error)),
+                Err(_) => return AttemptOutcome::NoResponse(format!("no answer within {left:?}")),
             };
             if response.status() != reqwest::StatusCode::TEMPORARY_REDIRECT {
-                return Attempt::Answer(response);
+                return AttemptOutcome::Responded(response);
             }
             let location = response.headers().get("location").and_then(|value| value.to_str().ok());
             match location.and_then(|location| url.join(location).ok()) {
                 Some(next) if next.scheme() == "https" => url = next,
                 Some(_) | None => {
-                    return Attempt::NotSent("redirect without a valid HTTPS address".to_owned());
+                    return AttemptOutcome::NotSent("redirect without a valid HTTPS address".to_owned());
                 }
             }
         }
-        Attempt::NotSent("too many redirects; the leader is changing, so try again".to_owned())
+        AttemptOutcome::NotSent("too many redirects; the leader is changing, so try again".to_owned())
     }
 }
 
-/// What the paths in a context file are relative to.
+/// Returns the directory that the paths in a context file are relative to.
 pub fn dir_of(file: &Path) -> &Path {
     file.parent().unwrap_or(Path::new("."))
 }
@@ -476,16 +491,16 @@ fn endpoint_url(file: &Path, endpoint: &str) -> Result<Url, ClientError> {
     })
 }
 
-fn place(endpoint: &Url) -> String {
+fn authority(endpoint: &Url) -> String {
     format!("{}:{}", endpoint.host_str().unwrap_or("?"), endpoint.port_or_known_default().unwrap_or(443))
 }
 
-fn root(error: &reqwest::Error) -> String {
+fn root_cause(error: &reqwest::Error) -> String {
     let reason = innermost(error);
-    distrust(reason).map_or_else(|| reason.to_string(), str::to_owned)
+    certificate_error(reason).map_or_else(|| reason.to_string(), str::to_owned)
 }
 
-/// The outer errors only repeat the address.
+/// Returns the innermost error; the outer ones only repeat the address.
 fn innermost(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
     let mut reason: &(dyn std::error::Error + 'static) = error;
     while let Some(source) = reason.source() {
@@ -498,8 +513,8 @@ fn innermost(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
     reason
 }
 
-/// Explains a certificate error that no retry can cure.
-fn distrust(reason: &(dyn std::error::Error + 'static)) -> Option<&'static str> {
+/// Explains a certificate error that retrying cannot fix.
+fn certificate_error(reason: &(dyn std::error::Error + 'static)) -> Option<&'static str> {
     match reason.downcast_ref()? {
         rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
             Some("this member belongs to another cluster (its CA differs from the context's)")
@@ -515,9 +530,9 @@ fn distrust(reason: &(dyn std::error::Error + 'static)) -> Option<&'static str> 
     }
 }
 
-/// Whether the request certainly reached nobody. With TLS 1.3 a client learns only after its own part of the handshake
-/// that its certificate was refused, and a server that has sent such an alert has read no request (RFC 8446 §4.4.2.4,
-/// §6.2). If the alert is there before the request is begun, hyper cancels the request unsent.
+/// Whether the server certainly did not read the request. With TLS 1.3 a client learns that its certificate was rejected only after
+/// finishing its side of the handshake, and a server that sends such an alert has read no request (RFC 8446 §4.4.2.4, §6.2). If the
+/// alert arrives before the request is started, hyper cancels the request without sending it.
 fn certainly_unread(error: &reqwest::Error) -> bool {
     let mut reason: Option<&(dyn std::error::Error + 'static)> = Some(error);
     while let Some(error) = reason {
@@ -533,17 +548,17 @@ fn certainly_unread(error: &reqwest::Error) -> bool {
     false
 }
 
-async fn read_answer<A: DeserializeOwned>(response: Response) -> Result<A, ClientError> {
-    let endpoint = place(response.url());
-    let bad = |why: String| ClientError::BadAnswer { endpoint: endpoint.clone(), why };
+async fn read_response<A: DeserializeOwned>(response: Response) -> Result<A, ClientError> {
+    let endpoint = authority(response.url());
+    let bad = |reason: String| ClientError::BadResponse { endpoint: endpoint.clone(), why: reason };
     let body = read_body(response).await.map_err(bad)?;
     serde_json::from_slice(&body)
         .map_err(|error| bad(format!("{error}; check that hactl and the member run the same version")))
 }
 
 async fn read_problem(response: Response) -> Result<Problem, ClientError> {
-    let (endpoint, status) = (place(response.url()), response.status());
-    let bad = |why: String| ClientError::BadAnswer { endpoint: endpoint.clone(), why };
+    let (endpoint, status) = (authority(response.url()), response.status());
+    let bad = |reason: String| ClientError::BadResponse { endpoint: endpoint.clone(), why: reason };
     let body = read_body(response).await.map_err(bad)?;
     serde_json::from_slice(&body)
         .map_err(|_| bad(format!("HTTP {status} without an error message; check the context's `endpoints`")))
@@ -551,9 +566,9 @@ async fn read_problem(response: Response) -> Result<Problem, ClientError> {
 
 async fn read_body(mut response: Response) -> Result<Vec<u8>, String> {
     let mut body = vec![];
-    while let Some(chunk) = response.chunk().await.map_err(|error| root(&error))? {
-        if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-            return Err(format!("more than {ANSWER_BYTES_MAX} bytes"));
+    while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
+        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            return Err(format!("more than {RESPONSE_BYTES_MAX} bytes"));
         }
         body.extend_from_slice(&chunk);
     }

@@ -1,8 +1,7 @@
 //! The clocks of this process, read in one place.
 //!
-//! Why it exists: leases and deadlines count on CLOCK_BOOTTIME, which goes on while the machine sleeps and is never
-//! set (R5); people read the wall clock. Newtypes keep the two apart.
-//! What it never does: it does not compare clocks of two machines.
+//! Leases and deadlines use CLOCK_BOOTTIME, which keeps running during suspend and is never set (R5). The wall clock is for people.
+//! Newtypes keep the two apart. Clocks of two machines are never compared here.
 
 use nix::time::{ClockId, clock_gettime};
 use policies::{Mono, Now, Wall};
@@ -24,12 +23,12 @@ pub fn mono() -> Mono {
     }
 }
 
-/// The cluster's time less [`mono`]; 0 in a process that is no member.
+/// Cluster time minus [`mono`]; 0 in a process that is not a member.
 static OFFSET: AtomicI64 = AtomicI64::new(0);
 
-/// From here on [`wall`] is the cluster's time, whatever this machine's wall clock does. Runs until the store is gone.
+/// Makes [`wall`] follow the cluster's time instead of this machine's wall clock. Runs until the store shuts down.
 pub(crate) async fn follow(store: raft_store::Store) {
-    let mut news = store.news();
+    let mut news = store.status_changes();
     loop {
         set_offset(store.time_offset());
         if news.changed().await.is_err() {
@@ -38,7 +37,7 @@ pub(crate) async fn follow(store: raft_store::Store) {
     }
 }
 
-/// Takes [`raft_store::Store::time_offset`].
+/// Sets the offset from [`raft_store::Store::time_offset`].
 pub fn set_offset(offset: i64) {
     OFFSET.store(offset, Relaxed);
 }
@@ -51,7 +50,7 @@ pub fn wall() -> Wall {
     }
 }
 
-/// This machine's wall clock, by which TLS judges certificates; 0 if it is set to a time before 1970.
+/// This machine's wall clock, which TLS uses to validate certificates; 0 if it is set to a time before 1970.
 pub fn system() -> Wall {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Wall(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

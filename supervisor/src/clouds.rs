@@ -1,7 +1,6 @@
-//! The clouds of the inventory: for each one a client, made from its description.
+//! A cache with one client for each cloud in the inventory.
 //!
-//! Why it exists: a client holds the token and the connections, so whoever speaks to a cloud often keeps one. What it never does: go on
-//! with a description that has changed.
+//! A client holds a token and connections, so frequent callers reuse it. It is replaced when the provider's configuration changes.
 
 use crate::seal::{Seal, Secret};
 use openstack::{Cloud, Settings};
@@ -9,38 +8,38 @@ use policies::{Provider, ProviderId, ProviderKind, Refusal};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Clients by the provider's name, each with the description that it was made from.
+/// Clients by provider name, each with the configuration that it was built from.
 #[derive(Debug)]
 pub struct Clouds {
     seal: Seal,
-    known: Mutex<BTreeMap<ProviderId, (ProviderKind, Cloud)>>,
+    clients: Mutex<BTreeMap<ProviderId, (ProviderKind, Cloud)>>,
 }
 
 impl Clouds {
-    /// None yet; they are met as they are asked for.
+    /// Creates an empty cache; clients are built on first use.
     pub fn new(seal: Seal) -> Clouds {
-        Clouds { seal, known: Mutex::default() }
+        Clouds { seal, clients: Mutex::default() }
     }
 
-    /// The client of this cloud as it is described now.
+    /// Returns the client for the provider's current configuration.
     ///
     /// # Errors
-    /// [`Refusal::NotConfigured`] if it is no cloud, or its description cannot be used.
+    /// [`Refusal::NotConfigured`] if the provider is not a cloud, or its configuration is unusable.
     pub fn cloud(&self, provider: &Provider) -> Result<Cloud, Refusal> {
         let ProviderKind::Openstack { cloud: access, secret, .. } = &provider.kind else {
-            let why = format!("provider {} is not of kind `openstack`", provider.name);
-            return Err(Refusal::NotConfigured(why));
+            let reason = format!("provider {} is not of kind `openstack`", provider.name);
+            return Err(Refusal::NotConfigured(reason));
         };
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((described, cloud)) = known.get(&provider.name)
-            && *described == provider.kind
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((configured, cloud)) = clients.get(&provider.name)
+            && *configured == provider.kind
         {
             return Ok(cloud.clone());
         }
         let secret = self.seal.open(Secret::ProviderToken(&provider.name), secret);
         let secret = secret.map_err(|error| Refusal::NotConfigured(policies::causes(&error)))?;
         let cloud = Settings::new(access, &secret).and_then(Cloud::new)?;
-        known.insert(provider.name.clone(), (provider.kind.clone(), cloud.clone()));
+        clients.insert(provider.name.clone(), (provider.kind.clone(), cloud.clone()));
         Ok(cloud)
     }
 }

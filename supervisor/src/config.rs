@@ -1,8 +1,7 @@
-//! The configuration of one member (`config.toml`) and the places of the files in its directory.
+//! The configuration of one member (`config.toml`) and the paths of the files in its directory.
 //!
-//! Why it exists: everything that differs between members, and nothing else, is here; what the cluster decides on
-//! (nodes, instances, policies) is in the replicated state. What it never does: hold a secret, read a clock, or accept
-//! a key that it does not know.
+//! It holds only what differs between members; nodes, instances and policies are in the replicated state. It contains no secrets, reads
+//! no clock, and rejects unknown keys.
 
 mod console;
 
@@ -21,12 +20,12 @@ pub enum ConfigError {
     File(#[source] FileError),
     #[error("cannot read this member's configuration")]
     Document(#[source] DocumentError),
-    #[error("{file}: {key}: {why}")]
+    #[error("{file}: {key}: {reason}")]
     Value {
         file: String,
         /// The key, with its table.
         key: &'static str,
-        why: String,
+        reason: String,
     },
 }
 
@@ -53,7 +52,7 @@ impl Home {
         self.dir.join("ca.pem")
     }
 
-    /// Key of the CA; only where the cluster was made. Keep a copy off line.
+    /// The CA's key; present only where the cluster was created. Keep an offline copy.
     pub fn ca_key(&self) -> PathBuf {
         self.dir.join("ca.key")
     }
@@ -71,7 +70,7 @@ impl Home {
         self.dir.join("console.pem")
     }
 
-    /// What the console shows without `console.pem`; the member gets it from the CA by itself.
+    /// The console's certificate if there is no `console.pem`; the member obtains it from the CA automatically.
     pub fn issued_console_cert(&self) -> PathBuf {
         self.dir.join("console-issued.pem")
     }
@@ -99,7 +98,7 @@ impl Home {
         self.dir.join("tokens.toml")
     }
 
-    /// Where notices are posted; may be missing.
+    /// The URL that notices are posted to; may be missing.
     pub fn webhook(&self) -> PathBuf {
         self.dir.join("webhook.url")
     }
@@ -109,9 +108,9 @@ impl Home {
         self.dir.join("hactl.toml")
     }
 
-    /// Leave to begin a new cluster, once: written by `init`, removed when the cluster has begun. A member that has
-    /// lost its store has no such leave, so it cannot come back as an empty cluster with the old name.
-    pub fn founding(&self) -> PathBuf {
+    /// A marker file that allows one bootstrap of a new cluster: written by `init`, removed after the bootstrap. A member that has lost
+    /// its store has no marker, so it cannot come back as an empty cluster with the old name.
+    pub fn bootstrap_marker(&self) -> PathBuf {
         self.dir.join("founding")
     }
 
@@ -153,25 +152,25 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cluster {
-    /// Its name, for people.
+    /// Human-readable name.
     pub name: String,
-    /// Drawn at random by `init`: members of other clusters are refused by it, and sealed secrets are bound to it.
+    /// Generated at random by `init`. Used to reject members of other clusters; sealed secrets are bound to it.
     pub id: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Its number. Never used again for another store.
+    /// The member's id. Never reused for another store.
     pub id: u64,
-    /// The failure domain it stands in (a site, a room, a rack): policies may ask for verdicts from several.
-    #[serde(default = "one_domain")]
+    /// The member's failure domain (a site, a room, a rack). Policies may require verdicts from several domains.
+    #[serde(default = "default_domain")]
     pub domain: String,
     /// `host:port` where other members reach it (TCP, mutual TLS).
     pub member_addr: String,
     /// `host:port` where operators and members reach its HTTPS API.
     pub api_addr: String,
-    /// `host:port` where agents send heartbeats (UDP), and holders ask for orders (TCP).
+    /// `host:port` where agents send heartbeats (UDP) and holders fetch orders (TCP).
     pub heartbeat_addr: String,
     /// Where it listens for members, if not at `member_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -182,25 +181,25 @@ pub struct Member {
     /// Where it listens for heartbeats, if not at `heartbeat_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_listen: Option<SocketAddr>,
-    /// Where it serves nodes that start (plain HTTP, `docs/drivers/boot.md`); absent: it does not.
+    /// Where it serves booting nodes (plain HTTP, `docs/drivers/boot.md`); disabled if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_listen: Option<SocketAddr>,
 }
 
-fn one_domain() -> String {
+fn default_domain() -> String {
     "default".to_owned()
 }
 
-/// Times of the replicated log. The same at every member, or the lease (R5) is not safe.
+/// Raft timing. Must be the same on every member, or the lease (R5) is not safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Raft {
-    /// The leader speaks at least this often. Lower: more packets; higher: later detection of a dead leader.
-    /// 80 ms: openraft looks at its clock every 1.5 heartbeats, and a new leader has to act within 1.5 s.
+    /// The leader's heartbeat interval. Lower: more packets; higher: later detection of a dead leader. 80 ms because openraft ticks
+    /// every 1.5 heartbeats, and a new leader has to act within 1.5 s.
     pub heartbeat: Millis,
-    /// A follower waits at least this long before it elects. Lower than 3 heartbeats: one lost packet elects.
+    /// Minimum election timeout. Below 3 heartbeats, one lost packet triggers an election.
     pub election_min: Millis,
-    /// ... and at most this long. The spread keeps two members from electing at once.
+    /// Maximum election timeout. The spread keeps two members from starting an election at once.
     pub election_max: Millis,
 }
 
@@ -214,7 +213,7 @@ impl Default for Raft {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct History {
-    /// Days that are older than this are dropped. 90 d: a quarter's report can still be made.
+    /// Older days are dropped. 90 d is enough for a quarterly report.
     pub keep: Millis,
 }
 
@@ -228,9 +227,9 @@ impl Default for History {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Flight {
-    /// Days that are older than this are dropped. 30 d: a month has its backups, its maintenance and its bad night.
+    /// Older days are dropped. 30 d covers a monthly cycle of backups, maintenance and incidents.
     pub keep: Millis,
-    /// Bytes on disk, at the most. 1 GiB: 10,000 nodes, each with ten records a day, take a third of it in 30 days.
+    /// Maximum size on disk. 10,000 nodes with ten records a day each fill a third of 1 GiB in 30 days.
     pub bytes_max: u64,
 }
 
@@ -244,14 +243,14 @@ impl Default for Flight {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Api {
-    /// Connections at once; further ones wait in the kernel. 512: dashboards, Prometheus and a team of operators
-    /// need tens; each costs about 60 kB, so 512 is 30 MB at worst.
+    /// Maximum concurrent connections; further ones wait in the kernel. Dashboards, Prometheus and a team of operators need tens; each
+    /// costs about 60 kB, so 512 take 30 MB at worst.
     pub connections_max: usize,
-    /// Largest request body in bytes. 4 MiB: an inventory of some thousand nodes in one `apply`.
+    /// Largest request body in bytes. 16 MiB fits an inventory of some thousand nodes in one `apply`.
     pub body_bytes_max: usize,
-    /// A TLS handshake or a request's headers must be complete in this time. Higher: idle strangers hold connections.
+    /// Time limit for a TLS handshake or a request's headers. Higher: idle unauthenticated peers occupy connections.
     pub header_time_max: Millis,
-    /// A request must be answered in this time; event streams are not bound by it. Must be longer than an election.
+    /// Time limit for a response, except for event streams. Must be longer than an election.
     pub request_time_max: Millis,
 }
 
@@ -270,9 +269,8 @@ impl Default for Api {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Log {
-    /// Level, or levels by module: `info`, `warn,supervisor=debug`. The environment's `HA_LOG` goes before it.
-    /// openraft is off: while a member is away it repeats an ERROR ten times a second; what a person must know of it,
-    /// the store says.
+    /// Level, or levels by module: `info`, `warn,supervisor=debug`. The `HA_LOG` environment variable overrides it. openraft is off
+    /// because it logs an ERROR ten times a second while a member is down; the store logs what an operator needs to know.
     pub filter: String,
     pub format: LogFormat,
 }
@@ -286,9 +284,9 @@ impl Default for Log {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
-    /// One line for people.
+    /// One human-readable line per event.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -305,7 +303,11 @@ impl Config {
 
     pub fn parse(file: &str, text: &str) -> Result<Config, ConfigError> {
         let config: Config = document::read(file, text).map_err(ConfigError::Document)?;
-        config.validate().map_err(|(key, why)| ConfigError::Value { file: file.to_owned(), key, why })?;
+        config.validate().map_err(|(key, reason)| ConfigError::Value {
+            file: file.to_owned(),
+            key,
+            reason,
+        })?;
         Ok(config)
     }
 
@@ -313,9 +315,10 @@ impl Config {
         MemberId(self.member.id)
     }
 
-    /// The relations between values, as key and sentence.
+    /// Checks the relations between values. The error is the key and a message.
     fn validate(&self) -> Result<(), (&'static str, String)> {
-        let must = |holds: bool, key, why: &str| if holds { Ok(()) } else { Err((key, why.to_owned())) };
+        let must =
+            |holds: bool, key, reason: &str| if holds { Ok(()) } else { Err((key, reason.to_owned())) };
         must(
             (1..=63).contains(&self.cluster.name.chars().count()),
             "cluster.name",
@@ -393,7 +396,7 @@ impl Member {
     /// Where to listen for other members.
     ///
     /// # Errors
-    /// Key and sentence, if neither address can be listened on.
+    /// The key and a message, if there is no usable listen address.
     pub fn member_socket(&self) -> Result<SocketAddr, (&'static str, String)> {
         listen_at(self.member_listen, &self.member_addr, "member.member_addr", "member_listen")
     }
@@ -401,7 +404,7 @@ impl Member {
     /// Where to listen for the API.
     ///
     /// # Errors
-    /// Key and sentence, if neither address can be listened on.
+    /// The key and a message, if there is no usable listen address.
     pub fn api_socket(&self) -> Result<SocketAddr, (&'static str, String)> {
         listen_at(self.api_listen, &self.api_addr, "member.api_addr", "api_listen")
     }
@@ -409,7 +412,7 @@ impl Member {
     /// Where to listen for heartbeats.
     ///
     /// # Errors
-    /// Key and sentence, if neither address can be listened on.
+    /// The key and a message, if there is no usable listen address.
     pub fn heartbeat_socket(&self) -> Result<SocketAddr, (&'static str, String)> {
         listen_at(self.heartbeat_listen, &self.heartbeat_addr, "member.heartbeat_addr", "heartbeat_listen")
     }
@@ -433,7 +436,7 @@ fn listen_at(
     }
 }
 
-/// Splits `host:port`; an IPv6 address stands in brackets. `None` if it is neither.
+/// Splits `host:port`, with an IPv6 address in brackets. `None` if `addr` is malformed.
 pub fn host_port(addr: &str) -> Option<(&str, u16)> {
     let (host, port) = addr.rsplit_once(':')?;
     let port: u16 = port.parse().ok().filter(|port| *port != 0)?;
@@ -493,8 +496,8 @@ mod tests {
             ("[api]\nheader_time_max = \"1ms\"\n", "api.header_time_max"),
             ("[api]\nrequest_time_max = \"800ms\"\n", "api.request_time_max"),
         ] {
-            let said = refused(&format!("{GOOD}{more}"));
-            assert!(said.starts_with(&format!("config.toml: {key}: ")), "{said}");
+            let error_text = refused(&format!("{GOOD}{more}"));
+            assert!(error_text.starts_with(&format!("config.toml: {key}: ")), "{error_text}");
         }
         assert!(refused(&GOOD.replace("id = 1", "id = 0")).contains("member.id"));
         assert!(refused(&GOOD.replace("ff\"", "\"")).contains("cluster.id"));
@@ -503,9 +506,9 @@ mod tests {
 
     #[test]
     fn a_mistyped_key_is_named_with_its_line() {
-        let said = refused(&format!("{GOOD}[api]\nconections_max = 3\n"));
-        assert!(said.contains("config.toml:10: unknown field `conections_max`"), "{said}");
-        assert!(said.ends_with("did you mean `connections_max`?"), "{said}");
+        let error_text = refused(&format!("{GOOD}[api]\nconections_max = 3\n"));
+        assert!(error_text.contains("config.toml:10: unknown field `conections_max`"), "{error_text}");
+        assert!(error_text.ends_with("did you mean `connections_max`?"), "{error_text}");
     }
 
     #[test]
@@ -534,7 +537,7 @@ mod tests {
         }
     }
 
-    /// Keys of `docs/CONFIGURATION.md` that are wanted, with what stands in a column of their row.
+    /// Returns the selected keys of `docs/CONFIGURATION.md`, each with its value in `column`.
     fn documented(column: usize, wanted: impl Fn(&str) -> bool) -> Vec<(String, String)> {
         let doc = include_str!("../../docs/CONFIGURATION.md");
         let cells =

@@ -1,26 +1,26 @@
-//! Puts a member together and runs it until it is told to stop or cannot go on.
+//! Assembles a member and runs it until it is stopped or fails.
 //!
-//! Why it exists: the order matters: memory first, ears second, then the API, and readiness is said last. What it
-//! never does: restart a part that failed; a process that exits is restarted whole by its service manager.
+//! Start-up order matters: the store, then heartbeat ingest, then the API, and the readiness notification last. A failed part is never
+//! restarted; the process exits and its service manager restarts it.
 
 use crate::api::{self, ApiState};
 use crate::auth::{AuthError, Tokens};
 use crate::clouds::Clouds;
 use crate::config::{Config, Home};
 use crate::executor::Executor;
-use crate::ingest::{Counters, Ears, Ingest, IngestError};
+use crate::ingest::{Counters, Ingest, IngestError, IngestHandle};
 use crate::metrics::{Metrics, MetricsError};
 use crate::outside::Devices;
 use crate::pool::Pool;
 use crate::renewal::{self, Certificates};
-use crate::runtime::{Runtime, Stopped};
+use crate::runtime::{Runtime, RuntimeError};
 use crate::seal::{Seal, SealError};
 use crate::tenants::Tenants;
 use crate::tls::{Credentials, TlsError};
 use crate::{notices, notify};
 use futures::future::{FutureExt, OptionFuture};
 use policies::{Millis, View};
-use raft_store::{BootstrapError, Flight, OpenError, Store, StoreEvent, Timing, Tls};
+use raft_store::{BootstrapError, FlightReader, MemberTls, OpenError, Store, StoreEvent, Timing};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -29,8 +29,8 @@ use tokio::task::JoinSet;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
-    #[error("{key}: {why}")]
-    Address { key: &'static str, why: String },
+    #[error("{key}: {reason}")]
+    Address { key: &'static str, reason: String },
     #[error("cannot read this member's certificates")]
     Tls(#[source] TlsError),
     #[error("cannot read the sealing key")]
@@ -48,7 +48,7 @@ pub enum DaemonError {
     #[error("cannot initialise a new cluster")]
     Bootstrap(#[source] BootstrapError),
     #[error("cannot remove {path}")]
-    Founding { path: String, source: std::io::Error },
+    RemoveMarker { path: String, source: std::io::Error },
     #[error("cannot listen for heartbeats")]
     Ingest(#[source] IngestError),
     #[error("cannot listen on {address} for {what}")]
@@ -59,22 +59,22 @@ pub enum DaemonError {
         n = me.0
     )]
     Moved { me: policies::MemberId, key: &'static str, configured: String, known: String },
-    /// It ran, and could not go on.
+    /// The member started, and failed later.
     #[error("this member stopped after a fatal error")]
-    Stopped(#[source] Stopped),
+    Stopped(#[source] RuntimeError),
 }
 
-/// Copies of the brain that are waited for at a time; more callers wait in line.
-const QUESTIONS_MAX: usize = 4;
-/// Holders' reports that wait for the next tick.
+/// Maximum number of queued requests for a copy of the engine; further callers wait.
+const ENGINE_QUERIES_MAX: usize = 4;
+/// Maximum number of holders' reports queued for the next tick.
 const REPORTS_MAX: usize = 4096;
 
 /// Runs the member until `stop` becomes true.
 ///
 /// # Errors
-/// [`DaemonError`]: what was being done when it failed.
+/// [`DaemonError`] names the step that failed.
 pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Result<(), DaemonError> {
-    let address = |(key, why)| DaemonError::Address { key, why };
+    let address = |(key, reason)| DaemonError::Address { key, reason };
     let credentials = Credentials::of_member(home).map_err(DaemonError::Tls)?;
     let seal = Seal::load(&home.seal_key(), &config.cluster.id).map_err(DaemonError::Seal)?;
     let tokens = Arc::new(Tokens::open(home.tokens()).map_err(DaemonError::Tokens)?);
@@ -86,63 +86,65 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let devices = Pool::new("devices").map_err(DaemonError::Threads)?;
     let listen = |address, what| listen(&requests, address, what);
 
-    let hears = config.member.heartbeat_socket().map_err(address)?;
-    let heard = Arc::new(Counters::default());
-    let (flight, tape) = Flight::open(home.flight(), config.flight.keep, config.flight.bytes_max);
-    let ingest = Ingest::bind(hears, heard.clone()).map_err(DaemonError::Ingest)?;
-    let mut ingest = ingest.recording(tape.clone()).answering(config.me());
+    let heartbeat_addr = config.member.heartbeat_socket().map_err(address)?;
+    let counters = Arc::new(Counters::default());
+    let (flight, flight_writer) =
+        FlightReader::open(home.flight(), config.flight.keep, config.flight.bytes_max);
+    let ingest = Ingest::bind(heartbeat_addr, counters.clone()).map_err(DaemonError::Ingest)?;
+    let mut ingest = ingest.recording(flight_writer.clone()).replying_as(config.me());
     let joins = ingest.joins(seal.join_key().clone()).map_err(DaemonError::Ingest)?;
-    let echoes = ingest.witnessed(seal.mark_key().clone());
-    let serves = config.member.api_socket().map_err(address)?;
-    let listener = listen(serves, "the API")?;
-    let boots = config.member.boot_listen.map(|at| listen(at, "boot requests")).transpose()?;
-    let browsers = config.console.listen.map(|at| listen(at, "the web console")).transpose()?;
+    let echoes = ingest.enable_watermarks(seal.watermark_key().clone());
+    let api_addr = config.member.api_socket().map_err(address)?;
+    let listener = listen(api_addr, "the API")?;
+    let boot_listener = config.member.boot_listen.map(|at| listen(at, "boot requests")).transpose()?;
+    let console_listener = config.console.listen.map(|at| listen(at, "the web console")).transpose()?;
     let (store, events) = open_store(home, &config, &credentials).await?;
     if let Err(moved) = check_addresses(&store, &config).await {
         store.shutdown().await;
         return Err(moved);
     }
     let metrics = metrics.counting_after(store.read(|state| state.applied));
-    tracing::info!(member = %config.me(), api = %serves, heartbeats = %hears, "member started");
+    tracing::info!(member = %config.me(), api = %api_addr, heartbeats = %heartbeat_addr, "member started");
 
     let first = View { member: config.me(), at: crate::clock::wall(), ..View::default() };
-    let (view, viewed) = watch::channel(Arc::new(first));
-    let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
+    let (view, view_rx) = watch::channel(Arc::new(first));
+    let (query_tx, queries) = mpsc::channel(ENGINE_QUERIES_MAX);
     let state = ApiState {
         store: store.clone(),
         flight: flight.clone(),
-        view: viewed,
-        ask,
+        view: view_rx,
+        queries: query_tx,
         seal: seal.clone(),
         metrics: metrics.clone(),
         tokens,
         certificates: Arc::new(certificates),
         tenants: Arc::new(Tenants::new(Clouds::new(seal.clone()))),
         config: Arc::new(config.clone()),
-        kept: Arc::default(),
+        cache: Arc::default(),
     };
     let tls = credentials.api_server(store.clone()).map_err(DaemonError::Tls)?;
-    let mut notices = JoinSet::new();
-    notices.spawn(crate::clock::follow(store.clone()).map(Ok));
-    notices.spawn(crate::names::prefetch(store.clone()).map(Ok));
-    notices.spawn(crate::concerns::tend(store.clone()).map(Ok));
-    notices.spawn_on(notices::run(home.clone(), state.clone()), &requests.handle);
-    notices.spawn(crate::instance_backups::tend(store.clone()).map(Ok));
-    notices.spawn(renewal::tend(state.clone()).map(Ok));
-    notices.spawn(api::tend_invitations(home.clone(), state.clone()).map(Ok));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(crate::clock::follow(store.clone()).map(Ok));
+    tasks.spawn(crate::names::prefetch(store.clone()).map(Ok));
+    tasks.spawn(crate::concerns::run(store.clone()).map(Ok));
+    tasks.spawn_on(notices::run(home.clone(), state.clone()), &requests.handle);
+    tasks.spawn(crate::instance_backups::run(store.clone()).map(Ok));
+    tasks.spawn(renewal::run(state.clone()).map(Ok));
+    tasks.spawn(api::reconcile_invitations(home.clone(), state.clone()).map(Ok));
     let lock = api::WriteLock::default();
     let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
-    // It ends with the ingest, whose end the runtime reports.
-    notices.spawn_on(joins.then(|()| std::future::pending()), &requests.handle);
-    let boot =
-        boots.map(|boots| api::serve(boots, None, config.api, api::boot_router(state.clone()), stop.clone()));
-    let (reported, reports) = mpsc::channel(REPORTS_MAX);
-    let holders = api::serve_holders(hears, state.clone(), reported, stop.clone());
+    // This task ends only when the ingest does, which the runtime reports.
+    tasks.spawn_on(joins.then(|()| std::future::pending()), &requests.handle);
+    let boot = boot_listener.map(|boot_listener| {
+        api::serve(boot_listener, None, config.api, api::boot_router(state.clone()), stop.clone())
+    });
+    let (report_tx, reports) = mpsc::channel(REPORTS_MAX);
+    let holders = api::serve_holders(heartbeat_addr, state.clone(), report_tx, stop.clone());
     let router = api::router_with(state.clone(), lock);
-    let console = browsers.map(|browsers| {
+    let console = console_listener.map(|console_listener| {
         let (tls, router) =
             api::web_console(home, &credentials, state, router.clone()).map_err(DaemonError::Console)?;
-        Ok::<_, DaemonError>(api::serve(browsers, Some(tls), config.api, router, stop.clone()))
+        Ok::<_, DaemonError>(api::serve(console_listener, Some(tls), config.api, router, stop.clone()))
     });
     let console = console.transpose()?;
     let api = api::serve(listener, Some(tls), config.api, router, stop.clone());
@@ -152,39 +154,42 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     if let Err(error) = notify::ready() {
         tracing::warn!(%error, "cannot notify systemd of start-up");
     }
-    let outside = Arc::new(Devices::new(seal.clone(), home.providers()));
-    let executor = Executor::new(store.clone(), Arc::clone(&outside));
-    let ears = Ears::of(|commands, batches| ingest.run(commands, batches));
-    let roster =
-        crate::roster::tend(store.clone(), config.member.heartbeat_addr.clone(), ears.commands.clone());
+    let drivers = Arc::new(Devices::new(seal.clone(), home.providers()));
+    let executor = Executor::new(store.clone(), Arc::clone(&drivers));
+    let ingest_handle = IngestHandle::spawn(|commands, batches| ingest.run(commands, batches));
+    let roster = crate::roster::run(
+        store.clone(),
+        config.member.heartbeat_addr.clone(),
+        ingest_handle.commands.clone(),
+    );
     // The runtime reports the end of the store or the ingest.
-    notices.spawn(roster.then(|()| std::future::pending()));
-    let witnesses = crate::witnesses::tend(store.clone(), ears.commands.clone(), echoes);
-    notices.spawn(witnesses.then(|()| std::future::pending()));
+    tasks.spawn(roster.then(|()| std::future::pending()));
+    let witnesses = crate::witnesses::run(store.clone(), ingest_handle.commands.clone(), echoes);
+    tasks.spawn(witnesses.then(|()| std::future::pending()));
     let (me, domain) = (config.me(), config.member.domain.clone());
     let runtime = Runtime {
         store: store.clone(),
         events,
-        ears,
-        heard,
+        ingest: ingest_handle,
+        ingest_counters: counters,
         executor,
-        outside,
+        drivers,
         seal,
         metrics,
         view,
         view_every: crate::runtime::VIEW_EVERY,
-        questions,
+        queries,
         reports,
         me,
         domain,
-        tape,
+        flight_writer,
         devices: devices.handle.clone(),
     };
     let ended = tokio::select! {
         ended = runtime.run(stop) => ended,
-        Some(ended) = notices.join_next() => ended.flatten().map_err(Stopped::Task),
+        Some(ended) = tasks.join_next() => ended.flatten().map_err(RuntimeError::Task),
     };
-    notices.shutdown().await;
+    tasks.shutdown().await;
     if let Err(error) = notify::stopping() {
         tracing::warn!(%error, "cannot notify systemd of shutdown");
     }
@@ -196,7 +201,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     match api.await {
         Ok(()) => {}
         Err(error) if error.is_cancelled() => {}
-        Err(error) => return ended.and(Err(Stopped::Task(error))).map_err(DaemonError::Stopped),
+        Err(error) => return ended.and(Err(RuntimeError::Task(error))).map_err(DaemonError::Stopped),
     }
     ended.map_err(DaemonError::Stopped)
 }
@@ -209,7 +214,7 @@ async fn check_addresses(store: &Store, config: &Config) -> Result<(), DaemonErr
         ("member.member_addr", &config.member.member_addr, &own.address),
         ("member.api_addr", &config.member.api_addr, &own.api),
     ] {
-        if configured != known && crate::recovery::answers(known).await == Some(false) {
+        if configured != known && crate::recovery::is_reachable(known).await == Some(false) {
             return Err(DaemonError::Moved { me, key, configured: configured.clone(), known: known.clone() });
         }
     }
@@ -225,14 +230,14 @@ fn listen(pool: &Pool, address: SocketAddr, what: &'static str) -> Result<TcpLis
     listener.map_err(|source| DaemonError::Listen { address, what, source })
 }
 
-/// Before the store, whose lock keeps the next process away: it would take files that are still open for damaged ones.
-async fn close_flight(flight: Flight) {
+/// Must run before the store releases its lock. Otherwise the next process could mistake files that are still open for damaged ones.
+async fn close_flight(flight: FlightReader) {
     if let Err(error) = tokio::task::spawn_blocking(move || flight.close()).await {
         tracing::warn!(%error, "the flight record did not close cleanly");
     }
 }
 
-/// Opens the memory; begins the cluster if this is its first member's first start.
+/// Opens the store, and bootstraps the cluster on the first start of its first member.
 async fn open_store(
     home: &Home,
     config: &Config,
@@ -245,13 +250,14 @@ async fn open_store(
         election_max: times.election_max,
         // A proposal has to survive an election.
         propose_limit: Timing::default().propose_limit.max(Millis(2 * times.election_max.0)),
-        hearing: crate::witnesses::HEARING,
+        startup_grace: crate::witnesses::WITNESS_WAIT,
     };
-    let tls = Tls {
+    let tls = MemberTls {
         server: credentials.member_server().map_err(DaemonError::Tls)?,
         client: credentials.member_client().map_err(DaemonError::Tls)?,
     };
-    let listen = config.member.member_socket().map_err(|(key, why)| DaemonError::Address { key, why })?;
+    let listen =
+        config.member.member_socket().map_err(|(key, reason)| DaemonError::Address { key, reason })?;
     let (store, events) = Store::open(raft_store::Config {
         dir: home.store(),
         me: config.me(),
@@ -259,13 +265,13 @@ async fn open_store(
         listen,
         tls,
         timing,
-        snapshots: raft_store::Snapshots::default(),
+        snapshots: raft_store::SnapshotConfig::default(),
         history_keep: config.history.keep,
     })
     .await
     .map_err(DaemonError::Open)?;
-    let founding = home.founding();
-    if founding.exists() {
+    let marker = home.bootstrap_marker();
+    if marker.exists() {
         let me = raft_store::Member {
             id: config.me(),
             address: config.member.member_addr.clone(),
@@ -273,12 +279,12 @@ async fn open_store(
             voter: true,
         };
         match store.bootstrap(&me).await {
-            // It began, but the leave was not used up before the process ended: no harm.
+            // `NotEmpty` is harmless: an earlier run bootstrapped, but exited before it removed the marker.
             Ok(()) | Err(BootstrapError::NotEmpty) => {}
             Err(error) => return Err(DaemonError::Bootstrap(error)),
         }
-        std::fs::remove_file(&founding)
-            .map_err(|source| DaemonError::Founding { path: founding.display().to_string(), source })?;
+        std::fs::remove_file(&marker)
+            .map_err(|source| DaemonError::RemoveMarker { path: marker.display().to_string(), source })?;
     }
     Ok((store, events))
 }

@@ -1,32 +1,31 @@
-//! Reads TOML documents that people write: the configuration, the `hactl` context, what is given to `apply -f`.
+//! Reads user-written TOML documents: the configuration, the `hactl` context, and the input of `apply -f`.
 //!
-//! Why it exists: whoever mistypes a key at three in the morning must be told the file, the line, the key and the key
-//! that was meant. What it never does: ignore a key that it does not know.
+//! An error names the file, the line, the key and the key that was probably meant. Unknown keys are never ignored.
 
 use policies::text::{HINT_BYTES_MAX, shortened};
 use serde::de::DeserializeOwned;
 use std::fmt;
 
-/// Longest message of a parser that is shown or searched for keys. It quotes the input; the longest list of expected keys fits
-/// into its second half.
+/// Maximum length of a parser message that is shown or searched for keys. Such a message quotes the input; the longest list of expected
+/// keys fits into half of this.
 pub const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// A document that does not say what it should; nothing of it was used.
+/// An invalid document. No part of it was used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct DocumentError {
     pub file: String,
-    /// Line, from 1.
+    /// Line number, starting at 1.
     pub line: usize,
     /// What is wrong, naming the key.
     pub message: String,
     /// The key that was probably meant.
-    pub meant: Option<String>,
+    pub suggestion: Option<String>,
 }
 
 impl fmt::Display for DocumentError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: {}", self.file, self.line, self.message)?;
-        match &self.meant {
+        match &self.suggestion {
             Some(key) => write!(f, "; did you mean `{key}`?"),
             None => Ok(()),
         }
@@ -41,14 +40,14 @@ fn explain(file: &str, text: &str, error: &toml::de::Error) -> DocumentError {
     let message = shortened(error.message(), MESSAGE_BYTES_MAX).lines().collect::<Vec<_>>().join(" ");
     let unknown = unknown_key(&message);
     let at = error.span().map_or(0, |span| span.start).min(text.len());
-    // Serde reports a mistake inside a tagged table at the table, so the key itself is looked for from there on.
+    // Serde reports an error inside a tagged table at the table's start, so search for the key from there.
     let at = unknown.and_then(|key| find_key(text, at, key)).unwrap_or(at);
     let line = 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count();
     let meant = unknown.and_then(|key| nearest(key, expected_keys(&message))).map(str::to_owned);
-    DocumentError { file: file.to_owned(), line, message, meant }
+    DocumentError { file: file.to_owned(), line, message, suggestion: meant }
 }
 
-/// The key that `expected` most probably meant, if any is near: at most a third of its letters differ.
+/// Returns the key in `expected` that is closest to `key`, if at most a third of the letters differ.
 pub fn nearest<'a>(key: &str, expected: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     if key.len() > HINT_BYTES_MAX {
         return None;
@@ -66,7 +65,7 @@ pub fn unknown_key(message: &str) -> Option<&str> {
     rest.split('`').next()
 }
 
-/// The keys in the same message that would have been right.
+/// The valid keys that the same message lists.
 pub fn expected_keys(message: &str) -> impl Iterator<Item = &str> {
     let rest = message.rsplit_once(", expected ").map_or("", |(_, rest)| rest);
     rest.split('`').skip(1).step_by(2)
@@ -111,26 +110,26 @@ mod tests {
     #[test]
     fn a_mistyped_key_is_named_with_file_and_line_and_the_key_that_was_meant() {
         let text = "[[node]]\nname = \"n1\"\ninitator = \"iqn\"\n";
-        let said = error(text);
-        assert!(said.starts_with("rack.toml:3: unknown field `initator`"), "{said}");
-        assert!(said.ends_with("did you mean `initiator`?"), "{said}");
+        let error_text = error(text);
+        assert!(error_text.starts_with("rack.toml:3: unknown field `initator`"), "{error_text}");
+        assert!(error_text.ends_with("did you mean `initiator`?"), "{error_text}");
     }
 
     #[test]
     fn a_mistake_inside_a_tagged_table_is_found_on_its_own_line() {
         let text = "[[node]]\nname = \"n1\"\n[[node.fencing]]\ndriver = \"ipmi\"\naddress = \"127.0.0.1:623\"\n\
                     user = \"ha\"\npasword = \"x\"\n";
-        let said = error(text);
-        assert!(said.starts_with("rack.toml:7: unknown field `pasword`"), "{said}");
-        assert!(said.ends_with("did you mean `password`?"), "{said}");
+        let error_text = error(text);
+        assert!(error_text.starts_with("rack.toml:7: unknown field `pasword`"), "{error_text}");
+        assert!(error_text.ends_with("did you mean `password`?"), "{error_text}");
     }
 
     #[test]
     fn an_unknown_driver_is_named() {
         let text = "[[node]]\nname = \"n1\"\nfencing = [{ driver = \"impi\" }]\n";
-        let said = error(text);
-        assert!(said.starts_with("rack.toml:3: unknown variant `impi`"), "{said}");
-        assert!(said.ends_with("did you mean `ipmi`?"), "{said}");
+        let error_text = error(text);
+        assert!(error_text.starts_with("rack.toml:3: unknown variant `impi`"), "{error_text}");
+        assert!(error_text.ends_with("did you mean `ipmi`?"), "{error_text}");
     }
 
     #[test]
@@ -149,8 +148,11 @@ mod tests {
     fn a_long_key_is_cut_and_compared_with_nothing() {
         let (a, b) = ("a".repeat(100_000), "b".repeat(100_000));
         assert_eq!(nearest(&a, [a.as_str()].into_iter()), None);
-        let said = error(&format!("\"{a}`, expected `{b}\" = 1"));
-        assert!(said.len() < 2 * MESSAGE_BYTES_MAX && said.ends_with("expected `node`"), "{said}");
+        let error_text = error(&format!("\"{a}`, expected `{b}\" = 1"));
+        assert!(
+            error_text.len() < 2 * MESSAGE_BYTES_MAX && error_text.ends_with("expected `node`"),
+            "{error_text}"
+        );
     }
 
     proptest! {

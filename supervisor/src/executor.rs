@@ -1,20 +1,20 @@
-//! Carries effects out: finds the device, asks the lease, and reports one of three outcomes.
+//! Executes effects: finds the device, checks the lease, and reports one of three outcomes.
 //!
-//! Why it exists: only the executor changes the world, and only with leave: whether this member surely leads, and whether
-//! the failover still wants it, is asked when an effect starts and again right before each write to a device, after the
-//! last await (R5). What it never does: choose, retry, undo.
+//! Only the executor changes external systems. It checks that this member holds the lease and that the failover still needs the effect,
+//! both when the effect starts and right before each write to a device, after the last await (R5). It never chooses, retries or undoes
+//! an action.
 
 use crate::clock;
-use crate::outside::Outside;
-use fencing::{Act, Look, PowerDriver, Urgency};
+use crate::outside::Drivers;
+use fencing::{PowerCommand, PowerDriver, PowerStatus, Urgency};
 use futures::future::join_all;
 use policies::{
-    Action, BackupId, Check, DeviceCheck, Effect, FenceLevel, Finding, Identity, Initiators, LeaderEpoch,
-    LogIndex, Means, Millis, Outcome, Permit, Power, Provider, Refusal, Seen, SnapshotName, VolumeId,
-    VolumeLogin,
+    Action, BackupId, Check, Confirmation, DeviceCheck, Effect, ExecutionTarget, FenceLevel, Finding,
+    Identity, Initiators, LeaderEpoch, LogIndex, Millis, Outcome, Permit, Power, Provider, Refusal,
+    SnapshotName, VolumeId, VolumeLogin,
 };
-use provisioning::inventory::Census;
-use provisioning::{Provider as _, ProviderError, Wish};
+use provisioning::inventory::CloudInventory;
+use provisioning::{DesiredState, Provider as _, ProviderError};
 use raft_store::Store;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,34 +22,33 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{Instrument, info_span};
 
-/// From the last look at the lease to the arrival at the device: a write to a socket and a LAN. Lower: a scheduling
-/// pause after the look is not covered. Higher: a leader whose heartbeats are slow cannot act. What arrives still
-/// later is what draining (`power_effect_max`, `provider_effect_max`) is for.
+/// Margin from the last lease check until the request reaches the device: a socket write and a LAN. Lower: a scheduling pause after the
+/// check is not covered. Higher: a leader whose heartbeats are slow cannot act. Draining (`power_effect_max`, `provider_effect_max`)
+/// covers requests that arrive even later.
 const SEND_MAX: Millis = Millis(50);
 
-/// Time for one question to a provider, beforehand. Longer: one that hangs is told of late, and holds up the questions
-/// behind it. Shorter: a storage controller that thinks for seconds seems to be away.
+/// Time limit for one advance check at a provider. Longer: a hung provider is reported late and delays the checks behind it. Shorter: a
+/// storage controller that takes seconds appears to be down.
 const CHECK_MAX: Duration = Duration::from_secs(5);
 
-/// Time for the check of a fence device. Shorter: a slow Redfish service does not get to its accounts. Longer: a device that
-/// stops answering halfway holds up other nodes' checks.
+/// Time limit for checking a fence device. Shorter: the check of a slow Redfish service does not get as far as its accounts. Longer: a
+/// device that stops responding halfway delays other nodes' checks.
 const FENCE_CHECK_MAX: Duration = Duration::from_secs(60);
 
-/// Leave to send one effect, as long as this member surely leads, and under the same leadership that wanted the effect: a
-/// task that was held up while another member led must not send when this member leads again. The store knows better than
-/// the engine which leadership that is, and whether the failover still wants the effect: the engine may not have heard of
-/// it yet.
+/// Permission to send one effect, valid while this member holds the lease of the leadership epoch that decided the effect. A task that
+/// was delayed while another member led must not send when this member leads again. The epoch, and whether the failover still needs the
+/// effect, are read from the store, because the engine may lag behind it.
 struct Lease {
     store: Store,
-    leads: Arc<AtomicU64>,
-    leader: u64,
+    current_epoch: Arc<AtomicU64>,
+    epoch: u64,
     effect: Effect,
 }
 
 impl Permit for Lease {
     fn check(&self) -> Result<(), Refusal> {
-        let same = self.leader != NOT_LEADING && self.leads.load(Ordering::SeqCst) == self.leader;
-        match self.store.lease_end_of(LeaderEpoch(self.leader)) {
+        let same = self.epoch != NOT_LEADING && self.current_epoch.load(Ordering::SeqCst) == self.epoch;
+        match self.store.lease_end_of(LeaderEpoch(self.epoch)) {
             Some(end) if same && clock::mono() + SEND_MAX < end => {}
             Some(_) | None => return Err(Refusal::LeaseEnded),
         }
@@ -64,113 +63,112 @@ impl Permit for Lease {
     }
 }
 
-/// In [`Lease::leads`]: no log index is 0, so no leadership is.
+/// Sentinel for [`Lease::current_epoch`]: no log index is 0, so no leadership epoch is.
 const NOT_LEADING: u64 = 0;
 
-/// The devices of the inventory and the leave to use them.
+/// Runs effects on the devices of the inventory, under the store's lease.
 pub struct Executor<O> {
     store: Store,
-    /// The leadership under which this member acts now.
-    leads: Arc<AtomicU64>,
-    outside: Arc<O>,
+    /// The leadership epoch under which this member acts now.
+    current_epoch: Arc<AtomicU64>,
+    drivers: Arc<O>,
 }
 
-/// An effect with everything that carrying it out needs, taken from the state when it was decided.
-pub struct Job<O: Outside> {
+/// An effect with everything needed to execute it, taken from the state when it was decided.
+pub struct Job<O: Drivers> {
     lease: Lease,
-    tool: Result<Tool<O>, Refusal>,
+    target: Result<JobTarget<O>, Refusal>,
     limit: Duration,
 }
 
-enum Tool<O: Outside> {
-    Power { driver: Arc<O::Power>, identity: Identity, act: Act },
+enum JobTarget<O: Drivers> {
+    Power { driver: Arc<O::Power>, identity: Identity, act: PowerCommand },
     Diagnosis { driver: Arc<O::Power> },
     Provider { provider: O::Provider, known_as: Option<String> },
 }
 
-impl<O: Outside> Executor<O> {
-    /// An executor that reaches `outside` with the leave of `store`.
-    pub fn new(store: Store, outside: Arc<O>) -> Self {
-        Executor { store, leads: Arc::new(AtomicU64::new(NOT_LEADING)), outside }
+impl<O: Drivers> Executor<O> {
+    /// Creates an executor that uses `drivers` under the lease of `store`.
+    pub fn new(store: Store, drivers: Arc<O>) -> Self {
+        Executor { store, current_epoch: Arc::new(AtomicU64::new(NOT_LEADING)), drivers }
     }
 
-    /// Brings an effect and its device together.
-    pub fn prepare(&self, effect: Effect, means: Result<Means, Refusal>, limit: Millis) -> Job<O> {
-        let tool = means.and_then(|means| self.tool(means, &effect.action));
-        let (store, leads) = (self.store.clone(), Arc::clone(&self.leads));
-        let lease = Lease { store, leader: leads.load(Ordering::SeqCst), leads, effect };
-        Job { lease, tool, limit: Duration::from_millis(limit.0) }
+    /// Resolves the device that an effect runs on.
+    pub fn prepare(&self, effect: Effect, target: Result<ExecutionTarget, Refusal>, limit: Millis) -> Job<O> {
+        let job_target = target.and_then(|target| self.resolve(target, &effect.action));
+        let (store, current_epoch) = (self.store.clone(), Arc::clone(&self.current_epoch));
+        let lease = Lease { store, epoch: current_epoch.load(Ordering::SeqCst), current_epoch, effect };
+        Job { lease, target: job_target, limit: Duration::from_millis(limit.0) }
     }
 
-    /// Says under which leadership effects are wanted from now on; those of an earlier one are no longer sent.
-    pub fn lead(&self, leadership: Option<LeaderEpoch>) {
-        self.leads.store(leadership.map_or(NOT_LEADING, |epoch| epoch.0), Ordering::SeqCst);
+    /// Sets the current leadership epoch. Effects of an earlier epoch are no longer sent.
+    pub fn set_leadership(&self, leadership: Option<LeaderEpoch>) {
+        self.current_epoch.store(leadership.map_or(NOT_LEADING, |epoch| epoch.0), Ordering::SeqCst);
     }
 
-    /// Carries the effect out, within its time limit. Whatever is logged meanwhile carries its token.
-    pub async fn carry_out(job: Job<O>) -> Outcome {
+    /// Executes the effect within its time limit, in a log span that carries its token.
+    pub async fn execute(job: Job<O>) -> Outcome {
         let span = info_span!("effect", token = %job.lease.effect.token);
-        Self::do_it(job).instrument(span).await
+        Self::execute_inner(job).instrument(span).await
     }
 
-    async fn do_it(job: Job<O>) -> Outcome {
+    async fn execute_inner(job: Job<O>) -> Outcome {
         let deadline = Instant::now() + job.limit;
         let lease = &job.lease;
-        match job.tool {
+        match job.target {
             Err(refusal) => Outcome::Refused(refusal),
-            Ok(Tool::Power { driver, identity, act }) => {
+            Ok(JobTarget::Power { driver, identity, act }) => {
                 driver.retry_login(Urgency::Command);
                 fencing::carry_out(&*driver, act, &identity, lease, deadline).await
             }
-            Ok(Tool::Diagnosis { driver }) => match driver.diagnose(deadline).await {
-                Ok(lines) => Outcome::Done(Seen::Diagnosed(lines.into())),
+            Ok(JobTarget::Diagnosis { driver }) => match driver.diagnose(deadline).await {
+                Ok(lines) => Outcome::Done(Confirmation::Diagnosed(lines.into())),
                 Err(error) => Outcome::Refused(error.into()),
             },
-            Ok(Tool::Provider { provider, known_as }) => {
+            Ok(JobTarget::Provider { provider, known_as }) => {
                 provisioning::carry_out(&provider, &lease.effect, known_as.as_deref(), lease, deadline).await
             }
         }
     }
 
-    /// A reader of the node's power.
+    /// Returns a future that reads the node's power state.
     ///
     /// # Errors
-    /// [`Refusal::NotConfigured`] if the inventory names no device or its secret does not open.
+    /// [`Refusal::NotConfigured`] if the inventory names no device or its secret cannot be decrypted.
     pub fn power_reader(
         &self,
         at: &FenceLevel,
     ) -> Result<impl Future<Output = Result<Power, Refusal>> + Send + use<O>, Refusal> {
-        let driver = self.outside.power(at)?;
+        let driver = self.drivers.power(at)?;
         Ok(async move { Ok(driver.look(Instant::now() + driver.look_max()).await?.power) })
     }
 
-    /// A reader of the outlets of one fencing level. It leaves out those that do not answer, and fails if none does.
+    /// Returns a future that reads the outlets of one fencing level. It skips those that do not respond, and fails if none does.
     pub fn outlet_reader(
         &self,
         at: &FenceLevel,
     ) -> impl Future<Output = Result<Vec<Power>, Refusal>> + Send + use<O> {
-        let driver = self.outside.power(at);
+        let driver = self.drivers.power(at);
         async move {
             let driver = driver?;
             Ok(driver.outlets(Instant::now() + driver.look_max()).await?)
         }
     }
 
-    /// Looks at the node's power and identity at each of its fencing levels, all at once. Needs no lease, for it changes
-    /// nothing.
-    pub fn looks(
+    /// Reads the node's power state and identity at all its fencing levels concurrently. Read-only, so it needs no lease.
+    pub fn read_levels(
         &self,
         levels: &[FenceLevel],
         deadline: Instant,
-    ) -> impl Future<Output = Vec<Result<Look, Refusal>>> + Send + use<O> {
-        let drivers: Vec<_> = levels.iter().map(|at| self.outside.power(at)).collect();
+    ) -> impl Future<Output = Vec<Result<PowerStatus, Refusal>>> + Send + use<O> {
+        let drivers: Vec<_> = levels.iter().map(|at| self.drivers.power(at)).collect();
         join_all(drivers.into_iter().map(move |driver| async move {
             let driver = driver?;
             Ok(driver.look(deadline.min(Instant::now() + driver.look_max())).await?)
         }))
     }
 
-    /// Checks each fencing level of the node. Needs no lease, for it changes nothing.
+    /// Checks each fencing level of the node. Read-only, so it needs no lease.
     pub fn check_fence(
         &self,
         levels: &[FenceLevel],
@@ -180,7 +178,7 @@ impl<O: Outside> Executor<O> {
         let mut checks = vec![];
         for (at, device) in levels.iter().filter_map(|at| Some((at, at.node.fencing.get(at.level)?))) {
             let (driver, device, identity) =
-                (self.outside.power(at), device.place(), at.node.identity_at(at.level));
+                (self.drivers.power(at), device.place(), at.node.identity_at(at.level));
             if let (Ok(driver), true) = (&driver, by_operator) {
                 driver.retry_login(Urgency::Operator);
             }
@@ -194,37 +192,37 @@ impl<O: Outside> Executor<O> {
         join_all(checks)
     }
 
-    /// Asks a provider for an object that a failover will need. Needs no lease, for it changes nothing.
+    /// Checks an object that a failover will need at its provider. Read-only, so it needs no lease.
     pub fn checker(
         &self,
         check: Check,
         provider: &Provider,
         expected: Initiators,
     ) -> impl Future<Output = (Check, Finding)> + Send + use<O> {
-        let provider = self.outside.provider(provider);
+        let provider = self.drivers.provider(provider);
         async move {
             let finding = match provider {
                 Ok(provider) => {
                     provisioning::check_against(&provider, &check, &expected, Instant::now() + CHECK_MAX)
                         .await
                 }
-                Err(refusal) => Finding::CannotTell(refusal.to_string()),
+                Err(refusal) => Finding::Inconclusive(refusal.to_string()),
             };
             (check, finding)
         }
     }
 
-    /// Asks a cloud what nodes it has, and what they have. Needs no lease, for it changes nothing.
-    pub fn census(
+    /// Lists a cloud's nodes and their resources. Read-only, so it needs no lease.
+    pub fn cloud_inventory(
         &self,
         cloud: Result<Box<Provider>, Refusal>,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Census, String>> + Send + use<O> {
+    ) -> impl Future<Output = Result<CloudInventory, String>> + Send + use<O> {
         let provider = self.client(cloud);
-        async move { provider?.census(deadline).await.map_err(|error| policies::causes(&error)) }
+        async move { provider?.inventory(deadline).await.map_err(|error| policies::causes(&error)) }
     }
 
-    /// Asks the storage how a holder logs in to a volume. Changes nothing.
+    /// Queries the storage for a holder's login to a volume. Read-only.
     pub fn login(
         &self,
         storage: Result<Box<Provider>, Refusal>,
@@ -236,7 +234,7 @@ impl<O: Outside> Executor<O> {
         async move { provider?.login(&volume, &holder, deadline).await.map_err(|error| policies::causes(&error)) }
     }
 
-    /// Asks the storage whether it could put a volume back to a backup. Changes nothing.
+    /// Checks whether the storage could restore a volume from a backup. Read-only.
     pub fn restorable(
         &self,
         storage: Result<Box<Provider>, Refusal>,
@@ -245,37 +243,37 @@ impl<O: Outside> Executor<O> {
         deadline: Instant,
     ) -> impl Future<Output = Result<(), String>> + Send + use<O> {
         let provider = self.client(storage);
-        let wish = Wish::Restored { volume, name: SnapshotName::Backup(backup) };
+        let desired = DesiredState::Restored { volume, name: SnapshotName::Backup(backup) };
         async move {
-            match provider?.look(&wish, deadline).await {
-                Ok(state) if state.stage == provisioning::Stage::Failed => Err(state.reading),
+            match provider?.look(&desired, deadline).await {
+                Ok(state) if state.stage == provisioning::ChangeStage::Failed => Err(state.reading),
                 Ok(_) => Ok(()),
-                Err(ProviderError::Refused { why, .. }) => Err(why.to_string()),
+                Err(ProviderError::Refused { reason: why, .. }) => Err(why.to_string()),
                 Err(other) => Err(policies::causes(&other)),
             }
         }
     }
 
     fn client(&self, provider: Result<Box<Provider>, Refusal>) -> Result<O::Provider, String> {
-        provider.and_then(|provider| self.outside.provider(&provider)).map_err(|refusal| refusal.to_string())
+        provider.and_then(|provider| self.drivers.provider(&provider)).map_err(|refusal| refusal.to_string())
     }
 
-    fn tool(&self, means: Means, action: &Action) -> Result<Tool<O>, Refusal> {
-        let at = match means {
-            Means::Power(at) => at,
-            Means::Provider { provider, known_as } => {
-                return Ok(Tool::Provider { provider: self.outside.provider(&provider)?, known_as });
+    fn resolve(&self, target: ExecutionTarget, action: &Action) -> Result<JobTarget<O>, Refusal> {
+        let at = match target {
+            ExecutionTarget::Power(at) => at,
+            ExecutionTarget::Provider { provider, known_as } => {
+                return Ok(JobTarget::Provider { provider: self.drivers.provider(&provider)?, known_as });
             }
         };
-        let driver = self.outside.power(&at)?;
+        let driver = self.drivers.power(&at)?;
         let act = match action {
-            Action::Diagnose { .. } => return Ok(Tool::Diagnosis { driver }),
-            Action::ShutDown { .. } => Act::SoftOff,
-            Action::PowerOff { .. } => Act::Off,
-            Action::PowerOn { .. } => Act::On,
-            Action::Interrupt { .. } => Act::Interrupt,
+            Action::Diagnose { .. } => return Ok(JobTarget::Diagnosis { driver }),
+            Action::ShutDown { .. } => PowerCommand::SoftOff,
+            Action::PowerOff { .. } => PowerCommand::Off,
+            Action::PowerOn { .. } => PowerCommand::On,
+            Action::Interrupt { .. } => PowerCommand::Interrupt,
             other => return Err(Refusal::NotConfigured(format!("a fence device cannot {other}"))),
         };
-        Ok(Tool::Power { driver, identity: at.node.identity_at(at.level), act })
+        Ok(JobTarget::Power { driver, identity: at.node.identity_at(at.level), act })
     }
 }

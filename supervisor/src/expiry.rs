@@ -1,4 +1,4 @@
-//! When the certificates in a member's directory are valid.
+//! The validity periods of the certificates in a member's directory.
 
 use crate::config::Home;
 use crate::time::utc;
@@ -7,12 +7,12 @@ use policies::{Millis, Wall};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Time enough to fetch the CA's key from a safe. `HaCertificateExpiring` in docs/alerts.yml uses the same.
+/// Leaves enough time to fetch the CA's key from a safe. `HaCertificateExpiring` in docs/alerts.yml uses the same value.
 const WARN_BEFORE: Millis = Millis(30 * 86_400_000);
 
 pub(crate) const CONSOLE: &str = "console";
 pub(crate) const CONSOLE_ISSUED: &str = "console-issued";
-/// The certificates that a member may have, and runs without.
+/// The certificates that a member can run without.
 pub(crate) const OPTIONAL: [&str; 3] = ["admin", CONSOLE, CONSOLE_ISSUED];
 
 /// The dates of a certificate, in milliseconds since 1970.
@@ -27,18 +27,18 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Of the two certificates that the member itself uses.
+    /// Reads the dates of the two certificates that the member itself uses.
     pub fn of_member(home: &Home) -> Result<[Validity; 2], TlsError> {
         Ok([Validity::read(home, "ca")?, Validity::read(home, "member")?])
     }
 
-    /// Of all certificates in the directory. An optional one that cannot be read is reported by `ha-supervisord check`.
+    /// Reads the dates of all certificates in the directory. Skips an unreadable optional one, which `ha-supervisord check` reports.
     pub fn watched(home: &Home) -> Result<Vec<Validity>, TlsError> {
         let optional = OPTIONAL.iter().filter_map(|name| Validity::read(home, name).ok());
         Ok(Validity::of_member(home)?.into_iter().chain(optional).collect())
     }
 
-    /// Of a chain, the time in which all its certificates are valid.
+    /// For a chain, returns the period in which all its certificates are valid.
     pub fn read(home: &Home, name: &str) -> Result<Validity, TlsError> {
         let path = home.dir().join(format!("{name}.pem"));
         let mut all = Validity { name: name.to_owned(), from: Wall(0), until: Wall(u64::MAX) };
@@ -56,7 +56,7 @@ impl Validity {
         now > self.until
     }
 
-    /// What an operator should know at this time, with the next step.
+    /// Returns a warning, with the next step, if the certificate is not valid now or expires soon.
     pub fn warning(&self, now: Wall) -> Option<String> {
         let (name, until) = (&self.name, utc(self.until));
         let renew = match name.as_str() {

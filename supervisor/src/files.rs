@@ -1,8 +1,7 @@
 //! Reading and writing the small files of a member's directory.
 //!
-//! Why it exists: keys must never be readable by others, not even for the moment between creation and `chmod`, and a
-//! file that a power cut left half written must not stop a member. What it never does: overwrite silently, or read
-//! without a limit.
+//! Keys must never be readable by others, not even between creation and `chmod`, and a file half written during a power cut must not
+//! stop a member. Nothing is overwritten silently or read without a size limit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -15,7 +14,7 @@ pub enum Access {
     Private,
     /// Only the owner of its directory (mode 0600): root sets a member up, and another user runs it.
     Member,
-    /// Everyone (mode 0644). Owned like `Member`, as a umask may leave it to its owner alone.
+    /// Everyone (mode 0644). Owned like `Member`, because a umask may restrict it to its owner.
     Public,
 }
 
@@ -32,7 +31,7 @@ impl Access {
 pub enum FileError {
     #[error("cannot {doing} {}", path.display())]
     Io {
-        /// What was being done: "create", "read", ...
+        /// The operation that failed: "create", "read", ...
         doing: &'static str,
         path: PathBuf,
         source: io::Error,
@@ -50,33 +49,32 @@ pub const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Creates a file that must not exist yet, and makes it durable.
 ///
 /// # Errors
-/// [`FileError::Io`], with `AlreadyExists` if it is there.
+/// [`FileError::Io`], with `AlreadyExists` if the file exists.
 pub fn create(path: &Path, content: &[u8], access: Access) -> Result<(), FileError> {
     write_new(path, content, access).map_err(|source| io_error("create", path, source))
 }
 
 /// Replaces a file in one step: readers see the old or the new content, also after a power cut.
 pub fn replace(path: &Path, content: &[u8], access: Access) -> Result<(), FileError> {
-    let aside = aside(path);
-    let replaced = remove_if_there(&aside)
-        .and_then(|()| write_new(&aside, content, access))
-        .and_then(|()| fs::rename(&aside, path))
+    let temp = temp_path(path);
+    let replaced = remove_if_exists(&temp)
+        .and_then(|()| write_new(&temp, content, access))
+        .and_then(|()| fs::rename(&temp, path))
         .and_then(|()| sync_parent(path));
     replaced.map_err(|source| io_error("replace", path, source))
 }
 
-/// Replaces the content of a file in one step, as [`replace`] does; who owns it and who may read it stays as it was, and
-/// a link goes on pointing to it.
+/// Like [`replace`], but preserves the file's owner and permissions, and any link that points to it.
 ///
 /// # Errors
-/// [`FileError::Io`]; then the file is as it was.
+/// [`FileError::Io`]; the file is then unchanged.
 pub fn rewrite(path: &Path, content: &[u8]) -> Result<(), FileError> {
     let target = fs::canonicalize(path).map_err(|source| io_error("find", path, source))?;
-    let aside = aside(&target);
-    let rewritten = remove_if_there(&aside)
-        .and_then(|()| write_new(&aside, content, Access::Private))
-        .and_then(|()| keep_access(&target, &aside))
-        .and_then(|()| fs::rename(&aside, &target))
+    let temp = temp_path(&target);
+    let rewritten = remove_if_exists(&temp)
+        .and_then(|()| write_new(&temp, content, Access::Private))
+        .and_then(|()| keep_access(&target, &temp))
+        .and_then(|()| fs::rename(&temp, &target))
         .and_then(|()| sync_parent(&target));
     rewritten.map_err(|source| io_error("replace", path, source))
 }
@@ -84,7 +82,7 @@ pub fn rewrite(path: &Path, content: &[u8]) -> Result<(), FileError> {
 /// Gives a new file the owner and the permissions of the one that it replaces.
 fn keep_access(old: &Path, new: &Path) -> io::Result<()> {
     let (was, is) = (fs::metadata(old)?, fs::metadata(new)?);
-    // Only root may give a file away, so nobody else should fail for asking in vain.
+    // Only root may change the owner, so skip the call if it is not needed.
     if (was.uid(), was.gid()) != (is.uid(), is.gid()) {
         chown(new, Some(was.uid()), Some(was.gid()))?;
     }
@@ -92,19 +90,19 @@ fn keep_access(old: &Path, new: &Path) -> io::Result<()> {
     File::open(new)?.sync_all()
 }
 
-fn aside(path: &Path) -> PathBuf {
-    let mut aside = path.as_os_str().to_owned();
-    aside.push(".new");
-    PathBuf::from(aside)
+fn temp_path(path: &Path) -> PathBuf {
+    let mut temp = path.as_os_str().to_owned();
+    temp.push(".new");
+    PathBuf::from(temp)
 }
 
-/// Removes a file, durably; that it is not there is success.
+/// Removes a file durably. A missing file is not an error.
 pub fn remove(path: &Path) -> Result<(), FileError> {
-    let removed = remove_if_there(path).and_then(|()| sync_parent(path));
+    let removed = remove_if_exists(path).and_then(|()| sync_parent(path));
     removed.map_err(|source| io_error("remove", path, source))
 }
 
-/// Creates a directory that only its owner may enter; that it is there already is success.
+/// Creates a directory that only its owner may enter. An existing directory is not an error.
 pub fn create_dir(path: &Path) -> Result<(), FileError> {
     let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|source| io_error("create directory", path, source))
@@ -143,14 +141,14 @@ fn write_new(path: &Path, content: &[u8], access: Access) -> io::Result<()> {
     sync_parent(path)
 }
 
-fn remove_if_there(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         done => done,
     }
 }
 
-/// A new or removed name is durable only once its directory is.
+/// Creating or removing a file is durable only once its directory is synced.
 fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent(path))?.sync_all()
 }

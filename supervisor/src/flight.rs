@@ -1,138 +1,145 @@
-//! Writes down what this member observes: the flight recorder's pen (docs/policies.md).
+//! Writes this member's observations to the flight record (docs/policies.md).
 //!
-//! Why it exists: the loop sees every observation on its way to the brain; what a replay needs of them is chosen here,
-//! and what has not changed is left out. What it never does: change an input, wait, or fail.
+//! The loop passes every observation here on its way to the engine. This module selects what a replay needs and skips unchanged values.
+//! It never changes an input, blocks or fails.
 
-use policies::flight::{Fact, MARK_EVERY, Record, Sign, Standing};
-use policies::watch::Change;
-use policies::{BootId, ClusterState, Epoch, Input, LastGasp, LogIndex, Millis, Mono, NodeId, Now, Power};
-use raft_store::{Tape, TapeState};
+use policies::flight::{Fact, FlightEntry, MARK_EVERY, NodeFact, NodeProfile};
+use policies::watch::WatchChange;
+use policies::{BootId, ClusterState, DownReport, Epoch, Input, LogIndex, Millis, Mono, NodeId, Now, Power};
+use raft_store::{FlightStats, FlightWriter};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// What a member wrote down, and what it must tell again when everything is told anew.
+/// Records changes, and remembers the latest values so that it can write a full snapshot.
 pub struct Recorder {
-    tape: Tape,
+    writer: FlightWriter,
     boot: BootId,
     domain: String,
-    nodes: BTreeMap<NodeId, Known>,
-    doubts: bool,
-    /// When anything was written by the loop, so that the next mark is due.
-    wrote: Option<Mono>,
-    /// When everything was told last.
-    told_all: Option<Mono>,
-    wants_all: bool,
-    /// The newest entry whose state was looked at.
-    looked: Option<LogIndex>,
+    nodes: BTreeMap<NodeId, RecordedNode>,
+    abstains: bool,
+    /// When the loop last wrote a record; determines when the next mark is due.
+    last_write: Option<Mono>,
+    /// When the last full snapshot was written.
+    last_snapshot: Option<Mono>,
+    needs_snapshot: bool,
+    /// Index of the newest state that was inspected.
+    inspected: Option<LogIndex>,
     lost: u64,
 }
 
-/// What was written down of a node last.
+/// The last recorded values of a node.
 #[derive(Default)]
-struct Known {
-    standing: Option<Standing>,
-    last: Option<Last>,
+struct RecordedNode {
+    standing: Option<NodeProfile>,
+    last: Option<LastHeartbeat>,
     /// Its last acknowledged write, if that is stale.
     stale: Option<Mono>,
-    asked: Option<Option<bool>>,
+    probed: Option<Option<bool>>,
     power: Option<Option<Power>>,
 }
 
-enum Last {
-    Heard(Epoch),
+enum LastHeartbeat {
+    Received(Epoch),
     Silent(Mono),
-    NeverHeard(Mono),
-    Gasped(LastGasp),
+    NeverSeen(Mono),
+    ReportedDown(DownReport),
 }
 
-impl Known {
-    /// Takes a change of the watch table; gives what is written down of it. Which paths a node is heard on is not.
-    fn change(&mut self, now: Mono, change: Change) -> Option<Sign> {
+impl RecordedNode {
+    /// Applies a change from the watch table and returns what to record. Changes of a node's paths are not recorded.
+    fn change(&mut self, now: Mono, change: WatchChange) -> Option<NodeFact> {
         Some(match change {
-            Change::Heard { epoch, .. } => {
-                (self.last, self.stale) = (Some(Last::Heard(epoch)), None);
-                Sign::Heard { epoch }
+            WatchChange::Alive { epoch, .. } => {
+                (self.last, self.stale) = (Some(LastHeartbeat::Received(epoch)), None);
+                NodeFact::Alive { epoch }
             }
-            Change::Silent { since } => {
-                self.fell(Last::Silent(since));
-                Sign::Silent { lasting: now.since(since) }
+            WatchChange::Silent { since } => {
+                self.went_silent(LastHeartbeat::Silent(since));
+                NodeFact::Silent { lasting: now.since(since) }
             }
-            Change::NeverHeard { since } => {
-                self.fell(Last::NeverHeard(since));
-                Sign::NeverHeard { lasting: now.since(since) }
+            WatchChange::NeverSeen { since } => {
+                self.went_silent(LastHeartbeat::NeverSeen(since));
+                NodeFact::NeverSeen { lasting: now.since(since) }
             }
-            Change::LastGasp(gasp) => {
-                self.fell(Last::Gasped(gasp));
-                Sign::Gasped(gasp)
+            WatchChange::DownReport(report) => {
+                self.went_silent(LastHeartbeat::ReportedDown(report));
+                NodeFact::ReportedDown(report)
             }
-            Change::WriteStale { age } => {
+            WatchChange::WriteStale { age } => {
                 self.stale = Some(Mono(now.0.saturating_sub(age.0)));
-                Sign::WriteStale { age }
+                NodeFact::WriteStale { age }
             }
-            Change::WriteFresh => {
+            WatchChange::WriteFresh => {
                 self.stale = None;
-                Sign::WriteFresh
+                NodeFact::WriteFresh
             }
-            Change::PathsFew(_) | Change::PathsEnough => return None,
+            WatchChange::PathsFew(_) | WatchChange::PathsEnough => return None,
         })
     }
 
-    /// In each silence the first answers are news, even if they are the same as in the last one.
-    fn fell(&mut self, last: Last) {
-        (self.last, self.asked, self.power) = (Some(last), None, None);
+    /// Resets the probe and power results: the first ones of each silence are recorded, even if they equal those of the previous one.
+    fn went_silent(&mut self, last: LastHeartbeat) {
+        (self.last, self.probed, self.power) = (Some(last), None, None);
     }
 
-    /// Everything, in the order in which it can be understood.
-    fn all(&self, now: Mono) -> impl Iterator<Item = Sign> {
+    /// Returns all values, in the order that a replay needs.
+    fn all(&self, now: Mono) -> impl Iterator<Item = NodeFact> {
         let last = self.last.as_ref().map(|last| match last {
-            Last::Heard(epoch) => Sign::Heard { epoch: *epoch },
-            Last::Silent(since) => Sign::Silent { lasting: now.since(*since) },
-            Last::NeverHeard(since) => Sign::NeverHeard { lasting: now.since(*since) },
-            Last::Gasped(gasp) => Sign::Gasped(*gasp),
+            LastHeartbeat::Received(epoch) => NodeFact::Alive { epoch: *epoch },
+            LastHeartbeat::Silent(since) => NodeFact::Silent { lasting: now.since(*since) },
+            LastHeartbeat::NeverSeen(since) => NodeFact::NeverSeen { lasting: now.since(*since) },
+            LastHeartbeat::ReportedDown(report) => NodeFact::ReportedDown(*report),
         });
-        let stale = self.stale.map(|since| Sign::WriteStale { age: now.since(since) });
-        let (asked, power) = (self.asked.map(Sign::Asked), self.power.map(Sign::Power));
-        self.standing.clone().map(Sign::Stands).into_iter().chain(last).chain(stale).chain(asked).chain(power)
+        let stale = self.stale.map(|since| NodeFact::WriteStale { age: now.since(since) });
+        let (probed, power) = (self.probed.map(NodeFact::Probed), self.power.map(NodeFact::Power));
+        self.standing
+            .clone()
+            .map(NodeFact::Profile)
+            .into_iter()
+            .chain(last)
+            .chain(stale)
+            .chain(probed)
+            .chain(power)
     }
 }
 
 impl Recorder {
-    /// Writes on this tape, for this life of the member.
-    pub fn new(tape: Tape, boot: BootId, domain: &str) -> Self {
+    /// Creates a recorder for this boot of the member.
+    pub fn new(writer: FlightWriter, boot: BootId, domain: &str) -> Self {
         Recorder {
-            tape,
+            writer,
             boot,
             domain: domain.to_owned(),
             nodes: BTreeMap::new(),
-            doubts: false,
-            wrote: None,
-            told_all: None,
-            wants_all: false,
-            looked: None,
+            abstains: false,
+            last_write: None,
+            last_snapshot: None,
+            needs_snapshot: false,
+            inspected: None,
             lost: 0,
         }
     }
 
-    /// Takes note of an input on its way to the brain.
+    /// Records an input on its way to the engine.
     pub fn input(&mut self, now: Now, input: &Input) {
-        if !self.tape.runs() {
+        if !self.writer.is_enabled() {
             return;
         }
         match input {
             Input::Changed { node, change } => {
-                if let Some(sign) = self.known(node).change(now.mono, *change) {
+                if let Some(sign) = self.node_mut(node).change(now.mono, *change) {
                     self.write(now, Fact::Node(node.clone(), sign));
                 }
             }
-            Input::Asked { node, answers } => {
-                let answers = answers.ok();
-                if self.known(node).asked.replace(answers) != Some(answers) {
-                    self.write(now, Fact::Node(node.clone(), Sign::Asked(answers)));
+            Input::ProbeDone { node, answers } => {
+                let responds = answers.ok();
+                if self.node_mut(node).probed.replace(responds) != Some(responds) {
+                    self.write(now, Fact::Node(node.clone(), NodeFact::Probed(responds)));
                 }
             }
             Input::PowerRead { node, power, took: _ } => {
-                if self.known(node).power.replace(*power) != Some(*power) {
-                    self.write(now, Fact::Node(node.clone(), Sign::Power(*power)));
+                if self.node_mut(node).power.replace(*power) != Some(*power) {
+                    self.write(now, Fact::Node(node.clone(), NodeFact::Power(*power)));
                 }
             }
             Input::Tick
@@ -149,103 +156,103 @@ impl Recorder {
             | Input::SecondSender { .. }
             | Input::Supported(_)
             | Input::Report(_)
-            | Input::Found { .. }
+            | Input::HardwareReported { .. }
             | Input::Holder { .. }
             | Input::HttpProbed { .. }
-            | Input::Checked { .. }
+            | Input::ProviderChecked { .. }
             | Input::OutletsRead { .. }
             | Input::FenceCheckOrdered { .. }
             | Input::FenceChecked { .. }
             | Input::Ended { .. }
-            | Input::Answered { .. } => {}
+            | Input::ProposalDone { .. } => {}
         }
     }
 
-    /// Takes note of whether this member doubts itself, as it reports to the others.
-    pub fn reports(&mut self, now: Now, doubts: bool) {
-        if self.tape.runs() && std::mem::replace(&mut self.doubts, doubts) != doubts {
-            self.write(now, Fact::Doubts(doubts));
+    /// Records whether this member abstains, as reported to the others.
+    pub fn set_abstains(&mut self, now: Now, abstains: bool) {
+        if self.writer.is_enabled() && std::mem::replace(&mut self.abstains, abstains) != abstains {
+            self.write(now, Fact::Abstains(abstains));
         }
     }
 
-    /// A node is watched no longer.
+    /// Records that a node is no longer watched.
     pub fn unwatched(&mut self, now: Now, node: &NodeId) {
-        if self.tape.runs() && self.nodes.remove(node).is_some() {
-            self.write(now, Fact::Node(node.clone(), Sign::Unwatched));
+        if self.writer.is_enabled() && self.nodes.remove(node).is_some() {
+            self.write(now, Fact::Node(node.clone(), NodeFact::Unwatched));
         }
     }
 
-    /// Looks at the committed state, and at the clock. A pass over all nodes if anything was committed.
-    pub fn look(&mut self, now: Now, state: &ClusterState) {
-        if !self.tape.runs() {
+    /// Records changes of the committed state, and a snapshot or mark if one is due. Scans all nodes if anything was committed.
+    pub fn poll(&mut self, now: Now, state: &ClusterState) {
+        if !self.writer.is_enabled() {
             return;
         }
-        if self.looked.replace(state.applied) != Some(state.applied) {
+        if self.inspected.replace(state.applied) != Some(state.applied) {
             for (node, record) in &state.nodes {
-                let standing = Standing::of(state, record);
-                let known = self.known(node);
-                if known.standing.as_ref() != Some(&standing) {
-                    known.standing = Some(standing.clone());
-                    self.write(now, Fact::Node(node.clone(), Sign::Stands(standing)));
+                let standing = NodeProfile::of(state, record);
+                let recorded = self.node_mut(node);
+                if recorded.standing.as_ref() != Some(&standing) {
+                    recorded.standing = Some(standing.clone());
+                    self.write(now, Fact::Node(node.clone(), NodeFact::Profile(standing)));
                 }
             }
         }
-        self.wants_all |= self.tape.wants_all();
-        // Not again at once: a disk that takes nothing would be told everything all the time.
-        let may = self.told_all.is_none_or(|at| now.mono.since(at) >= MARK_EVERY);
-        if self.wants_all && may {
-            self.tell_all(now);
-        } else if self.wrote.is_none_or(|at| now.mono.since(at) >= MARK_EVERY) {
+        self.needs_snapshot |= self.writer.take_needs_full_state();
+        // Rate-limited: otherwise a failing disk would be sent full snapshots continuously.
+        let is_due = self.last_snapshot.is_none_or(|at| now.mono.since(at) >= MARK_EVERY);
+        if self.needs_snapshot && is_due {
+            self.write_snapshot(now);
+        } else if self.last_write.is_none_or(|at| now.mono.since(at) >= MARK_EVERY) {
             self.write(now, Fact::Mark);
         }
     }
 
-    /// How the tape is; `None`: there is none.
-    pub fn state(&self) -> Option<&TapeState> {
-        self.tape.state()
+    /// The writer's counters; `None` if there is no writer.
+    pub fn state(&self) -> Option<&FlightStats> {
+        self.writer.state()
     }
 
-    fn tell_all(&mut self, now: Now) {
-        (self.wants_all, self.told_all, self.wrote) = (false, Some(now.mono), Some(now.mono));
-        let lost = self.tape.state().map_or(0, |state| state.lost.load(Relaxed));
+    fn write_snapshot(&mut self, now: Now) {
+        (self.needs_snapshot, self.last_snapshot, self.last_write) = (false, Some(now.mono), Some(now.mono));
+        let lost = self.writer.state().map_or(0, |state| state.lost.load(Relaxed));
         let missing = lost - std::mem::replace(&mut self.lost, lost);
         let began = Fact::Began { boot: self.boot, lost: missing, domain: self.domain.clone() };
         let nodes = self
             .nodes
             .iter()
-            .flat_map(|(node, known)| known.all(now.mono).map(|sign| Fact::Node(node.clone(), sign)));
-        let doubts = self.doubts.then_some(Fact::Doubts(true));
-        let facts = std::iter::once(began).chain(doubts).chain(nodes);
-        self.tape.keep(facts.map(|fact| Record { at: now.wall, fact }).collect());
+            .flat_map(|(node, recorded)| recorded.all(now.mono).map(|sign| Fact::Node(node.clone(), sign)));
+        let abstains = self.abstains.then_some(Fact::Abstains(true));
+        let facts = std::iter::once(began).chain(abstains).chain(nodes);
+        self.writer.append(facts.map(|fact| FlightEntry { at: now.wall, fact }).collect());
     }
 
     fn write(&mut self, now: Now, fact: Fact) {
-        // Every record of a life comes after its beginning.
-        if self.told_all.is_none() {
-            return self.tell_all(now);
+        // The first record of a boot must be `Began`, which the snapshot writes.
+        if self.last_snapshot.is_none() {
+            return self.write_snapshot(now);
         }
-        self.wrote = Some(now.mono);
-        self.tape.keep(vec![Record { at: now.wall, fact }]);
+        self.last_write = Some(now.mono);
+        self.writer.append(vec![FlightEntry { at: now.wall, fact }]);
     }
 
-    fn known(&mut self, node: &NodeId) -> &mut Known {
+    fn node_mut(&mut self, node: &NodeId) -> &mut RecordedNode {
         self.nodes.entry(node.clone()).or_default()
     }
 }
 
-/// A gap between two heartbeats that was no news, as the ingest found it.
-pub fn gap(now: Now, node: NodeId, lasting: Millis) -> Record {
-    Record { at: now.wall, fact: Fact::Node(node, Sign::Gap { lasting }) }
+/// Builds the record of a heartbeat gap that was too short for the ingest to report as a change.
+pub fn gap(now: Now, node: NodeId, lasting: Millis) -> FlightEntry {
+    FlightEntry { at: now.wall, fact: Fact::Node(node, NodeFact::Gap { lasting }) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use policies::Wall;
-    use raft_store::Flight;
+    use raft_store::FlightReader;
     use std::time::{Duration, Instant};
 
-    /// Far enough from any real day's edge for the test's records to be in one day.
+    /// A time far enough from midnight that all the test's records fall on one day.
     fn at(ms: u64) -> Now {
         let day = clock_day();
         Now { mono: Mono(1_000_000 + ms), wall: Wall(day + ms) }
@@ -255,8 +262,8 @@ mod tests {
         crate::clock::wall().0 / 86_400_000 * 86_400_000
     }
 
-    /// All that was kept, once it is as much as is expected.
-    fn kept(flight: &Flight, count: usize) -> Vec<String> {
+    /// Waits until `count` records are stored, and returns them.
+    fn stored(flight: &FlightReader, count: usize) -> Vec<String> {
         let began = Instant::now();
         loop {
             let mut found = vec![];
@@ -265,7 +272,7 @@ mod tests {
                 let read = flight.read(cursor).unwrap();
                 for block in &read.blocks {
                     let mut rest = block.as_slice();
-                    while let Some(record) = Record::decode(&mut rest).unwrap() {
+                    while let Some(record) = FlightEntry::decode(&mut rest).unwrap() {
                         found.push(format!("{} {:?}", record.at.0 - clock_day(), record.fact));
                     }
                 }
@@ -282,28 +289,28 @@ mod tests {
     #[test]
     fn changes_are_written_once_and_all_is_told_at_the_beginning() {
         let dir = tempfile::tempdir().unwrap();
-        let (flight, tape) = Flight::open(dir.path().to_owned(), Millis(30 * 86_400_000), 1 << 30);
-        let mut recorder = Recorder::new(tape, BootId(7), "room");
+        let (flight, writer) = FlightReader::open(dir.path().to_owned(), Millis(30 * 86_400_000), 1 << 30);
+        let mut recorder = Recorder::new(writer, BootId(7), "room");
         let node: NodeId = "n1".parse().unwrap();
         let state = ClusterState::default();
         let changed = |change| Input::Changed { node: "n1".parse().unwrap(), change };
-        recorder.input(at(10), &changed(Change::Heard { boot: BootId(1), epoch: Epoch(3) }));
-        recorder.look(at(20), &state);
-        recorder.input(at(5000), &changed(Change::Silent { since: Mono(1_003_000) }));
+        recorder.input(at(10), &changed(WatchChange::Alive { boot: BootId(1), epoch: Epoch(3) }));
+        recorder.poll(at(20), &state);
+        recorder.input(at(5000), &changed(WatchChange::Silent { since: Mono(1_003_000) }));
         for ms in [5200, 6200, 7200] {
-            recorder.input(at(ms), &Input::Asked { node: node.clone(), answers: Ok(ms > 7000) });
+            recorder.input(at(ms), &Input::ProbeDone { node: node.clone(), answers: Ok(ms > 7000) });
             recorder.input(
                 at(ms),
                 &Input::PowerRead { node: node.clone(), power: Some(Power::On), took: Millis(0) },
             );
         }
-        recorder.reports(at(7300), true);
-        recorder.reports(at(7400), true);
-        recorder.look(at(17_299), &state);
-        recorder.look(at(17_300), &state);
+        recorder.set_abstains(at(7300), true);
+        recorder.set_abstains(at(7400), true);
+        recorder.poll(at(17_299), &state);
+        recorder.poll(at(17_300), &state);
         recorder.unwatched(at(17_400), &node);
         assert_eq!(
-            kept(&flight, 9),
+            stored(&flight, 9),
             [
                 "10 Began { boot: b7, lost: 0, domain: \"room\" }",
                 "10 Node(n1, Heard { epoch: e3 })",

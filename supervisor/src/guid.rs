@@ -1,4 +1,4 @@
-//! GUIDs as people and tools write them. The replicated state takes 32 lower-case hexadecimal digits only.
+//! Normalizes GUIDs as people and tools write them. The replicated state accepts only 32 lower-case hexadecimal digits.
 
 /// Firmware defaults that many machines share: unset (SMBIOS, DSP0134 7.2.1), and a common factory value.
 const PLACEHOLDERS: [&str; 3] = [
@@ -7,7 +7,8 @@ const PLACEHOLDERS: [&str; 3] = [
     "03000200040005000006000700080009",
 ];
 
-/// Accepts the output of `ipmitool mc guid`, `ipmitool raw` and `dmidecode`. Other text stays as it is, for the error to quote.
+/// Accepts the output of `ipmitool mc guid`, `ipmitool raw` and `dmidecode`. Returns other text unchanged, so that an error can quote
+/// it.
 pub fn normalize(text: &str) -> String {
     let digits = text.trim().replace(['-', '{', '}', ' '], "").to_ascii_lowercase();
     if digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -17,7 +18,7 @@ pub fn normalize(text: &str) -> String {
     }
 }
 
-/// Whether a normalized GUID can tell one machine from another.
+/// Whether a normalized GUID can identify a machine.
 pub fn is_unique(guid: &str) -> bool {
     !policies::guid_orders(guid).iter().any(|order| PLACEHOLDERS.contains(&order.as_str()))
 }

@@ -1,16 +1,15 @@
 //! The ingest: one UDP socket and one task for the heartbeats of all nodes.
 //!
-//! Why it exists: heartbeats never enter the log or the engine; they are read in batches, proved, and folded into the
-//! watch table here, for less than 1 µs of CPU time each, and only changes go out.
-//! What it never does: no judgement, no task for a node, no answer to a datagram but to a heartbeat that wants one and
-//! passes every test ([`answer`]), and now and then the list of members (`roster.rs`) or a mark (`marks.rs`).
-//! A datagram that fails any test moves a counter and nothing else, except that the first few may get a question (`marks.rs`).
+//! Heartbeats never enter the log or the engine. They are read in batches, authenticated and folded into the watch table here, at less
+//! than 1 µs of CPU time each, and only changes are passed on. The ingest makes no verdicts and has no per-node tasks. It replies only
+//! to a valid heartbeat that requests it ([`answer`]), and occasionally sends the member list (`roster.rs`) or a watermark
+//! (`marks.rs`). An invalid datagram only increments a counter, except that the first few may get a watermark query (`marks.rs`).
 //!
-//! Replay. A beat counts only if its sequence is above the newest of its life. The sequence is one for all paths, so
-//! the copy over the second path is the *same* sequence (a duplicate, as it should be, which shows only that this path
-//! works) and everything older is a replay or was overtaken; neither says anything that a newer beat has not said
-//! better. What cannot be detected here: a member that has just started knows no sequences, so recordings can feign life
-//! to it, or the farewell of a node that it has not heard yet. A verdict needs a majority of the members.
+//! Replay protection: a heartbeat counts only if its sequence is above the newest of its boot. All paths share one sequence, so the
+//! copy on a second path has the *same* sequence (an expected duplicate, which only shows that this path works). Anything older was
+//! replayed or reordered, and adds nothing to a newer heartbeat. One case cannot be detected here: a member that has just started knows
+//! no sequences, so recorded datagrams can fake a live node, or the clean shutdown of a node that it has not seen yet. A verdict needs
+//! a majority of the members.
 
 mod answer;
 pub(crate) mod join;
@@ -20,16 +19,16 @@ pub mod second_sender;
 mod socket;
 
 use crate::{clock, flight};
-pub use answer::Answered;
-use answer::Answers;
+use answer::Replier;
+pub use answer::ReplyCounters;
 use ha_agent::inventory::{self, BadInventory};
 use ha_agent::key::Key;
-use ha_agent::mark::Mark;
+use ha_agent::mark::MemberWatermark;
 use ha_agent::wire::{BEAT_BYTES, NodeTag, WireError, peek_tag, verify};
 pub use marks::Echoes;
-use policies::watch::{Change, Limits, Seen, Slot, Watch};
+use policies::watch::{ReceivedHeartbeat, Watch, WatchChange, WatchLimits, WatchSlot};
 use policies::{Capabilities, MemberId, Millis, Mono, NodeId};
-use raft_store::Tape;
+use raft_store::FlightWriter;
 use socket::Socket;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
@@ -43,34 +42,34 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tracing::error;
 
-/// Commands that wait for the ingest: two for each node of the largest cluster.
+/// Capacity of the command queue: two for each node of the largest cluster.
 const COMMANDS_MAX: usize = 2 * policies::OBJECTS_MAX;
-/// Batches of news that wait for the loop; the ingest keeps further ones.
+/// Capacity of the batch queue to the loop; the ingest buffers further batches.
 const BATCHES_MAX: usize = 64;
-/// Batches of changes that wait for a slow receiver. When so many wait, the ingest stops reading and ticking, so that
-/// nothing is lost and no silence is invented; commands are still served.
+/// Maximum number of batches buffered for a slow receiver. At this limit the ingest stops reading and ticking, so that nothing is lost
+/// and no false silence is reported; commands are still served.
 const WAITING_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub enum Command {
-    /// Watch a node. Asked again: new key and limits, all that was heard stays.
+    /// Watch a node. Repeating it updates the key and limits, and keeps the heartbeat state.
     Enroll {
         node: NodeId,
         /// Set if the node was renamed, and its agent still uses this name.
         agent_name: Option<NodeId>,
         key: Key,
-        /// When it is news.
-        limits: Limits,
+        /// Thresholds for reporting a change.
+        limits: WatchLimits,
     },
     Forget {
         node: NodeId,
     },
-    /// Tell agents these members from now on.
+    /// Send this member list to agents from now on.
     Roster(ha_agent::roster::Roster),
-    /// Leave this mark with agents from now on.
-    Mark(Mark),
-    /// Tell what each node said last; `None` for one that was never heard.
-    Snapshot(oneshot::Sender<BTreeMap<NodeId, Option<Seen>>>),
+    /// Send this watermark to agents from now on.
+    Watermark(MemberWatermark),
+    /// Return each node's last heartbeat; `None` for a node that was never seen.
+    Snapshot(oneshot::Sender<BTreeMap<NodeId, Option<ReceivedHeartbeat>>>),
 }
 
 /// Changes that were noticed together.
@@ -78,36 +77,35 @@ pub enum Command {
 pub struct Batch {
     pub at: Mono,
     /// In the order in which they happened.
-    pub changes: Vec<(NodeId, Change)>,
-    /// The hardware that nodes told of, in the same order.
+    pub changes: Vec<(NodeId, WatchChange)>,
+    /// The hardware that nodes reported, in the same order.
     pub found: Vec<(NodeId, Box<Capabilities>)>,
-    pub second_senders: Vec<second_sender::Finding>,
+    pub second_senders: Vec<second_sender::SecondSenderFinding>,
 }
 
-/// What became of the datagrams, for the metrics. Each datagram but an authentic join request moves exactly one of them.
+/// Datagram counts by result, for the metrics. Each datagram except an authentic join request increments exactly one.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Heartbeats that were taken.
+    /// Accepted heartbeats.
     pub accepted: AtomicU64,
-    /// The newest heartbeat once more: over another path, or replayed.
+    /// A repeat of the newest heartbeat: over another path, or replayed.
     pub duplicate: AtomicU64,
-    /// Older than the newest of its life: replayed, or overtaken on the way.
+    /// Older than the newest heartbeat of its boot: replayed or reordered.
     pub replayed: AtomicU64,
-    /// Authentic, of another life than the one that is being heard, or of one that was displaced: a cloned node, or
-    /// replayed.
-    pub other_life: AtomicU64,
-    /// Not made with the node's key.
+    /// Authentic, but from a boot other than the current one, or from a superseded one: a cloned node, or a replay.
+    pub other_boot: AtomicU64,
+    /// Not authenticated with the node's key.
     pub bad_mac: AtomicU64,
     /// From a node that is not enrolled.
     pub unknown_node: AtomicU64,
-    /// No heartbeat of a version that is known here.
+    /// Not a heartbeat of a supported version.
     pub malformed: AtomicU64,
-    /// Inventories that were taken.
+    /// Accepted inventories.
     pub inventories: AtomicU64,
-    /// Marks of this member that agents handed back.
-    pub marks: AtomicU64,
-    /// Of the answers; they are counted apart.
-    pub answered: Answered,
+    /// Watermarks of this member that agents echoed.
+    pub watermarks: AtomicU64,
+    /// Replies, which are counted separately.
+    pub replies: ReplyCounters,
 }
 
 impl Counters {
@@ -117,12 +115,12 @@ impl Counters {
             ("accepted", &self.accepted),
             ("duplicate", &self.duplicate),
             ("replayed", &self.replayed),
-            ("other_life", &self.other_life),
+            ("other_life", &self.other_boot),
             ("bad_mac", &self.bad_mac),
             ("unknown_node", &self.unknown_node),
             ("malformed", &self.malformed),
             ("inventory", &self.inventories),
-            ("mark", &self.marks),
+            ("mark", &self.watermarks),
         ]
         .map(|(name, counter)| (name, counter.load(Relaxed)))
     }
@@ -136,53 +134,58 @@ pub enum IngestError {
     Receive { source: io::Error },
 }
 
-/// An ingest that runs, as the loop sees it.
-pub struct Ears {
+/// The loop's handle to a running ingest.
+pub struct IngestHandle {
     pub commands: mpsc::Sender<Command>,
-    pub news: mpsc::Receiver<Batch>,
-    /// The task. Its end is the end of the member: without ears every node would seem dead.
-    pub listening: JoinHandle<Result<(), IngestError>>,
+    pub batches: mpsc::Receiver<Batch>,
+    /// The ingest task. If it ends, the member stops: without heartbeats every node would seem dead.
+    pub task: JoinHandle<Result<(), IngestError>>,
 }
 
-impl Ears {
-    /// Starts what `run` makes of the far ends.
-    pub fn of<R>(run: impl FnOnce(mpsc::Receiver<Command>, mpsc::Sender<Batch>) -> R) -> Self
+impl IngestHandle {
+    /// Creates the channels and spawns `run` with their other ends.
+    pub fn spawn<R>(run: impl FnOnce(mpsc::Receiver<Command>, mpsc::Sender<Batch>) -> R) -> Self
     where
         R: Future<Output = Result<(), IngestError>> + Send + 'static,
     {
-        let (commands, asked) = mpsc::channel(COMMANDS_MAX);
-        let (batches, news) = mpsc::channel(BATCHES_MAX);
-        Ears { commands, news, listening: tokio::spawn(run(asked, batches)) }
+        let (commands, command_rx) = mpsc::channel(COMMANDS_MAX);
+        let (batches, batch_rx) = mpsc::channel(BATCHES_MAX);
+        IngestHandle { commands, batches: batch_rx, task: tokio::spawn(run(command_rx, batches)) }
     }
 }
 
 pub struct Ingest {
     socket: Socket,
     local: SocketAddr,
-    table: Table,
-    tape: Tape,
+    table: IngestTable,
+    flight_writer: FlightWriter,
 }
 
 impl Ingest {
-    /// Opens the socket. From here on the kernel keeps what arrives.
+    /// Opens the socket. From now on the kernel buffers incoming datagrams.
     ///
     /// # Errors
     /// [`IngestError::Open`] if the address cannot be bound.
     pub fn bind(at: SocketAddr, counters: Arc<Counters>) -> Result<Self, IngestError> {
         let (socket, local) = Socket::bind(at).map_err(|source| IngestError::Open { at, source })?;
-        Ok(Ingest { socket, local, table: Table::new(clock::mono(), counters), tape: Tape::none() })
+        Ok(Ingest {
+            socket,
+            local,
+            table: IngestTable::new(clock::mono(), counters),
+            flight_writer: FlightWriter::none(),
+        })
     }
 
-    /// Tells this tape of gaps between heartbeats that are no news.
-    pub fn recording(mut self, tape: Tape) -> Self {
-        self.table.gaps = tape.runs().then(Vec::new);
-        self.tape = tape;
+    /// Records heartbeat gaps that are too short to report in the flight record.
+    pub fn recording(mut self, flight_writer: FlightWriter) -> Self {
+        self.table.gaps = flight_writer.is_enabled().then(Vec::new);
+        self.flight_writer = flight_writer;
         self
     }
 
-    /// Answers in the name of this member.
-    pub fn answering(mut self, me: MemberId) -> Self {
-        self.table = self.table.answering(me);
+    /// Enables replies to heartbeats, sent as member `me`.
+    pub fn replying_as(mut self, me: MemberId) -> Self {
+        self.table = self.table.replying_as(me);
         self
     }
 
@@ -193,7 +196,7 @@ impl Ingest {
     /// Runs until all senders of `commands` or the receiver of `batches` are gone.
     ///
     /// # Errors
-    /// [`IngestError::Receive`] if the socket fails; a member that hears nothing must not go on.
+    /// [`IngestError::Receive`] if the socket fails; a member that receives no heartbeats must stop.
     pub async fn run(
         mut self,
         mut commands: mpsc::Receiver<Command>,
@@ -206,7 +209,7 @@ impl Ingest {
             let has_room = waiting.len() < WAITING_MAX;
             tokio::select! {
                 command = commands.recv() => match command {
-                    Some(command) => self.table.obey(command, clock::mono()),
+                    Some(command) => self.table.apply_command(command, clock::mono()),
                     None => return Ok(()),
                 },
                 permit = batches.reserve(), if !waiting.is_empty() => match (permit, waiting.pop_front()) {
@@ -215,84 +218,85 @@ impl Ingest {
                     (Err(_), _) => return Ok(()),
                 },
                 () = &mut tick, if has_room => {
-                    // What has arrived comes before silence: a stall of this task must not look like dead nodes.
+                    // Read pending datagrams before checking for silence: a stall of this task must not look like dead nodes.
                     let pause = self.socket.read_on_time(&mut self.table).map_err(read)?;
                     self.table.tick(clock::mono());
                     tick.as_mut().reset(Instant::now() + pause);
                 }
                 ready = self.socket.read_when_ready(&mut self.table), if has_room => ready.map_err(read)?,
             }
-            if let Some(batch) = self.table.take_news() {
+            if let Some(batch) = self.table.take_batch() {
                 waiting.push_back(batch);
             }
             let gaps = self.table.take_gaps();
             if !gaps.is_empty() {
                 let now = clock::now();
-                self.tape.keep(gaps.into_iter().map(|(node, gap)| flight::gap(now, node, gap)).collect());
+                self.flight_writer
+                    .append(gaps.into_iter().map(|(node, gap)| flight::gap(now, node, gap)).collect());
             }
         }
     }
 }
 
-/// What is needed to prove a node's heartbeats.
-struct Peer {
+/// The state needed to authenticate a node's heartbeats.
+struct EnrolledNode {
     node: NodeId,
-    /// What its agent calls it.
+    /// The node name that its agent uses.
     agent_name: NodeId,
     key: Key,
-    /// The newest heartbeat that was taken: its life and sequence.
+    /// Boot id and sequence of the newest accepted heartbeat.
     newest: Option<(policies::BootId, u64)>,
-    /// The newest inventory that was taken.
-    told: Option<(policies::BootId, u64)>,
-    /// The newest heartbeat that was answered.
-    answered: Option<(policies::BootId, u64)>,
+    /// The same for the newest accepted inventory.
+    newest_inventory: Option<(policies::BootId, u64)>,
+    /// The same for the newest heartbeat that got a reply.
+    replied: Option<(policies::BootId, u64)>,
     /// Heartbeats since it booted or the members changed.
     beats: u64,
-    /// The step of the last mark that it was sent.
-    marked: Option<u64>,
+    /// Sequence of the last watermark sent to it.
+    watermark_sent: Option<u64>,
     paths_min: u8,
-    others: Option<Box<second_sender::Others>>,
+    others: Option<Box<second_sender::OtherBoots>>,
 }
 
-/// Who is who, and the watch table. No I/O: time and datagrams are arguments.
-pub struct Table {
+/// The enrolled nodes and the watch table. No I/O: time and datagrams are arguments.
+pub struct IngestTable {
     watch: Watch,
     /// By slot; `None` is free.
-    peers: Vec<Option<Peer>>,
-    free: Vec<Slot>,
-    slots: HashMap<NodeTag, Slot>,
+    peers: Vec<Option<EnrolledNode>>,
+    free: Vec<WatchSlot>,
+    slots: HashMap<NodeTag, WatchSlot>,
     /// The tags of renamed nodes.
     old_tags: BTreeMap<NodeId, NodeTag>,
     counters: Arc<Counters>,
-    answers: Answers,
+    replies: Replier,
     rosters: roster::Rosters,
-    marks: Option<marks::Marks>,
-    /// The key of join codes, and where requests go.
-    joins: Option<(Key, mpsc::Sender<join::Joining>)>,
-    news: Vec<(NodeId, Change)>,
+    watermarks: Option<marks::WatermarkExchange>,
+    /// The key of join codes, and the queue for join requests.
+    joins: Option<(Key, mpsc::Sender<join::PendingJoin>)>,
+    changes: Vec<(NodeId, WatchChange)>,
     found: Vec<(NodeId, Box<Capabilities>)>,
-    second_senders: Vec<second_sender::Finding>,
-    /// Gaps that were no news, for the flight recorder; `None`: nobody wants them.
+    second_senders: Vec<second_sender::SecondSenderFinding>,
+    /// Gaps too short to report, for the flight recorder; `None` if it is off.
     gaps: Option<Vec<(NodeId, Millis)>>,
     noticed_at: Mono,
-    passed: Vec<(Slot, Change)>,
+    passed: Vec<(WatchSlot, WatchChange)>,
 }
 
-impl Table {
+impl IngestTable {
     /// An empty table whose time begins at `now`.
     pub fn new(now: Mono, counters: Arc<Counters>) -> Self {
-        Table {
+        IngestTable {
             watch: Watch::new(now),
             peers: vec![],
             free: vec![],
             slots: HashMap::new(),
             old_tags: BTreeMap::new(),
             counters,
-            answers: Answers::default(),
+            replies: Replier::default(),
             rosters: roster::Rosters::default(),
-            marks: None,
+            watermarks: None,
             joins: None,
-            news: vec![],
+            changes: vec![],
             found: vec![],
             second_senders: vec![],
             gaps: None,
@@ -301,13 +305,13 @@ impl Table {
         }
     }
 
-    /// Answers in the name of this member.
-    pub fn answering(mut self, me: MemberId) -> Self {
-        self.answers.me = Some(me);
+    /// Enables replies to heartbeats, sent as member `me`.
+    pub fn replying_as(mut self, me: MemberId) -> Self {
+        self.replies.me = Some(me);
         self
     }
 
-    pub fn obey(&mut self, command: Command, now: Mono) {
+    pub fn apply_command(&mut self, command: Command, now: Mono) {
         match command {
             Command::Enroll { node, agent_name, key, limits } => {
                 let agent_name = agent_name.unwrap_or_else(|| node.clone());
@@ -315,14 +319,16 @@ impl Table {
             }
             Command::Forget { node } => self.forget(&node),
             Command::Roster(roster) => self.set_roster(roster),
-            Command::Mark(mark) => self.marks.iter_mut().for_each(|marks| marks.set(mark)),
-            Command::Snapshot(answer) => {
-                let peers = (0..).map(Slot).zip(&self.peers);
+            Command::Watermark(watermark) => {
+                self.watermarks.iter_mut().for_each(|marks| marks.set(watermark));
+            }
+            Command::Snapshot(reply) => {
+                let peers = (0..).map(WatchSlot).zip(&self.peers);
                 let seen = peers
                     .filter_map(|(slot, peer)| Some((peer.as_ref()?.node.clone(), self.watch.last(slot))))
                     .collect();
-                // Whoever asked may have gone away; then nobody needs the answer.
-                answer.send(seen).ok();
+                // The requester may be gone; then the reply is not needed.
+                reply.send(seen).ok();
             }
         }
     }
@@ -331,7 +337,7 @@ impl Table {
         self.old_tags.get(node).copied().unwrap_or_else(|| NodeTag::of(node.as_str()))
     }
 
-    fn enroll(&mut self, node: NodeId, agent_name: NodeId, key: Key, limits: Limits, now: Mono) {
+    fn enroll(&mut self, node: NodeId, agent_name: NodeId, key: Key, limits: WatchLimits, now: Mono) {
         let tag = NodeTag::of(agent_name.as_str());
         if self.tag_of(&node) != tag {
             self.forget(&node);
@@ -352,27 +358,27 @@ impl Table {
             None => {
                 let Ok(slot) = u32::try_from(self.peers.len()) else { return };
                 self.peers.push(None);
-                Slot(slot)
+                WatchSlot(slot)
             }
         };
         let Some(place) = self.peers.get_mut(slot.0 as usize) else { return };
         match place {
             Some(peer) if peer.node != node => {
-                // 2^-64 for a pair of names; renaming is the way out, silence would be a lie.
+                // The chance is 2^-64 per pair of names, and renaming fixes it. It must not go unreported.
                 error!(%node, other = %peer.node, %tag, "cannot monitor node: two node names have the same tag; rename one");
                 return;
             }
             Some(peer) => (peer.key, peer.paths_min) = (key, limits.paths_min),
             None => {
-                *place = Some(Peer {
+                *place = Some(EnrolledNode {
                     node,
                     agent_name,
                     key,
                     newest: None,
-                    told: None,
-                    answered: None,
+                    newest_inventory: None,
+                    replied: None,
                     beats: 0,
-                    marked: None,
+                    watermark_sent: None,
                     paths_min: limits.paths_min,
                     others: None,
                 });
@@ -395,7 +401,7 @@ impl Table {
         self.free.push(slot);
     }
 
-    /// Proves a datagram and takes what it says.
+    /// Authenticates and processes a datagram.
     pub fn datagram(&mut self, datagram: &[u8], now: Mono) {
         let count = |counter: &AtomicU64| {
             counter.fetch_add(1, Relaxed);
@@ -403,7 +409,7 @@ impl Table {
         if inventory::is_inventory(datagram) {
             return self.inventory(datagram, now);
         }
-        if Mark::peek(datagram).is_some() {
+        if MemberWatermark::peek(datagram).is_some() {
             return self.echo(datagram);
         }
         let counters = &self.counters;
@@ -411,59 +417,59 @@ impl Table {
         let slot = self.slots.get(&tag).copied();
         let Some((slot, Some(Some(peer)))) = slot.map(|slot| (slot, self.peers.get_mut(slot.0 as usize)))
         else {
-            self.marks.iter_mut().for_each(marks::Marks::ask_stranger);
+            self.watermarks.iter_mut().for_each(marks::WatermarkExchange::query_unauthenticated);
             return count(&counters.unknown_node);
         };
         let beat = match verify(datagram, &peer.key) {
             Ok(beat) => beat,
             Err(WireError::WrongMac) => {
-                self.marks.iter_mut().for_each(marks::Marks::ask_stranger);
+                self.watermarks.iter_mut().for_each(marks::WatermarkExchange::query_unauthenticated);
                 return count(&counters.bad_mac);
             }
             Err(
                 WireError::Length { .. } | WireError::Magic | WireError::Version { .. } | WireError::Fields,
             ) => return count(&counters.malformed),
         };
-        if !self.watch.admits(slot, beat.said.boot) {
-            count(&counters.other_life);
+        if !self.watch.admits(slot, beat.heartbeat.boot) {
+            count(&counters.other_boot);
             return self.other_boot(slot, &beat, now);
         }
-        if let Some((_, newest)) = peer.newest.filter(|(boot, _)| *boot == beat.said.boot)
+        if let Some((_, newest)) = peer.newest.filter(|(boot, _)| *boot == beat.heartbeat.boot)
             && beat.sequence <= newest
         {
             if beat.sequence < newest {
                 return count(&counters.replayed);
             }
-            self.answers.consider(&beat, &peer.key, &mut peer.answered);
-            self.watch.came_by(slot, beat.path);
+            self.replies.consider(&beat, &peer.key, &mut peer.replied);
+            self.watch.record_path(slot, beat.path);
             return count(&counters.duplicate);
         }
         self.rosters.consider(&beat, peer);
-        if let Some(marks) = &mut self.marks {
+        if let Some(marks) = &mut self.watermarks {
             marks.consider(&beat, peer);
         }
-        peer.newest = Some((beat.said.boot, beat.sequence));
-        self.answers.consider(&beat, &peer.key, &mut peer.answered);
+        peer.newest = Some((beat.heartbeat.boot, beat.sequence));
+        self.replies.consider(&beat, &peer.key, &mut peer.replied);
         count(&counters.accepted);
         if let Some(lasting) = self.watch.gap(slot, now)
             && let Some(gaps) = &mut self.gaps
         {
             gaps.push((peer.node.clone(), lasting));
         }
-        if let Some(change) = self.watch.beat(slot, now, &beat.said) {
+        if let Some(change) = self.watch.beat(slot, now, &beat.heartbeat) {
             self.noticed_at = now;
-            self.news.push((peer.node.clone(), change));
+            self.changes.push((peer.node.clone(), change));
         }
-        self.watch.came_by(slot, beat.path);
+        self.watch.record_path(slot, beat.path);
     }
 
-    /// The answer to the datagram that came last, for whoever sent it.
-    pub fn take_answer(&mut self) -> Option<[u8; BEAT_BYTES]> {
-        self.answers.take()
+    /// Takes the reply to the last datagram, if one is due.
+    pub fn take_reply(&mut self) -> Option<[u8; BEAT_BYTES]> {
+        self.replies.take()
     }
 
-    /// Proves an inventory and takes what it says, once, of the life that is being heard. A recording of an older life
-    /// says nothing; where no heartbeat was taken yet, the next telling is minutes away and soon enough.
+    /// Authenticates an inventory and accepts it once, if it is from the current boot. Replays from an older boot are ignored. So is an
+    /// inventory before the first heartbeat: the agent repeats it within minutes, which is soon enough.
     fn inventory(&mut self, datagram: &[u8], now: Mono) {
         let count = |counter: &AtomicU64| {
             counter.fetch_add(1, Relaxed);
@@ -473,47 +479,47 @@ impl Table {
         let slot = self.slots.get(&tag).copied();
         let peer = slot.and_then(|slot| self.peers.get_mut(slot.0 as usize)).and_then(Option::as_mut);
         let Some(peer) = peer else { return count(&counters.unknown_node) };
-        let told = match inventory::verify(datagram, &peer.key) {
-            Ok(told) => told,
+        let report = match inventory::verify(datagram, &peer.key) {
+            Ok(report) => report,
             Err(BadInventory::WrongMac) => return count(&counters.bad_mac),
             Err(BadInventory::Other | BadInventory::Content) => return count(&counters.malformed),
         };
-        if peer.newest.is_none_or(|(boot, _)| boot != told.boot) {
-            return count(&counters.other_life);
+        if peer.newest.is_none_or(|(boot, _)| boot != report.boot) {
+            return count(&counters.other_boot);
         }
-        if let Some((_, newest)) = peer.told.filter(|(boot, _)| *boot == told.boot)
-            && told.sequence <= newest
+        if let Some((_, newest)) = peer.newest_inventory.filter(|(boot, _)| *boot == report.boot)
+            && report.sequence <= newest
         {
-            return count(if told.sequence == newest { &counters.duplicate } else { &counters.replayed });
+            return count(if report.sequence == newest { &counters.duplicate } else { &counters.replayed });
         }
-        peer.told = Some((told.boot, told.sequence));
+        peer.newest_inventory = Some((report.boot, report.sequence));
         count(&counters.inventories);
         self.noticed_at = now;
-        self.found.push((peer.node.clone(), Box::new(told.found)));
+        self.found.push((peer.node.clone(), Box::new(report.found)));
     }
 
-    /// Notices who has been silent for too long.
+    /// Detects nodes that have been silent for too long.
     pub fn tick(&mut self, now: Mono) {
         self.watch.tick(now, &mut self.passed);
         for (slot, change) in self.passed.drain(..) {
             if let Some(Some(peer)) = self.peers.get(slot.0 as usize) {
                 self.noticed_at = now;
-                self.news.push((peer.node.clone(), change));
+                self.changes.push((peer.node.clone(), change));
             }
         }
     }
 
-    /// The gaps that ended since the last time and were no news.
+    /// Takes the gaps that ended since the last call and were too short to report.
     fn take_gaps(&mut self) -> Vec<(NodeId, Millis)> {
         self.gaps.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// What was noticed since the last time.
-    pub fn take_news(&mut self) -> Option<Batch> {
-        let (changes, found) = (std::mem::take(&mut self.news), std::mem::take(&mut self.found));
+    /// Takes the changes since the last call.
+    pub fn take_batch(&mut self) -> Option<Batch> {
+        let (changes, found) = (std::mem::take(&mut self.changes), std::mem::take(&mut self.found));
         let second_senders = std::mem::take(&mut self.second_senders);
-        let is_news = !changes.is_empty() || !found.is_empty() || !second_senders.is_empty();
-        is_news.then_some(Batch { at: self.noticed_at, changes, found, second_senders })
+        let has_changes = !changes.is_empty() || !found.is_empty() || !second_senders.is_empty();
+        has_changes.then_some(Batch { at: self.noticed_at, changes, found, second_senders })
     }
 }
 

@@ -1,13 +1,13 @@
-//! Makes the directories of a cluster's members: the first by `init`, the others by `invite` and `join`.
+//! Creates the directories of a cluster's members: the first with `init`, the others with `invite` and `join`.
 //!
-//! Why it exists: a newcomer gets a cluster with its own CA, sealing key and certificates from one command, and nobody
-//! has to copy keys by hand. What it never does: overwrite anything, or let the CA's key leave its directory.
+//! One command creates a cluster with its own CA, sealing key and certificates, so nobody has to copy keys manually. Nothing is
+//! overwritten, and the CA's key never leaves its directory.
 
 use crate::config::{Cluster, Config, ConfigError, Home, Member, host_port};
 use crate::document::{self, DocumentError};
 use crate::files::{self, Access, FileError};
-use crate::invitation::{self, NewInvitation, Terms};
-use crate::pki::{self, Issued, PkiError};
+use crate::invitation::{self, InvitationTerms, NewInvitation};
+use crate::pki::{self, IssuedCert, PkiError};
 use crate::seal::{Seal, SealError, hex};
 use jiff::Timestamp;
 use policies::{MemberId, Millis, Wall};
@@ -36,7 +36,7 @@ pub enum InitError {
     Random(#[source] rand::rand_core::OsError),
 }
 
-/// Where `hactl` finds a cluster and what it shows there.
+/// The endpoints and credentials that `hactl` uses for a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Context {
@@ -61,7 +61,7 @@ impl Context {
     }
 }
 
-/// What `invite` writes and `join` reads. Holds the new member's key and the sealing key: as secret as both.
+/// What `invite` writes and `join` reads. Secret: it contains the new member's key and the sealing key.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Bundle {
@@ -74,9 +74,9 @@ struct Bundle {
     member: Member,
 }
 
-/// The bundles that this program reads.
+/// The bundle format that this program reads.
 const BUNDLE_FORMAT: u32 = 1;
-/// Begins a line with the API of a member. It is a comment because the first release refuses unknown keys.
+/// Prefix of a line with a member's API endpoint. It is a TOML comment because the first release rejects unknown keys.
 const ENDPOINT: &str = "# endpoint: ";
 
 impl Drop for Bundle {
@@ -86,7 +86,7 @@ impl Drop for Bundle {
     }
 }
 
-/// Where a new member is, as given on the command line: addresses are `host:port`.
+/// A new member's addresses (`host:port`), as given on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
     /// For other members.
@@ -95,7 +95,7 @@ pub struct Addresses {
     pub api: String,
     /// For heartbeats.
     pub heartbeat: String,
-    /// The failure domain that the member stands in.
+    /// The member's failure domain.
     pub domain: String,
 }
 
@@ -136,8 +136,9 @@ pub fn init(
     let mut cluster_id = [0; 16];
     rand::rngs::OsRng.try_fill_bytes(&mut cluster_id).map_err(InitError::Random)?;
     let cluster = Cluster { name: cluster.to_owned(), id: hex(&cluster_id) };
-    let config = first_member(home, id, &cluster, addrs, &Seal::draw_key().map_err(InitError::Seal)?, now)?;
-    write_all(&[(home.founding(), "", Access::Member)])?;
+    let config =
+        first_member(home, id, &cluster, addrs, &Seal::generate_key().map_err(InitError::Seal)?, now)?;
+    write_all(&[(home.bootstrap_marker(), "", Access::Member)])?;
     Ok(config)
 }
 
@@ -168,10 +169,10 @@ pub(crate) fn first_member(
     Ok(config)
 }
 
-/// Writes the bundle of [`Invited::new`] to a file, with the default time to join. The cluster gets no record of it.
+/// Writes the bundle of [`InviteBundle::new`] to a file, with the default TTL. Does not record the invitation in the cluster.
 ///
 /// # Errors
-/// [`InitError`]; then no bundle is there.
+/// [`InitError`]; no bundle is written then.
 pub fn invite(
     home: &Home,
     id: MemberId,
@@ -179,19 +180,19 @@ pub fn invite(
     out: &Path,
     now: Timestamp,
 ) -> Result<(), InitError> {
-    let invited = Invited::new(home, id, addrs, now, invitation::TTL_DEFAULT)?;
+    let invited = InviteBundle::new(home, id, addrs, now, invitation::TTL_DEFAULT)?;
     invited.deliver(home, |bundle| files::create(out, bundle, Access::Private))
 }
 
-/// A further member's bundle, before it is written anywhere.
-pub struct Invited {
+/// A new member's bundle, before it is written anywhere.
+pub struct InviteBundle {
     pub invitation: NewInvitation,
     bundle: Zeroizing<String>,
-    /// The inviting member's, with the new member's API.
+    /// The inviting member's `hactl` context, with the new member's API added.
     context: Context,
 }
 
-impl Invited {
+impl InviteBundle {
     /// Hands the bundle to `write`, and adds the member's API to the `hactl` context in this directory.
     pub fn deliver(
         self,
@@ -206,14 +207,14 @@ impl Invited {
             .map_err(InitError::File)
     }
 
-    /// It needs the CA's key in this directory.
+    /// Requires the CA's key in this directory.
     pub fn new(
         home: &Home,
         id: MemberId,
         addrs: Addresses,
         now: Timestamp,
         ttl: Millis,
-    ) -> Result<Invited, InitError> {
+    ) -> Result<InviteBundle, InitError> {
         let config = Config::load(home).map_err(InitError::Config)?;
         if config.me() == id {
             return Err(InitError::Refused(format!(
@@ -221,15 +222,15 @@ impl Invited {
                 id.0
             )));
         }
-        let Some(ca) = Issued::ca_in(home).map_err(InitError::File)? else {
-            let why =
+        let Some(ca) = IssuedCert::ca_in(home).map_err(InitError::File)? else {
+            let reason =
                 format!("{} does not exist; run `invite` where `init` was run", home.ca_key().display());
-            return Err(InitError::Refused(why));
+            return Err(InitError::Refused(reason));
         };
         let member = addrs.into_member(id);
         configuration(home, &config.cluster, &member)?;
         let until = Wall(now.as_millisecond().unsigned_abs().saturating_add(ttl.0));
-        let issued = issue(&ca, &member, Some(Terms { by: config.me(), until }), now)?;
+        let issued = issue(&ca, &member, Some(InvitationTerms { by: config.me(), until }), now)?;
         let invitation = NewInvitation { id, member_addr: member.member_addr.clone(), until };
         let endpoint = format!("https://{}", member.api_addr);
         let bundle = Bundle {
@@ -249,7 +250,7 @@ impl Invited {
         if !context.endpoints.contains(&endpoint) {
             context.endpoints.push(endpoint);
         }
-        Ok(Invited { invitation, bundle: text, context })
+        Ok(InviteBundle { invitation, bundle: text, context })
     }
 }
 
@@ -258,7 +259,7 @@ fn read_context(home: &Home) -> Result<Context, InitError> {
     document::read(&home.hactl().display().to_string(), &text).map_err(InitError::Document)
 }
 
-/// Makes a further member's directory from its bundle.
+/// Creates a new member's directory from its bundle.
 ///
 /// # Errors
 /// [`InitError`]; [`InitError::Exists`] before anything is written.
@@ -272,18 +273,18 @@ pub fn join_from(home: &Home, source: &str, text: &str) -> Result<Config, InitEr
     refuse_existing(home)?;
     let mut bundle: Bundle = document::read(source, text).map_err(InitError::Document)?;
     let others = text.lines().filter_map(|line| line.strip_prefix(ENDPOINT)).map(str::to_owned);
-    // Its own comes last: until it is added, it knows nothing of the cluster.
+    // Its own endpoint comes last: until the member is added, it has no cluster state.
     let endpoints = others.chain([format!("https://{}", bundle.member.api_addr)]).collect();
     let context = Context::with_certificate("member", endpoints);
     if bundle.format != BUNDLE_FORMAT {
-        let why = format!(
+        let reason = format!(
             "the bundle has format {}, but this program reads format {BUNDLE_FORMAT}; install the same version on both machines",
             bundle.format
         );
-        return Err(InitError::Refused(why));
+        return Err(InitError::Refused(reason));
     }
     let (text, config) = configuration(home, &bundle.cluster, &bundle.member)?;
-    let issued = Issued {
+    let issued = IssuedCert {
         cert: std::mem::take(&mut bundle.cert),
         key: Zeroizing::new(std::mem::take(&mut bundle.key)),
     };
@@ -295,7 +296,12 @@ pub fn join_from(home: &Home, source: &str, text: &str) -> Result<Config, InitEr
     Ok(config)
 }
 
-fn issue(ca: &Issued, member: &Member, terms: Option<Terms>, now: Timestamp) -> Result<Issued, InitError> {
+fn issue(
+    ca: &IssuedCert,
+    member: &Member,
+    terms: Option<InvitationTerms>,
+    now: Timestamp,
+) -> Result<IssuedCert, InitError> {
     let addrs = [member.member_addr.as_str(), &member.api_addr];
     pki::make_invited(ca, MemberId(member.id), &addrs, terms, now).map_err(InitError::Pki)
 }
@@ -309,11 +315,11 @@ pub(crate) fn refuse_existing(home: &Home) -> Result<(), InitError> {
     }
 }
 
-/// The configuration comes last: a directory without it was not finished and is not run.
+/// Writes the configuration last: a directory without it is incomplete and cannot be run.
 fn write_member(
     home: &Home,
     ca: &str,
-    issued: &Issued,
+    issued: &IssuedCert,
     seal_key: &str,
     config: &str,
     with_ca: bool,
@@ -351,10 +357,10 @@ fn configuration(home: &Home, cluster: &Cluster, member: &Member) -> Result<(Str
     Ok((text, config))
 }
 
-/// As it stands in `hactl.toml`.
+/// Formats a context as the content of `hactl.toml`.
 pub fn context_text(context: &Context) -> Result<String, InitError> {
-    let body = to_toml(context)?;
-    Ok(format!("# Where hactl finds the cluster: `hactl --context FILE` or HACTL_CONFIG=FILE.\n{body}"))
+    let toml_text = to_toml(context)?;
+    Ok(format!("# Where hactl finds the cluster: `hactl --context FILE` or HACTL_CONFIG=FILE.\n{toml_text}"))
 }
 
 fn to_toml(value: &impl Serialize) -> Result<String, InitError> {
@@ -388,7 +394,7 @@ mod tests {
         for path in [home.ca_key(), home.admin_key(), home.member_key(), home.seal_key()] {
             assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600, "{path:?}");
         }
-        assert!(home.founding().exists());
+        assert!(home.bootstrap_marker().exists());
         let before = std::fs::read(home.ca_key()).unwrap();
         let again = init(&home, MemberId(1), "demo", addresses(7000), now()).unwrap_err();
         assert!(matches!(again, InitError::Exists(_)), "{again}");
@@ -406,7 +412,7 @@ mod tests {
         let second = join(&two, &bundle).unwrap();
         assert_eq!(second.cluster, first.cluster);
         assert_eq!(second.me(), MemberId(2));
-        assert!(!two.ca_key().exists() && !two.founding().exists());
+        assert!(!two.ca_key().exists() && !two.bootstrap_marker().exists());
         let key = |home: &Home| std::fs::read_to_string(home.seal_key()).unwrap();
         assert_eq!(key(&one), key(&two));
         let context = std::fs::read_to_string(one.hactl()).unwrap();

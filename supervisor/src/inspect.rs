@@ -1,9 +1,9 @@
-//! Finds what is wrong with a member's directory and does not keep the member from starting.
+//! Finds problems in a member's directory that do not prevent the member from starting.
 
 use crate::config::{Config, Home, host_port};
 use crate::expiry::{self, Validity};
 use crate::notices::webhook::{self, WebhookError};
-use crate::ownership::{self, Cause, Owner};
+use crate::ownership::{self, FileOwner, UnusableCause};
 use crate::service;
 use policies::{Wall, causes};
 use std::os::unix::fs::MetadataExt;
@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 /// One sentence for each finding, with the next step.
 pub fn warnings(home: &Home, now: Wall) -> Vec<String> {
     let mut warnings = unusable_files(home);
-    warnings.extend(open_keys(home));
+    warnings.extend(exposed_keys(home));
     warnings.extend(uncertified_address(home));
     for name in expiry::OPTIONAL.iter().filter(|name| home.dir().join(format!("{name}.pem")).exists()) {
         warnings.extend(
@@ -26,20 +26,20 @@ pub fn warnings(home: &Home, now: Wall) -> Vec<String> {
     warnings
 }
 
-/// A file that cannot be read is reported with its dates.
+/// Ignores an unreadable file, which the check of its dates reports.
 fn refused_by_safari(home: &Home) -> Option<String> {
-    let why = crate::pki::refused_by_safari(&crate::tls::read_cert(&home.console_cert()).ok()?).ok()??;
+    let reason = crate::pki::refused_by_safari(&crate::tls::read_cert(&home.console_cert()).ok()?).ok()??;
     Some(format!(
-        "Safari refuses console.pem: {why}; replace it, or delete it to use one from the cluster's CA"
+        "Safari refuses console.pem: {reason}; replace it, or delete it to use one from the cluster's CA"
     ))
 }
 
-fn open_keys(home: &Home) -> impl Iterator<Item = String> {
+fn exposed_keys(home: &Home) -> impl Iterator<Item = String> {
     let keys = [home.ca_key(), home.admin_key(), home.member_key(), home.seal_key(), home.webhook()];
     keys.into_iter().filter_map(|path| ha_agent::key::exposure(&path))
 }
 
-/// Files that cannot be read are reported by whoever needs them.
+/// Ignores unreadable files, which the code that needs them reports.
 fn uncertified_address(home: &Home) -> Option<String> {
     let (config, der) = (Config::load(home).ok()?, crate::tls::read_cert(&home.member_cert()).ok()?);
     let (host, _) = host_port(&config.member.api_addr)?;
@@ -59,22 +59,27 @@ fn unusable_files(home: &Home) -> Vec<String> {
         Err(error) => return vec![causes(&error)],
     };
     let dir = home.dir().metadata().ok().filter(|dir| dir.uid() != 0);
-    let Some(owner) = service.or(dir.map(|dir| Owner { uid: dir.uid(), gid: dir.gid() })) else {
+    let Some(owner) = service.or(dir.map(|dir| FileOwner { uid: dir.uid(), gid: dir.gid() })) else {
         return vec![];
     };
     let unusable = ownership::unusable(home, owner);
-    let finding = |cause: Cause| {
+    let finding = |cause: UnusableCause| {
         let paths = unusable.iter().filter(|it| it.cause == cause).map(|it| it.path.display().to_string());
         let paths = Some(paths.collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty())?;
-        let (why, fix) = match (cause, service) {
-            (Cause::Mode, _) => ("mode", format!("chmod -R u+rwX {paths}")),
-            (Cause::Owner, Some(_)) => ("owner", "ha-supervisord fix-owner".to_owned()),
-            (Cause::KeptOwner, _) => ("owner", format!("chown {}:{} {paths}", owner.uid, owner.gid)),
-            (Cause::Owner, None) => {
+        let (reason, fix) = match (cause, service) {
+            (UnusableCause::Mode, _) => ("mode", format!("chmod -R u+rwX {paths}")),
+            (UnusableCause::Owner, Some(_)) => ("owner", "ha-supervisord fix-owner".to_owned()),
+            (UnusableCause::UnfixableOwner, _) => {
+                ("owner", format!("chown {}:{} {paths}", owner.uid, owner.gid))
+            }
+            (UnusableCause::Owner, None) => {
                 ("owner", format!("chown -R --reference={} {paths}", home.dir().display()))
             }
         };
-        Some(format!("the service (user id {}) cannot use {paths}: wrong {why}; run `{fix}`", owner.uid))
+        Some(format!("the service (user id {}) cannot use {paths}: wrong {reason}; run `{fix}`", owner.uid))
     };
-    [Cause::Owner, Cause::KeptOwner, Cause::Mode].into_iter().filter_map(finding).collect()
+    [UnusableCause::Owner, UnusableCause::UnfixableOwner, UnusableCause::Mode]
+        .into_iter()
+        .filter_map(finding)
+        .collect()
 }

@@ -1,9 +1,9 @@
-//! An invitation on the inviting member: its terms in the new member's certificate, and its way into the cluster's log.
+//! Invitations on the inviting member: encodes their terms in the new member's certificate, and records them in the cluster's log.
 //!
-//! If the cluster cannot record it at once, it waits as a file in the member's directory. That file holds no key.
+//! If the cluster cannot record one at once, it is queued as a file in the member's directory. That file contains no key.
 
 use crate::api::answers::Committed;
-use crate::api::{Code, Problem, read_json};
+use crate::api::{ErrorCode, Problem, read_json};
 use crate::client::{Client, ClientError};
 use crate::config::{Config, Home};
 use crate::files::{self, Access, FileError};
@@ -17,10 +17,10 @@ use std::time::Duration;
 use utoipa::ToSchema;
 use x509_parser::prelude::GeneralName;
 
-/// Long enough to carry a bundle to its machine by hand.
+/// Long enough to copy a bundle to its machine manually.
 pub const TTL_DEFAULT: Millis = Millis::secs(24 * 3600);
 /// Outlasts an election. `invite` takes this long while the cluster is down.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 const FILE_PREFIX: &str = "invitation-";
 const URI_PREFIX: &str = "urn:ha-supervisor:invitation:";
 
@@ -39,24 +39,24 @@ pub struct NewInvitation {
 
 /// Who invited a member, and until when it may add itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct InvitationTerms {
     pub(crate) by: MemberId,
     pub(crate) until: Wall,
 }
 
-impl Terms {
-    /// For the certificate's alternative names. Earlier releases ignore it, and a renewal drops it.
+impl InvitationTerms {
+    /// Encodes the terms as a subject alternative name. Earlier releases ignore it, and a renewal drops it.
     pub(crate) fn uri(self) -> String {
         format!("{URI_PREFIX}{}:{}", self.by.0, self.until.0)
     }
 
-    /// Of a certificate that the CA has signed.
-    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Terms> {
+    /// Reads the terms from a certificate that the CA has signed.
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<InvitationTerms> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
         certificate.subject_alternative_name().ok()??.value.general_names.iter().find_map(|name| {
             let GeneralName::URI(uri) = name else { return None };
             let (by, until) = uri.strip_prefix(URI_PREFIX)?.split_once(':')?;
-            Some(Terms { by: MemberId(by.parse().ok()?), until: Wall(until.parse().ok()?) })
+            Some(InvitationTerms { by: MemberId(by.parse().ok()?), until: Wall(until.parse().ok()?) })
         })
     }
 }
@@ -67,13 +67,13 @@ pub enum InvitationError {
     Refused(Problem),
     #[error("cannot record an invitation")]
     NotRecorded(#[source] Box<ClientError>),
-    #[error("{}: {why}; delete it", path.display())]
-    Damaged { path: PathBuf, why: String },
+    #[error("{}: {reason}; delete it", path.display())]
+    Damaged { path: PathBuf, reason: String },
     #[error(transparent)]
     File(#[from] FileError),
 }
 
-/// Records the invitation in the cluster. `false`: it is left for this member to record later.
+/// Records the invitation in the cluster. Returns `false` if it was queued for this member to record later.
 pub async fn record(home: &Home, config: &Config, new: &NewInvitation) -> Result<bool, InvitationError> {
     let path = home.dir().join(format!("{FILE_PREFIX}{}.json", new.id.0));
     if home.store().exists() {
@@ -90,10 +90,10 @@ pub async fn record(home: &Home, config: &Config, new: &NewInvitation) -> Result
 pub(crate) async fn record_pending(home: &Home, config: &Config) -> Result<(), InvitationError> {
     for path in pending(home)? {
         let new: NewInvitation = read_json(files::read_text(&path)?.as_bytes())
-            .map_err(|problem| InvitationError::Damaged { path: path.clone(), why: problem.error })?;
+            .map_err(|problem| InvitationError::Damaged { path: path.clone(), reason: problem.error })?;
         match send(home, config, &new).await {
             Ok(()) => {}
-            // It has joined meanwhile, or was withdrawn.
+            // The member has joined meanwhile, or the invitation was withdrawn.
             Err(InvitationError::Refused(problem)) => {
                 tracing::info!(member = %new.id, why = problem.error, "an invitation needs no record");
             }
@@ -116,17 +116,19 @@ fn pending(home: &Home) -> Result<Vec<PathBuf>, FileError> {
     Ok(found.map(std::fs::DirEntry::path).collect())
 }
 
-/// In this member's name, so that the invitation ends if this member is removed.
+/// Sends with this member's certificate, so that the invitation ends if this member is removed.
 async fn send(home: &Home, config: &Config, new: &NewInvitation) -> Result<(), InvitationError> {
     let context = Context::with_certificate("member", vec![format!("https://{}", config.member.api_addr)]);
     let sent = async {
-        Client::of(&context, &home.hactl(), PATIENCE)?
+        Client::of(&context, &home.hactl(), RECORD_TIMEOUT)?
             .order::<Committed>(Method::POST, "/v1/invitations", new)
             .await
     };
     match sent.await {
         Ok(_) => Ok(()),
-        Err(ClientError::Refused(problem)) if matches!(problem.code, Code::Rejected | Code::NotAllowed) => {
+        Err(ClientError::Refused(problem))
+            if matches!(problem.code, ErrorCode::Rejected | ErrorCode::NotAllowed) =>
+        {
             Err(InvitationError::Refused(problem))
         }
         Err(error) => Err(InvitationError::NotRecorded(error.into())),

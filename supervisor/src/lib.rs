@@ -1,8 +1,7 @@
-//! The body of the failover supervisor: the daemon `ha-supervisord`, and the client of its API.
+//! The runtime of the failover supervisor: the daemon `ha-supervisord`, and the client of its API.
 //!
-//! What this is: everything that touches the outside: configuration, certificates, the HTTPS API, probes, the executor,
-//! the loop that feeds the brain. Why it exists: `policies` decides and does nothing; someone has to do. What it never
-//! does: decide. Each choice that matters is a value that `policies` returned.
+//! This crate does the I/O that `policies` does not: configuration, certificates, the HTTPS API, probes, the executor, and the loop
+//! that feeds the engine. It makes no decisions: every choice that matters is a value that `policies` returned.
 
 mod agents;
 pub mod api;

@@ -1,26 +1,26 @@
 //! The metrics of one member, in the Prometheus text form.
 //!
-//! Why it exists: names, labels and units are promises to people's dashboards and alerts, so they are all in one table.
-//! What it never does: decide, keep a history, or put an address or a secret into a label.
+//! Dashboards and alerts depend on the names, labels and units, so they are all defined in one table. Metrics drive no decisions and
+//! keep no history, and no label contains an address or a secret.
 //!
-//! Counters and histograms are told what happened; gauges that describe the cluster are computed from the committed
-//! state when somebody asks, so they cannot go stale.
+//! Counters and histograms are updated on events. Gauges that describe the cluster are computed from the committed state on each
+//! scrape, so they cannot go stale.
 
 mod detection;
 pub(crate) mod health;
 mod readiness;
 mod zero;
 
-use policies::problems::{Members, Problem, problems};
+use policies::problems::{MemberFacts, Problem, problems};
 use policies::{
-    Action, ClusterState, Command, Coverage, LogIndex, MemberId, Millis, NodeState, Outcome, Owner, PlanId,
-    Proposal, ProviderId, Step, View,
+    Action, ClusterState, Command, Coverage, LogIndex, MemberId, Millis, NodeState, OperationOwner, Outcome,
+    PlanId, Proposal, ProviderId, Step, View,
 };
 use prometheus::core::Collector;
 use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
-use raft_store::{Progress, TapeState};
+use raft_store::{FlightStats, LogProgress};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// A metric could not be made or written: a mistake in the table below, found by its test.
+/// A metric could not be registered or encoded: a bug in the table below, which its test catches.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {doing} metrics")]
 pub struct MetricsError {
@@ -40,14 +40,14 @@ pub struct MetricsError {
 #[derive(Clone, Debug)]
 pub struct Metrics {
     registry: Registry,
-    pub(crate) detection: detection::Detection,
-    pub(crate) health: health::Health,
+    pub(crate) detection: detection::DetectionMetrics,
+    pub(crate) health: health::HealthMetrics,
     /// The last entry that an earlier run of this member has counted.
     counted: Option<LogIndex>,
     /// The running failovers that were counted as stuck. Each retry gets stuck again.
     stuck: Arc<Mutex<BTreeSet<PlanId>>>,
     heartbeats: IntCounterVec,
-    answers: IntCounterVec,
+    replies: IntCounterVec,
     detections: IntCounterVec,
     decisions: IntCounterVec,
     guard_blocks: IntCounterVec,
@@ -90,15 +90,15 @@ fn flight_metrics(r: &Registry) -> Result<(IntCounterVec, IntGauge), MetricsErro
 
 /// What a scrape needs beside the counters.
 #[derive(Clone, Copy, Debug)]
-pub struct Scene<'a> {
+pub struct ScrapeContext<'a> {
     /// The committed state as this member has applied it.
     pub state: &'a ClusterState,
     pub me: MemberId,
     pub leader: Option<MemberId>,
-    pub progress: &'a Progress,
+    pub progress: &'a LogProgress,
     pub view: &'a View,
-    pub members: &'a Members,
-    /// Who is covered, if this member leads.
+    pub members: &'a MemberFacts,
+    /// The coverage, if this member leads.
     pub coverage: Option<&'a Coverage>,
 }
 
@@ -126,7 +126,7 @@ impl Metrics {
                 "Heartbeat datagrams received, by result.",
                 &["result"],
             )?,
-            answers: counters(
+            replies: counters(
                 "ha_heartbeat_answers_total",
                 "Heartbeat replies to nodes with a watchdog, by result.",
                 &["result"],
@@ -171,8 +171,8 @@ impl Metrics {
                 &["result"],
                 &FAST,
             )?,
-            detection: detection::Detection::new(&r)?,
-            health: health::Health::new(&r)?,
+            detection: detection::DetectionMetrics::new(&r)?,
+            health: health::HealthMetrics::new(&r)?,
             counted: None,
             stuck: Arc::default(),
             flight_records,
@@ -194,14 +194,14 @@ impl Metrics {
         .zeroed())
     }
 
-    /// A member applies its log again when it starts. Counting that would show old events as new ones.
+    /// Skips entries up to `applied`: a member replays its log at start-up, and old events must not be counted again.
     pub(crate) fn counting_after(self, applied: LogIndex) -> Metrics {
         Metrics { counted: Some(applied), ..self }
     }
 
     pub fn effect(&self, action: &Action, outcome: &Outcome, took: Millis) {
-        let action = word(action);
-        self.effects.with_label_values(&[action.as_str(), &word(outcome)]).inc();
+        let action = variant_name(action);
+        self.effects.with_label_values(&[action.as_str(), &variant_name(outcome)]).inc();
         self.effect_seconds.with_label_values(&[action.as_str()]).observe(seconds(took));
     }
 
@@ -220,8 +220,8 @@ impl Metrics {
             | Command::Start { .. }
             | Command::Rename { .. }
             | Command::ConfirmStep { .. }
-            | Command::Describe(_)
-            | Command::Piece { .. }
+            | Command::ApplyInventory(_)
+            | Command::Chunk { .. }
             | Command::SetPolicy { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }
@@ -238,10 +238,10 @@ impl Metrics {
             | Command::ConfirmOff { .. }
             | Command::Approve { .. }
             | Command::Release { .. }
-            | Command::ByHand { .. }
+            | Command::ManualPower { .. }
             | Command::Drill { .. }
             | Command::Withdraw { .. }
-            | Command::Distrust { .. }
+            | Command::MarkUnverified { .. }
             | Command::Adopt { .. }
             | Command::Access(_)
             | Command::Retire { .. }
@@ -258,9 +258,9 @@ impl Metrics {
     fn applied_step(&self, step: &Step, state: &ClusterState) {
         match step {
             Step::Batch(steps) => steps.iter().for_each(|step| self.applied_step(step, state)),
-            Step::Judge { verdict, .. } => self.detections.with_label_values(&[&word(verdict)]).inc(),
+            Step::Judge { verdict, .. } => self.detections.with_label_values(&[&variant_name(verdict)]).inc(),
             Step::Withhold { why, .. } => {
-                self.guard_blocks.with_label_values(&[&word(why)]).inc();
+                self.guard_blocks.with_label_values(&[&variant_name(why)]).inc();
                 self.decisions.with_label_values(&["withheld"]).inc();
             }
             Step::Begin(decision) => {
@@ -273,22 +273,22 @@ impl Metrics {
             }
             Step::Fail { plan, .. } => self.ended(state, *plan, "failed"),
             Step::Finish { plan, .. } => self.ended(state, *plan, "done"),
-            Step::Operate { owner: Owner::Node(node), action: Action::PowerOff { .. } }
+            Step::Operate { owner: OperationOwner::Node(node), action: Action::PowerOff { .. } }
             | Step::CutAgain { node } => self.cut_again.with_label_values(&[node.as_str()]).inc(),
-            Step::Stick { plan, why: Some(_) } => {
+            Step::MarkStuck { plan, why: Some(_) } => {
                 let mut stuck = self.stuck.lock().unwrap_or_else(PoisonError::into_inner);
                 stuck.retain(|id| state.plans.get(id).is_some_and(|it| !it.phase.is_over()));
                 self.failovers.with_label_values(&["stuck"]).inc_by(stuck.insert(*plan).into());
             }
-            Step::Stick { why: None, .. }
+            Step::MarkStuck { why: None, .. }
             | Step::Raise { .. }
             | Step::Operate { .. }
             | Step::Intend { .. }
             | Step::Resolve { .. }
             | Step::Place { .. }
             | Step::Started { .. }
-            | Step::Lapse { .. }
             | Step::Expire { .. }
+            | Step::ExpireOrder { .. }
             | Step::Finalize { .. }
             | Step::Claim { .. }
             | Step::Drill { .. }
@@ -321,21 +321,21 @@ impl Metrics {
 
     /// Totals of the heartbeat socket since its start: `accepted`, `bad_mac`, ...
     pub fn heartbeats<'a>(&self, totals: impl IntoIterator<Item = (&'a str, u64)>) {
-        reach(&self.heartbeats, totals);
+        raise_to(&self.heartbeats, totals);
     }
 
-    /// Totals of the answers to heartbeats since the start: `sent`, `dropped`.
-    pub fn answers<'a>(&self, totals: impl IntoIterator<Item = (&'a str, u64)>) {
-        reach(&self.answers, totals);
+    /// Totals of the replies to heartbeats since the start: `sent`, `dropped`.
+    pub fn replies<'a>(&self, totals: impl IntoIterator<Item = (&'a str, u64)>) {
+        raise_to(&self.replies, totals);
     }
 
-    pub fn flight(&self, tape: &TapeState) {
-        let (kept, lost) = (tape.kept.load(Relaxed), tape.lost.load(Relaxed));
-        reach(&self.flight_records, [("kept", kept), ("lost", lost)]);
-        self.flight_bytes.set(i64::try_from(tape.bytes.load(Relaxed)).unwrap_or(i64::MAX));
+    pub fn flight(&self, writer: &FlightStats) {
+        let (stored, lost) = (writer.stored.load(Relaxed), writer.lost.load(Relaxed));
+        raise_to(&self.flight_records, [("kept", stored), ("lost", lost)]);
+        self.flight_bytes.set(i64::try_from(writer.bytes.load(Relaxed)).unwrap_or(i64::MAX));
     }
 
-    /// What is known of each cloud; nothing of the others.
+    /// Sets the drift gauges of the given clouds, and removes all others.
     pub fn drift<'a>(&self, known: impl IntoIterator<Item = (&'a ProviderId, usize)>) {
         self.drift.reset();
         for (provider, drifted) in known {
@@ -344,9 +344,9 @@ impl Metrics {
         }
     }
 
-    /// A request was answered. `route` is the pattern, not the path, so that names do not become labels. A client can send any
-    /// word as its method.
-    pub fn answered(&self, method: &str, route: &str, code: u16, took: Duration) {
+    /// Counts a served request. `route` is the pattern, not the path, so that names do not become labels. `method` is normalized,
+    /// because a client can send any word.
+    pub fn request_served(&self, method: &str, route: &str, code: u16, took: Duration) {
         let method = if METHODS.contains(&method) { method } else { "other" };
         self.api_requests.with_label_values(&[method, route, &code.to_string()]).inc();
         self.api_seconds.with_label_values(&[route]).observe(took.as_secs_f64());
@@ -356,18 +356,18 @@ impl Metrics {
     ///
     /// # Errors
     /// [`MetricsError`], which the test of this file rules out.
-    pub fn text(&self, scene: Scene<'_>) -> Result<String, MetricsError> {
+    pub fn text(&self, context: ScrapeContext<'_>) -> Result<String, MetricsError> {
         let gauges = Registry::new();
-        describe_cluster(&gauges, scene)?;
-        health::describe(&gauges, scene)?;
-        describe_nodes(&gauges, scene.state)?;
-        readiness::describe_drills(&gauges, scene.state)?;
-        if let Some(coverage) = scene.coverage {
+        describe_cluster(&gauges, context)?;
+        health::describe(&gauges, context)?;
+        describe_nodes(&gauges, context.state)?;
+        readiness::describe_drills(&gauges, context.state)?;
+        if let Some(coverage) = context.coverage {
             describe_coverage(&gauges, coverage)?;
             readiness::describe_fences(&gauges, coverage)?;
-            describe_problems(&gauges, &problems(scene.state, scene.view, coverage, scene.members))?;
+            describe_problems(&gauges, &problems(context.state, context.view, coverage, context.members))?;
         }
-        self.zero_nodes(scene.state);
+        self.zero_nodes(context.state);
         let mut families = self.registry.gather();
         families.extend(gauges.gather());
         let written = TextEncoder::new().encode_to_string(&families);
@@ -375,34 +375,34 @@ impl Metrics {
     }
 }
 
-/// Brings counters to the totals that somebody else counts.
-fn reach<'a>(counters: &IntCounterVec, totals: impl IntoIterator<Item = (&'a str, u64)>) {
+/// Raises counters to totals that are counted elsewhere.
+fn raise_to<'a>(counters: &IntCounterVec, totals: impl IntoIterator<Item = (&'a str, u64)>) {
     for (result, total) in totals {
         let counter = counters.with_label_values(&[result]);
         counter.inc_by(total.saturating_sub(counter.get()));
     }
 }
 
-fn describe_cluster(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsError> {
-    let state = scene.state;
+fn describe_cluster(r: &Registry, context: ScrapeContext<'_>) -> Result<(), MetricsError> {
+    let state = context.state;
     let gauge = |name, help, value: u64| {
         let gauge: IntGauge = add(r, IntGauge::new(name, help))?;
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         Ok(())
     };
-    let leads = u64::from(scene.leader == Some(scene.me));
+    let leads = u64::from(context.leader == Some(context.me));
     gauge("ha_raft_is_leader", "1 if this member is the leader.", leads)?;
-    let led = u64::from(scene.leader.is_some());
+    let led = u64::from(context.leader.is_some());
     gauge("ha_raft_has_leader", "1 if this member sees a leader; nothing fails over without one.", led)?;
     gauge("ha_raft_applied_index", "Log index of the last applied entry.", state.applied.0)?;
-    let last = scene.progress.last.map_or(0, |index| index.0);
+    let last = context.progress.last.map_or(0, |index| index.0);
     gauge("ha_raft_last_index", "Log index of the last entry on this member's disk.", last)?;
-    let snapshot = scene.progress.snapshot.map_or(0, |index| index.0);
+    let snapshot = context.progress.snapshot.map_or(0, |index| index.0);
     gauge("ha_raft_snapshot_index", "Log index of the last entry in the snapshot.", snapshot)?;
     let behind =
         Opts::new("ha_raft_behind_entries", "Log entries that a member is behind; reported by the leader.");
     let behind: IntGaugeVec = add(r, IntGaugeVec::new(behind, &["member"]))?;
-    for (member, index) in &scene.progress.replicated {
+    for (member, index) in &context.progress.replicated {
         let lacks = i64::try_from(last.saturating_sub(index.0)).unwrap_or(i64::MAX);
         behind.with_label_values(&[&member.0.to_string()]).set(lacks);
     }
@@ -422,7 +422,7 @@ fn describe_cluster(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsError> 
     Ok(())
 }
 
-/// Told by the leader only, so that dashboards need no sum over members.
+/// Only the leader reports these, so that dashboards need no sum over members.
 fn describe_coverage(r: &Registry, coverage: &Coverage) -> Result<(), MetricsError> {
     let help =
         "Instances that would not fail over automatically if their node failed; reported by the leader.";
@@ -443,7 +443,7 @@ fn describe_coverage(r: &Registry, coverage: &Coverage) -> Result<(), MetricsErr
         }
     }
     for checked in &coverage.troubles {
-        failed.with_label_values(&[&word(&*checked.check), &word(&checked.finding)]).inc();
+        failed.with_label_values(&[&variant_name(&*checked.check), &variant_name(&checked.finding)]).inc();
     }
     Ok(())
 }
@@ -454,13 +454,13 @@ fn describe_problems(r: &Registry, problems: &[Problem]) -> Result<(), MetricsEr
     let gauges: IntGaugeVec = add(r, IntGaugeVec::new(Opts::new("ha_problem", help), &labels))?;
     for problem in problems {
         let values = [
-            word(&problem.code),
-            word(&problem.severity),
+            variant_name(&problem.code),
+            variant_name(&problem.severity),
             problem.subject.to_string(),
             problem.instance.iter().map(ToString::to_string).collect(),
             problem.node.iter().map(ToString::to_string).collect(),
-            word(&problem.impact),
-            word(&problem.reason),
+            variant_name(&problem.impact),
+            variant_name(&problem.reason),
         ];
         gauges.with_label_values(&values).set(1);
     }
@@ -489,12 +489,12 @@ fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError
     }
     for (name, record) in &state.nodes {
         let name = name.as_str();
-        let state = word(&record.state);
+        let state = variant_name(&record.state);
         states.with_label_values(&[name, state.as_str()]).set(1);
         counts.with_label_values(&[state.as_str()]).inc();
-        verdicts.with_label_values(&[name, &word(&record.verdict)]).set(1);
-        if let Some(why) = &record.withheld {
-            waiting.with_label_values(&[name, &word(why)]).set(1);
+        verdicts.with_label_values(&[name, &variant_name(&record.verdict)]).set(1);
+        if let Some(reason) = &record.withheld {
+            waiting.with_label_values(&[name, &variant_name(reason)]).set(1);
         }
         if record.maintenance.is_some() {
             maintenance.with_label_values(&[name]).set(1);
@@ -509,8 +509,8 @@ fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError
     Ok(())
 }
 
-/// The snake-case name of an enum's variant, the same as in JSON: one word per idea, in labels too.
-pub fn word(variant: &impl Serialize) -> String {
+/// Returns the snake-case name of an enum variant, so that labels use the same names as JSON.
+pub fn variant_name(variant: &impl Serialize) -> String {
     match serde_json::to_value(variant) {
         Ok(Value::String(name)) => name,
         Ok(Value::Object(fields)) => match fields.get("do") {

@@ -1,7 +1,7 @@
 //! The member's use of [`transport::names`].
 //!
-//! Why it exists: only the leader talks to devices, and a follower may take over when the name server is already down. So every
-//! member resolves the inventory's names in advance. What it never does: wait for a name server.
+//! Only the leader contacts devices, and a follower may take over when the name server is already down. So every member resolves the
+//! inventory's names in advance, without ever waiting for a name server.
 
 use policies::{ClusterState, FenceDevice, Node, ProviderKind};
 use raft_store::Store;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// How soon a new name is resolved.
 const PREFETCH_EVERY: Duration = Duration::from_secs(5);
 
-/// For reqwest's `dns_resolver`. Its own uses tokio's blocking pool.
+/// Replaces reqwest's default `dns_resolver`, which uses tokio's blocking pool.
 pub(crate) struct Resolver;
 
 impl Resolve for Resolver {
@@ -29,30 +29,30 @@ impl Resolve for Resolver {
 
 /// Runs for as long as the member does.
 pub(crate) async fn prefetch(store: Store) {
-    let (mut applied, mut described) = (None, BTreeSet::new());
+    let (mut applied, mut configured) = (None, BTreeSet::new());
     loop {
         let changed = |state: &ClusterState| {
-            (applied.replace(state.applied) != Some(state.applied)).then(|| Inventory::of(state))
+            (applied.replace(state.applied) != Some(state.applied)).then(|| InventoryAddresses::of(state))
         };
         if let Some(inventory) = store.read(changed) {
-            described = inventory.names();
+            configured = inventory.names();
         }
         let members = store.members().into_iter().flat_map(|it| [it.address, it.api]);
         let members = Vec::from_iter(members.filter_map(|address| name_in(&address)));
-        members.iter().chain(&described).for_each(|name| transport::names::prefetch(name));
+        members.iter().chain(&configured).for_each(|name| transport::names::prefetch(name));
         tokio::time::sleep(PREFETCH_EVERY).await;
     }
 }
 
-/// Copied under the store's lock, and parsed outside it.
-struct Inventory {
+/// The inventory's addresses: copied under the store's lock, and parsed outside it.
+struct InventoryAddresses {
     nodes: Vec<Arc<Node>>,
     providers: Vec<String>,
 }
 
-impl Inventory {
-    fn of(state: &ClusterState) -> Inventory {
-        Inventory {
+impl InventoryAddresses {
+    fn of(state: &ClusterState) -> InventoryAddresses {
+        InventoryAddresses {
             nodes: state.nodes.values().map(|record| Arc::clone(&record.node)).collect(),
             providers: state
                 .providers
@@ -120,7 +120,8 @@ mod tests {
                 { driver = "ironic", provider = "c", node = "u", bmc = { driver = "redfish", url = "https://bmc.test:8443", user = "u", password = "p" } },
             ]"#;
         let nodes = vec![Arc::new(toml::from_str(node).unwrap())];
-        let names = Inventory { nodes, providers: vec!["ssl://switch.test:6640".to_owned()] }.names();
+        let names =
+            InventoryAddresses { nodes, providers: vec!["ssl://switch.test:6640".to_owned()] }.names();
         assert_eq!(Vec::from_iter(names), ["bmc.test", "ipmi.test", "ssh.test", "switch.test", "web.test"]);
     }
 }

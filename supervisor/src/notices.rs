@@ -1,7 +1,7 @@
-//! Tells people about failovers and lasting problems: in the log, and through the webhooks that are set.
+//! Notifies operators of failovers and persistent problems, in the log and through the configured webhooks.
 //!
-//! It runs beside the loop and decides nothing, so a slow receiver delays no failover. Notices hold names and our own
-//! words, never text from a device: chat services would interpret it.
+//! It runs outside the loop and decides nothing, so a slow receiver delays no failover. Notices contain only names and fixed text,
+//! never text from a device, which chat services would interpret.
 
 mod alertmanager;
 pub mod endpoint;
@@ -15,32 +15,32 @@ pub mod webhook;
 use crate::api::{ApiState, listed_members};
 use crate::clock;
 use crate::config::Home;
-use phases::Phases;
+use phases::ReportedPhases;
 use policies::problems::Severity;
 use policies::webhook::SealedEndpoint;
 use policies::{Coverage, LeaderEpoch, MemberId, Wall};
-use problems::Problems;
+use problems::AlertTracker;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use webhook::Target;
+use webhook::WebhookTarget;
 
-/// How late a notice can be. No phase is missed, because a plan records all that it entered.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Coverage costs a placement of every instance.
+/// Bounds the delay of a notice. No phase is missed, because a plan records every phase that it entered.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// Computing the coverage runs placement for every instance.
 const COVERAGE_EVERY: Duration = Duration::from_secs(60);
-/// The cluster's problems are a pass over all nodes, so the pause between two looks grows by this with each node (20 s at 10,000).
+/// Finding the cluster's problems scans all nodes, so the pause between two scans grows by this per node (20 s at 10,000).
 const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
-/// Notices that wait for the webhook. Further ones are only logged.
+/// Maximum number of notices queued for a webhook. Further ones are only logged.
 const QUEUE_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Notice {
     /// For a problem, the name of the same alert in docs/alerts.yml.
     pub name: &'static str,
-    pub status: Status,
+    pub status: NoticeStatus,
     /// `node/db-1`, `failover/f12`, `member/m2`, `cluster`.
     pub about: String,
     pub at: Wall,
@@ -54,7 +54,7 @@ impl Notice {
         let (about, text) = (format!("member/{me}"), format!("test notice from member {me}"));
         Notice {
             name: "HaTest",
-            status: Status::Event,
+            status: NoticeStatus::Event,
             about,
             at: clock::wall(),
             text,
@@ -65,45 +65,45 @@ impl Notice {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Status {
+pub enum NoticeStatus {
     Event,
     Firing,
     Resolved,
 }
 
-/// The problems that this member reports as firing, or has resolved lately.
+/// The problems that this member reports as firing, or has recently resolved.
 #[derive(Default, PartialEq)]
 struct Alerts {
-    /// The cluster's. A new one is a change too, as it knows none of them.
+    /// The cluster's webhook. Replacing it counts as a change, because the new one has received no alerts.
     endpoint: Option<SealedEndpoint>,
     own: Vec<Notice>,
     /// `None` unless this member leads.
     cluster: Option<Vec<Notice>>,
 }
 
-/// What a leader keeps about the cluster's problems. They are not resolved when it steps down: the next leader goes on.
-struct Leading {
+/// A leader's state of the cluster's problems. They are not resolved when it steps down: the next leader inherits them.
+struct LeaderAlerts {
     epoch: LeaderEpoch,
-    problems: Problems,
-    next_look: Instant,
+    problems: AlertTracker,
+    next_scan: Instant,
 }
 
 /// Runs until it is dropped, or returns the panic of one of its tasks.
 pub(crate) async fn run(home: Home, member: ApiState) -> Result<(), JoinError> {
     let ((to_cluster, for_cluster), (to_own, for_own)) = (mpsc::channel(QUEUE_MAX), mpsc::channel(QUEUE_MAX));
-    let queues = [(Target::Cluster, to_cluster), (Target::Own(&home), to_own)];
+    let queues = [(WebhookTarget::Cluster, to_cluster), (WebhookTarget::Own(&home), to_own)];
     let alerts = watch::Sender::new(Alerts::default());
     tokio::select! {
         ended = observe(&member, &queues, &alerts) => ended,
-        () = Target::Cluster.deliver(&member, for_cluster) => Ok(()),
-        () = Target::Own(&home).deliver(&member, for_own) => Ok(()),
+        () = WebhookTarget::Cluster.deliver(&member, for_cluster) => Ok(()),
+        () = WebhookTarget::Own(&home).deliver(&member, for_own) => Ok(()),
         () = alertmanager::resend(&member, alerts.subscribe()) => Ok(()),
         () = record::run(&member.store, alerts.subscribe()) => Ok(()),
         () = members::poll(&home, &member) => Ok(()),
     }
 }
 
-type Queues<'a> = [(Target<'a>, mpsc::Sender<Notice>)];
+type Queues<'a> = [(WebhookTarget<'a>, mpsc::Sender<Notice>)];
 
 async fn observe(
     member: &ApiState,
@@ -111,28 +111,28 @@ async fn observe(
     alerts: &watch::Sender<Alerts>,
 ) -> Result<(), JoinError> {
     let store = &member.store;
-    let mut phases = store.read(Phases::after);
-    let (mut own, mut leading) = (Problems::default(), None::<Leading>);
+    let mut phases = store.read(ReportedPhases::after);
+    let (mut own, mut leading) = (AlertTracker::default(), None::<LeaderAlerts>);
     let (mut coverage, mut covered_at) = (Coverage::default(), Instant::now());
-    let mut tick = interval(LOOK_EVERY);
+    let mut tick = interval(POLL_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
         let (view, now) = (member.view.borrow().clone(), clock::now());
         let webhook = store.read(|state| state.webhook.clone());
         let mut notices = vec![];
-        for entered in store.read(|state| phases.news(state)) {
+        for entered in store.read(|state| phases.take_new(state)) {
             tracing::info!(failover = %entered.plan, phase = %entered.phase, "{}", entered.text);
             notices.extend(entered.notice().filter(|_| store.is_leader()));
         }
         let mut changes = own.changes(own_problems(member), now);
         leading = view.leads.map(|epoch| {
             leading.take().filter(|it| it.epoch == epoch).unwrap_or_else(|| {
-                let problems = Problems::inherit(webhook.iter().flat_map(|it| it.firing.values()), now);
-                Leading { epoch, problems, next_look: Instant::now() }
+                let problems = AlertTracker::inherit(webhook.iter().flat_map(|it| it.firing.values()), now);
+                LeaderAlerts { epoch, problems, next_scan: Instant::now() }
             })
         });
-        if let Some(Leading { problems: cluster, next_look, .. }) = &mut leading {
+        if let Some(LeaderAlerts { problems: cluster, next_scan: next_look, .. }) = &mut leading {
             if covered_at.elapsed() >= COVERAGE_EVERY {
                 (coverage, covered_at) = (find_coverage(member).await?, Instant::now());
             }
@@ -147,8 +147,10 @@ async fn observe(
         }
         for change in &changes {
             match change.status {
-                Status::Firing => tracing::warn!(alert = change.name, "{}", change.text),
-                Status::Event | Status::Resolved => tracing::info!(alert = change.name, "{}", change.text),
+                NoticeStatus::Firing => tracing::warn!(alert = change.name, "{}", change.text),
+                NoticeStatus::Event | NoticeStatus::Resolved => {
+                    tracing::info!(alert = change.name, "{}", change.text);
+                }
             }
         }
         notices.extend(changes);
@@ -164,12 +166,12 @@ async fn observe(
     }
 }
 
-fn own_problems(member: &ApiState) -> problems::Found {
+fn own_problems(member: &ApiState) -> problems::ActiveProblems {
     let (store, me) = (&member.store, member.store.me());
     let leader = store.leader().map(|it| it.id);
     let is_leaderless = leader.is_none() && store.members().iter().any(|it| it.id == me);
     let mut found = problems::of_member(me, is_leaderless, &member.certificates.of(me), clock::system());
-    let has_own = member.kept.own_webhooks().clone();
+    let has_own = member.cache.own_webhooks().clone();
     // A leader without a webhook cannot send this itself.
     if has_own.get(&me) == Some(&true) {
         let faults = store.read(|state| state.webhook_faults(&has_own));
@@ -179,13 +181,13 @@ fn own_problems(member: &ApiState) -> problems::Found {
 }
 
 fn enqueue(member: &ApiState, queues: &Queues<'_>, notices: &[Notice]) {
-    let has_own = member.kept.own_webhooks().get(&member.store.me()) != Some(&false);
+    let has_own = member.cache.own_webhooks().get(&member.store.me()) != Some(&false);
     let has_cluster = member.store.read(|state| state.webhook.is_some());
     for (target, queue) in queues {
         let lost = notices.iter().filter(|it| queue.try_send((*it).clone()).is_err()).count();
         let is_set = match target {
-            Target::Cluster => has_cluster,
-            Target::Own(_) => has_own,
+            WebhookTarget::Cluster => has_cluster,
+            WebhookTarget::Own(_) => has_own,
         };
         if lost > 0 && is_set {
             let webhook = target.name();

@@ -1,14 +1,14 @@
-//! Tells systemd that the daemon is ready or stopping (sd_notify(3): one datagram to `$NOTIFY_SOCKET`).
+//! Notifies systemd that the daemon is ready or stopping (sd_notify(3): one datagram to `$NOTIFY_SOCKET`).
 //!
-//! Why it exists: with `Type=notify` a unit that waits for the supervisor starts when it answers, not when it was
-//! forked. What it never does: fail the daemon, for it runs without systemd as well.
+//! With `Type=notify`, a dependent unit starts when the supervisor serves requests, not when it is forked. A failure here never stops
+//! the daemon, which also runs without systemd.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Sends `READY=1`; nothing without systemd.
+/// Sends `READY=1`. Does nothing without systemd.
 ///
 /// # Errors
 /// If systemd gave a socket and it cannot be written.
@@ -16,7 +16,7 @@ pub fn ready() -> io::Result<()> {
     send("READY=1")
 }
 
-/// Sends `STOPPING=1`; nothing without systemd.
+/// Sends `STOPPING=1`. Does nothing without systemd.
 ///
 /// # Errors
 /// If systemd gave a socket and it cannot be written.

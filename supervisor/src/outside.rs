@@ -1,11 +1,11 @@
-//! What a member reaches the world by: fencing devices, providers, and questions to kernels.
+//! A member's access to external systems: fencing devices, providers, and probes.
 //!
-//! Why it exists: the loop and the executor are the same on a machine and in a simulation; what they reach is not.
-//! What it never does: choose, retry, undo.
+//! The loop and the executor are the same in production and in a simulation; only these drivers differ. They never choose, retry or
+//! undo an action.
 
 use crate::agents::Agents;
 use crate::clouds::Clouds;
-use crate::probe::{self, About, Answer, Prober};
+use crate::probe::{self, ProbePurpose, ProbeResponse, Prober};
 use crate::seal::{Seal, Secret};
 use fencing::agent::Outlets;
 use fencing::ironic::Ironic;
@@ -14,47 +14,47 @@ use openstack::NodeUuid;
 use policies::{
     ClusterState, FenceDevice, FenceLevel, NodeId, Probe, Provider, ProviderId, ProviderKind, Refusal,
 };
-use provisioning::agent::Ports;
-use provisioning::{Backend, Us};
+use provisioning::agent::AgentPorts;
+use provisioning::{Backend, ClusterContext};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The world of one member.
-pub trait Outside: Send + Sync + 'static {
-    /// What switches power.
+/// The external systems that one member uses.
+pub trait Drivers: Send + Sync + 'static {
+    /// The driver that switches power.
     type Power: PowerDriver + 'static;
-    /// What moves volumes, networks and boot sources.
+    /// The provider that moves volumes, networks and boot sources.
     type Provider: provisioning::Provider + 'static;
 
-    /// The device at one fencing level of a node; the session with its BMC stays warm.
+    /// Returns the device at one fencing level of a node; its BMC session is reused.
     ///
     /// # Errors
-    /// [`Refusal::NotConfigured`] if the inventory names no device or its secret does not open.
+    /// [`Refusal::NotConfigured`] if the inventory names no device or its secret cannot be decrypted.
     fn power(&self, at: &FenceLevel) -> Result<Arc<Self::Power>, Refusal>;
 
     /// Frees the BMC sessions that this member does not need: all of them unless it leads. Called every second.
     fn release_sessions(&self, _state: &ClusterState, _leads: bool) {}
 
-    /// The provider as it is described now.
+    /// Returns a client for the provider's current configuration.
     ///
     /// # Errors
-    /// [`Refusal::NotConfigured`] if the description cannot be used.
+    /// [`Refusal::NotConfigured`] if the configuration is unusable.
     fn provider(&self, provider: &Provider) -> Result<Self::Provider, Refusal>;
 
     /// Whether this member is permitted to ping.
     fn may_ping(&self) -> bool;
 
-    /// Asks a node; see [`Prober::ask`].
-    fn ask(
+    /// Probes a node; see [`Prober::probe`].
+    fn probe(
         &self,
         probe: &Probe,
-        about: About,
+        purpose: ProbePurpose,
         count: u32,
         interval: Duration,
-    ) -> impl Future<Output = Answer> + Send;
+    ) -> impl Future<Output = ProbeResponse> + Send;
 }
 
 pub struct Devices {
@@ -64,19 +64,19 @@ pub struct Devices {
     port: Arc<ipmi::Port>,
     bmcs: Mutex<Bmcs>,
     backends: Mutex<Backends>,
-    /// Their tokens and connections both hands share.
+    /// Cloud clients for fencing through Ironic, with their tokens and connections.
     clouds: Clouds,
     /// Where the programs of `exec` providers are.
     programs: PathBuf,
 }
 
-/// Each BMC with the description that it was made from; another description makes another driver.
+/// Each BMC driver with the configuration that it was built from; it is rebuilt when that changes.
 type Bmcs = BTreeMap<(NodeId, usize), (FenceDevice, Arc<Bmc>)>;
 /// The same for providers.
 type Backends = BTreeMap<ProviderId, (ProviderKind, Backend)>;
 
 impl Devices {
-    /// No device yet; they are met as the state names them.
+    /// Creates an empty set; drivers are built on first use.
     pub fn new(seal: Seal, programs: PathBuf) -> Self {
         let (bmcs, backends, clouds) = (Mutex::default(), Mutex::default(), Clouds::new(seal.clone()));
         Devices {
@@ -93,8 +93,8 @@ impl Devices {
 
     fn bmc(&self, node: &NodeId, level: usize, device: &FenceDevice) -> Result<Arc<Bmc>, Refusal> {
         let mut bmcs = self.bmcs.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((known, bmc)) = bmcs.get(&(node.clone(), level))
-            && known == device
+        if let Some((cached, bmc)) = bmcs.get(&(node.clone(), level))
+            && cached == device
         {
             return Ok(bmc.clone());
         }
@@ -110,7 +110,7 @@ fn not_configured(error: impl std::error::Error) -> Refusal {
     Refusal::NotConfigured(policies::causes(&error))
 }
 
-impl Outside for Devices {
+impl Drivers for Devices {
     type Power = Driver;
     type Provider = Backend;
 
@@ -142,30 +142,30 @@ impl Outside for Devices {
 
     fn release_sessions(&self, state: &ClusterState, leads: bool) {
         self.port.keep_sessions(leads);
-        self.bmcs.lock().unwrap_or_else(PoisonError::into_inner).retain(|(node, level), (known, _)| {
+        self.bmcs.lock().unwrap_or_else(PoisonError::into_inner).retain(|(node, level), (cached, _)| {
             let device = state.nodes.get(node).and_then(|record| record.node.fencing.get(*level));
-            device.and_then(FenceDevice::bmc) == Some(known)
+            device.and_then(FenceDevice::bmc) == Some(cached)
         });
     }
 
     fn provider(&self, provider: &Provider) -> Result<Backend, Refusal> {
         let mut backends = self.backends.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((known, backend)) = backends.get(&provider.name)
-            && *known == provider.kind
+        if let Some((cached, backend)) = backends.get(&provider.name)
+            && *cached == provider.kind
         {
             return Ok(backend.clone());
         }
         let open = |sealed| self.seal.open(Secret::ProviderToken(&provider.name), sealed);
         let secret = provider.kind.secret().map(open).transpose().map_err(not_configured)?;
         let secret = secret.as_ref().map_or(&[][..], |secret| secret.as_slice());
-        let us = Us { cluster: self.seal.cluster(), programs: &self.programs };
+        let context = ClusterContext { cluster: self.seal.cluster(), programs: &self.programs };
         let backend = if let ProviderKind::Agent(switch) = &provider.kind {
-            Backend::Agent(Ports::new(
+            Backend::Agent(AgentPorts::new(
                 self.agents.of_provider(&provider.name, &switch.device)?,
                 switch.clone(),
             ))
         } else {
-            Backend::from_config(&provider.kind, secret, us).map_err(not_configured)?
+            Backend::from_config(&provider.kind, secret, context).map_err(not_configured)?
         };
         backends.insert(provider.name.clone(), (provider.kind.clone(), backend.clone()));
         Ok(backend)
@@ -175,7 +175,13 @@ impl Outside for Devices {
         probe::may_ping()
     }
 
-    async fn ask(&self, probe: &Probe, about: About, count: u32, interval: Duration) -> Answer {
-        self.prober.ask(probe, about, count, interval).await
+    async fn probe(
+        &self,
+        probe: &Probe,
+        purpose: ProbePurpose,
+        count: u32,
+        interval: Duration,
+    ) -> ProbeResponse {
+        self.prober.probe(probe, purpose, count, interval).await
     }
 }

@@ -1,8 +1,8 @@
-//! Whether the service's user can use a member's directory, and `ha-supervisord fix-owner`, which makes it so.
+//! Checks that the service's user can use a member's directory, and implements `ha-supervisord fix-owner`.
 //!
-//! Why it exists: a new file system belongs to root, and a directory that came from another machine belongs to that
-//! machine's user id. What it never does: change a file outside the directory. It runs as root in a directory that the
-//! service can write, so it follows no symbolic link and changes no file that has a second name.
+//! A new file system belongs to root, and a directory copied from another machine has that machine's user id. No file outside the
+//! directory may be changed: this runs as root in a directory that the service can write, so it follows no symbolic link and skips
+//! files with several hard links.
 
 use crate::config::Home;
 use crate::files::{self, FileError};
@@ -13,61 +13,61 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-/// Levels of directories that are entered. The member's own have five.
+/// Maximum directory depth. The member's own files are five levels deep.
 const DEPTH_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct FileOwner {
     pub uid: u32,
     pub gid: u32,
 }
 
 /// A file or directory that the service needs and cannot use.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Unusable {
+pub struct UnusableFile {
     pub path: PathBuf,
-    pub cause: Cause,
+    pub cause: UnusableCause,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    /// It is the service's own, but its mode forbids the use.
+pub enum UnusableCause {
+    /// The service owns it, but its mode forbids the access.
     Mode,
     /// It belongs to another user, and [`fix`] changes that.
     Owner,
-    /// It belongs to another user, and [`fix`] leaves it so.
-    KeptOwner,
+    /// It belongs to another user, and [`fix`] does not change that.
+    UnfixableOwner,
 }
 
-/// Creates the directory of a new member, or takes an existing one such as a new file system. What root then writes
-/// there belongs to `owner`.
-pub fn prepare(home: &Home, owner: Owner) -> Result<(), FileError> {
+/// Creates the directory of a new member, or takes over an existing one such as a new file system. Files that root then writes there
+/// belong to `owner`.
+pub fn prepare(home: &Home, owner: FileOwner) -> Result<(), FileError> {
     files::create_dir(home.dir())?;
     chown(home.dir(), Some(owner.uid), Some(owner.gid))
         .and_then(|()| fs::set_permissions(home.dir(), Permissions::from_mode(0o700)))
         .map_err(failed(home.dir()))
 }
 
-/// Gives `owner` the directory, the member's files, and all that belongs to another user than root. Root keeps its other
-/// files: `ca.key` if it has taken that, bundles, `lost+found`. Returns how many files were changed.
-pub fn fix(home: &Home, owner: Owner) -> Result<usize, FileError> {
+/// Makes `owner` own the directory, the member's files, and everything owned by another non-root user. Root keeps its other files:
+/// `ca.key` if it owns that, bundles, `lost+found`. Returns the number of changed files.
+pub fn fix(home: &Home, owner: FileOwner) -> Result<usize, FileError> {
     let needed = needed(home);
     let keeps = |path: &Path| path == home.ca_key() || !needed.iter().any(|it| path.starts_with(it));
     let root_keeps = |path: &Path| path != home.dir() && keeps(path);
     let dir = File::open(home.dir()).map_err(failed(home.dir()))?;
-    give(&dir, home.dir(), owner, &root_keeps, DEPTH_MAX)
+    chown_tree(&dir, home.dir(), owner, &root_keeps, DEPTH_MAX)
 }
 
-/// Works on open files, so that a name which is replaced meanwhile leads nowhere else.
-fn give(
+/// Works on open descriptors, so that replacing a path meanwhile cannot redirect it.
+fn chown_tree(
     file: &File,
     path: &Path,
-    owner: Owner,
+    owner: FileOwner,
     root_keeps: &dyn Fn(&Path) -> bool,
     depth: usize,
 ) -> Result<usize, FileError> {
     let metadata = file.metadata().map_err(failed(path))?;
-    if !has_one_name(&metadata) || metadata.uid() == 0 && root_keeps(path) {
+    if !has_single_link(&metadata) || metadata.uid() == 0 && root_keeps(path) {
         return Ok(0);
     }
     let opened = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
@@ -83,7 +83,7 @@ fn give(
         let entry = entry.map_err(failed(path))?;
         let path = path.join(entry.file_name());
         match File::options().read(true).custom_flags(O_PATH | O_NOFOLLOW).open(entry.path()) {
-            Ok(file) => changed += give(&file, &path, owner, root_keeps, depth - 1)?,
+            Ok(file) => changed += chown_tree(&file, &path, owner, root_keeps, depth - 1)?,
             // A running member has removed it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(failed(&path)(error)),
@@ -92,8 +92,9 @@ fn give(
     Ok(changed)
 }
 
-/// What `owner` cannot use; of a directory, not its content as well. Whoever opens a missing file reports that.
-pub fn unusable(home: &Home, owner: Owner) -> Vec<Unusable> {
+/// Lists the paths that `owner` cannot use, without descending into an unusable directory. Missing files are reported by the code that
+/// opens them.
+pub fn unusable(home: &Home, owner: FileOwner) -> Vec<UnusableFile> {
     let mut found = Vec::from_iter(examine(home, home.dir(), owner, true));
     let written = [home.store(), home.flight(), home.providers()];
     let mut paths: Vec<(PathBuf, usize)> = needed(home).into_iter().rev().map(|it| (it, DEPTH_MAX)).collect();
@@ -110,7 +111,7 @@ pub fn unusable(home: &Home, owner: Owner) -> Vec<Unusable> {
     found
 }
 
-fn examine(home: &Home, path: &Path, owner: Owner, is_written: bool) -> Option<Unusable> {
+fn examine(home: &Home, path: &Path, owner: FileOwner, is_written: bool) -> Option<UnusableFile> {
     let file = path.metadata().ok()?;
     let rights = match (file.uid() == owner.uid, file.gid() == owner.gid) {
         (true, _) => file.mode() >> 6,
@@ -120,16 +121,16 @@ fn examine(home: &Home, path: &Path, owner: Owner, is_written: bool) -> Option<U
     let wanted = 0o4 | if is_written { 0o2 } else { 0 } | u32::from(file.is_dir());
     let is_link = path != home.dir() && path.is_symlink();
     let cause = if file.uid() == owner.uid {
-        Cause::Mode
-    } else if is_link || !has_one_name(&file) || file.uid() == 0 && path == home.ca_key() {
-        Cause::KeptOwner
+        UnusableCause::Mode
+    } else if is_link || !has_single_link(&file) || file.uid() == 0 && path == home.ca_key() {
+        UnusableCause::UnfixableOwner
     } else {
-        Cause::Owner
+        UnusableCause::Owner
     };
-    (rights & wanted != wanted).then(|| Unusable { path: path.to_owned(), cause })
+    (rights & wanted != wanted).then(|| UnusableFile { path: path.to_owned(), cause })
 }
 
-/// What the member and its backup unit open.
+/// The paths that the member and its backup unit open.
 fn needed(home: &Home) -> Vec<PathBuf> {
     vec![
         home.config(),
@@ -146,14 +147,14 @@ fn needed(home: &Home) -> Vec<PathBuf> {
         home.issued_console_cert(),
         home.webhook(),
         home.hactl(),
-        home.founding(),
+        home.bootstrap_marker(),
         home.store(),
         home.flight(),
         home.providers(),
     ]
 }
 
-fn has_one_name(file: &Metadata) -> bool {
+fn has_single_link(file: &Metadata) -> bool {
     file.is_dir() || file.is_file() && file.nlink() == 1
 }
 

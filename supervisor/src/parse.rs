@@ -1,9 +1,9 @@
-//! Entry points for the fuzz harness (`chaos_tests::fuzzing`): readers of strangers' bytes that are private otherwise.
+//! Entry points for the fuzz harness (`chaos_tests::fuzzing`): otherwise private parsers of untrusted input.
 //!
-//! Why it exists: the heartbeat table, the bodies of requests and the tokens file have no other way in without a
-//! socket or a file. What it never does: be used by the product, or add anything to what it lets in to.
+//! The heartbeat table, request bodies and the tokens file are otherwise reachable only through a socket or a file. The product never
+//! uses this module, and it adds no logic.
 
-pub use crate::ingest::Table;
+pub use crate::ingest::IngestTable;
 
 use crate::api::Problem;
 use crate::auth::{self, AuthError};
@@ -13,15 +13,15 @@ use std::path::Path;
 /// Reads the body of a request.
 ///
 /// # Errors
-/// What the caller is answered.
+/// The error response that the caller would get.
 pub fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     crate::api::read_json(bytes)
 }
 
-/// Reads a tokens file; gives the names of the callers in it.
+/// Parses a tokens file and returns the names of its callers.
 ///
 /// # Errors
-/// [`AuthError`] if it is no tokens file.
+/// [`AuthError`] if the text is not a valid tokens file.
 pub fn tokens(text: &str) -> Result<Vec<String>, AuthError> {
     let tokens = auth::parse(Path::new("tokens.toml"), text)?;
     Ok(tokens.into_iter().map(|(caller, _)| caller.name).collect())

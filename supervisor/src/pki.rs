@@ -1,11 +1,11 @@
-//! Makes the cluster's own certificates: the CA, the members', the operators'.
+//! Issues the cluster's own certificates: for the CA, the members and the operators.
 //!
-//! Why it exists: a cluster must be safe from its first packet without a certificate authority that someone has to run.
-//! What it never does: trust any other authority, keep the CA's key in memory, or send it anywhere.
+//! A cluster must be secure from its first packet, without an external certificate authority. No other authority is trusted, and the
+//! CA's key is never cached in memory or sent anywhere.
 
 use crate::config::{Home, host_port};
 use crate::files::{self, FileError};
-use crate::invitation::Terms;
+use crate::invitation::InvitationTerms;
 use jiff::{Timestamp, ToSpan, tz::TimeZone};
 use policies::{MemberId, UserId};
 use rcgen::{
@@ -19,19 +19,19 @@ use std::time::Duration;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 use zeroize::Zeroizing;
 
-/// Certificates are valid for ten years, as the hardware they live on: nothing here may stop a cluster because nobody
-/// remembered a date. Who leaves the cluster is removed from it by `hactl member remove`, not by expiry.
+/// Ten years, the lifetime of the hardware: a forgotten date must not stop a cluster. A member is removed by `hactl member remove`, not
+/// by expiry.
 const VALID_YEARS: i64 = 10;
 /// Apple's systems refuse a server's certificate that lasts longer, also from a private CA (<https://support.apple.com/en-za/103769>).
 const APPLE_DAYS_MAX: u64 = 825;
-/// Of the certificate that the CA issues for a web console.
+/// Lifetime of the certificate that the CA issues for a web console.
 const CONSOLE_LIFE: Duration = Duration::from_secs((APPLE_DAYS_MAX - 5) * 86_400);
 
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     #[error("cannot {doing}")]
     Generate { doing: &'static str, source: rcgen::Error },
-    /// The clock is outside of the years that certificates can say.
+    /// The clock is outside the range of years that a certificate can represent.
     #[error("this machine's date is out of range for a certificate; set the clock")]
     Clock(#[source] jiff::Error),
     #[error("ca.key is not the key of ca.pem; use the copy from this cluster's `init` or `restore`")]
@@ -41,20 +41,20 @@ pub enum PkiError {
 }
 
 /// A certificate with its key, both as PEM. The key's memory is cleared on drop.
-pub struct Issued {
+pub struct IssuedCert {
     pub cert: String,
     /// Its key (PKCS #8).
     pub key: Zeroizing<String>,
 }
 
-impl Issued {
+impl IssuedCert {
     /// The cluster's CA, if its key is in this directory.
-    pub(crate) fn ca_in(home: &Home) -> Result<Option<Issued>, FileError> {
+    pub(crate) fn ca_in(home: &Home) -> Result<Option<IssuedCert>, FileError> {
         if !home.ca_key().exists() {
             return Ok(None);
         }
         let key = Zeroizing::new(files::read_text(&home.ca_key())?);
-        Ok(Some(Issued { cert: files::read_text(&home.ca_cert())?, key }))
+        Ok(Some(IssuedCert { cert: files::read_text(&home.ca_cert())?, key }))
     }
 }
 
@@ -63,10 +63,10 @@ pub fn member_name(id: MemberId) -> String {
     format!("member-{}", id.0)
 }
 
-pub fn make_ca(cluster: &str, now: Timestamp) -> Result<Issued, PkiError> {
+pub fn make_ca(cluster: &str, now: Timestamp) -> Result<IssuedCert, PkiError> {
     let key = KeyPair::generate().map_err(failed("generate the CA's key"))?;
     let cert = sign_ca(params(&format!("{cluster} ha-supervisor CA"), vec![], now)?, &key)?;
-    Ok(Issued { cert, key: Zeroizing::new(key.serialize_pem()) })
+    Ok(IssuedCert { cert, key: Zeroizing::new(key.serialize_pem()) })
 }
 
 fn sign_ca(mut params: CertificateParams, key: &KeyPair) -> Result<String, PkiError> {
@@ -75,20 +75,20 @@ fn sign_ca(mut params: CertificateParams, key: &KeyPair) -> Result<String, PkiEr
     Ok(params.self_signed(key).map_err(failed("create the CA's certificate"))?.pem())
 }
 
-/// Makes a user's client certificate. The cluster knows it by its fingerprint, so it needs neither the CA nor an end.
-pub fn make_user(name: &UserId) -> Result<Issued, PkiError> {
+/// Makes a user's client certificate. The cluster identifies it by its fingerprint, so it needs neither the CA nor an expiry.
+pub fn make_user(name: &UserId) -> Result<IssuedCert, PkiError> {
     let mut params = params(&format!("user/{name}"), vec![], Timestamp::now())?;
     params.not_after = rcgen::date_time_ymd(9999, 12, 31);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate().map_err(failed("generate a key"))?;
     let cert = params.self_signed(&key).map_err(failed("sign a certificate"))?;
-    Ok(Issued { cert: cert.pem(), key: Zeroizing::new(key.serialize_pem()) })
+    Ok(IssuedCert { cert: cert.pem(), key: Zeroizing::new(key.serialize_pem()) })
 }
 
-/// The same certificate, for the same key, with a later end. It may be the CA's own.
+/// Reissues a certificate, possibly the CA's own, for the same key with a later expiry.
 ///
-/// Its start stays, so a clock that is ahead cannot make one that is not valid yet.
-pub fn renew(ca: &Issued, old: &CertificateDer<'_>, now: Timestamp) -> Result<String, PkiError> {
+/// The start date is unchanged, so a clock that is ahead cannot produce a certificate that is not valid yet.
+pub fn renew(ca: &IssuedCert, old: &CertificateDer<'_>, now: Timestamp) -> Result<String, PkiError> {
     let old = parse(old)?;
     let name = old.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let mut params = params(name.ok_or(PkiError::Damaged)?, vec![], now)?;
@@ -109,7 +109,7 @@ pub fn renew(ca: &Issued, old: &CertificateDer<'_>, now: Timestamp) -> Result<St
     sign(ca, params, &key)
 }
 
-/// Whether `new` is for the same key and name as `old`, and ends later.
+/// Whether `new` is for the same key and name as `old`, and expires later.
 pub fn is_renewal(old: &CertificateDer<'_>, new: &str) -> Result<bool, PkiError> {
     let new = from_pem(new)?;
     let (old, new) = (parse(old)?, parse(&new)?);
@@ -140,22 +140,27 @@ fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, PkiErro
     x509_parser::parse_x509_certificate(der).map(|(_, cert)| cert).map_err(|_| PkiError::Damaged)
 }
 
-/// Makes a member's certificate: server and client, for its number, its addresses' hosts and `localhost`.
+/// Makes a member's server and client certificate, valid for its id, its addresses' hosts and `localhost`.
 ///
 /// # Errors
 /// [`PkiError`], also if the CA's files do not hold a CA.
-pub fn make_member(ca: &Issued, id: MemberId, addrs: &[&str], now: Timestamp) -> Result<Issued, PkiError> {
+pub fn make_member(
+    ca: &IssuedCert,
+    id: MemberId,
+    addrs: &[&str],
+    now: Timestamp,
+) -> Result<IssuedCert, PkiError> {
     make_invited(ca, id, addrs, None, now)
 }
 
-/// The same, with the terms of its invitation.
+/// Like [`make_member`], and includes the terms of the member's invitation.
 pub(crate) fn make_invited(
-    ca: &Issued,
+    ca: &IssuedCert,
     id: MemberId,
     addrs: &[&str],
-    terms: Option<Terms>,
+    terms: Option<InvitationTerms>,
     now: Timestamp,
-) -> Result<Issued, PkiError> {
+) -> Result<IssuedCert, PkiError> {
     let mut names = vec![member_name(id), "localhost".to_owned()];
     names.extend(addrs.iter().filter_map(|addr| host_port(addr)).map(|(host, _)| host.to_owned()));
     names.sort();
@@ -170,9 +175,9 @@ pub(crate) fn make_invited(
     issue(ca, params)
 }
 
-/// Makes a server certificate that Safari accepts, for the key and the names of a member's, and for `host`.
+/// Makes a server certificate that Safari accepts, with the key and names of a member's certificate, plus `host`.
 pub(crate) fn make_console(
-    ca: &Issued,
+    ca: &IssuedCert,
     member: &CertificateDer<'_>,
     host: &str,
     now: Timestamp,
@@ -188,14 +193,14 @@ pub(crate) fn make_console(
         }
     }
     params.not_after = params.not_before + CONSOLE_LIFE;
-    // By default it is derived from the key, and would be that of the member's certificate.
+    // The default serial is derived from the key, and would equal that of the member's certificate.
     params.serial_number = Some(rand::random::<u64>().into());
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let key = SubjectPublicKeyInfo::from_der(member.public_key().raw).map_err(failed("read a public key"))?;
     sign(ca, params, &key)
 }
 
-/// Which of Apple's rules for a server's certificate it breaks.
+/// Returns which of Apple's rules for server certificates this one breaks, if any.
 pub(crate) fn refused_by_safari(certificate: &CertificateDer<'_>) -> Result<Option<String>, PkiError> {
     let certificate = parse(certificate)?;
     let seconds =
@@ -215,7 +220,7 @@ pub(crate) fn refused_by_safari(certificate: &CertificateDer<'_>) -> Result<Opti
 ///
 /// # Errors
 /// [`PkiError`], also if the CA's files do not hold a CA.
-pub fn make_operator(ca: &Issued, name: &str, now: Timestamp) -> Result<Issued, PkiError> {
+pub fn make_operator(ca: &IssuedCert, name: &str, now: Timestamp) -> Result<IssuedCert, PkiError> {
     let mut params = params(name, vec![], now)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     issue(ca, params)
@@ -226,7 +231,7 @@ fn params(name: &str, subject_names: Vec<String>, now: Timestamp) -> Result<Cert
         CertificateParams::new(subject_names).map_err(failed("add the names to a certificate"))?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    // A day back, for members whose clocks differ.
+    // Backdated by a day, for members whose clocks differ.
     let today = now.to_zoned(TimeZone::UTC).date();
     let from = today.checked_sub(1.day()).map_err(PkiError::Clock)?;
     let until = today.checked_add(VALID_YEARS.years()).map_err(PkiError::Clock)?;
@@ -238,12 +243,16 @@ fn params(name: &str, subject_names: Vec<String>, now: Timestamp) -> Result<Cert
     Ok(params)
 }
 
-fn issue(ca: &Issued, params: CertificateParams) -> Result<Issued, PkiError> {
+fn issue(ca: &IssuedCert, params: CertificateParams) -> Result<IssuedCert, PkiError> {
     let key = KeyPair::generate().map_err(failed("generate a key"))?;
-    Ok(Issued { cert: sign(ca, params, &key)?, key: Zeroizing::new(key.serialize_pem()) })
+    Ok(IssuedCert { cert: sign(ca, params, &key)?, key: Zeroizing::new(key.serialize_pem()) })
 }
 
-fn sign(ca: &Issued, mut params: CertificateParams, key: &impl PublicKeyData) -> Result<String, PkiError> {
+fn sign(
+    ca: &IssuedCert,
+    mut params: CertificateParams,
+    key: &impl PublicKeyData,
+) -> Result<String, PkiError> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let issuer =
@@ -251,11 +260,11 @@ fn sign(ca: &Issued, mut params: CertificateParams, key: &impl PublicKeyData) ->
     Ok(params.signed_by(key, &issuer).map_err(failed("sign a certificate"))?.pem())
 }
 
-/// A restored cluster has a new CA, and the old key's offline copy may still be at hand.
-fn key_of(ca: &Issued) -> Result<KeyPair, PkiError> {
+/// Checks that the key matches the certificate: a restored cluster has a new CA, and an offline copy of the old key may still exist.
+fn key_of(ca: &IssuedCert) -> Result<KeyPair, PkiError> {
     let key = KeyPair::from_pem(&ca.key).map_err(failed("read the CA's key"))?;
-    let is_its = parse(&from_pem(&ca.cert)?)?.public_key().raw == key.subject_public_key_info();
-    is_its.then_some(key).ok_or(PkiError::ForeignKey)
+    let is_match = parse(&from_pem(&ca.cert)?)?.public_key().raw == key.subject_public_key_info();
+    is_match.then_some(key).ok_or(PkiError::ForeignKey)
 }
 
 fn failed(doing: &'static str) -> impl FnOnce(rcgen::Error) -> PkiError {

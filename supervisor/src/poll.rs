@@ -1,33 +1,33 @@
-//! Watches nodes that have no agent: they are asked again and again, and an answer counts as a heartbeat.
+//! Watches nodes that have no agent: they are probed periodically, and a reply counts as a heartbeat.
 //!
-//! Why it exists: a node whose owner installs nothing must be protected too. What it never does: judge; silence is
-//! news for the brain, which then asks once more, harder.
+//! A node whose owner installs nothing must be protected too. This module makes no verdicts; it reports silence to the engine, which
+//! then probes more thoroughly.
 
 use policies::schedule::Schedule;
-use policies::watch::{Change, Limits, Slot, Watch};
+use policies::watch::{Watch, WatchChange, WatchLimits, WatchSlot};
 use policies::{BootId, Epoch, Heartbeat, Millis, Mono, NodeId, Probe};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The nodes without agents.
-pub(crate) struct Poll {
+pub(crate) struct Poller {
     watch: Watch,
-    nodes: BTreeMap<NodeId, Polled>,
+    nodes: BTreeMap<NodeId, PolledNode>,
     names: BTreeMap<u32, NodeId>,
     due: Schedule,
     next: u32,
 }
 
-struct Polled {
-    slot: Slot,
+struct PolledNode {
+    slot: WatchSlot,
     probe: Probe,
-    /// Between two questions.
+    /// Interval between two probes.
     pause: Millis,
 }
 
-impl Poll {
+impl Poller {
     pub(crate) fn new(now: Mono) -> Self {
-        Poll {
+        Poller {
             watch: Watch::new(now),
             nodes: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -37,13 +37,20 @@ impl Poll {
     }
 
     /// Watches a node, or changes its limits.
-    pub(crate) fn enroll(&mut self, node: NodeId, probe: Probe, limits: Limits, pause: Millis, now: Mono) {
+    pub(crate) fn enroll(
+        &mut self,
+        node: NodeId,
+        probe: Probe,
+        limits: WatchLimits,
+        pause: Millis,
+        now: Mono,
+    ) {
         let next = &mut self.next;
         let polled = self.nodes.entry(node).or_insert_with_key(|node| {
             self.names.insert(*next, node.clone());
             self.due.set(node, Some(now));
             *next += 1;
-            Polled { slot: Slot(*next - 1), probe: Probe::default(), pause }
+            PolledNode { slot: WatchSlot(*next - 1), probe: Probe::default(), pause }
         });
         (polled.probe, polled.pause) = (probe, pause);
         self.watch.enroll(polled.slot, limits, now);
@@ -57,26 +64,26 @@ impl Poll {
         }
     }
 
-    /// The nodes to ask now, each with its probe and the time in which an answer counts.
+    /// Returns the nodes to probe now, each with its probe and timeout.
     pub(crate) fn due(&mut self, now: Mono) -> Vec<(NodeId, Probe, Duration)> {
         let mut due = vec![];
         for node in self.due.take_due(now) {
-            let Some(Polled { probe, pause, .. }) = self.nodes.get(&node) else { continue };
+            let Some(PolledNode { probe, pause, .. }) = self.nodes.get(&node) else { continue };
             self.due.set(&node, Some(now + *pause));
             due.push((node, probe.clone(), Duration::from_millis(pause.0)));
         }
         due
     }
 
-    /// The node answered.
-    pub(crate) fn answered(&mut self, node: &NodeId, now: Mono) -> Option<Change> {
+    /// Records a reply from the node.
+    pub(crate) fn record_reply(&mut self, node: &NodeId, now: Mono) -> Option<WatchChange> {
         let slot = self.nodes.get(node)?.slot;
-        let beat = Heartbeat { boot: BootId(0), epoch: Epoch(0), write_age: None, last_gasp: None };
+        let beat = Heartbeat { boot: BootId(0), epoch: Epoch(0), write_age: None, down_report: None };
         self.watch.beat(slot, now, &beat)
     }
 
-    /// Those that have been silent for too long.
-    pub(crate) fn tick(&mut self, now: Mono) -> Vec<(NodeId, Change)> {
+    /// Returns the nodes that have been silent for too long.
+    pub(crate) fn tick(&mut self, now: Mono) -> Vec<(NodeId, WatchChange)> {
         let mut changes = vec![];
         self.watch.tick(now, &mut changes);
         changes
@@ -92,19 +99,22 @@ mod tests {
 
     #[test]
     fn answers_keep_a_node_alive_and_silence_is_news_once() {
-        let limits = Limits { suspect_after: Millis(600), write_stale_after: Millis(600), paths_min: 1 };
+        let limits = WatchLimits { suspect_after: Millis(600), write_stale_after: Millis(600), paths_min: 1 };
         let node: NodeId = "n1".parse().unwrap();
-        let mut poll = Poll::new(Mono(0));
+        let mut poll = Poller::new(Mono(0));
         poll.enroll(node.clone(), Probe::default(), limits, Millis(200), Mono(0));
         assert_eq!(poll.due(Mono(0)).len(), 1);
         assert_eq!(poll.due(Mono(100)).len(), 0);
-        assert!(matches!(poll.answered(&node, Mono(100)), Some(Change::Heard { .. })));
+        assert!(matches!(poll.record_reply(&node, Mono(100)), Some(WatchChange::Alive { .. })));
         assert_eq!(poll.due(Mono(200)).len(), 1);
         let mut silences = vec![];
         for now in (0..2000).step_by(10) {
             silences.extend(poll.tick(Mono(now)));
         }
-        assert!(matches!(silences.as_slice(), [(_, Change::Silent { since: Mono(100) })]), "{silences:?}");
+        assert!(
+            matches!(silences.as_slice(), [(_, WatchChange::Silent { since: Mono(100) })]),
+            "{silences:?}"
+        );
         let probe = Probe { icmp: Some("n1".to_owned()), ..Probe::default() };
         poll.enroll(node.clone(), probe.clone(), limits, Millis(300), Mono(2000));
         assert_eq!(poll.due(Mono(2000)), vec![(node.clone(), probe, Duration::from_millis(300))]);

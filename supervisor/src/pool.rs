@@ -1,17 +1,17 @@
-//! Threads for work whose amount others decide: requests, and devices' answers.
+//! Thread pools for externally driven load: API requests, and responses from devices.
 //!
-//! Each kind has a runtime of its own, so it can fill only its own queues. The store, the heartbeat receiver and the loop keep the
-//! main one.
+//! Each kind has its own runtime, so it can fill only its own queues. The store, the heartbeat receiver and the loop use the main
+//! runtime.
 
 use std::io;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Long computations at a time, such as coverage or a backup. Further ones wait.
+/// Maximum number of concurrent long computations, such as coverage or a backup. Further ones wait.
 const BLOCKING_THREADS_MAX: usize = 16;
 /// More would let one kind of work outweigh the main runtime on a small machine.
 const WORKERS_MAX: usize = 4;
 
-/// Its tasks end when it is dropped.
+/// A separate tokio runtime. Dropping it ends its tasks.
 pub(crate) struct Pool {
     pub(crate) handle: Handle,
     runtime: Option<Runtime>,

@@ -1,7 +1,7 @@
-//! Asks a node from outside: whether its kernel lives (TCP connect, ICMP echo), and whether it does its work (HTTP).
+//! Probes a node over the network: whether its kernel is alive (TCP connect, ICMP echo), and whether its service works (HTTP).
 //!
-//! Why it exists: a silent agent is no dead machine; a kernel that answers is proof of life, and one that does not is
-//! evidence of death. What it never does: count our own trouble (no route, no descriptor, no right) as silence.
+//! A silent agent does not mean a dead machine. A reply from the kernel proves that it is alive, and no reply is evidence that it is
+//! dead. Local failures (no route, no descriptor, no permission) never count as silence.
 
 mod http;
 mod ping;
@@ -15,8 +15,8 @@ pub use ping::may_ping;
 use fencing::PowerDriver;
 use futures::stream::{FuturesUnordered, StreamExt};
 use policies::{HttpUrl, Millis, Probe, ProbeFault};
-use recent::Recent;
-use reply::Reply;
+use recent::RecentErrors;
+use reply::PacketReply;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,69 +25,73 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use transport::names;
 
-/// A BMC counts in tenths of a second, and was read after the silence was measured.
-const WATCHDOG_BLUR: Millis = Millis(200);
+/// Tolerance: a BMC counts in tenths of a second, and is read after the silence was measured.
+const WATCHDOG_TOLERANCE: Millis = Millis(200);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// It answered; of a kernel, also with a refusal.
-    Answers,
-    /// Probes went out, and none was answered.
-    Mute,
-    /// The probes say nothing about the node. The text has the details, for the log.
-    CouldNotAsk(ProbeFault, String),
+pub enum ProbeResponse {
+    /// The node replied. For a kernel probe, a rejection also counts.
+    Replied,
+    /// Probes were sent, and none got a reply.
+    NoReply,
+    /// The probes were inconclusive. The text has the details, for the log.
+    Inconclusive(ProbeFault, String),
 }
 
-impl Answer {
+impl ProbeResponse {
     /// For [`policies::Input::Asked`].
-    pub fn answers(&self) -> Result<bool, ProbeFault> {
+    pub fn replied(&self) -> Result<bool, ProbeFault> {
         match self {
-            Answer::Answers => Ok(true),
-            Answer::Mute => Ok(false),
-            Answer::CouldNotAsk(fault, _) => Err(*fault),
+            ProbeResponse::Replied => Ok(true),
+            ProbeResponse::NoReply => Ok(false),
+            ProbeResponse::Inconclusive(fault, _) => Err(*fault),
         }
     }
 
-    /// Of several answers the weightiest counts. A probe that cannot be used is left out; one that shows this member to be
-    /// cut off puts the silence of the others in doubt.
+    /// Ranks responses; the highest counts. An unusable probe ranks lowest. A fault that shows that this member is cut off outranks the
+    /// silence of the other probes.
     fn weight(&self) -> (u8, Option<ProbeFault>) {
         match self {
-            Answer::Answers => (3, None),
-            Answer::CouldNotAsk(fault, _) => (if fault.explains_silence() { 2 } else { 0 }, Some(*fault)),
-            Answer::Mute => (1, None),
+            ProbeResponse::Replied => (3, None),
+            ProbeResponse::Inconclusive(fault, _) => {
+                (if fault.explains_silence() { 2 } else { 0 }, Some(*fault))
+            }
+            ProbeResponse::NoReply => (1, None),
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum About {
-    /// Whether the node does its work. Where the inventory names an HTTP address, only that one can tell.
-    Work,
-    /// Whether its kernel lives. Every way that the inventory names can tell.
+pub enum ProbePurpose {
+    /// Whether the node's service works. If the inventory names an HTTP address, only that one is probed.
+    Service,
+    /// Whether its kernel is alive. Every method that the inventory names is used.
     Kernel,
 }
 
 /// One key of a node's `probe`.
 #[derive(Clone, Copy)]
-enum Way<'a> {
+enum ProbeMethod<'a> {
     Http(&'a HttpUrl),
     Tcp(&'a str),
     Ping(&'a str),
 }
 
-impl Way<'_> {
+impl ProbeMethod<'_> {
     fn target(&self) -> &str {
         match self {
-            Way::Http(url) => url.authority(),
-            Way::Tcp(target) | Way::Ping(target) => target,
+            ProbeMethod::Http(url) => url.authority(),
+            ProbeMethod::Tcp(target) | ProbeMethod::Ping(target) => target,
         }
     }
 
     async fn resolve(self) -> std::io::Result<Vec<SocketAddr>> {
         match self {
-            Way::Http(url) => names::resolve_with(names::Priority::Probe, url.host(), url.port()).await,
-            Way::Tcp(address) => names::resolve_address_with(names::Priority::Probe, address).await,
-            Way::Ping(host) => names::resolve_with(names::Priority::Probe, host, 0).await,
+            ProbeMethod::Http(url) => {
+                names::resolve_with(names::Priority::Probe, url.host(), url.port()).await
+            }
+            ProbeMethod::Tcp(address) => names::resolve_address_with(names::Priority::Probe, address).await,
+            ProbeMethod::Ping(host) => names::resolve_with(names::Priority::Probe, host, 0).await,
         }
     }
 }
@@ -95,110 +99,142 @@ impl Way<'_> {
 /// Sends one member's probes.
 #[derive(Debug, Default)]
 pub struct Prober {
-    recent: Mutex<Recent>,
+    recent: Mutex<RecentErrors>,
 }
 
 impl Prober {
-    /// Asks `count` times, one question each `interval`, by every way that can tell. Returns at the first answer, or one
-    /// interval after the last question.
-    pub async fn ask(&self, probe: &Probe, about: About, count: u32, interval: Duration) -> Answer {
+    /// Sends `count` probes, one each `interval`, by every applicable method. Returns at the first reply, or one interval after the
+    /// last probe.
+    pub async fn probe(
+        &self,
+        probe: &Probe,
+        purpose: ProbePurpose,
+        count: u32,
+        interval: Duration,
+    ) -> ProbeResponse {
         let start = Instant::now();
-        let mut ways: Vec<Way> = probe.http.iter().map(Way::Http).collect();
-        if about == About::Kernel || ways.is_empty() {
-            ways.extend(probe.tcp.as_deref().map(Way::Tcp));
-            ways.extend(probe.icmp.as_deref().map(Way::Ping));
+        let mut methods: Vec<ProbeMethod> = probe.http.iter().map(ProbeMethod::Http).collect();
+        if purpose == ProbePurpose::Kernel || methods.is_empty() {
+            methods.extend(probe.tcp.as_deref().map(ProbeMethod::Tcp));
+            methods.extend(probe.icmp.as_deref().map(ProbeMethod::Ping));
         }
-        let mut questions = FuturesUnordered::new();
+        let mut attempts = FuturesUnordered::new();
         for turn in 0..count {
-            for &way in &ways {
-                questions.push(async move {
+            for &method in &methods {
+                attempts.push(async move {
                     sleep_until(start + interval * turn).await;
-                    // A member that was stalled still waits for the reply: its own lateness is no silence.
+                    // A member that was stalled still waits for the reply: its own delay must not count as silence.
                     let deadline = (start + interval * count).max(Instant::now() + interval);
-                    self.ask_once(way, about, deadline).await
+                    self.probe_once(method, purpose, deadline).await
                 });
             }
         }
-        let mut answers = vec![];
-        while let Some(answer) = questions.next().await {
-            if answer == Answer::Answers {
-                return answer;
+        let mut responses = vec![];
+        while let Some(response) = attempts.next().await {
+            if response == ProbeResponse::Replied {
+                return response;
             }
-            answers.push(answer);
+            responses.push(response);
         }
-        answers.into_iter().max_by_key(Answer::weight).unwrap_or(Answer::Mute)
+        responses.into_iter().max_by_key(ProbeResponse::weight).unwrap_or(ProbeResponse::NoReply)
     }
 
     /// Tries the addresses of a name in turn.
-    async fn ask_once(&self, way: Way<'_>, about: About, deadline: Instant) -> Answer {
-        let could_not =
-            |fault, why: &str| Answer::CouldNotAsk(fault, format!("probe {}: {why}", way.target()));
-        let began = Instant::now();
-        let addresses = match timeout_at(deadline + names::REFRESH_WAIT_MAX, way.resolve()).await {
-            Ok(Ok(addresses)) => addresses,
-            Ok(Err(error)) => return could_not(ProbeFault::Unresolved, &error.to_string()),
-            Err(_) => return could_not(ProbeFault::Unresolved, "no reply from the name server"),
+    async fn probe_once(
+        &self,
+        method: ProbeMethod<'_>,
+        purpose: ProbePurpose,
+        deadline: Instant,
+    ) -> ProbeResponse {
+        let inconclusive = |fault, reason: &str| {
+            ProbeResponse::Inconclusive(fault, format!("probe {}: {reason}", method.target()))
         };
-        // The time that the name server took is no silence of the node.
+        let began = Instant::now();
+        let addresses = match timeout_at(deadline + names::REFRESH_WAIT_MAX, method.resolve()).await {
+            Ok(Ok(addresses)) => addresses,
+            Ok(Err(error)) => return inconclusive(ProbeFault::Unresolved, &error.to_string()),
+            Err(_) => return inconclusive(ProbeFault::Unresolved, "no reply from the name server"),
+        };
+        // Time spent on name resolution must not count as silence.
         let deadline = deadline + began.elapsed();
-        let service = if let (Way::Http(url), About::Work) = (way, about) { Some(url) } else { None };
-        let mut found = could_not(ProbeFault::Unresolved, "the name has no address");
+        let service = if let (ProbeMethod::Http(url), ProbePurpose::Service) = (method, purpose) {
+            Some(url)
+        } else {
+            None
+        };
+        let mut found = inconclusive(ProbeFault::Unresolved, "the name has no address");
         for to in addresses {
-            let (reply, stream) = self.send(way, to, deadline).await;
+            let (reply, stream) = self.send(method, to, deadline).await;
             if let (Some(url), Some(stream)) = (service, stream) {
-                return if http::works(url, stream, deadline).await { Answer::Answers } else { Answer::Mute };
+                return if http::is_healthy(url, stream, deadline).await {
+                    ProbeResponse::Replied
+                } else {
+                    ProbeResponse::NoReply
+                };
             }
             found = match reply {
-                Reply::Alive | Reply::Rejected if service.is_none() => return Answer::Answers,
-                Reply::Returned(fault, why) | Reply::Unsent(fault, why) if found != Answer::Mute => {
-                    could_not(fault, &why)
+                PacketReply::Alive | PacketReply::Rejected if service.is_none() => {
+                    return ProbeResponse::Replied;
                 }
-                Reply::Alive | Reply::Rejected | Reply::Nothing | Reply::Returned(..) | Reply::Unsent(..) => {
-                    Answer::Mute
+                PacketReply::Returned(fault, reason) | PacketReply::Unsent(fault, reason)
+                    if found != ProbeResponse::NoReply =>
+                {
+                    inconclusive(fault, &reason)
                 }
+                PacketReply::Alive
+                | PacketReply::Rejected
+                | PacketReply::Nothing
+                | PacketReply::Returned(..)
+                | PacketReply::Unsent(..) => ProbeResponse::NoReply,
             };
         }
         found
     }
 
-    async fn send(&self, way: Way<'_>, mut to: SocketAddr, deadline: Instant) -> (Reply, Option<TcpStream>) {
+    async fn send(
+        &self,
+        method: ProbeMethod<'_>,
+        mut to: SocketAddr,
+        deadline: Instant,
+    ) -> (PacketReply, Option<TcpStream>) {
         to.set_ip(to.ip().to_canonical());
         let sending = async {
-            match way {
-                Way::Http(_) | Way::Tcp(_) => tcp::connect(to).await,
-                Way::Ping(_) => ping::echo(to).await.map(|reply| (reply, None)),
+            match method {
+                ProbeMethod::Http(_) | ProbeMethod::Tcp(_) => tcp::connect(to).await,
+                ProbeMethod::Ping(_) => ping::echo(to).await.map(|reply| (reply, None)),
             }
         };
         let (reply, stream) = match timeout_at(deadline, sending).await {
             Ok(Ok(replied)) => replied,
-            Ok(Err(error)) => (Reply::unsent(&error), None),
-            Err(_) => (Reply::Nothing, None),
+            Ok(Err(error)) => (PacketReply::unsent(&error), None),
+            Err(_) => (PacketReply::Nothing, None),
         };
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         (recent.explain(to, reply, Instant::now()), stream)
     }
 }
 
-/// As the kernel answers, or its node's watchdog does, whose BMC has `limit` for that: fed after the node fell silent, it is
-/// proof of life. Not fed, or not to be read, it says nothing: it is fed once a second, and only while the node is heard.
+/// Combines a kernel probe with the node's watchdog, read from its BMC within `limit`. A watchdog that was fed after the node fell
+/// silent proves that it is alive. An unfed or unreadable one proves nothing: it is fed once a second, and only while members receive
+/// the node's heartbeats.
 pub async fn with_watchdog(
-    kernel: impl Future<Output = Answer>,
+    kernel: impl Future<Output = ProbeResponse>,
     watchdog: Option<Arc<impl PowerDriver>>,
     silent: Millis,
     limit: Duration,
-) -> Answer {
+) -> ProbeResponse {
     let fed = async {
-        let fed = watchdog?.fed(Instant::now() + limit).await.ok()??;
-        (fed.0 + WATCHDOG_BLUR.0 < silent.0).then_some(())
+        let fed = watchdog?.watchdog_age(Instant::now() + limit).await.ok()??;
+        (fed.0 + WATCHDOG_TOLERANCE.0 < silent.0).then_some(())
     };
     let (mut fed, mut kernel) = (pin!(fed), pin!(kernel));
     tokio::select! {
-        answer = &mut kernel => match answer {
-            Answer::Answers => Answer::Answers,
-            answer @ (Answer::Mute | Answer::CouldNotAsk(..)) => fed.await.map_or(answer, |()| Answer::Answers),
+        response = &mut kernel => match response {
+            ProbeResponse::Replied => ProbeResponse::Replied,
+            response @ (ProbeResponse::NoReply | ProbeResponse::Inconclusive(..)) => fed.await.map_or(response, |()| ProbeResponse::Replied),
         },
         fed = &mut fed => match fed {
-            Some(()) => Answer::Answers,
+            Some(()) => ProbeResponse::Replied,
             None => kernel.await,
         },
     }
@@ -207,7 +243,7 @@ pub async fn with_watchdog(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use fencing::{Act, DriverError, Look};
+    use fencing::{DriverError, PowerCommand, PowerStatus};
     use policies::Permit;
     use socket2::{Domain, Socket, Type};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -215,14 +251,19 @@ mod tests {
     use tokio::task::JoinSet;
 
     /// Long enough for a loaded machine.
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
-    async fn ask(probe: &Probe, about: About, count: u32, interval: Duration) -> Answer {
-        Prober::default().ask(probe, about, count, interval).await
+    async fn run_probe(
+        probe: &Probe,
+        purpose: ProbePurpose,
+        count: u32,
+        interval: Duration,
+    ) -> ProbeResponse {
+        Prober::default().probe(probe, purpose, count, interval).await
     }
 
-    /// A listener that reads a request and gives this answer, for as long as it is asked; and its address.
-    async fn serve(at: &str, answer: &'static [u8]) -> (Probe, JoinSet<()>) {
+    /// Starts a listener that sends this response to every request, and returns a probe for its address.
+    async fn serve(at: &str, response: &'static [u8]) -> (Probe, JoinSet<()>) {
         let listener = TcpListener::bind(at).await.unwrap();
         let url = format!("http://{}/healthz?deep=1", listener.local_addr().unwrap());
         let mut tasks = JoinSet::new();
@@ -233,8 +274,8 @@ mod tests {
                 {
                 }
                 assert!(request.starts_with(b"GET /healthz?deep=1 HTTP/1.1\r\n"));
-                // Whoever asked may have heard enough.
-                stream.write_all(answer).await.unwrap_or_default();
+                // The client may already have closed the connection.
+                stream.write_all(response).await.unwrap_or_default();
             }
         });
         (Probe { http: Some(url.parse().unwrap()), ..Probe::default() }, tasks)
@@ -242,7 +283,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_status_below_500_is_the_answer_of_a_node_that_works() {
-        for answer in [
+        for response in [
             &b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"[..],
             b"HTTP/1.1 204 No Content\r\n\r\n",
             b"HTTP/1.1 301 Moved\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n",
@@ -251,9 +292,9 @@ mod tests {
             // The body is not waited for.
             b"HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n",
         ] {
-            let (probe, _listening) = serve("127.0.0.1:0", answer).await;
-            let found = ask(&probe, About::Work, 1, PATIENCE).await;
-            assert_eq!(found, Answer::Answers, "{}", String::from_utf8_lossy(answer));
+            let (probe, _listening) = serve("127.0.0.1:0", response).await;
+            let found = run_probe(&probe, ProbePurpose::Service, 1, TIMEOUT).await;
+            assert_eq!(found, ProbeResponse::Replied, "{}", String::from_utf8_lossy(response));
         }
     }
 
@@ -261,17 +302,25 @@ mod tests {
     async fn a_node_that_says_5xx_or_nonsense_does_not_work_and_its_kernel_lives() {
         let endless: &[u8] =
             Box::leak([&b"HTTP/1.1 200 OK\r\nX: "[..], &[b'x'; 100_000]].concat().into_boxed_slice());
-        for answer in [
+        for response in [
             &b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n"[..],
             b"HTTP/1.1 500 Oops\r\n\r\n",
             b"SSH-2.0-OpenSSH_9.6\r\n",
             b"",
             endless,
         ] {
-            let (probe, _listening) = serve("127.0.0.1:0", answer).await;
-            let said = String::from_utf8_lossy(answer.get(..40).unwrap_or(answer)).into_owned();
-            assert_eq!(ask(&probe, About::Work, 1, PATIENCE).await, Answer::Mute, "{said}");
-            assert_eq!(ask(&probe, About::Kernel, 1, PATIENCE).await, Answer::Answers, "{said}");
+            let (probe, _listening) = serve("127.0.0.1:0", response).await;
+            let response_head = String::from_utf8_lossy(response.get(..40).unwrap_or(response)).into_owned();
+            assert_eq!(
+                run_probe(&probe, ProbePurpose::Service, 1, TIMEOUT).await,
+                ProbeResponse::NoReply,
+                "{response_head}"
+            );
+            assert_eq!(
+                run_probe(&probe, ProbePurpose::Kernel, 1, TIMEOUT).await,
+                ProbeResponse::Replied,
+                "{response_head}"
+            );
         }
     }
 
@@ -281,8 +330,11 @@ mod tests {
         drop(listening);
         let open = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let probe = Probe { tcp: Some(open.local_addr().unwrap().to_string()), ..probe };
-        assert_eq!(ask(&probe, About::Work, 1, PATIENCE).await, Answer::Mute);
-        assert_eq!(ask(&Probe { tcp: None, ..probe }, About::Kernel, 2, PATIENCE).await, Answer::Answers);
+        assert_eq!(run_probe(&probe, ProbePurpose::Service, 1, TIMEOUT).await, ProbeResponse::NoReply);
+        assert_eq!(
+            run_probe(&Probe { tcp: None, ..probe }, ProbePurpose::Kernel, 2, TIMEOUT).await,
+            ProbeResponse::Replied
+        );
     }
 
     #[tokio::test]
@@ -290,46 +342,53 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let probe = Probe { http: Some(url.parse().unwrap()), ..Probe::default() };
-        assert_eq!(ask(&probe, About::Work, 1, Duration::from_millis(100)).await, Answer::Mute);
+        assert_eq!(
+            run_probe(&probe, ProbePurpose::Service, 1, Duration::from_millis(100)).await,
+            ProbeResponse::NoReply
+        );
     }
 
     #[tokio::test]
     async fn http_is_asked_over_ipv6() {
         let (probe, _listening) = serve("[::1]:0", b"HTTP/1.1 200 OK\r\n\r\n").await;
-        assert_eq!(ask(&probe, About::Work, 1, PATIENCE).await, Answer::Answers);
+        assert_eq!(run_probe(&probe, ProbePurpose::Service, 1, TIMEOUT).await, ProbeResponse::Replied);
     }
 
-    /// A BMC whose watchdog was fed so long ago, if it says so.
-    struct Watched(Option<Millis>);
+    /// A BMC that reports how long ago its watchdog was fed, or nothing.
+    struct WatchdogBmc(Option<Millis>);
 
-    impl PowerDriver for Watched {
-        async fn look(&self, _: Instant) -> Result<Look, DriverError> {
+    impl PowerDriver for WatchdogBmc {
+        async fn look(&self, _: Instant) -> Result<PowerStatus, DriverError> {
             Err(DriverError::Refused("only a watchdog".to_owned()))
         }
 
-        async fn act(&self, _: Act, _: &dyn Permit, _: Instant) -> Result<(), DriverError> {
+        async fn act(&self, _: PowerCommand, _: &dyn Permit, _: Instant) -> Result<(), DriverError> {
             Err(DriverError::Refused("only a watchdog".to_owned()))
         }
 
-        async fn fed(&self, _: Instant) -> Result<Option<Millis>, DriverError> {
+        async fn watchdog_age(&self, _: Instant) -> Result<Option<Millis>, DriverError> {
             Ok(self.0)
         }
     }
 
     #[tokio::test]
     async fn a_watchdog_that_was_fed_since_is_a_sign_of_life_and_all_else_of_it_is_none() {
-        let answer = async |kernel: Answer, fed: Option<u64>, silent| {
-            let watchdog = Some(Arc::new(Watched(fed.map(Millis))));
-            with_watchdog(async { kernel }, watchdog, Millis(silent), PATIENCE).await
+        let response = async |kernel: ProbeResponse, fed: Option<u64>, silent| {
+            let watchdog = Some(Arc::new(WatchdogBmc(fed.map(Millis))));
+            with_watchdog(async { kernel }, watchdog, Millis(silent), TIMEOUT).await
         };
-        assert_eq!(answer(Answer::Mute, Some(1_000), 2_000).await, Answer::Answers);
-        assert_eq!(answer(Answer::Mute, Some(1_900), 2_000).await, Answer::Mute, "it may have been before");
-        assert_eq!(answer(Answer::Mute, Some(9_000), 2_000).await, Answer::Mute);
-        assert_eq!(answer(Answer::Mute, None, 2_000).await, Answer::Mute);
-        assert_eq!(answer(Answer::Answers, None, 2_000).await, Answer::Answers);
-        let could_not = Answer::CouldNotAsk(ProbeFault::NoRoute, "no route".to_owned());
-        assert_eq!(answer(could_not.clone(), Some(9_000), 2_000).await, could_not);
-        assert_eq!(answer(could_not, Some(100), 2_000).await, Answer::Answers);
+        assert_eq!(response(ProbeResponse::NoReply, Some(1_000), 2_000).await, ProbeResponse::Replied);
+        assert_eq!(
+            response(ProbeResponse::NoReply, Some(1_900), 2_000).await,
+            ProbeResponse::NoReply,
+            "it may have been before"
+        );
+        assert_eq!(response(ProbeResponse::NoReply, Some(9_000), 2_000).await, ProbeResponse::NoReply);
+        assert_eq!(response(ProbeResponse::NoReply, None, 2_000).await, ProbeResponse::NoReply);
+        assert_eq!(response(ProbeResponse::Replied, None, 2_000).await, ProbeResponse::Replied);
+        let inconclusive = ProbeResponse::Inconclusive(ProbeFault::NoRoute, "no route".to_owned());
+        assert_eq!(response(inconclusive.clone(), Some(9_000), 2_000).await, inconclusive);
+        assert_eq!(response(inconclusive, Some(100), 2_000).await, ProbeResponse::Replied);
     }
 
     fn tcp(address: SocketAddr) -> Probe {
@@ -340,9 +399,9 @@ mod tests {
     async fn an_open_port_and_a_refusal_are_answers_of_the_kernel() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        assert_eq!(ask(&tcp(address), About::Work, 2, PATIENCE).await, Answer::Answers);
+        assert_eq!(run_probe(&tcp(address), ProbePurpose::Service, 2, TIMEOUT).await, ProbeResponse::Replied);
         drop(listener);
-        assert_eq!(ask(&tcp(address), About::Kernel, 2, PATIENCE).await, Answer::Answers);
+        assert_eq!(run_probe(&tcp(address), ProbePurpose::Kernel, 2, TIMEOUT).await, ProbeResponse::Replied);
     }
 
     #[tokio::test]
@@ -352,13 +411,19 @@ mod tests {
         socket.listen(0).unwrap();
         let address = socket.local_addr().unwrap().as_socket().unwrap();
         let filler = std::net::TcpStream::connect(address).unwrap();
-        assert_eq!(ask(&tcp(address), About::Kernel, 2, Duration::from_millis(50)).await, Answer::Mute);
+        assert_eq!(
+            run_probe(&tcp(address), ProbePurpose::Kernel, 2, Duration::from_millis(50)).await,
+            ProbeResponse::NoReply
+        );
         drop(filler);
     }
 
     #[tokio::test]
     async fn an_address_that_does_not_resolve_says_nothing_about_the_node() {
         let probe = Probe { tcp: Some("no-port".into()), ..Probe::default() };
-        assert_eq!(ask(&probe, About::Kernel, 1, PATIENCE).await.answers(), Err(ProbeFault::Unresolved));
+        assert_eq!(
+            run_probe(&probe, ProbePurpose::Kernel, 1, TIMEOUT).await.replied(),
+            Err(ProbeFault::Unresolved)
+        );
     }
 }

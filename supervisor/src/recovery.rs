@@ -1,7 +1,7 @@
-//! `recover` and `restore`: a new cluster of one, from a survivor or a backup.
+//! `recover` and `restore`: create a one-member cluster from a surviving member or a backup.
 //!
-//! Two clusters that guard the same servers would fence each other's instances. So nothing is written while a former member
-//! answers, or before an operator has said of each that it is off for good.
+//! Two clusters that manage the same servers would fence each other's instances. So nothing is written while a former member responds,
+//! or before an operator has confirmed that each one is permanently off.
 
 use crate::backup::{self, Backup, BackupError};
 use crate::config::{Config, Home};
@@ -28,7 +28,7 @@ pub enum RecoveryError {
     #[error(
         "{id} still answers at {address}; nothing was changed. Try to get the quorum back with it; otherwise stop it for good"
     )]
-    Answers { id: MemberId, address: String },
+    StillReachable { id: MemberId, address: String },
     #[error("{0} is not confirmed to be off for good; nothing was changed. Confirm at a terminal, or with --gone {n}", n = .0.0)]
     Unconfirmed(MemberId),
     #[error(
@@ -38,7 +38,7 @@ pub enum RecoveryError {
     #[error("cannot use {}", .0.display())]
     Backup(PathBuf, #[source] BackupError),
     #[error("cannot ask for confirmation")]
-    Ask(#[source] io::Error),
+    Prompt(#[source] io::Error),
     #[error(transparent)]
     Store(#[from] OpenError),
     #[error(transparent)]
@@ -49,11 +49,11 @@ pub enum RecoveryError {
     Init(#[from] InitError),
 }
 
-/// Asks whether a member is off for good.
+/// Asks the operator whether a member is permanently off.
 pub type Confirm<'a> = &'a mut dyn FnMut(&Member) -> io::Result<bool>;
 
-/// Whether anything accepts a connection there; `None` if the name does not resolve.
-pub(crate) async fn answers(address: &str) -> Option<bool> {
+/// Whether the address accepts a connection; `None` if the name does not resolve.
+pub(crate) async fn is_reachable(address: &str) -> Option<bool> {
     let sockets = tokio::time::timeout(CONNECT_TIME_MAX, resolve_address(address)).await.ok()?.ok()?;
     Some(matches!(
         tokio::time::timeout(CONNECT_TIME_MAX, TcpStream::connect(sockets.as_slice())).await,
@@ -61,35 +61,37 @@ pub(crate) async fn answers(address: &str) -> Option<bool> {
     ))
 }
 
-async fn must_be_silent(members: &[Member]) -> Result<(), RecoveryError> {
+async fn ensure_unreachable(members: &[Member]) -> Result<(), RecoveryError> {
     let addresses = members.iter().flat_map(|it| [(it.id, &it.address), (it.id, &it.api)]);
     let tries = addresses.map(|(id, address)| async move {
-        let answers = answers(address).await == Some(true);
-        if answers { Err(RecoveryError::Answers { id, address: address.clone() }) } else { Ok(()) }
+        let reachable = is_reachable(address).await == Some(true);
+        if reachable { Err(RecoveryError::StillReachable { id, address: address.clone() }) } else { Ok(()) }
     });
     futures::future::try_join_all(tries).await.map(drop)
 }
 
-async fn must_be_gone(members: &[Member], confirm: Confirm<'_>) -> Result<(), RecoveryError> {
-    must_be_silent(members).await?;
+async fn ensure_gone(members: &[Member], confirm: Confirm<'_>) -> Result<(), RecoveryError> {
+    ensure_unreachable(members).await?;
     for member in members {
-        if !confirm(member).map_err(RecoveryError::Ask)? {
+        if !confirm(member).map_err(RecoveryError::Prompt)? {
             return Err(RecoveryError::Unconfirmed(member.id));
         }
     }
     // The operator may have taken a while.
-    must_be_silent(members).await
+    ensure_unreachable(members).await
 }
 
-async fn found(
+async fn bootstrap(
     mut survivor: Survivor,
     config: &Config,
     by: &str,
     reason: &str,
 ) -> Result<Vec<Event>, OpenError> {
-    Arc::make_mut(&mut survivor.state.access).session_salt = crate::seal::draw_salt();
+    Arc::make_mut(&mut survivor.state.access).session_salt = crate::seal::generate_salt();
     let (address, api) = (config.member.member_addr.clone(), config.member.api_addr.clone());
-    survivor.found(&Member { id: config.me(), address, api, voter: true }, by, reason, clock::wall()).await
+    survivor
+        .force_new_cluster(&Member { id: config.me(), address, api, voter: true }, by, reason, clock::wall())
+        .await
 }
 
 /// Makes the stopped member in `home` the only one of its cluster.
@@ -106,11 +108,11 @@ pub async fn recover(
         return Err(RecoveryError::Empty);
     }
     let others = Vec::from_iter(survivor.members.iter().filter(|it| it.id != config.me()).cloned());
-    must_be_gone(&others, confirm).await?;
-    Ok(found(survivor, config, "recover", &format!("recovered from {} alone", config.me())).await?)
+    ensure_gone(&others, confirm).await?;
+    Ok(bootstrap(survivor, config, "recover", &format!("recovered from {} alone", config.me())).await?)
 }
 
-/// Makes the first member of a cluster that goes on from a backup. It gets a new CA, which shuts the former members out.
+/// Creates the first member of a cluster from a backup. It gets a new CA, which locks out the former members.
 pub async fn restore(
     home: &Home,
     (file, key): (&Path, &Path),
@@ -121,7 +123,7 @@ pub async fn restore(
     let backup = Backup::open(&files::read_of(file, backup::BYTES_MAX as u64)?, &Seal::load(key, "")?);
     let Backup { cluster, taken, members, state } =
         backup.map_err(|error| RecoveryError::Backup(file.to_owned(), error))?;
-    must_be_gone(&members, confirm).await?;
+    ensure_gone(&members, confirm).await?;
     let used = members
         .iter()
         .map(|it| it.id)
@@ -132,18 +134,18 @@ pub async fn restore(
     let config = init::first_member(home, id, &cluster, addresses, &seal_key, jiff::Timestamp::now())?;
     let mut survivor = Survivor::open(&home.store(), id, &cluster.id)?;
     (survivor.state, survivor.members) = (state, members);
-    // The old CA's certificates count for nothing, and the new one has just made an `admin`.
+    // Certificates of the old CA are invalid anyway, and the new CA has just issued an `admin`.
     Arc::make_mut(&mut survivor.state.access).revoked.remove("admin");
     let events =
-        found(survivor, &config, "restore", &format!("restored from the backup of {}", time::utc(taken)))
+        bootstrap(survivor, &config, "restore", &format!("restored from the backup of {}", time::utc(taken)))
             .await?;
     let failed = |source| FileError::Io { doing: "set the owner of", path: home.store(), source };
-    hand_over(home).map_err(failed)?;
+    chown_store(home).map_err(failed)?;
     Ok((config, events))
 }
 
-/// Root restores, and the directory's owner runs the member.
-fn hand_over(home: &Home) -> io::Result<()> {
+/// Gives the store to the directory's owner: root runs the restore, but that user runs the member.
+fn chown_store(home: &Home) -> io::Result<()> {
     let owner = home.dir().metadata()?;
     if home.store().metadata()?.uid() == owner.uid() {
         return Ok(());

@@ -1,31 +1,30 @@
-//! The loop that feeds the brain and carries out what it wants. One member, one loop, one closed set of inputs.
+//! The loop that feeds the engine and executes its outputs. One member, one loop, one closed set of inputs.
 //!
-//! Why it exists: the engine is a function; someone has to bring it the world and take its wishes to the world. What
-//! it never does: decide, or wait inside the loop. Work that takes time runs in a set of tasks that is watched: a
-//! panic in one of them ends the process, for half a supervisor is worse than none.
+//! The engine is a pure function; this loop does its I/O. The loop makes no decisions and never waits. Slow work runs in a supervised
+//! set of tasks: a panic in one ends the process, because a partly working supervisor is worse than none.
 
 mod outputs;
 
 use crate::consoles::Consoles;
-use crate::drift::{self, News, Rounds};
+use crate::drift::{self, DriftChange, ScanSchedule};
 use crate::executor::Executor;
 use crate::flight::Recorder;
-use crate::ingest::{self, Counters, Ears, IngestError};
+use crate::ingest::{self, Counters, IngestError, IngestHandle};
 use crate::metrics::Metrics;
-use crate::outside::Outside;
-use crate::poll::Poll;
-use crate::probe::About;
+use crate::outside::Drivers;
+use crate::poll::Poller;
+use crate::probe::ProbePurpose;
 use crate::seal::{Seal, Secret};
 use crate::{clock, probe};
-use fencing::{Console, Look};
+use fencing::{Console, PowerStatus};
 use ha_agent::key::Key;
-use policies::watch::{Change, Limits};
+use policies::watch::{WatchChange, WatchLimits};
 use policies::{
-    Ask, BackupId, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output,
-    Proposal, ProviderId, Refusal, Report, View, Volume, VolumeLogin,
+    BackupId, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output,
+    ProbeRequest, Proposal, ProviderId, Refusal, Report, View, Volume, VolumeLogin,
 };
-use provisioning::inventory::Census;
-use raft_store::{Store, StoreEvent, Tape};
+use provisioning::inventory::CloudInventory;
+use raft_store::{FlightWriter, Store, StoreEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,108 +33,109 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// How often the brain sees time pass. All deadlines are found late by up to this; a heartbeat interval is 250 ms.
+/// Interval of the engine's ticks. Deadlines are detected up to this late; a heartbeat interval is 250 ms.
 const TICK: Duration = Duration::from_millis(20);
-/// How often the view for people is made anew. A pass over all nodes; nobody reads faster.
+/// How often the operators' view is rebuilt. Each rebuild scans all nodes, and nobody reads faster.
 pub const VIEW_EVERY: Duration = Duration::from_millis(100);
-/// How often it is looked after which consoles are to be listened to. A pass over all nodes.
+/// How often console capturing is reconciled. Each time scans all nodes.
 const LISTEN_EVERY: Duration = Duration::from_secs(1);
-/// In a large cluster views wait this long for each node (4 s at 10,000), and consoles twice as long.
-/// Lower: they take more than 1 % of a core each.
+/// In a large cluster, the interval between views is this much per node (4 s at 10,000), and twice that for consoles. Lower: each takes
+/// more than 1 % of a core.
 const PAUSE_PER_NODE: Duration = Duration::from_micros(400);
-/// Log entries that wait for the loop. Lower: a start, which replays up to 5,000, leaves them out of the counters. Higher: more memory.
+/// Maximum number of log entries queued for the loop. Lower: the up to 5,000 entries replayed at start-up are missing from the
+/// counters. Higher: more memory.
 const BACKLOG_MAX: usize = 8192;
-/// How often the store is asked about the members.
+/// How often the members' state is read from the store.
 const MEMBERS_EVERY: Duration = Duration::from_millis(250);
-/// Findings that wait for the loop. A full queue slows the tasks that wait for devices, never the loop.
-const FINDINGS_MAX: usize = 4096;
+/// Capacity of the queue of task results. A full queue slows the tasks that wait for devices, never the loop.
+const TASK_RESULTS_MAX: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Stopped {
-    /// Its memory is gone: a failed disk, or a dead Raft core. It must not live on half dead.
+pub enum RuntimeError {
+    /// The store is lost: a failed disk, or a dead Raft core. The member must not keep running without it.
     #[error("the store failed: {0}")]
     Store(String),
-    /// Heartbeats are no longer read; without ears every node would seem dead.
+    /// Heartbeats are no longer read, so every node would seem dead.
     #[error("the heartbeat receiver stopped")]
     Ingest(#[source] Option<IngestError>),
-    /// A task of ours panicked.
+    /// A task panicked.
     #[error("a task failed")]
     Task(#[source] JoinError),
 }
 
-/// What comes back from work beside the loop.
-enum Finding {
-    /// For the brain.
+/// The result of a background task.
+enum TaskResult {
+    /// An input for the engine.
     Input(Input),
-    /// What asking a node's kernel found.
-    Asked(NodeId, probe::Answer),
-    /// A node without an agent answered.
-    Answered(NodeId),
-    /// How many objects are other at a cloud than described, or why nobody knows.
-    Surveyed(ProviderId, Result<usize, String>),
+    /// The result of probing a node's kernel.
+    Probed(NodeId, probe::ProbeResponse),
+    /// A node without an agent replied to a poll.
+    PollReplied(NodeId),
+    /// The number of objects that differ between a cloud and the inventory, or why the cloud could not be read.
+    DriftScanned(ProviderId, Result<usize, String>),
 }
 
-/// What a member is made of.
+/// The components of a member.
 pub struct Runtime<O> {
     pub store: Store,
     pub events: mpsc::UnboundedReceiver<StoreEvent>,
-    pub ears: Ears,
-    /// What its ears count.
-    pub heard: Arc<Counters>,
+    pub ingest: IngestHandle,
+    /// The ingest's counters.
+    pub ingest_counters: Arc<Counters>,
     pub executor: Executor<O>,
-    pub outside: Arc<O>,
+    pub drivers: Arc<O>,
     pub seal: Seal,
     pub metrics: Metrics,
-    /// Where the view for people goes.
+    /// Publishes the operators' view.
     pub view: watch::Sender<Arc<View>>,
     pub view_every: Duration,
-    pub questions: mpsc::Receiver<Question>,
+    pub queries: mpsc::Receiver<RuntimeQuery>,
     /// What holders report.
     pub reports: mpsc::Receiver<Input>,
     pub me: MemberId,
-    /// The failure domain we stand in.
+    /// This member's failure domain.
     pub domain: String,
-    /// Where observations are written down.
-    pub tape: Tape,
-    /// Where devices are asked and their answers read.
+    /// Writes observations to the flight record.
+    pub flight_writer: FlightWriter,
+    /// The tokio runtime for device I/O.
     pub devices: Handle,
 }
 
-/// What somebody wants to know, and where the answer goes.
-pub enum Question {
-    /// A copy of the brain, to ask it what it would do.
-    Brain(oneshot::Sender<Engine>),
-    /// The power of a node, looked at now at each of its fencing levels; nothing comes if there is no such node.
-    Power(NodeId, Instant, oneshot::Sender<Vec<Result<Look, Refusal>>>),
-    /// Check a node's fence devices; answered once the view shows the check as pending.
+/// A query to the loop, with the channel for its reply.
+pub enum RuntimeQuery {
+    /// Get a copy of the engine, to evaluate what it would do.
+    Engine(oneshot::Sender<Engine>),
+    /// Read a node's power state at each of its fencing levels. No reply if there is no such node.
+    Power(NodeId, Instant, oneshot::Sender<Vec<Result<PowerStatus, Refusal>>>),
+    /// Check a node's fence devices. Replies once the view shows the check as pending.
     CheckFence(NodeId, oneshot::Sender<()>),
-    /// What a cloud has, asked now and until then; or why it could not be read.
-    Census(ProviderId, Instant, oneshot::Sender<Result<Census, String>>),
+    /// Read a cloud's inventory before the deadline.
+    CloudInventory(ProviderId, Instant, oneshot::Sender<Result<CloudInventory, String>>),
     /// How a holder logs in to a volume.
     Login(Volume, String, Instant, oneshot::Sender<Result<VolumeLogin, String>>),
-    /// Whether the storage could put a volume back to a backup.
+    /// Whether the storage could restore a volume from a backup.
     Restorable(Volume, BackupId, Instant, oneshot::Sender<Result<(), String>>),
-    /// What the console of a node says; nothing comes if it is not listened to here.
+    /// Get a node's console output. No reply if this member does not capture it.
     Console(NodeId, oneshot::Sender<Arc<Console>>),
 }
 
-struct Loop<O: Outside> {
+struct Loop<O: Drivers> {
     store: Store,
-    ears: mpsc::Sender<ingest::Command>,
-    /// Probes of silent nodes, each with the time when it was wanted.
-    asks: probe::queue::Queue<(Ask, Mono)>,
-    poll: Poll,
+    ingest: mpsc::Sender<ingest::Command>,
+    /// Probes of silent nodes, each with the time when it was requested.
+    probes: probe::queue::ProbeQueue<(ProbeRequest, Mono)>,
+    poll: Poller,
     executor: Executor<O>,
-    outside: Arc<O>,
+    drivers: Arc<O>,
     seal: Seal,
     metrics: Metrics,
-    heard: Arc<Counters>,
+    ingest_counters: Arc<Counters>,
     view: watch::Sender<Arc<View>>,
-    questions: mpsc::Receiver<Question>,
+    queries: mpsc::Receiver<RuntimeQuery>,
     reports: mpsc::Receiver<Input>,
     me: MemberId,
     engine: Engine,
-    results: mpsc::Sender<Finding>,
+    results: mpsc::Sender<TaskResult>,
     tasks: JoinSet<()>,
     devices: Handle,
     voters: Vec<MemberId>,
@@ -143,45 +143,56 @@ struct Loop<O: Outside> {
     capable: Vec<MemberId>,
     members_checked: Instant,
     supported: Level,
-    viewed: Instant,
+    view_built_at: Instant,
     view_every: Duration,
     recorder: Recorder,
     consoles: Consoles<O::Power>,
     /// Nodes whose power is being polled. One poll at a time: more would pile up at a slow BMC, ahead of a fence.
     reading_power: BTreeSet<NodeId>,
-    listened: Instant,
-    rounds: Rounds,
-    /// Whose kernel could not be asked, and why.
-    unasked: BTreeMap<NodeId, String>,
+    consoles_checked: Instant,
+    drift_scans: ScanSchedule,
+    /// The nodes that could not be probed, with the reason.
+    probe_errors: BTreeMap<NodeId, String>,
 }
 
-impl<O: Outside> Runtime<O> {
-    /// Runs the member until `stop` says so.
+impl<O: Drivers> Runtime<O> {
+    /// Runs the member until `stop` becomes true.
     ///
     /// # Errors
-    /// [`Stopped`] if it cannot go on; the process must then end.
-    pub async fn run(self, mut stop: watch::Receiver<bool>) -> Result<(), Stopped> {
-        let Runtime { store, mut events, ears, heard, executor, outside, seal, metrics, view, .. } = self;
-        let Runtime { questions, reports, me, domain, tape, devices, .. } = self;
-        let Ears { commands: ears, mut news, mut listening } = ears;
-        let (results, mut findings) = mpsc::channel(FINDINGS_MAX);
+    /// [`RuntimeError`] on a fatal failure; the process must then exit.
+    pub async fn run(self, mut stop: watch::Receiver<bool>) -> Result<(), RuntimeError> {
+        let Runtime {
+            store,
+            mut events,
+            ingest,
+            ingest_counters: heard,
+            executor,
+            drivers: outside,
+            seal,
+            metrics,
+            view,
+            ..
+        } = self;
+        let Runtime { queries: questions, reports, me, domain, flight_writer: tape, devices, .. } = self;
+        let IngestHandle { commands, batches: mut news, task: mut listening } = ingest;
+        let (results, mut result_rx) = mpsc::channel(TASK_RESULTS_MAX);
         let boot = BootId(rand::random());
         let engine = Engine::new(me, boot, &domain);
         let recorder = Recorder::new(tape, boot, &domain);
-        let (poll, tasks, voters) = (Poll::new(clock::mono()), JoinSet::new(), vec![]);
-        let viewed = Instant::now();
-        let mut body = Loop {
+        let (poll, tasks, voters) = (Poller::new(clock::mono()), JoinSet::new(), vec![]);
+        let started = Instant::now();
+        let mut event_loop = Loop {
             store,
-            ears,
-            asks: probe::queue::Queue::new(),
+            ingest: commands,
+            probes: probe::queue::ProbeQueue::new(),
             poll,
             executor,
-            outside,
+            drivers: outside,
             seal,
             metrics,
-            heard,
+            ingest_counters: heard,
             view,
-            questions,
+            queries: questions,
             reports,
             me,
             engine,
@@ -191,122 +202,124 @@ impl<O: Outside> Runtime<O> {
             devices,
             unfit: vec![],
             capable: vec![],
-            members_checked: viewed,
+            members_checked: started,
             supported: Level::FIRST,
-            viewed,
+            view_built_at: started,
             view_every: self.view_every,
             recorder,
             consoles: Consoles::default(),
             reading_power: BTreeSet::new(),
-            listened: viewed,
-            rounds: Rounds::default(),
-            unasked: BTreeMap::new(),
+            consoles_checked: started,
+            drift_scans: ScanSchedule::default(),
+            probe_errors: BTreeMap::new(),
         };
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            for event in body.store.skip_backlog(&mut events, BACKLOG_MAX) {
-                body.store_event(event)?;
+            for event in event_loop.store.skip_backlog(&mut events, BACKLOG_MAX) {
+                event_loop.store_event(event)?;
             }
             tokio::select! {
                 event = events.recv() => match event {
-                    Some(event) => body.store_event(event)?,
-                    None => return Err(Stopped::Store("it ended".to_owned())),
+                    Some(event) => event_loop.store_event(event)?,
+                    None => return Err(RuntimeError::Store("it ended".to_owned())),
                 },
                 Some(batch) = news.recv() => {
                     for (node, change) in batch.changes {
                         tracing::debug!(%node, ?change, "heard");
-                        body.feed(Input::Changed { node, change });
+                        event_loop.feed(Input::Changed { node, change });
                     }
                     for (node, found) in batch.found {
-                        body.feed(Input::Found { node, found });
+                        event_loop.feed(Input::HardwareReported { node, found });
                     }
-                    for ingest::second_sender::Finding { node, boot, address } in batch.second_senders {
-                        body.feed(Input::SecondSender { node, boot, address });
+                    for ingest::second_sender::SecondSenderFinding { node, boot, address } in batch.second_senders {
+                        event_loop.feed(Input::SecondSender { node, boot, address });
                     }
                 }
                 ended = &mut listening => {
-                    return Err(Stopped::Ingest(ended.map_err(Stopped::Task)?.err()));
+                    return Err(RuntimeError::Ingest(ended.map_err(RuntimeError::Task)?.err()));
                 }
-                Some(finding) = findings.recv() => body.take(finding),
-                Some(ended) = body.tasks.join_next() => ended.map_err(Stopped::Task)?,
-                _ = tick.tick() => body.tick(),
+                Some(result) = result_rx.recv() => event_loop.handle_result(result),
+                Some(ended) = event_loop.tasks.join_next() => ended.map_err(RuntimeError::Task)?,
+                _ = tick.tick() => event_loop.tick(),
                 _ = stop.wait_for(|stop| *stop) => return Ok(()),
             }
         }
     }
 }
 
-impl<O: Outside> Loop<O> {
+impl<O: Drivers> Loop<O> {
     fn feed(&mut self, input: Input) {
         let now = clock::now();
         self.recorder.input(now, &input);
         if let Input::PowerRead { node, .. } = &input {
             self.reading_power.remove(node);
         }
-        if let Input::Changed { node, change: Change::Heard { .. } } = &input {
-            self.asks.cancel(node);
+        if let Input::Changed { node, change: WatchChange::Alive { .. } } = &input {
+            self.probes.cancel(node);
         }
         let led = self.engine.leads().is_some();
         let outputs = self.engine.handle(now, input);
-        self.executor.lead(self.engine.leads());
+        self.executor.set_leadership(self.engine.leads());
         if led && self.engine.leads().is_none() {
-            // At once: the next leader is about to log in to every BMC.
-            self.listen();
+            // Release the sessions at once: the next leader is about to log in to every BMC.
+            self.reconcile_sessions();
         }
         for output in outputs {
-            self.carry_out(output);
+            self.handle_output(output);
         }
     }
 
-    fn take(&mut self, finding: Finding) {
-        match finding {
-            Finding::Input(input) => self.feed(input),
-            Finding::Asked(node, answer) => {
-                self.asks.ended();
-                let answers = answer.answers();
-                self.notice(&node, answer);
-                self.feed(Input::Asked { node, answers });
+    fn handle_result(&mut self, result: TaskResult) {
+        match result {
+            TaskResult::Input(input) => self.feed(input),
+            TaskResult::Probed(node, response) => {
+                self.probes.ended();
+                let replied = response.replied();
+                self.log_probe_error(&node, response);
+                self.feed(Input::ProbeDone { node, answers: replied });
             }
-            Finding::Surveyed(cloud, seen) => {
-                match self.rounds.ended(&cloud, seen, Instant::now()) {
-                    Some(News::Drift(text)) => self.note(text),
-                    Some(News::Unread(why)) => {
-                        tracing::warn!(%cloud, why, "cannot compare the cloud with the inventory");
+            TaskResult::DriftScanned(cloud, seen) => {
+                match self.drift_scans.ended(&cloud, seen, Instant::now()) {
+                    Some(DriftChange::Drift(text)) => self.note(text),
+                    Some(DriftChange::Unreadable(reason)) => {
+                        tracing::warn!(%cloud, why = reason, "cannot compare the cloud with the inventory");
                     }
                     None => {}
                 }
-                self.metrics.drift(self.rounds.drifted());
+                self.metrics.drift(self.drift_scans.drifted());
             }
-            Finding::Answered(node) => {
-                if let Some(change) = self.poll.answered(&node, clock::mono()) {
+            TaskResult::PollReplied(node) => {
+                if let Some(change) = self.poll.record_reply(&node, clock::mono()) {
                     self.feed(Input::Changed { node, change });
                 }
             }
         }
     }
 
-    /// Says once why a kernel could not be asked; it is asked each second.
-    fn notice(&mut self, node: &NodeId, answer: probe::Answer) {
-        match answer {
-            probe::Answer::Answers | probe::Answer::Mute => drop(self.unasked.remove(node)),
-            probe::Answer::CouldNotAsk(_, why) => {
-                if self.unasked.get(node) != Some(&why) {
-                    tracing::warn!(%node, why, "cannot probe a silent node; see `hactl explain`");
-                    self.unasked.insert(node.clone(), why);
+    /// Logs why a node could not be probed, only when the reason changes: the probe repeats every second.
+    fn log_probe_error(&mut self, node: &NodeId, response: probe::ProbeResponse) {
+        match response {
+            probe::ProbeResponse::Replied | probe::ProbeResponse::NoReply => {
+                drop(self.probe_errors.remove(node));
+            }
+            probe::ProbeResponse::Inconclusive(_, reason) => {
+                if self.probe_errors.get(node) != Some(&reason) {
+                    tracing::warn!(%node, why = reason, "cannot probe a silent node; see `hactl explain`");
+                    self.probe_errors.insert(node.clone(), reason);
                 }
             }
         }
     }
 
-    /// Asks the nodes without agents, and notices those that stay silent.
+    /// Probes the nodes without agents, and detects those that stay silent.
     fn poll(&mut self) {
         let now = clock::mono();
-        for (node, asked, limit) in self.poll.due(now) {
-            let outside = Arc::clone(&self.outside);
-            self.work(async move {
-                let answer = outside.ask(&asked, About::Work, 1, limit).await;
-                (answer == probe::Answer::Answers).then_some(Finding::Answered(node))
+        for (node, target, limit) in self.poll.due(now) {
+            let drivers = Arc::clone(&self.drivers);
+            self.spawn_device_task(async move {
+                let response = drivers.probe(&target, ProbePurpose::Service, 1, limit).await;
+                (response == probe::ProbeResponse::Replied).then_some(TaskResult::PollReplied(node))
             });
         }
         for (node, change) in self.poll.tick(now) {
@@ -331,46 +344,46 @@ impl<O: Outside> Loop<O> {
             self.feed(report);
         }
         self.feed(Input::Tick);
-        while let Ok(question) = self.questions.try_recv() {
-            self.answer(question);
+        while let Ok(query) = self.queries.try_recv() {
+            self.handle_query(query);
         }
         let pause = PAUSE_PER_NODE * u32::try_from(self.engine.state().nodes.len()).unwrap_or(u32::MAX);
-        if self.listened.elapsed() >= LISTEN_EVERY.max(2 * pause) {
-            self.listened = Instant::now();
-            self.feed(Input::MayPing(self.outside.may_ping()));
-            self.metrics.detection.show(&self.view.borrow());
-            self.listen();
-            self.look_at_clouds();
+        if self.consoles_checked.elapsed() >= LISTEN_EVERY.max(2 * pause) {
+            self.consoles_checked = Instant::now();
+            self.feed(Input::MayPing(self.drivers.may_ping()));
+            self.metrics.detection.update(&self.view.borrow());
+            self.reconcile_sessions();
+            self.scan_clouds();
             self.finish_member_change();
         }
         if self.members_checked.elapsed() >= MEMBERS_EVERY {
             self.members_checked = Instant::now();
-            self.look_at_members();
+            self.check_members();
         }
-        if self.viewed.elapsed() >= self.view_every.max(pause) {
-            self.viewed = Instant::now();
-            self.metrics.heartbeats(self.heard.totals());
-            self.metrics.answers(self.heard.answered.totals());
+        if self.view_built_at.elapsed() >= self.view_every.max(pause) {
+            self.view_built_at = Instant::now();
+            self.metrics.heartbeats(self.ingest_counters.totals());
+            self.metrics.replies(self.ingest_counters.replies.totals());
             let now = clock::now();
-            self.recorder.look(now, self.engine.state());
-            if let Some(tape) = self.recorder.state() {
-                self.metrics.flight(tape);
+            self.recorder.poll(now, self.engine.state());
+            if let Some(flight_writer) = self.recorder.state() {
+                self.metrics.flight(flight_writer);
             }
             self.view.send_replace(Arc::new(self.engine.view(now)));
         }
     }
 
-    fn listen(&mut self) {
+    fn reconcile_sessions(&mut self) {
         let leads = self.engine.leads().is_some();
-        self.outside.release_sessions(self.engine.state(), leads);
-        self.consoles.tend(self.engine.state(), leads, |node| {
-            self.outside.power(&self.engine.state().fence_level(node, 0))
+        self.drivers.release_sessions(self.engine.state(), leads);
+        self.consoles.reconcile(self.engine.state(), leads, |node| {
+            self.drivers.power(&self.engine.state().fence_level(node, 0))
         });
     }
 
     fn finish_member_change(&mut self) {
         let Some(store) = self.engine.leads().map(|_| self.store.clone()) else { return };
-        self.store_work(async move {
+        self.spawn_store_task(async move {
             if let Err(error) = store.finish_change().await {
                 tracing::info!(%error, "a change of the voters is not finished yet");
             }
@@ -378,9 +391,10 @@ impl<O: Outside> Loop<O> {
         });
     }
 
-    fn look_at_members(&mut self) {
-        let concerns = self.store.concerns().into_iter();
-        let unfit = Vec::from_iter(concerns.filter(|(_, it)| it.costs_its_vote()).map(|(member, _)| member));
+    fn check_members(&mut self) {
+        let issues = self.store.issues().into_iter();
+        let unfit =
+            Vec::from_iter(issues.filter(|(_, it)| it.excludes_from_quorum()).map(|(member, _)| member));
         if unfit != self.unfit {
             self.unfit.clone_from(&unfit);
             self.feed(Input::Unfit(unfit));
@@ -395,26 +409,27 @@ impl<O: Outside> Loop<O> {
         }
     }
 
-    fn look_at_clouds(&mut self) {
+    fn scan_clouds(&mut self) {
         let (now, leads) = (Instant::now(), self.engine.leads().is_some());
         if !leads {
             self.metrics.drift([]);
         }
-        for cloud in self.rounds.due(self.engine.state(), leads, now) {
-            let census = self.executor.census(self.engine.state().provider(&cloud), now + drift::LOOK_MAX);
+        for cloud in self.drift_scans.due(self.engine.state(), leads, now) {
+            let cloud_inventory =
+                self.executor.cloud_inventory(self.engine.state().provider(&cloud), now + drift::SCAN_MAX);
             let store = self.store.clone();
-            self.work(async move {
-                let seen = drift::compare(&store, &cloud, census).await;
-                Some(Finding::Surveyed(cloud, seen))
+            self.spawn_device_task(async move {
+                let seen = drift::compare(&store, &cloud, cloud_inventory).await;
+                Some(TaskResult::DriftScanned(cloud, seen))
             });
         }
     }
 
-    /// Writes something into the history that nothing is decided by.
+    /// Writes an informational event to the history. No decision depends on it.
     fn note(&mut self, text: String) {
         let (store, by) = (self.store.clone(), format!("member/{}", self.me));
         let proposal = Proposal { at: clock::wall(), by, command: Command::Note { text: text.clone() } };
-        self.store_work(async move {
+        self.spawn_store_task(async move {
             if let Err(error) = store.propose(proposal).await {
                 tracing::warn!(%error, text, "cannot write the event to the history");
             }
@@ -422,57 +437,60 @@ impl<O: Outside> Loop<O> {
         });
     }
 
-    /// Whoever asked may have gone away.
+    /// Replies from a background task. The requester may be gone by then.
     fn reply<T: Send + 'static>(
         &mut self,
         to: oneshot::Sender<T>,
         found: impl Future<Output = T> + Send + 'static,
     ) {
-        self.work(async move {
+        self.spawn_device_task(async move {
             drop(to.send(found.await));
             None
         });
     }
 
-    fn answer(&mut self, question: Question) {
-        match question {
-            Question::Brain(answer) => drop(answer.send(self.engine.clone())),
-            Question::CheckFence(node, answer) => {
+    fn handle_query(&mut self, query: RuntimeQuery) {
+        match query {
+            RuntimeQuery::Engine(response) => drop(response.send(self.engine.clone())),
+            RuntimeQuery::CheckFence(node, response) => {
                 self.feed(Input::FenceCheckOrdered { node });
                 self.view.send_replace(Arc::new(self.engine.view(clock::now())));
-                answer.send(()).ok();
+                response.send(()).ok();
             }
-            Question::Console(node, answer) => {
+            RuntimeQuery::Console(node, response) => {
                 if let Some(console) = self.consoles.of(&node) {
-                    drop(answer.send(console));
+                    drop(response.send(console));
                 }
             }
-            Question::Census(cloud, deadline, answer) => {
-                let census = self.executor.census(self.engine.state().provider(&cloud), deadline);
-                self.reply(answer, census);
+            RuntimeQuery::CloudInventory(cloud, deadline, response) => {
+                let cloud_inventory =
+                    self.executor.cloud_inventory(self.engine.state().provider(&cloud), deadline);
+                self.reply(response, cloud_inventory);
             }
-            Question::Login(Volume { provider, volume }, holder, deadline, answer) => {
+            RuntimeQuery::Login(Volume { provider, volume }, holder, deadline, response) => {
                 let storage = self.engine.state().provider(&provider);
-                self.reply(answer, self.executor.login(storage, volume, holder, deadline));
+                self.reply(response, self.executor.login(storage, volume, holder, deadline));
             }
-            Question::Restorable(Volume { provider, volume }, backup, deadline, answer) => {
+            RuntimeQuery::Restorable(Volume { provider, volume }, backup, deadline, response) => {
                 let storage = self.engine.state().provider(&provider);
-                self.reply(answer, self.executor.restorable(storage, volume, backup, deadline));
+                self.reply(response, self.executor.restorable(storage, volume, backup, deadline));
             }
-            Question::Power(node, deadline, answer) => {
+            RuntimeQuery::Power(node, deadline, response) => {
                 let Some(record) = self.engine.state().nodes.get(&node) else { return };
-                let looks = self.executor.looks(&self.engine.state().fence_levels(&record.node), deadline);
-                self.reply(answer, looks);
+                let readings =
+                    self.executor.read_levels(&self.engine.state().fence_levels(&record.node), deadline);
+                self.reply(response, readings);
             }
         }
     }
 
-    fn store_event(&mut self, event: StoreEvent) -> Result<(), Stopped> {
+    fn store_event(&mut self, event: StoreEvent) -> Result<(), RuntimeError> {
         match event {
             StoreEvent::Applied { index, proposal } => {
                 self.feed(Input::Applied { index, proposal: (*proposal).clone() });
                 self.metrics.applied(&proposal, self.engine.state());
-                if let Command::Describe(_) | Command::Piece { last: true, .. } = proposal.command.unforced()
+                if let Command::ApplyInventory(_) | Command::Chunk { last: true, .. } =
+                    proposal.command.unforced()
                 {
                     self.engine.share_records(&self.store.read(Clone::clone));
                 }
@@ -485,7 +503,7 @@ impl<O: Outside> Loop<O> {
                 self.feed(Input::Leader { leader });
             }
             StoreEvent::Message { from } => self.read_reports(from),
-            StoreEvent::Fatal(why) => return Err(Stopped::Store(why)),
+            StoreEvent::Fatal(reason) => return Err(RuntimeError::Store(reason)),
         }
         Ok(())
     }
@@ -502,23 +520,23 @@ impl<O: Outside> Loop<O> {
         }
     }
 
-    /// Runs something that deals with devices or nodes; its results come back as inputs.
-    fn work(&mut self, work: impl Future<Output: Findings> + Send + 'static) {
+    /// Spawns a task for device or node I/O; its results return to the loop.
+    fn spawn_device_task(&mut self, work: impl Future<Output: TaskResults> + Send + 'static) {
         self.tasks.spawn_on(deliver(work, self.results.clone()), &self.devices);
     }
 
-    /// The same for calls of the store, which must not wait behind devices.
-    fn store_work(&mut self, work: impl Future<Output = Option<Finding>> + Send + 'static) {
+    /// The same for store calls, which must not wait behind devices.
+    fn spawn_store_task(&mut self, work: impl Future<Output = Option<TaskResult>> + Send + 'static) {
         self.tasks.spawn(deliver(work, self.results.clone()));
     }
 }
 
-trait Findings: IntoIterator<Item = Finding, IntoIter: Send> + Send {}
-impl<T: IntoIterator<Item = Finding, IntoIter: Send> + Send> Findings for T {}
+trait TaskResults: IntoIterator<Item = TaskResult, IntoIter: Send> + Send {}
+impl<T: IntoIterator<Item = TaskResult, IntoIter: Send> + Send> TaskResults for T {}
 
-async fn deliver(work: impl Future<Output: Findings>, results: mpsc::Sender<Finding>) {
-    for finding in work.await {
+async fn deliver(work: impl Future<Output: TaskResults>, results: mpsc::Sender<TaskResult>) {
+    for result in work.await {
         // Sending fails only when the loop has ended, and then nobody needs the result.
-        results.send(finding).await.ok();
+        results.send(result).await.ok();
     }
 }

@@ -1,12 +1,11 @@
 //! Seals the secrets of the inventory (BMC passwords, agent keys, provider tokens) before they enter the log.
 //!
-//! Why it exists: the log, its snapshots, the history and the API's answers go to many disks and eyes; a sealed secret
-//! may go there too. What it never does: show a secret or the key in an error, in `Debug` or in a log line, or open a
-//! record that was sealed for another owner.
+//! The log, its snapshots, the history and API responses are widely stored and read, so they may contain only sealed secrets. Neither a
+//! secret nor the key ever appears in an error, in `Debug` or in a log line.
 //!
-//! XChaCha20-Poly1305 with a 192-bit nonce for each record (draft-irtf-cfrg-xchacha-03), of which 128 bits are random and so
-//! do not collide. The rest is a keyed hash of those and of the secret's destination. The associated data are the cluster's id, the kind of the secret and its owner's name, so a
-//! record that is copied to another node, field or cluster does not open.
+//! Each record uses XChaCha20-Poly1305 with a 192-bit nonce (draft-irtf-cfrg-xchacha-03). 128 of those bits are random, so nonces do
+//! not collide; the rest is a keyed hash of them and of the secret's destination. The associated data are the cluster's id, the kind of
+//! the secret and its owner's name, so a record that is copied to another node, field or cluster cannot be decrypted.
 
 mod fields;
 
@@ -14,7 +13,7 @@ use crate::auth::Role;
 use crate::files::{self, FileError};
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
-use fields::Field;
+use fields::SecretField;
 use ha_agent::key::Key;
 use policies::{Node, NodeId, Provider, ProviderId, Sealed};
 use rand::TryRngCore;
@@ -22,10 +21,10 @@ use std::fmt;
 use std::path::Path;
 use zeroize::Zeroizing;
 
-/// How every sealed text begins. A field of an incoming document that begins otherwise holds the plain secret.
+/// Prefix of every sealed text. In an incoming document, a field without it holds the plain secret.
 pub const SEALED: &str = "sealed:";
 pub const SEALED_V1: &str = "sealed:v1:";
-/// What answers show in place of a sealed secret; in an incoming document it means "as it was".
+/// Replaces a sealed secret in responses. In an incoming document it means "keep the stored secret".
 pub const UNCHANGED: &str = "sealed:unchanged";
 
 /// Longest secret in bytes: IPMI allows 20 (IPMI 2.0 §22.30), tokens of back ends may be long JWTs.
@@ -34,7 +33,7 @@ const KEY_BYTES: usize = 32;
 const NONCE_BYTES: usize = 24;
 const NONCE_RANDOM_BYTES: usize = 16;
 
-/// Why a secret was not sealed or not opened. Never says anything of the secret.
+/// Why a secret could not be sealed or decrypted. Never reveals the secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
     #[error("cannot read the sealing key")]
@@ -51,11 +50,11 @@ pub enum SealError {
     #[error(
         "cannot decrypt {what}: it was sealed for another object or cluster, or was modified; give the secret in plain text"
     )]
-    DoesNotOpen {
+    Decrypt {
         /// Kind and owner.
         what: String,
     },
-    /// `sealed:unchanged` for something that is new.
+    /// `sealed:unchanged` was given for a new secret.
     #[error("{what} is {UNCHANGED:?}, but no secret is stored yet; give the secret in plain text")]
     NothingToKeep {
         /// Kind and owner.
@@ -68,7 +67,7 @@ pub enum SealError {
     },
 }
 
-/// Which secret of whom. Part of what is authenticated.
+/// The kind and owner of a secret. Part of the authenticated data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Secret<'a> {
     BmcPassword(&'a NodeId),
@@ -106,8 +105,8 @@ impl fmt::Display for Secret<'_> {
     }
 }
 
-/// For [`Seal::salted`]: too long to be guessed.
-pub(crate) fn draw_salt() -> String {
+/// Generates an unguessable salt for [`Seal::salted`].
+pub(crate) fn generate_salt() -> String {
     hex(&rand::random::<[u8; 16]>())
 }
 
@@ -117,7 +116,7 @@ pub struct Seal {
     cipher: XChaCha20Poly1305,
     pub(crate) backups: XChaCha20Poly1305,
     join_key: Key,
-    mark_key: Key,
+    watermark_key: Key,
     destination_key: Zeroizing<[u8; KEY_BYTES]>,
     cluster_id: String,
 }
@@ -137,17 +136,17 @@ impl Seal {
         Seal::new(&key, cluster_id).ok_or_else(bad)
     }
 
-    /// What join codes are made with.
+    /// The key that join codes are derived from.
     pub(crate) fn join_key(&self) -> &Key {
         &self.join_key
     }
 
-    /// What members' marks are made with, so that no node can make one.
-    pub fn mark_key(&self) -> &Key {
-        &self.mark_key
+    /// The key that authenticates members' watermarks, so that no node can forge one.
+    pub fn watermark_key(&self) -> &Key {
+        &self.watermark_key
     }
 
-    /// The same key, for records that open only with this salt.
+    /// The same key, for records that can be decrypted only with this salt.
     pub(crate) fn salted(&self, salt: &str) -> Seal {
         Seal { cluster_id: format!("{}/{salt}", self.cluster_id), ..self.clone() }
     }
@@ -162,13 +161,20 @@ impl Seal {
         let join_key = Key::new(blake3::derive_key("ha-supervisor join codes version 1", key));
         let backup_key = Zeroizing::new(blake3::derive_key("ha-supervisor backups version 1", key));
         let backups = XChaCha20Poly1305::new_from_slice(backup_key.as_ref()).ok()?;
-        let mark_key = Key::new(blake3::derive_key("ha-supervisor marks version 1", key));
+        let watermark_key = Key::new(blake3::derive_key("ha-supervisor marks version 1", key));
         let destination_key = Zeroizing::new(blake3::derive_key("ha-supervisor destinations version 1", key));
-        Some(Seal { cipher, backups, join_key, mark_key, destination_key, cluster_id: cluster_id.to_owned() })
+        Some(Seal {
+            cipher,
+            backups,
+            join_key,
+            watermark_key,
+            destination_key,
+            cluster_id: cluster_id.to_owned(),
+        })
     }
 
-    /// Draws a key, as the text of a key file.
-    pub fn draw_key() -> Result<Zeroizing<String>, SealError> {
+    /// Generates a key, as the text of a key file.
+    pub fn generate_key() -> Result<Zeroizing<String>, SealError> {
         let mut key = Zeroizing::new([0; KEY_BYTES]);
         random(key.as_mut())?;
         Ok(Zeroizing::new(hex(key.as_ref())))
@@ -183,33 +189,33 @@ impl Seal {
         if plain.is_empty() || plain.len() > SECRET_BYTES_MAX {
             return Err(length());
         }
-        let mut drawn = [0; NONCE_RANDOM_BYTES];
-        random(&mut drawn)?;
-        let nonce = self.nonce(&drawn, destination);
+        let mut random_part = [0; NONCE_RANDOM_BYTES];
+        random(&mut random_part)?;
+        let nonce = self.nonce(&random_part, destination);
         let aad = self.associated_data(secret);
         let payload = Payload { msg: plain, aad: &aad };
         let sealed = self.cipher.encrypt(XNonce::from_slice(&nonce), payload).map_err(|_| length())?;
         Ok(Sealed(format!("{SEALED_V1}{}{}", hex(&nonce), hex(&sealed))))
     }
 
-    /// The destination is in the nonce and not in the associated data, so that earlier releases open the record too.
-    fn nonce(&self, drawn: &[u8], destination: &str) -> Vec<u8> {
+    /// The destination is bound through the nonce and not the associated data, so that earlier releases can decrypt the record too.
+    fn nonce(&self, random_part: &[u8], destination: &str) -> Vec<u8> {
         let mut hasher = blake3::Hasher::new_keyed(&self.destination_key);
-        let hash = hasher.update(drawn).update(destination.as_bytes()).finalize();
-        drawn.iter().chain(hash.as_bytes()).copied().take(NONCE_BYTES).collect()
+        let hash = hasher.update(random_part).update(destination.as_bytes()).finalize();
+        random_part.iter().chain(hash.as_bytes()).copied().take(NONCE_BYTES).collect()
     }
 
-    /// Of a record that opens.
+    /// Whether the record was sealed for this destination. Meaningful only if it decrypts.
     fn was_sealed_for(&self, sealed: &Sealed, destination: &str) -> bool {
         let bytes = sealed.0.strip_prefix(SEALED_V1).and_then(from_hex).unwrap_or_default();
         bytes
             .get(..NONCE_RANDOM_BYTES)
-            .is_some_and(|drawn| bytes.starts_with(&self.nonce(drawn, destination)))
+            .is_some_and(|random_part| bytes.starts_with(&self.nonce(random_part, destination)))
     }
 
-    /// Opens what [`Seal::seal`] has sealed for the same owner.
+    /// Decrypts what [`Seal::seal`] has sealed for the same owner.
     pub fn open(&self, secret: Secret<'_>, sealed: &Sealed) -> Result<Zeroizing<Vec<u8>>, SealError> {
-        self.try_open(secret, &sealed.0).ok_or_else(|| SealError::DoesNotOpen { what: secret.to_string() })
+        self.try_open(secret, &sealed.0).ok_or_else(|| SealError::Decrypt { what: secret.to_string() })
     }
 
     fn try_open(&self, secret: Secret<'_>, sealed: &str) -> Option<Zeroizing<Vec<u8>>> {
@@ -220,7 +226,7 @@ impl Seal {
         self.cipher.decrypt(XNonce::from_slice(nonce), payload).ok().map(Zeroizing::new)
     }
 
-    /// Each part with its length before it, so that no two lists of parts give the same bytes.
+    /// Each part is length-prefixed, so that no two lists of parts give the same bytes.
     fn associated_data(&self, secret: Secret<'_>) -> Vec<u8> {
         let (kind, owner) = secret.kind_and_owner();
         let mut aad = Vec::with_capacity(128);
@@ -231,8 +237,8 @@ impl Seal {
         aad
     }
 
-    /// Seals the plain secrets of a node as it came from a caller with this role. What is the same as in `old` keeps its old
-    /// text, so that applying one document twice changes nothing. Only an admin may send a sealed secret somewhere else.
+    /// Seals the plain secrets of a node that a caller with `role` submitted. A secret that equals the one in `old` keeps its old
+    /// sealed text, so applying a document twice changes nothing. Only an admin may redirect a sealed secret to another destination.
     ///
     /// # Errors
     /// [`SealError`], naming the field and the node.
@@ -245,14 +251,14 @@ impl Seal {
         self.seal_field(Secret::AgentKey(&name), "", key, old_key)
     }
 
-    /// The node under another name, with its secrets sealed for that.
+    /// Returns the node under a new name, with its secrets resealed for that name.
     ///
     /// # Errors
-    /// [`SealError`] if one of them does not open.
+    /// [`SealError`] if one of them cannot be decrypted.
     pub fn renamed(&self, old: &Node, name: NodeId) -> Result<Node, SealError> {
         let mut node = Node { name, ..old.clone() };
         let name = node.name.clone();
-        for Field { destination, value, .. } in fields::of_node(&mut node) {
+        for SecretField { destination, value, .. } in fields::of_node(&mut node) {
             let plain = self.open(Secret::BmcPassword(&old.name), value)?;
             *value = self.seal_for(Secret::BmcPassword(&name), &destination, &plain)?;
         }
@@ -285,11 +291,11 @@ impl Seal {
     fn seal_fields(
         &self,
         secret: Secret<'_>,
-        fields: Vec<Field<'_>>,
-        stored: &[Field<'_>],
+        fields: Vec<SecretField<'_>>,
+        stored: &[SecretField<'_>],
         role: Role,
     ) -> Result<(), SealError> {
-        for Field { position, destination, value } in fields {
+        for SecretField { position, destination, value } in fields {
             let is_plain = !value.0.starts_with(SEALED);
             let old = stored.iter().find(|it| it.position == position);
             let old = old.filter(|old| old.destination == destination || value.0 == UNCHANGED);
@@ -297,7 +303,7 @@ impl Seal {
             let mut places = stored.iter().filter(|it| *it.value == *value).peekable();
             let stays = match places.peek() {
                 Some(_) => places.any(|it| it.destination == destination),
-                // It is from an earlier export, perhaps of an object that was deleted.
+                // The value comes from an earlier export, perhaps of a deleted object.
                 None => self.was_sealed_for(value, &destination),
             };
             if !(is_plain || stays || role == Role::Admin) {
@@ -318,8 +324,8 @@ impl Seal {
         old: Option<&Sealed>,
     ) -> Result<(), SealError> {
         if field.0 == UNCHANGED {
-            let kept = old.ok_or_else(|| SealError::NothingToKeep { what: secret.to_string() })?;
-            *field = kept.clone();
+            let stored = old.ok_or_else(|| SealError::NothingToKeep { what: secret.to_string() })?;
+            *field = stored.clone();
             return Ok(());
         }
         let is_sealed = field.0.starts_with(SEALED);
@@ -336,7 +342,7 @@ impl Seal {
     }
 }
 
-/// Replaces a node's sealed secrets by [`UNCHANGED`]: what an answer may show and `apply` takes back.
+/// Replaces a node's sealed secrets by [`UNCHANGED`], which is safe in responses and which `apply` accepts.
 pub fn hide_node(node: &mut Node) {
     fields::of_node(node).into_iter().for_each(|field| hide(field.value));
     if let Some(key) = &mut node.agent_key {
@@ -407,7 +413,7 @@ mod tests {
         assert!(!format!("{error} {error:?}").contains("calvin"));
     }
 
-    fn described(password: &str) -> Node {
+    fn configured_node(password: &str) -> Node {
         let text = format!(
             "name = \"n1\"\nagent_key = \"00ff\"\n[[fencing]]\ndriver = \"ipmi\"\naddress = \"127.0.0.1:623\"\n\
              user = \"ha\"\npassword = \"{password}\"\n"
@@ -418,10 +424,10 @@ mod tests {
     #[test]
     fn a_document_applied_twice_is_the_same_and_a_hidden_one_keeps_its_secrets() {
         let seal = seal_of("c1");
-        let mut first = described("calvin");
+        let mut first = configured_node("calvin");
         seal.seal_node(&mut first, None, Role::Operator).unwrap();
         assert!(first.fencing[0].password().unwrap().0.starts_with(SEALED_V1));
-        let mut again = described("calvin");
+        let mut again = configured_node("calvin");
         seal.seal_node(&mut again, Some(&first), Role::Operator).unwrap();
         assert_eq!(again, first);
         let mut hidden = first.clone();
@@ -435,7 +441,7 @@ mod tests {
         );
         seal.seal_node(&mut hidden, Some(&first), Role::Operator).unwrap();
         assert_eq!(hidden, first);
-        let mut other = described("hobbes");
+        let mut other = configured_node("hobbes");
         seal.seal_node(&mut other, Some(&first), Role::Operator).unwrap();
         assert_ne!(other, first);
         assert_eq!(
@@ -446,7 +452,7 @@ mod tests {
 
     #[test]
     fn a_foreign_sealed_text_is_refused_at_the_door() {
-        let mut node = described("sealed:v1:00");
+        let mut node = configured_node("sealed:v1:00");
         let error = seal_of("c1").seal_node(&mut node, None, Role::Operator).unwrap_err();
         assert!(error.to_string().starts_with("cannot decrypt the BMC password of node n1"));
     }
@@ -537,7 +543,7 @@ mod tests {
     fn key_files_are_checked() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("seal.key");
-        std::fs::write(&path, format!("{}\n", *Seal::draw_key().unwrap())).unwrap();
+        std::fs::write(&path, format!("{}\n", *Seal::generate_key().unwrap())).unwrap();
         assert!(Seal::load(&path, "c1").is_ok());
         std::fs::write(&path, "abcd").unwrap();
         assert!(matches!(Seal::load(&path, "c1"), Err(SealError::BadKey { .. })));

@@ -2,14 +2,14 @@
 //! which runs the commands that an operator would otherwise type next.
 
 use crate::config::{Config, Home};
-use crate::ownership::Owner;
+use crate::ownership::FileOwner;
 use nix::unistd::{User, getegid, geteuid};
 use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// The directory that the systemd unit runs.
+/// The member directory that the systemd unit uses.
 pub const SERVICE_DIR: &str = "/var/lib/ha";
 pub const START: &str = "systemctl enable --now ha-supervisord";
 /// The user that the systemd unit runs as.
@@ -28,11 +28,11 @@ pub struct UserError {
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "`{command}` failed: {why}\nThe member's files are in place. Fix the cause (`journalctl -u ha-supervisord`), then run:\n  {left}"
+    "`{command}` failed: {reason}\nThe member's files are in place. Fix the cause (`journalctl -u ha-supervisord`), then run:\n  {left}"
 )]
-pub struct NotStarted {
+pub struct ServiceStartError {
     command: String,
-    why: String,
+    reason: String,
     left: String,
 }
 
@@ -40,21 +40,21 @@ pub fn is_service(home: &Home) -> bool {
     *home == Home::new(SERVICE_DIR)
 }
 
-pub fn user(name: &str) -> Result<Option<Owner>, UserError> {
+pub fn user(name: &str) -> Result<Option<FileOwner>, UserError> {
     let user = User::from_name(name).map_err(|source| UserError { name: name.to_owned(), source })?;
-    Ok(user.map(|user| Owner { uid: user.uid.as_raw(), gid: user.gid.as_raw() }))
+    Ok(user.map(|user| FileOwner { uid: user.uid.as_raw(), gid: user.gid.as_raw() }))
 }
 
-/// Who runs the member, if this is the unit's directory. Whoever is not root and works there is that user.
-pub fn owner_of(home: &Home) -> Result<Option<Owner>, UserError> {
+/// The user that runs the member, if this is the unit's directory. A non-root caller is assumed to be that user.
+pub fn owner_of(home: &Home) -> Result<Option<FileOwner>, UserError> {
     match (is_service(home), geteuid().is_root()) {
         (false, _) => Ok(None),
         (true, true) => user(SERVICE_USER),
-        (true, false) => Ok(Some(Owner { uid: geteuid().as_raw(), gid: getegid().as_raw() })),
+        (true, false) => Ok(Some(FileOwner { uid: geteuid().as_raw(), gid: getegid().as_raw() })),
     }
 }
 
-/// An address that the member listens on and this machine does not have yet. The member's start reports all other faults.
+/// Returns a listen address that this machine does not have yet. Other faults are reported when the member starts.
 pub fn missing_address(config: &Config) -> Option<IpAddr> {
     let member = &config.member;
     let sockets = [member.member_socket().ok(), member.api_socket().ok(), member.heartbeat_socket().ok()];
@@ -72,17 +72,21 @@ pub fn member_add(id: u64, member_addr: &str, api_addr: &str) -> String {
 }
 
 /// Starts the unit, then runs `add`: a new member adds itself with [`member_add`], so it votes only once it has caught up.
-pub fn start(add: Option<&str>) -> Result<(), NotStarted> {
+pub fn start(add: Option<&str>) -> Result<(), ServiceStartError> {
     let commands: Vec<&str> = [START].into_iter().chain(add).collect();
     for command in &commands {
-        let mut words = command.split(' ');
-        let mut program = Command::new(words.next().unwrap_or_default());
-        let why = match program.args(words).env_remove("HACTL_CLUSTER").stdin(Stdio::null()).status() {
+        let mut args = command.split(' ');
+        let mut program = Command::new(args.next().unwrap_or_default());
+        let reason = match program.args(args).env_remove("HACTL_CLUSTER").stdin(Stdio::null()).status() {
             Ok(status) if status.success() => continue,
             Ok(status) => status.to_string(),
             Err(error) => error.to_string(),
         };
-        return Err(NotStarted { command: (*command).to_owned(), why, left: commands.join("\n  ") });
+        return Err(ServiceStartError {
+            command: (*command).to_owned(),
+            reason,
+            left: commands.join("\n  "),
+        });
     }
     Ok(())
 }

@@ -1,23 +1,23 @@
-//! A small cluster in mid-failover, made by the real state machine: what tests of answers and screens are about. `hactl` takes this
-//! file for its own tests.
+//! Test fixture: a small cluster in mid-failover, built by the real state machine, for tests of responses and screens. `hactl` includes
+//! this file in its own tests.
 
 use policies::*;
 
 /// 2026-11-23 05:20:00 UTC.
 pub(crate) const BEGIN: u64 = 1_795_411_200_000;
-/// When it is looked at.
+/// The current time in tests.
 pub(crate) const NOW: Wall = Wall(BEGIN + 95_000);
 
 #[derive(Default)]
-pub(crate) struct Story {
+pub(crate) struct ClusterFixture {
     pub(crate) state: ClusterState,
     pub(crate) view: View,
     pub(crate) events: Vec<Event>,
     index: u64,
 }
 
-impl Story {
-    pub(crate) fn then(&mut self, seconds: u64, by: &str, command: Command) -> LogIndex {
+impl ClusterFixture {
+    pub(crate) fn apply(&mut self, seconds: u64, by: &str, command: Command) -> LogIndex {
         self.view.member = MemberId(1);
         self.index += 1;
         let proposal = Proposal { at: Wall(BEGIN + seconds * 1000), by: by.into(), command };
@@ -26,9 +26,9 @@ impl Story {
         LogIndex(self.index)
     }
 
-    pub(crate) fn leads(&mut self, seconds: u64, step: Step) -> LogIndex {
+    pub(crate) fn apply_step(&mut self, seconds: u64, step: Step) -> LogIndex {
         let leader = self.state.leadership.unwrap().epoch;
-        self.then(seconds, "member/m1", Command::Lead { leader, step })
+        self.apply(seconds, "member/m1", Command::Lead { leader, step })
     }
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T 
     text.parse().unwrap()
 }
 
-pub(crate) fn node_described(number: u8) -> Node {
+pub(crate) fn configured_node(number: u8) -> Node {
     let text = format!(
         "name = \"n{number}\"\ndomains = {{ rack = \"r{number}\" }}\ninitiator = \"iqn.n{number}\"\n\
          identity = {{ guid = \"{}\" }}\nprobe = {{ tcp = \"10.0.0.{number}:22\" }}\nagent_key = \"sealed:v1:00\"\n\
@@ -54,42 +54,42 @@ pub(crate) fn documents() -> Documents {
                     volumes = [{ provider = \"rack\", volume = \"vol-web\" }]\n";
     Documents {
         providers: vec![Provider { name: name("rack"), kind }],
-        nodes: (1..=3).map(node_described).collect(),
+        nodes: (1..=3).map(configured_node).collect(),
         instances: vec![toml::from_str(instance).unwrap()],
         policies: vec![],
     }
 }
 
 fn evidence() -> Evidence {
-    let silent = Sight::Silent { lasting: Millis(520), never: false, kernel: Kernel::Mute };
+    let silent = Observation::Silent { lasting: Millis(520), never: false, probe: ProbeResult::NoReply };
     Evidence {
         members: [(MemberId(1), silent.clone()), (MemberId(2), silent)].into(),
-        doubts: [(MemberId(3), SelfDoubt::MostNodesSilent { silent: 3, watched: 3 })].into(),
+        abstentions: [(MemberId(3), Abstention::MostNodesSilent { silent: 3, watched: 3 })].into(),
         power: Some(Power::On),
         dead: 2,
         needed: 2,
     }
 }
 
-/// Before anything happens.
-pub(crate) fn calm() -> Story {
-    let mut story = Story::default();
-    story.then(0, "admin", Command::Describe(Box::new(documents())));
-    story.then(1, "admin", Command::Arm { reason: "go live".into() });
-    story.then(2, "admin", Command::Cordon { node: name("n3"), on: true });
-    story.then(3, "member/m1", Command::TookOver { member: MemberId(1), boot: BootId(7) });
+/// A healthy cluster, before any failure.
+pub(crate) fn healthy() -> ClusterFixture {
+    let mut fixture = ClusterFixture::default();
+    fixture.apply(0, "admin", Command::ApplyInventory(Box::new(documents())));
+    fixture.apply(1, "admin", Command::Arm { reason: "go live".into() });
+    fixture.apply(2, "admin", Command::Cordon { node: name("n3"), on: true });
+    fixture.apply(3, "member/m1", Command::TookOver { member: MemberId(1), boot: BootId(7) });
     for node in ["n1", "n2", "n3"] {
         let (evidence, verdict) = (Evidence::default(), Verdict::Healthy);
-        story.leads(4, Step::Judge { node: name(node), verdict, evidence });
+        fixture.apply_step(4, Step::Judge { node: name(node), verdict, evidence });
     }
-    story
+    fixture
 }
 
 /// n1 died; it is off, its volume is revoked, and its switch port does not answer.
-pub(crate) fn mid_failover() -> Story {
-    let mut story = calm();
+pub(crate) fn mid_failover() -> ClusterFixture {
+    let mut fixture = healthy();
     let verdict = Verdict::Failed(Cause::Silent);
-    story.leads(60, Step::Judge { node: name("n1"), verdict, evidence: evidence() });
+    fixture.apply_step(60, Step::Judge { node: name("n1"), verdict, evidence: evidence() });
     let decision = Decision {
         instance: Some(name("web")),
         from: name("n1"),
@@ -100,50 +100,54 @@ pub(crate) fn mid_failover() -> Story {
         gates: vec![Gate { name: "fences in flight".into(), found: "0 of 2".into() }],
         runners_up: vec![(name("n3"), "cordoned".into())],
         shutdown: None,
-        start: Start::PowerOn,
+        start: StartMethod::PowerOn,
         rollback: None,
         stays_stopped: false,
         order: None,
         by_owner: false,
         was_down: false,
     };
-    let plan = PlanId(story.leads(60, Step::Begin(Box::new(decision))).0);
+    let plan = PlanId(fixture.apply_step(60, Step::Begin(Box::new(decision))).0);
     let (rack, n1): (ProviderId, NodeId) = (name("rack"), name("n1"));
     let off = Action::PowerOff { node: n1.clone(), level: 0 };
     let revoke = Action::Revoke { node: n1.clone(), provider: rack.clone(), volume: name("vol-web") };
     let close = Action::ClosePort { node: n1.clone(), provider: rack, port: "sw1/1".into() };
-    let seen_off = Outcome::Done(Seen::OffTwice { already: false, took: Millis(340) });
-    let read_back = Outcome::Done(Seen::ReadBack("no access, no session".into()));
-    let mute = Outcome::Unknown(Doubt::NoAnswer { waited: Millis(5000) });
-    for (action, seconds, outcome) in [(off, 61, seen_off), (revoke, 62, read_back), (close, 66, mute)] {
-        let token = story.leads(60, Step::Intend { plan, action });
-        story.leads(seconds, Step::Resolve { token, outcome });
+    let seen_off = Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(340) });
+    let read_back = Outcome::Done(Confirmation::ReadBack("no access, no session".into()));
+    let no_response = Outcome::Unknown(UnknownReason::NoAnswer { waited: Millis(5000) });
+    for (action, seconds, outcome) in [(off, 61, seen_off), (revoke, 62, read_back), (close, 66, no_response)]
+    {
+        let token = fixture.apply_step(60, Step::Intend { plan, action });
+        fixture.apply_step(seconds, Step::Resolve { token, outcome });
     }
-    story.leads(90, Step::Stick { plan, why: Some("port sw1/1 of n1 is not closed".into()) });
-    story.view = view(plan);
-    story
+    fixture.apply_step(90, Step::MarkStuck { plan, why: Some("port sw1/1 of n1 is not closed".into()) });
+    fixture.view = view(plan);
+    fixture
 }
 
 fn view(plan: PlanId) -> View {
-    let silent = Sight::Silent { lasting: Millis(35_000), never: false, kernel: Kernel::Mute };
-    let alive = Sight::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
-    let see = |sight: &Sight| [(MemberId(1), sight.clone()), (MemberId(2), sight.clone())].into();
-    let node = |sight, power| NodeView { sights: see(sight), power, ..NodeView::default() };
+    let silent = Observation::Silent { lasting: Millis(35_000), never: false, probe: ProbeResult::NoReply };
+    let alive = Observation::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
+    let observed = |observation: &Observation| {
+        [(MemberId(1), observation.clone()), (MemberId(2), observation.clone())].into()
+    };
+    let node =
+        |observation, power| NodeView { observations: observed(observation), power, ..NodeView::default() };
     let off = Some((Some(Power::Off), Millis(1200)));
     let member =
         |age| MemberView { domain: "room-a".into(), report_age: Millis(age), ..MemberView::default() };
-    let doubt = Some(SelfDoubt::MostNodesSilent { silent: 3, watched: 3 });
-    let doubting = MemberView { doubt, ..member(4200) };
+    let abstention = Some(Abstention::MostNodesSilent { silent: 3, watched: 3 });
+    let abstaining = MemberView { abstention, ..member(4200) };
     let missing = vec!["close port sw1/1 of n1".to_owned()];
     View {
         differences: 0,
         needed: [].into(),
-        would_doubt: None,
+        would_abstain: None,
         member: MemberId(1),
         at: NOW,
         leads: Some(LeaderEpoch(4)),
         not_acting: None,
-        members: [(MemberId(1), member(0)), (MemberId(2), member(400)), (MemberId(3), doubting)].into(),
+        members: [(MemberId(1), member(0)), (MemberId(2), member(400)), (MemberId(3), abstaining)].into(),
         nodes: [(name("n1"), node(&silent, off)), (name("n2"), node(&alive, None))].into(),
         instances: [].into(),
         plans: [(plan, vec![Waiting::IsolationMissing { missing }])].into(),
@@ -183,10 +187,10 @@ pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Ep
     HolderStatus { holding: Some(holding), ..HolderStatus::default() }
 }
 
-impl Story {
+impl ClusterFixture {
     pub(crate) fn report(&mut self, seconds: u64, node: &str, status: HolderStatus) {
         let seen = self.state.applied;
-        self.leads(seconds, Step::Holder { node: name(node), seen, status: Box::new(status) });
+        self.apply_step(seconds, Step::Holder { node: name(node), seen, status: Box::new(status) });
     }
 
     /// The holder has started the units of `orders`, with this result.
@@ -204,44 +208,44 @@ impl Story {
     /// After [`moved`]: the units are started, and the check has not passed.
     pub(crate) fn finish_move(&mut self) {
         self.service(65, "n2", ServiceState::Starting { trouble: None });
-        self.leads(65, Step::Finish { plan: self.last_plan().id, seen: "units started".into() });
+        self.apply_step(65, Step::Finish { plan: self.last_plan().id, seen: "units started".into() });
     }
 }
 
 /// `orders` runs on n1, and n2 is a warm spare.
-pub(crate) fn held() -> Story {
-    let mut story = Story::default();
-    story.state.level = Level::SERVICES;
-    let nodes = (1..=2).map(|number| Node { ports: vec![], ..node_described(number) }).collect();
-    story.then(
+pub(crate) fn held() -> ClusterFixture {
+    let mut fixture = ClusterFixture::default();
+    fixture.state.level = Level::SERVICES;
+    let nodes = (1..=2).map(|number| Node { ports: vec![], ..configured_node(number) }).collect();
+    fixture.apply(
         0,
         "admin",
-        Command::Describe(Box::new(Documents { nodes, ..toml::from_str(ORDERS).unwrap() })),
+        Command::ApplyInventory(Box::new(Documents { nodes, ..toml::from_str(ORDERS).unwrap() })),
     );
-    story.then(1, "admin", Command::Arm { reason: "go live".into() });
-    story.then(3, "member/m1", Command::TookOver { member: MemberId(1), boot: BootId(7) });
+    fixture.apply(1, "admin", Command::Arm { reason: "go live".into() });
+    fixture.apply(3, "member/m1", Command::TookOver { member: MemberId(1), boot: BootId(7) });
     for node in ["n1", "n2"] {
-        story.leads(
+        fixture.apply_step(
             4,
             Step::Judge { node: name(node), verdict: Verdict::Healthy, evidence: Evidence::default() },
         );
-        let alive = Sight::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
-        story
-            .view
-            .nodes
-            .insert(name(node), NodeView { sights: [(MemberId(1), alive)].into(), ..NodeView::default() });
+        let alive = Observation::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
+        fixture.view.nodes.insert(
+            name(node),
+            NodeView { observations: [(MemberId(1), alive)].into(), ..NodeView::default() },
+        );
     }
-    story.service(5, "n1", ServiceState::Running);
-    let prepared = [(name("orders"), Prepared::default())].into();
-    story.report(5, "n2", HolderStatus { prepared, ..HolderStatus::default() });
-    story
+    fixture.service(5, "n1", ServiceState::Running);
+    let prepared = [(name("orders"), SpareReadiness::default())].into();
+    fixture.report(5, "n2", HolderStatus { prepared, ..HolderStatus::default() });
+    fixture
 }
 
 /// A planned move: n1 has released `orders`, and n2 has its volume and its address.
-pub(crate) fn moved() -> Story {
-    let mut story = held();
+pub(crate) fn moved() -> ClusterFixture {
+    let mut fixture = held();
     let (instance, n1, n2): (InstanceId, NodeId, NodeId) = (name("orders"), name("n1"), name("n2"));
-    let order = story.then(
+    let order = fixture.apply(
         59,
         "admin",
         Command::Move { instance: instance.clone(), to: None, reason: "patch".into() },
@@ -256,22 +260,26 @@ pub(crate) fn moved() -> Story {
         gates: vec![],
         runners_up: vec![],
         shutdown: Some(Millis::secs(120)),
-        start: Start::Warm,
+        start: StartMethod::Warm,
         rollback: None,
         stays_stopped: false,
         order: Some(order),
         by_owner: false,
         was_down: false,
     };
-    let plan = PlanId(story.leads(60, Step::Begin(Box::new(decision))).0);
+    let plan = PlanId(fixture.apply_step(60, Step::Begin(Box::new(decision))).0);
     let action = Action::StopService { node: n1, instance: instance.clone() };
-    let released = Some(story.leads(60, Step::Intend { plan, action }));
-    story.report(62, "n1", HolderStatus { released, ..HolderStatus::default() });
-    story.leads(62, Step::Place { plan, tried: Millis(0) });
-    let epoch = story.last_plan().epoch;
-    story.leads(62, Step::Intend { plan, action: Action::StartService { node: n2, instance, epoch } });
+    let released = Some(fixture.apply_step(60, Step::Intend { plan, action }));
+    fixture.report(62, "n1", HolderStatus { released, ..HolderStatus::default() });
+    fixture.apply_step(62, Step::Place { plan, tried: Millis(0) });
+    let epoch = fixture.last_plan().epoch;
+    fixture.apply_step(62, Step::Intend { plan, action: Action::StartService { node: n2, instance, epoch } });
     for (seconds, reached) in [(63, Milestone::Mounted), (64, Milestone::AddressesAdded)] {
-        story.report(seconds, "n2", holding(ServiceState::Starting { trouble: None }, Some(reached), epoch));
+        fixture.report(
+            seconds,
+            "n2",
+            holding(ServiceState::Starting { trouble: None }, Some(reached), epoch),
+        );
     }
-    story
+    fixture
 }

@@ -1,7 +1,7 @@
-//! Structured log lines on standard error, for people or for programs.
+//! Structured logging to standard error, as text or JSON.
 //!
-//! Why it exists: one place decides level and form; the journal or the container runtime stores the lines. What it
-//! never does: write files, rotate, or print a secret (types that hold one have a redacted `Debug`).
+//! This module sets the level and format; the journal or the container runtime stores the lines. It writes no files and prints no
+//! secrets (types that hold one have a redacted `Debug`).
 
 use crate::config::{Log, LogFormat};
 use std::io::IsTerminal;
@@ -23,10 +23,10 @@ pub enum TelemetryError {
     Twice(#[source] TryInitError),
 }
 
-/// Of a line's message and fields, before control characters are spelled out.
+/// Maximum length of a line's message and fields, before control characters are escaped.
 const LINE_BYTES_MAX: usize = 8192;
 
-/// Environment variable that goes before the configured filter.
+/// Environment variable that overrides the configured filter.
 pub const FILTER_VARIABLE: &str = "HA_LOG";
 
 /// Starts writing log lines of this process to standard error.
@@ -55,7 +55,7 @@ fn is_journal() -> bool {
     stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
 }
 
-/// Messages and fields quote devices and clients, which must not forge a line or steer the reader's terminal.
+/// Escapes messages and fields: they quote devices and clients, which must not forge a line or control the reader's terminal.
 struct Printable;
 
 impl<'w> FormatFields<'w> for Printable {
@@ -90,7 +90,7 @@ where
     }
 }
 
-/// Reads a filter, for `check` as well.
+/// Parses a filter. Also used by `check`.
 pub fn filter(from: &'static str, text: &str) -> Result<EnvFilter, TelemetryError> {
     let bad = |source| TelemetryError::Filter { from, filter: text.to_owned(), source };
     EnvFilter::builder().parse(text).map_err(bad)
@@ -117,7 +117,10 @@ mod tests {
     #[test]
     fn filters_are_checked_and_the_error_says_where_they_came_from() {
         assert!(filter("log.filter", "warn,supervisor=debug").is_ok());
-        let said = filter("log.filter", "supervisor=loud").unwrap_err().to_string();
-        assert!(said.starts_with("log.filter: \"supervisor=loud\" is not a log filter"), "{said}");
+        let error_text = filter("log.filter", "supervisor=loud").unwrap_err().to_string();
+        assert!(
+            error_text.starts_with("log.filter: \"supervisor=loud\" is not a log filter"),
+            "{error_text}"
+        );
     }
 }

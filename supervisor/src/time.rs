@@ -1,4 +1,4 @@
-//! Points in time and lengths of time as people read them.
+//! Formats timestamps and durations for people.
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Unit};

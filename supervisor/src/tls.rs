@@ -1,7 +1,7 @@
 //! TLS settings from the files of a member's directory: for traffic between members and for the HTTPS API.
 //!
-//! Why it exists: there is one place that says what is trusted: certificates of the cluster's own CA and of its users,
-//! TLS 1.3, the ring provider. What it never does: trust the machine's list of authorities, or fall back to an older version.
+//! This is the one place that defines what is trusted: certificates of the cluster's own CA and of its users, TLS 1.3, the ring
+//! provider. The system's CA list and older TLS versions are never used.
 
 mod known;
 mod own;
@@ -10,7 +10,7 @@ use crate::config::Home;
 use crate::expiry::{self, Validity};
 use crate::files::{self, FileError};
 use known::KnownClients;
-use own::Own;
+use own::ReloadableCert;
 use raft_store::Store;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -48,9 +48,9 @@ pub enum TlsError {
 #[derive(Clone)]
 pub struct Credentials {
     roots: Arc<RootCertStore>,
-    own: Arc<Own>,
-    /// What the web console shows.
-    console: Arc<Own>,
+    own: Arc<ReloadableCert>,
+    /// The certificate that the web console presents.
+    console: Arc<ReloadableCert>,
 }
 
 impl Credentials {
@@ -61,41 +61,41 @@ impl Credentials {
     /// From three PEM files.
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Self, TlsError> {
         let pair = read_pair(cert, key)?;
-        let [own, console] = [pair.clone(), pair].map(|pair| Arc::new(Own::new(pair)));
+        let [own, console] = [pair.clone(), pair].map(|pair| Arc::new(ReloadableCert::new(pair)));
         Ok(Credentials { roots: read_roots(ca)?, own, console })
     }
 
-    /// All servers and clients that were made from these credentials show the member's present certificate from now on.
+    /// Reloads the member's certificate for all servers and clients that were made from these credentials.
     pub(crate) fn reload(&self, home: &Home) -> Result<(), TlsError> {
         read_pair(&home.member_cert(), &home.member_key()).map(|pair| self.own.replace(pair))
     }
 
-    /// Server for other members: they must show a certificate of the CA. Whose it is, raft-store checks.
+    /// Server for other members, which must present a certificate of the CA. raft-store checks their identity.
     pub fn member_server(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        server(self.by_the_ca()?, self.own.clone(), &[])
+        server(self.ca_verifier()?, self.own.clone(), &[])
     }
 
     pub fn member_client(&self) -> Result<Arc<ClientConfig>, TlsError> {
         Ok(Arc::new(self.client()?))
     }
 
-    /// Server of the HTTPS API: a client certificate is checked if there is one; without it a token must come.
+    /// Server of the HTTPS API. A client certificate is checked if present; without one, a token is required.
     pub fn api_server(&self, store: Store) -> Result<Arc<ServerConfig>, TlsError> {
-        server(Arc::new(KnownClients { ca: self.by_the_ca()?, store }), self.own.clone(), HTTP)
+        server(Arc::new(KnownClients { ca: self.ca_verifier()?, store }), self.own.clone(), HTTP)
     }
 
-    /// Client that shows this certificate.
+    /// Client that presents this certificate.
     pub fn client(&self) -> Result<ClientConfig, TlsError> {
         Ok(client_builder(self.roots.clone())?.with_client_cert_resolver(self.own.clone()))
     }
 
-    /// Server of the web console: it asks for no certificate.
+    /// Server of the web console. It requests no client certificate.
     pub fn console_server(&self, home: &Home) -> Result<Arc<ServerConfig>, TlsError> {
         self.reload_console(home)?;
         server(WebPkiClientVerifier::no_client_auth(), self.console.clone(), HTTP)
     }
 
-    /// The console shows the site's certificate, else the one from the CA while that is valid, else the member's.
+    /// Selects the console's certificate: the site's own, else the CA-issued one while it is valid, else the member's.
     pub(crate) fn reload_console(&self, home: &Home) -> Result<(), TlsError> {
         let is_valid = |it: Validity| !it.has_expired(crate::clock::system());
         let (cert, key) = if home.console_cert().exists() {
@@ -108,7 +108,7 @@ impl Credentials {
         read_pair(&cert, &key).map(|pair| self.console.replace(pair))
     }
 
-    fn by_the_ca(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    fn ca_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider())
             .build()
             .map_err(TlsError::Verifier)
@@ -131,7 +131,7 @@ fn server(
     Ok(Arc::new(config))
 }
 
-/// Client without a certificate, for those who have a token.
+/// Client without a certificate, for token authentication.
 pub fn token_client(ca: &Path) -> Result<ClientConfig, TlsError> {
     Ok(client_builder(read_roots(ca)?)?.with_no_client_auth())
 }
@@ -157,13 +157,13 @@ pub(crate) fn read_cert(path: &Path) -> Result<CertificateDer<'static>, TlsError
     CertificateDer::from_pem_slice(text.as_bytes()).map_err(not_pem)
 }
 
-/// Whether a client that connects to `host` finds that name in the certificate.
+/// Whether the certificate is valid for `host`.
 pub(crate) fn is_for(cert: &CertificateDer<'_>, host: &str) -> bool {
     let both = ParsedCertificate::try_from(cert).ok().zip(ServerName::try_from(host).ok());
     both.is_some_and(|(cert, name)| rustls::client::verify_server_name(&cert, &name).is_ok())
 }
 
-/// At least one certificate.
+/// Reads a chain of at least one certificate.
 pub(crate) fn read_chain(cert: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = files::read_text(cert).map_err(TlsError::File)?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();

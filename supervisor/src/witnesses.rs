@@ -1,31 +1,34 @@
-//! Makes the nodes witnesses of this member's progress: its marks go to the ingest, and those that agents hand back to the store.
+//! Uses the nodes as witnesses of this member's progress: sends its watermarks to the ingest, and passes those that agents echo to the
+//! store.
 
 use crate::ingest::{Command, Echoes};
-use ha_agent::mark::Mark;
+use ha_agent::mark::MemberWatermark;
 use policies::Millis;
 use raft_store::Store;
 use std::cmp::Reverse;
 use tokio::sync::mpsc;
 
-/// For [`raft_store::Timing::hearing`]. At the default interval a node is asked within 250 ms and replies within another 250.
-/// Lower: an old copy may be elected before it is found. Higher: a cluster whose members all restart is longer without a leader.
-pub const HEARING: Millis = Millis(1000);
+/// The value of [`raft_store::Timing::hearing`]: how long a restarted member waits for echoes. At the default interval a node is
+/// queried within 250 ms and replies within another 250. Lower: a rolled-back member may be elected before it is detected. Higher: a
+/// cluster whose members all restart is leaderless for longer.
+pub const WITNESS_WAIT: Millis = Millis(1000);
 
 /// Runs until the store or the ingest is gone.
-pub async fn tend(store: Store, ears: mpsc::Sender<Command>, echoes: Echoes) {
+pub async fn run(store: Store, ingest_tx: mpsc::Sender<Command>, echoes: Echoes) {
     tokio::select! {
-        () = store.mark_promptly() => {}
-        () = hand_out(&store, &ears) => {}
-        () = take_back(&store, echoes) => {}
+        () = store.save_watermarks_promptly() => {}
+        () = distribute(&store, &ingest_tx) => {}
+        () = collect_echoes(&store, echoes) => {}
     }
 }
 
-async fn hand_out(store: &Store, ears: &mpsc::Sender<Command>) {
-    let (mut news, mut told) = (store.news(), None);
+async fn distribute(store: &Store, ingest_tx: &mpsc::Sender<Command>) {
+    let (mut news, mut sent) = (store.status_changes(), None);
     loop {
-        if let Some(own) = store.own_mark().filter(|own| told.replace(*own) != Some(*own)) {
-            let mark = Mark { member: store.me(), run: own.run, step: own.step };
-            if ears.send(Command::Mark(mark)).await.is_err() {
+        if let Some(own) = store.own_watermark().filter(|own| sent.replace(*own) != Some(*own)) {
+            let watermark =
+                MemberWatermark { member: store.me(), incarnation: own.incarnation, sequence: own.sequence };
+            if ingest_tx.send(Command::Watermark(watermark)).await.is_err() {
                 return;
             }
         }
@@ -35,13 +38,13 @@ async fn hand_out(store: &Store, ears: &mpsc::Sender<Command>) {
     }
 }
 
-async fn take_back(store: &Store, mut echoes: Echoes) {
+async fn collect_echoes(store: &Store, mut echoes: Echoes) {
     while echoes.changed().await.is_ok() {
-        let mut marks = Vec::from_iter(echoes.borrow_and_update().clone());
-        // The newest settles all older ones.
-        marks.sort_by_key(|(_, step)| Reverse(*step));
-        for (run, step) in marks {
-            store.handed_back(raft_store::Mark { run, step }).await;
+        let mut watermarks = Vec::from_iter(echoes.borrow_and_update().clone());
+        // The newest watermark covers all older ones.
+        watermarks.sort_by_key(|(_, step)| Reverse(*step));
+        for (run, step) in watermarks {
+            store.check_echoed_watermark(raft_store::Watermark { incarnation: run, sequence: step }).await;
         }
     }
 }

@@ -19,7 +19,7 @@ pub struct HoldConfig {
 }
 
 impl HoldConfig {
-    /// For the holder's state, which a reboot must erase.
+    /// The directory for the holder's state, which a reboot must erase.
     pub fn run_dir(&self) -> &Path {
         Path::new(self.run_dir.as_ref().map_or(RUN_DIR, MountPath::as_str))
     }

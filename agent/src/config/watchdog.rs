@@ -1,53 +1,51 @@
-//! The section `[watchdog]`: which watchdogs the agent feeds, and while what holds.
+//! The section `[watchdog]`: which watchdogs the agent feeds, and under which conditions.
 
 use super::{MEMBERS_MAX, PathConfig};
-use crate::watchdog::{Rules, bound};
+use crate::watchdog::{FeedRules, bound};
 use serde::Deserialize;
 use std::fmt;
 use std::path::PathBuf;
 use vocabulary::Millis;
 
-/// The members are asked for an answer with one heartbeat in so many, over one path after the other. Fewer: members send
-/// more than it tells, and those that do not know the question (they are older) take no heartbeat at all; more: the loss
-/// of a member is noticed later.
-pub const ASK_EVERY: u64 = 4;
-/// Each path is asked at least so often within `heard_within`. Fewer: a few lost datagrams reset a healthy node.
-const ASKS_MIN: u64 = 4;
+/// One in this many heartbeats requests a reply, on each path in turn. Lower: members send redundant replies, and older members, which
+/// refuse such requests, accept no heartbeat at all. Higher: the loss of a member is noticed later.
+pub const REQUEST_REPLY_EVERY: u64 = 4;
+/// Minimum reply requests per path within `heard_within`. Lower: a few lost datagrams reset a healthy node.
+const REPLY_REQUESTS_MIN: u64 = 4;
 
-/// Without `device` and `bmc`.
+/// The default if neither `device` nor `bmc` is set.
 const DEVICE: &str = "/dev/watchdog";
-/// Most servers' and virtual machines' watchdogs can do it, and it bridges any stall that a healthy system has.
+/// Default timeout. Most watchdogs of servers and virtual machines support it, and it outlasts any stall of a healthy system.
 const TIMEOUT: Millis = Millis::secs(10);
-/// Members that elect a leader or are upgraded one by one answer all the same; it bridges a switch that starts anew.
-const HEARD_WITHIN: Millis = Millis::secs(10);
-/// With a write probe.
+/// Default that outlasts a switch restart. Members keep replying during an election or a rolling upgrade.
+const REPLY_WITHIN: Millis = Millis::secs(10);
+/// The default if a write probe is configured.
 const WRITE_WITHIN: Millis = Millis::secs(60);
 
-/// Shortest timeout: it is fed four times in it, and a stall of half a second is nothing special. The kernel counts in
-/// whole seconds.
+/// Shortest timeout. The watchdog is fed four times per timeout, and half-second stalls are normal. The kernel counts in whole seconds.
 const TIMEOUT_MIN: Millis = Millis::secs(2);
-/// Longest of any of the times: a node that cuts itself off later is of no use to anybody.
+/// Upper limit for all of these times. Later self-fencing would be useless.
 const LONGEST: Millis = Millis::secs(600);
 
-/// Which watchdogs are fed, and while what holds.
+/// Which watchdogs are fed, and under which conditions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchdogConfig {
     /// The kernel's watchdog device.
     pub device: Option<PathBuf>,
-    /// The kernel's device of the BMC in this node, whose watchdog is to switch the power off.
+    /// The kernel device of this node's BMC, whose watchdog powers the node off.
     pub bmc: Option<PathBuf>,
-    /// Not fed for so long, they act. What the kernel's device makes of it counts; it is told when it is armed.
+    /// The watchdogs fire if they are not fed for this long. The value that the kernel device accepts applies, and is logged on arming.
     pub timeout: Millis,
     /// Members of the cluster.
     pub members: usize,
-    pub rules: Rules,
+    pub rules: FeedRules,
 }
 
 impl fmt::Display for WatchdogConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let devices = [&self.device, &self.bmc].into_iter().flatten();
         let devices: Vec<String> = devices.map(|device| device.display().to_string()).collect();
-        let (Rules { quorum, heard_within, write_within }, of) = (self.rules, self.members);
+        let (FeedRules { quorum, reply_within: heard_within, write_within }, of) = (self.rules, self.members);
         write!(
             f,
             "{} with timeout {}: fed while {quorum} of {of} members have answered",
@@ -74,15 +72,15 @@ pub(super) struct RawWatchdog {
 }
 
 impl RawWatchdog {
-    /// Checks it against the rest of the configuration.
+    /// Validates the section against the rest of the configuration.
     pub(super) fn check(
         self,
         paths: &[PathConfig],
         interval: Millis,
         has_write_probe: bool,
     ) -> Result<WatchdogConfig, String> {
-        // A path that leaves out members (they are not in its network) must not make the cluster look smaller than it is,
-        // so the longest counts; too large a number only asks for more answers.
+        // A path may omit members that are not in its network, which must not make the cluster look smaller. So the longest list
+        // counts; too large a number only requires more replies.
         let listed = paths.iter().map(|path| path.members.len()).max().unwrap_or(0);
         let members = self.members.unwrap_or(listed);
         if !(listed..=MEMBERS_MAX).contains(&members) {
@@ -97,14 +95,14 @@ impl RawWatchdog {
                  to {LONGEST}"
             ));
         }
-        let heard_within = self.heard_within.unwrap_or(HEARD_WITHIN);
+        let reply_within = self.heard_within.unwrap_or(REPLY_WITHIN);
         let count = paths.len() as u64;
-        let heard_min = Millis(interval.0 * ASK_EVERY * ASKS_MIN * count);
-        if !(heard_min..=LONGEST).contains(&heard_within) {
+        let reply_within_min = Millis(interval.0 * REQUEST_REPLY_EVERY * REPLY_REQUESTS_MIN * count);
+        if !(reply_within_min..=LONGEST).contains(&reply_within) {
             return Err(format!(
-                "watchdog.heard_within {heard_within} is not between {heard_min} and {LONGEST}: it \
-                 must cover {ASKS_MIN} requests on each of {count} paths, and only one heartbeat in \
-                 {ASK_EVERY} (interval {interval}) requests a reply"
+                "watchdog.heard_within {reply_within} is not between {reply_within_min} and {LONGEST}: it \
+                 must cover {REPLY_REQUESTS_MIN} requests on each of {count} paths, and only one heartbeat in \
+                 {REQUEST_REPLY_EVERY} (interval {interval}) requests a reply"
             ));
         }
         let write_within = match (self.write_within, has_write_probe) {
@@ -123,7 +121,7 @@ impl RawWatchdog {
             (None, None) => Some(PathBuf::from(DEVICE)),
             (device, _) => device,
         };
-        let rules = Rules { quorum, heard_within, write_within };
+        let rules = FeedRules { quorum, reply_within, write_within };
         Ok(WatchdogConfig { device, bmc: self.bmc, timeout, members, rules })
     }
 }
@@ -163,12 +161,12 @@ paths = [
         let config = read("[watchdog]").unwrap();
         assert_eq!((config.device, config.bmc), (Some("/dev/watchdog".into()), None));
         assert_eq!((config.timeout, config.members), (Millis::secs(10), 3));
-        let rules = Rules { quorum: 2, heard_within: Millis::secs(10), write_within: None };
+        let rules = FeedRules { quorum: 2, reply_within: Millis::secs(10), write_within: None };
         assert_eq!(config.rules, rules);
-        let told =
+        let message =
             read("[watchdog]\nmembers = 5\nbmc = \"/dev/ipmi0\"\ntimeout = \"1m\"").unwrap().to_string();
         let expected = "/dev/ipmi0 with timeout 1m: fed while 3 of 5 members have answered in the last 10s; otherwise it fires within 130s";
-        assert_eq!(told, expected);
+        assert_eq!(message, expected);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! What a spare needs to start the system, kept on the volume behind the disk's image. So a spare needs no file system driver.
+//! The files that a spare needs to boot the system. They are stored on the volume after the disk image, so a spare needs no file system
+//! driver.
 //!
 //! There are two slots, each a header, a kernel and a RAM disk. The newer one is never written to.
 
@@ -14,8 +15,8 @@ use vocabulary::BOOT_AREA;
 
 const SLOT: u64 = BOOT_AREA.0 / SECTOR / 2;
 const HEADER: u64 = 128;
-/// Bytes that are sent at once. The server's writes queue behind them, and count as stalled after two seconds.
-const PIECE: usize = 512 << 10;
+/// Bytes written at once. The server's writes queue behind them, and count as stalled after two seconds.
+const CHUNK: usize = 512 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BootFiles {
@@ -29,7 +30,7 @@ pub(super) struct BootFiles {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Header {
+struct SlotHeader {
     generation: u64,
     #[serde(flatten)]
     files: BootFiles,
@@ -58,12 +59,12 @@ fn newest_kernel(boot: &Path) -> Option<[PathBuf; 2]> {
     entries(boot).into_iter().filter_map(pair).max().map(|(_, files)| files)
 }
 
-/// The slot with the newest header, by its first sector.
-fn newest(volume: &Path, area: u64) -> io::Result<Option<(u64, Header)>> {
+/// Returns the first sector and the header of the newest slot.
+fn newest(volume: &Path, area: u64) -> io::Result<Option<(u64, SlotHeader)>> {
     let mut found = vec![];
     for slot in [area, area + SLOT] {
         found.extend(
-            unframed::<Header>(&label::read(volume, slot..slot + HEADER)?).map(|header| (slot, header)),
+            unframed::<SlotHeader>(&label::read(volume, slot..slot + HEADER)?).map(|header| (slot, header)),
         );
     }
     Ok(found.into_iter().max_by_key(|(_, header)| header.generation))
@@ -73,20 +74,20 @@ fn no_kernel() -> io::Error {
     io::Error::other("the volume holds no kernel")
 }
 
-/// Where the slots begin on a volume of so many sectors. A cloud rounds its size up, so there may be a gap before them.
+/// The first sector of the slots on a volume of this size. A cloud rounds the size up, so there may be a gap before them.
 pub(super) fn area(sectors: u64) -> io::Result<u64> {
     sectors.checked_sub(2 * SLOT).ok_or_else(no_kernel)
 }
 
-/// Of the disks that the volume is a copy of.
+/// Reads the layout of the disks that the volume is a copy of.
 pub(super) fn layout(volume: &Path, sectors: u64) -> io::Result<Layout> {
     let (_, header) = newest(volume, area(sectors)?)?.ok_or_else(no_kernel)?;
     Ok(header.files.layout)
 }
 
-/// Copies the kernel and RAM disk from `boot`, unless the volume has them. `sectors`: of the volume.
+/// Copies the kernel and RAM disk from `boot`, unless the volume has them. `sectors` is the size of the volume.
 ///
-/// `confirm` is asked last, whether the copy has the kernel's modules too. If not, the kernel before stays in use.
+/// `confirm` is called last and returns whether the copy also has the kernel's modules. If not, the previous kernel stays in use.
 pub(super) fn save(
     volume: &Path,
     sectors: u64,
@@ -122,18 +123,18 @@ pub(super) fn save(
     let mut out = File::options().write(true).open(volume)?;
     out.seek(SeekFrom::Start((slot + HEADER) * SECTOR))?;
     for (file, (length, _)) in [kernel, initrd].into_iter().zip(stamps) {
-        for at in (0..length).step_by(PIECE) {
-            copy_exactly(&file, (length - at).min(PIECE as u64), &mut out)?;
+        for at in (0..length).step_by(CHUNK) {
+            copy_exactly(&file, (length - at).min(CHUNK as u64), &mut out)?;
             out.sync_data()?;
         }
     }
     if !confirm() {
         return Ok(());
     }
-    label::write(volume, slot, &framed(&Header { generation, files }, HEADER)?)
+    label::write(volume, slot, &framed(&SlotHeader { generation, files }, HEADER)?)
 }
 
-/// Reads the kernel and the RAM disk into these files. `sectors`: of the volume.
+/// Reads the kernel and the RAM disk into these files. `sectors` is the size of the volume.
 pub(super) fn load(volume: &Path, sectors: u64, to: [&mut File; 2]) -> io::Result<BootFiles> {
     let (slot, header) = newest(volume, area(sectors)?)?.ok_or_else(no_kernel)?;
     let mut from = File::open(volume)?;

@@ -11,37 +11,37 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Between two looks for a new kernel.
+/// Interval between checks for a new kernel.
 const SAVE_EVERY: Duration = Duration::from_secs(30);
-/// The same while the copy waits for it.
+/// Interval between attempts while the copy waits for the save.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Before a failure is reported. At each start, /boot may be mounted some time after the root file system.
+/// Delay before a failure is reported. At each start, /boot may be mounted some time after the root file system.
 const FAILURE_GRACE: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
-pub(super) struct BootSaver(Arc<Mutex<State>>);
+pub(super) struct BootSaver(Arc<Mutex<SaverState>>);
 
 #[derive(Default)]
-struct State {
-    /// Of the volume, while files may be saved on it.
+struct SaverState {
+    /// The volume's address, while files may be saved on it.
     address: Option<String>,
     /// The local disk, once it has the partition table.
     head: Option<Disk>,
     /// Counts how often the volume has left the mirror.
     detachments: u64,
-    /// That count at the last save.
+    /// The value of `detachments` at the last save.
     saved: Option<u64>,
-    /// Why the last save failed, and since when none has succeeded.
+    /// The last save's error, and when the failures began.
     failure: Option<(String, Instant)>,
 }
 
 impl BootSaver {
     /// `is_saved`: this kernel was started from the volume.
     pub(super) fn new(is_saved: bool) -> BootSaver {
-        BootSaver(Arc::new(Mutex::new(State { saved: is_saved.then_some(0), ..State::default() })))
+        BootSaver(Arc::new(Mutex::new(SaverState { saved: is_saved.then_some(0), ..SaverState::default() })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SaverState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -63,8 +63,8 @@ impl BootSaver {
     }
 
     pub(super) fn failure(&self) -> Option<String> {
-        let (why, since) = self.state().failure.clone()?;
-        (since.elapsed() >= FAILURE_GRACE).then_some(why)
+        let (reason, since) = self.state().failure.clone()?;
+        (since.elapsed() >= FAILURE_GRACE).then_some(reason)
     }
 
     /// The failure, or why the files were never saved.
@@ -112,7 +112,7 @@ impl BootSaver {
                 state.saved = Some(detachments);
             }
             let since = state.failure.take().map_or_else(Instant::now, |(_, since)| since);
-            state.failure = failure.map(|why| (why, since));
+            state.failure = failure.map(|reason| (reason, since));
         }
     }
 }

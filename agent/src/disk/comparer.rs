@@ -1,12 +1,12 @@
-//! Has the kernel compare the halves of the mirror, once for each order.
+//! Makes the kernel compare the halves of the mirror, once per order.
 
 use super::layout::SECTOR;
 use super::mirror::Scrub;
 use std::io;
-use vocabulary::{Bytes, Comparison, LogIndex, VerifyOrder};
+use vocabulary::{Bytes, DiskComparison, LogIndex, VerifyOrder};
 
 #[derive(Clone, Copy)]
-enum Phase {
+enum ComparisonPhase {
     /// The kernel counts differences only in a check, so one follows.
     Repairing {
         percent: u8,
@@ -20,23 +20,25 @@ enum Phase {
 }
 
 #[derive(Default)]
-pub(super) struct Comparer(Option<(VerifyOrder, Phase)>);
+pub(super) struct Comparer(Option<(VerifyOrder, ComparisonPhase)>);
 
 impl Comparer {
-    pub(super) fn comparison(&self) -> Option<(LogIndex, Comparison)> {
+    pub(super) fn comparison(&self) -> Option<(LogIndex, DiskComparison)> {
         let (order, phase) = self.0?;
         let comparison = match phase {
-            Phase::Repairing { percent } => Comparison::Running { percent: percent / 2 },
-            Phase::Checking { percent } if order.repair => Comparison::Running { percent: 50 + percent / 2 },
-            Phase::Checking { percent } => Comparison::Running { percent },
-            Phase::Done { differing } => Comparison::Done { differing },
+            ComparisonPhase::Repairing { percent } => DiskComparison::Running { percent: percent / 2 },
+            ComparisonPhase::Checking { percent } if order.repair => {
+                DiskComparison::Running { percent: 50 + percent / 2 }
+            }
+            ComparisonPhase::Checking { percent } => DiskComparison::Running { percent },
+            ComparisonPhase::Done { differing } => DiskComparison::Done { differing },
         };
         Some((order.id, comparison))
     }
 
     /// The halves are no longer in sync, so an unfinished comparison starts again.
     pub(super) fn interrupt(&mut self) {
-        self.0.take_if(|(_, phase)| !matches!(phase, Phase::Done { .. }));
+        self.0.take_if(|(_, phase)| !matches!(phase, ComparisonPhase::Done { .. }));
     }
 
     /// Call it while the halves are in sync. `begin` takes the kernel's name of an action.
@@ -49,17 +51,21 @@ impl Comparer {
         self.0.take_if(|(running, _)| Some(*running) != order);
         let Some(order) = order else { return Ok(()) };
         let phase = match (self.0.map(|(_, phase)| phase), scrub) {
-            (Some(Phase::Done { .. }), _) | (None, Scrub::Running { .. }) => return Ok(()),
+            (Some(ComparisonPhase::Done { .. }), _) | (None, Scrub::Running { .. }) => return Ok(()),
             (None, Scrub::Idle { .. }) if order.repair => {
-                begin("repair").map(|()| Phase::Repairing { percent: 0 })?
+                begin("repair").map(|()| ComparisonPhase::Repairing { percent: 0 })?
             }
-            (None | Some(Phase::Repairing { .. }), Scrub::Idle { .. }) => {
-                begin("check").map(|()| Phase::Checking { percent: 0 })?
+            (None | Some(ComparisonPhase::Repairing { .. }), Scrub::Idle { .. }) => {
+                begin("check").map(|()| ComparisonPhase::Checking { percent: 0 })?
             }
-            (Some(Phase::Repairing { .. }), Scrub::Running { percent }) => Phase::Repairing { percent },
-            (Some(Phase::Checking { .. }), Scrub::Running { percent }) => Phase::Checking { percent },
-            (Some(Phase::Checking { .. }), Scrub::Idle { mismatches }) => {
-                Phase::Done { differing: Bytes(mismatches.saturating_mul(SECTOR)) }
+            (Some(ComparisonPhase::Repairing { .. }), Scrub::Running { percent }) => {
+                ComparisonPhase::Repairing { percent }
+            }
+            (Some(ComparisonPhase::Checking { .. }), Scrub::Running { percent }) => {
+                ComparisonPhase::Checking { percent }
+            }
+            (Some(ComparisonPhase::Checking { .. }), Scrub::Idle { mismatches }) => {
+                ComparisonPhase::Done { differing: Bytes(mismatches.saturating_mul(SECTOR)) }
             }
         };
         self.0 = Some((order, phase));
@@ -73,7 +79,7 @@ mod tests {
 
     const IDLE: Scrub = Scrub::Idle { mismatches: 128 };
 
-    /// The action that it has begun, if any.
+    /// Returns the action that the step started, if any.
     fn step(comparer: &mut Comparer, id: u64, repair: bool, scrub: Scrub) -> String {
         let (order, mut begun) = (VerifyOrder { id: LogIndex(id), repair }, String::new());
         let begin = |action: &str| {
@@ -91,7 +97,7 @@ mod tests {
         assert_eq!(scrubs.map(|scrub| step(&mut comparer, 7, true, scrub)), ["repair", "", "check", "", ""]);
         assert_eq!(
             comparer.comparison(),
-            Some((LogIndex(7), Comparison::Done { differing: Bytes(64 << 10) }))
+            Some((LogIndex(7), DiskComparison::Done { differing: Bytes(64 << 10) }))
         );
     }
 

@@ -1,12 +1,12 @@
-//! Prepares a running system for the guard, or refuses with the reason; takes that back; and handles a start without the guard.
+//! Enables and disables the guard on a running system, and handles a boot without the guard.
 
-use super::hooks::{self, Generator, UNIT};
+use super::hooks::{self, InitrdGenerator, UNIT};
 use super::layout::{DATA, Disk, Layout, METADATA, SECTOR};
 use super::local::LocalHalf;
-use super::rules::{Content, Label};
+use super::rules::{DiskContent, DiskLabel};
 use super::start::{PID_FILE, PROGRAMS, program};
-use super::survey::{Survey, System};
-use super::talk::Leader;
+use super::survey::{DiskSelection, SystemInspector};
+use super::talk::LeaderClient;
 use super::{entries, label, run, settings};
 use crate::config::Config;
 use std::fs;
@@ -14,27 +14,28 @@ use std::io::{self, Write};
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use vocabulary::{Bytes, CopyStage, DiskAnswer, DiskReport, Mirror, NodeId};
+use vocabulary::{Bytes, CopyStage, DiskReport, DiskResponse, Mirror, NodeId};
 
-fn refusal(why: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("cannot protect this system: {why}. Nothing was changed"))
+fn refusal(reason: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("cannot protect this system: {reason}. Nothing was changed"))
 }
 
 /// Installs the hooks and labels the system's disk. Repeat it after a change of the configuration.
 ///
 /// # Errors
-/// Why this system cannot be protected.
+/// This system cannot be protected; the error gives the reason.
 pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result<()> {
     let (config, disk_config) = settings::read(file)?;
     let config_text = settings::self_contained(file)?;
-    let generator = Generator::find().map_err(refusal)?;
+    let generator = InitrdGenerator::find().map_err(refusal)?;
     // The udev rules of dmsetup give the mirror's partitions their names.
     if let Some(missing) = PROGRAMS.into_iter().chain(["dmsetup"]).find(|name| program(name).is_none()) {
         return Err(refusal(format!("{missing} is missing; install dmsetup, open-iscsi and util-linux")));
     }
     let (agent, file) = (plain(std::env::current_exe()?)?, plain(file.canonicalize()?)?);
-    let system = System { root: Path::new("/"), ask: &ask, is_guarded: fs::exists(PID_FILE)? };
-    let Survey { disks, mut warnings } = system.survey(&disk_config).map_err(refusal)?;
+    let system =
+        SystemInspector { root: Path::new("/"), run: &run_program, is_guarded: fs::exists(PID_FILE)? };
+    let DiskSelection { disks, mut warnings } = system.select_disks(&disk_config).map_err(refusal)?;
     check_network(&config).map_err(refusal)?;
     let files = generator.files(&agent, &file).map_err(refusal)?;
     let is_new = disks.first().map(Disk::label).transpose()?.is_some_and(|label| label.is_none());
@@ -71,10 +72,10 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
     }
     if let [system, further @ ..] = disks.as_slice() {
         if is_new {
-            system.set_label(&Label {
+            system.set_label(&DiskLabel {
                 node: config.node,
                 placed: None,
-                content: Content::Own,
+                content: DiskContent::Own,
                 is_detached: true,
             })?;
         }
@@ -92,7 +93,7 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
     )
 }
 
-/// The name of this node, if the system came to it from another.
+/// This node's name, if it took the system over from another node.
 fn former_spare(system: &Disk) -> io::Result<Option<NodeId>> {
     let has_identity = system.setup()?.is_some_and(|setup| setup.identity.is_some());
     Ok(system.label()?.filter(|_| has_identity).map(|label| label.node))
@@ -103,7 +104,7 @@ fn guarded_disk() -> Option<Disk> {
     Disk::labelled().map(|(disk, _)| disk).find(|disk| !entries(disk.0.join("holders")).is_empty())
 }
 
-/// A former spare starts with the configuration that its standby image gave it, until it has one under its own name.
+/// Replaces the configuration that a former spare got from its standby image with one under its own name.
 fn replace_spare_config(system: &Disk, config: &str) -> io::Result<()> {
     let Some(mut setup) = system.setup()? else { return Ok(()) };
     let Some(identity) = &mut setup.identity else { return Ok(()) };
@@ -111,7 +112,8 @@ fn replace_spare_config(system: &Disk, config: &str) -> io::Result<()> {
     system.set_setup(&setup)
 }
 
-/// A former spare keeps its layout unless a disk joins or leaves: its disks may be larger than those that the system sees.
+/// Records the disk layout. A former spare keeps its layout unless a disk is added or removed: its disks may be larger than those that
+/// the system sees.
 fn record(system: &Disk, further: &[Disk]) -> io::Result<()> {
     let setup = system.setup()?;
     if setup.as_ref().is_some_and(|it| it.identity.is_some() && it.layout.further.len() == further.len()) {
@@ -124,7 +126,7 @@ fn record(system: &Disk, further: &[Disk]) -> io::Result<()> {
     LocalHalf { system: system.clone(), further }.record(&layout, identity)
 }
 
-/// The path goes into shell scripts and units.
+/// Rejects a path with special characters, because it is embedded in shell scripts and units.
 fn plain(path: PathBuf) -> io::Result<String> {
     let is_plain =
         |text: &String| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte));
@@ -132,17 +134,18 @@ fn plain(path: PathBuf) -> io::Result<String> {
     path.into_os_string().into_string().ok().filter(is_plain).ok_or(special)
 }
 
-fn ask(words: &[&str]) -> Option<Result<String, String>> {
-    let [name, arguments @ ..] = words else { return None };
+fn run_program(command: &[&str]) -> Option<Result<String, String>> {
+    let [name, arguments @ ..] = command else { return None };
     Some(run(Command::new(program(name)?).args(arguments)).map_err(|error| error.to_string()))
 }
 
-/// The card that the RAM disk configures loses its address when it joins a bond or a bridge, and writes would wait for ever.
+/// Rejects bonds and bridges. The card that the RAM disk configures loses its address when it joins one, and writes would block
+/// forever.
 fn check_network(config: &Config) -> Result<(), String> {
     let addresses =
         config.boot_services.iter().filter_map(|it| it.authority().to_socket_addrs().ok()?.next());
     // Without a route, as in an image that is being built, there is nothing to check.
-    for route in addresses.filter_map(|it| ask(&["ip", "route", "get", &it.ip().to_string()])?.ok()) {
+    for route in addresses.filter_map(|it| run_program(&["ip", "route", "get", &it.ip().to_string()])?.ok()) {
         let Some(card) = route.split_whitespace().skip_while(|word| *word != "dev").nth(1) else { continue };
         if ["bridge", "bonding"].iter().any(|kind| Path::new("/sys/class/net").join(card).join(kind).exists())
         {
@@ -154,12 +157,12 @@ fn check_network(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes the hooks. The guard goes on until the next restart.
+/// Removes the hooks. The guard keeps running until the next restart.
 ///
 /// # Errors
-/// The RAM disk cannot be made anew.
+/// The RAM disk cannot be regenerated.
 pub fn disable(out: &mut impl Write) -> io::Result<()> {
-    let generator = Generator::find().map_err(io::Error::other)?;
+    let generator = InitrdGenerator::find().map_err(io::Error::other)?;
     let files = generator.removable_files().into_iter().map(|(path, _)| path);
     files.filter(|path| path.exists()).try_for_each(fs::remove_file)?;
     generator.regenerate(out)?;
@@ -174,7 +177,7 @@ pub fn disable(out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Unset disks.loss_max in the instance's policy, and restart this server, in maintenance.")
 }
 
-/// For a rescue system, before it writes to a protected disk.
+/// Invalidates the copy. A rescue system must call this before it writes to a protected disk.
 ///
 /// # Errors
 /// A guard runs, or there is no such disk.
@@ -184,20 +187,20 @@ pub fn void_copy(out: &mut impl Write) -> io::Result<()> {
             "the guard runs and copies every write; this command is for rescue systems",
         ));
     }
-    for (disk, Label { node, content, .. }) in Disk::void_copies()? {
+    for (disk, DiskLabel { node, content, .. }) in Disk::void_copies()? {
         let result = match content {
-            Content::Own | Content::Mirrored => "its copy is made anew after the next normal start",
-            Content::Filling => "it is incomplete, and will be overwritten from its copy",
+            DiskContent::Own | DiskContent::Mirrored => "its copy is made anew after the next normal start",
+            DiskContent::Filling => "it is incomplete, and will be overwritten from its copy",
         };
         writeln!(out, "{} of {node}: {result}.", disk.node().display())?;
     }
     Ok(())
 }
 
-/// After a start without the guard, makes sure that neither the next guard nor the cluster takes the copy for whole.
+/// After a start without the guard, makes sure that neither the next guard nor the cluster treats the copy as whole.
 ///
 /// # Errors
-/// The leader has not taken it yet; the service repeats it.
+/// The leader has not recorded it yet; the systemd service retries.
 pub fn unguarded(file: &Path) -> io::Result<()> {
     let Some((disk, label)) = Disk::labelled().next().filter(|_| !Path::new(PID_FILE).exists()) else {
         return Ok(());
@@ -206,15 +209,15 @@ pub fn unguarded(file: &Path) -> io::Result<()> {
     // On a former spare, `file` names the node that the system came from.
     let own = disk.setup()?.and_then(|setup| setup.identity).map(|it| it.write_config()).transpose()?;
     let (config, _) = settings::read(own.unwrap_or(file))?;
-    let mut leader = Leader::new(config.boot_services, config.node, config.key);
+    let mut leader = LeaderClient::new(config.boot_services, config.node, config.key);
     let mut report = None;
     for _ in 0..2 {
-        let orders = match leader.ask(report.as_ref())? {
-            DiskAnswer::Runs(orders) if label.placed == Some((orders.instance.clone(), orders.epoch)) => {
+        let orders = match leader.request_orders(report.as_ref())? {
+            DiskResponse::Runs(orders) if label.placed == Some((orders.instance.clone(), orders.epoch)) => {
                 orders
             }
-            DiskAnswer::Runs(_) | DiskAnswer::Halts(_) | DiskAnswer::Offers(_) => return Ok(()),
-            DiskAnswer::Waits(why) => return Err(io::Error::other(why)),
+            DiskResponse::Runs(_) | DiskResponse::Halts(_) | DiskResponse::Offers(_) => return Ok(()),
+            DiskResponse::Waits(reason) => return Err(io::Error::other(reason)),
         };
         if report.is_some() && !orders.was_whole && orders.stage == CopyStage::Apart {
             return Ok(());

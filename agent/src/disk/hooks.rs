@@ -8,17 +8,17 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A maker of initial RAM disks.
-pub(super) struct Generator {
-    /// What makes all of them anew.
+/// A tool that generates initial RAM disks.
+pub(super) struct InitrdGenerator {
+    /// The command that regenerates all RAM disks.
     pub(super) command: &'static [&'static str],
     /// The hook comes first.
     files: &'static [(&'static str, &'static str)],
 }
 
 /// A system with both uses initramfs-tools: Debian's package `dracut` removes it.
-const GENERATORS: [Generator; 2] = [
-    Generator {
+const GENERATORS: [InitrdGenerator; 2] = [
+    InitrdGenerator {
         command: &["update-initramfs", "-u", "-k", "all"],
         files: &[
             ("/etc/initramfs-tools/hooks/ha-agent", include_str!("../../initrd/initramfs-tools-hook")),
@@ -29,7 +29,7 @@ const GENERATORS: [Generator; 2] = [
             ("/etc/initramfs-tools/conf.d/ha-agent", "# The RAM disk holds the agent's key.\nUMASK=0077\n"),
         ],
     },
-    Generator {
+    InitrdGenerator {
         command: &["dracut", "--force", "--regenerate-all"],
         files: &[
             (
@@ -50,14 +50,14 @@ const GENERATORS: [Generator; 2] = [
 ];
 
 pub(super) const UNIT: &str = "ha-agent-disk.service";
-/// They stay after `disable`: the guard needs them until the restart, and they do nothing without it.
+/// Files that stay after `disable`: the guard needs them until the restart, and they do nothing without it.
 const COMMON: [(&str, &str); 3] = [
     ("/etc/udev/rules.d/56-ha-agent-disk.rules", include_str!("../../initrd/udev.rules")),
     ("/etc/udev/rules.d/62-ha-agent-hide.rules", include_str!("../../initrd/hide.rules")),
     ("/etc/systemd/system/ha-agent-disk.service", include_str!("../../initrd/ha-agent-disk.service")),
 ];
 
-/// For programs that would take the guard's address away: a path that shows that one is installed, our file, and its content.
+/// Hooks for programs that would remove the guard's address: a path that exists if the program is installed, our file, and its content.
 const NETWORK_HOOKS: [(&str, &str, &str); 2] = [
     (
         "/etc/dhcp/dhclient-enter-hooks.d",
@@ -70,7 +70,7 @@ const NETWORK_HOOKS: [(&str, &str, &str); 2] = [
         include_str!("../../initrd/clevis-script"),
     ),
 ];
-/// What systemd-networkd does by itself if the root file system is on the network (systemd.network(5)).
+/// The setting that systemd-networkd applies by default if the root file system is on the network (systemd.network(5)).
 const KEEP_ADDRESSES: &str =
     "# Installed by `ha-agent disk enable`: writes wait for the network.\n[Network]\nKeepConfiguration=yes\n";
 const LVM_LOCAL: &str = "/etc/lvm/lvmlocal.conf";
@@ -80,14 +80,14 @@ pub(super) fn are_installed(root: &str) -> bool {
     GENERATORS.iter().filter_map(|it| it.files.first()).any(|(hook, _)| below(root, Path::new(hook)).exists())
 }
 
-impl Generator {
-    pub(super) fn find() -> Result<&'static Generator, String> {
+impl InitrdGenerator {
+    pub(super) fn find() -> Result<&'static InitrdGenerator, String> {
         let found =
             GENERATORS.iter().find(|it| it.command.first().is_some_and(|name| program(name).is_some()));
         found.ok_or_else(|| "neither initramfs-tools nor dracut is installed".to_owned())
     }
 
-    /// What `disable` removes.
+    /// The files that `disable` removes.
     pub(super) fn removable_files(&self) -> Vec<(PathBuf, &'static str)> {
         let networks = ["/etc/systemd/network", "/run/systemd/network"].into_iter().flat_map(entries);
         let networks = networks.filter(|file| file.extension().is_some_and(|it| it == "network"));
@@ -100,7 +100,7 @@ impl Generator {
         fixed.map(|(path, content)| (path.into(), content)).chain(drop_ins).collect()
     }
 
-    /// All that `enable` writes, for the program `agent` and its configuration.
+    /// All files that `enable` writes, with the paths of the `agent` program and its configuration filled in.
     pub(super) fn files(&self, agent: &str, config: &str) -> Result<Vec<(PathBuf, String)>, String> {
         let all =
             self.removable_files().into_iter().chain(COMMON.map(|(path, content)| (path.into(), content)));
@@ -139,7 +139,7 @@ fn lvm_file() -> Result<Option<(PathBuf, String)>, String> {
     Ok(lvm_local(&local, &settings)?.map(|text| (LVM_LOCAL.into(), text)))
 }
 
-/// `local` with a filter that rejects the halves of the mirror, unless the `settings` in effect have it.
+/// Returns `local` with an added filter that rejects the halves of the mirror, or `None` if the active `settings` have it.
 fn lvm_local(local: &str, settings: &str) -> Result<Option<String>, String> {
     let value =
         |key: &str| settings.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));

@@ -1,4 +1,4 @@
-//! The session with the copy's volume, by an `iscsid` of our own: the system's would stand still with the system's disk.
+//! The iSCSI session to the copy's volume. It uses a private `iscsid`, because the system's would stall together with the system disk.
 
 use super::layout::Disk;
 use super::settings::{DiskConfig, is_word};
@@ -47,7 +47,7 @@ fn session(target: &str) -> Option<PathBuf> {
     entries("/sys/class/iscsi_session").into_iter().find(is_it)
 }
 
-/// The volume's device, while it answers. Never waits.
+/// Returns the volume's device if the session is up. Never blocks.
 pub(super) fn device(address: &str) -> Option<Disk> {
     let (_, target, lun) = parts(address).ok()?;
     let session =
@@ -65,7 +65,7 @@ pub(super) fn device(address: &str) -> Option<Disk> {
         .then_some(disk)
 }
 
-/// `iscsid.conf`.
+/// Returns the content of `iscsid.conf`.
 fn settings(chap: Option<&Chap>) -> io::Result<String> {
     let key = "node.session.auth";
     match chap {
@@ -94,7 +94,7 @@ impl Initiator {
         let chap =
             config.chap_user.clone().zip(config.chap_secret()?).map(|(user, secret)| Chap { user, secret });
         put("/etc/iscsi/initiatorname.iscsi", format!("InitiatorName={}\n", config.initiator))?;
-        // iscsid obeys only a caller whose name is root.
+        // iscsid only accepts requests from a user named root.
         if !std::fs::exists("/etc/passwd")? {
             put("/etc/passwd", "root:x:0:0::/:/bin/sh\n")?;
         }
@@ -102,15 +102,15 @@ impl Initiator {
         Ok(Initiator { daemon: None, login: None, chap, address: None, refusal: None })
     }
 
-    /// Where the next login goes.
-    pub(super) fn aim(&mut self, VolumeLogin { address, chap }: VolumeLogin) -> io::Result<()> {
+    /// Sets the address and credentials for the next login.
+    pub(super) fn set_target(&mut self, VolumeLogin { address, chap }: VolumeLogin) -> io::Result<()> {
         parts(&address)?;
         put("/etc/iscsi/iscsid.conf", settings(chap.as_ref().or(self.chap.as_ref()))?)?;
         (self.address, self.refusal) = (Some(address), None);
         Ok(())
     }
 
-    /// The volume, if it answers. Never waits for the storage.
+    /// Returns the volume if it is reachable. Never blocks on the storage.
     pub(super) fn reach(&mut self) -> io::Result<Option<Disk>> {
         let Some(address) = &self.address else { return Ok(None) };
         let (portal, target, _) = parts(address)?;
@@ -128,9 +128,9 @@ impl Initiator {
         }
         if let Some(login) = self.login.take_if(|login| !matches!(login.try_wait(), Ok(None))) {
             let output = login.wait_with_output()?;
-            let said = String::from_utf8_lossy(&output.stderr);
-            let why = said.lines().find(|line| line.contains("error")).or_else(|| said.lines().next());
-            self.refusal = why.filter(|_| !output.status.success()).map(str::to_owned);
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let reason = stderr.lines().find(|line| line.contains("error")).or_else(|| stderr.lines().next());
+            self.refusal = reason.filter(|_| !output.status.success()).map(str::to_owned);
         } else if self.login.is_none() && session(&target).is_none() {
             let node = |more: &[&str]| {
                 let mut command = Command::new("iscsiadm");
@@ -145,10 +145,10 @@ impl Initiator {
         Ok(device(address))
     }
 
-    /// In words, for a volume that does not answer.
-    pub(super) fn why_not(&self) -> String {
-        let why = self.refusal.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        format!("the volume does not answer{why}")
+    /// Returns the error message for an unreachable volume.
+    pub(super) fn unreachable_reason(&self) -> String {
+        let reason = self.refusal.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+        format!("the volume does not answer{reason}")
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads and writes the guard's own sectors of a disk.
 
 use super::layout::{DATA, Disk, LABEL, METADATA, SECTOR, SETUP};
-use super::rules::{Content, Label};
+use super::rules::{DiskContent, DiskLabel};
 use super::{failed, put};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde::Serialize;
@@ -14,7 +14,7 @@ use std::path::Path;
 
 const MAGIC: &[u8] = b"ha-agent disk 1\n";
 
-/// A value between a magic and a hash, so that a torn or foreign block reads as none.
+/// Encodes a value with a magic and a hash, so that a torn or foreign block decodes to `None`.
 pub(super) fn framed(value: &impl Serialize, sectors: u64) -> io::Result<Vec<u8>> {
     let json = serde_json::to_vec(value)?;
     let mut block = [MAGIC, blake3::hash(&json).as_bytes(), &json].concat();
@@ -31,7 +31,7 @@ pub(super) fn unframed<T: DeserializeOwned>(block: &[u8]) -> Option<T> {
     (blake3::hash(json) == *hash).then(|| serde_json::from_slice(json).ok())?
 }
 
-/// Of the few sectors that are held in memory at once.
+/// Converts sectors to bytes. Only for counts small enough to hold in memory.
 fn bytes(sectors: u64) -> usize {
     usize::try_from(sectors * SECTOR).unwrap_or(0)
 }
@@ -39,14 +39,14 @@ fn bytes(sectors: u64) -> usize {
 pub(super) fn read(device: &Path, sectors: Range<u64>) -> io::Result<Vec<u8>> {
     let mut block = vec![0; bytes(sectors.end - sectors.start)];
     let read = File::open(device).and_then(|file| {
-        // The device mapper writes past the cache of the devices below it, and keeps that cache alive.
+        // The device mapper bypasses the page cache of the underlying devices, and keeps that stale cache alive.
         posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
         file.read_exact_at(&mut block, sectors.start * SECTOR)
     });
     read.map(|()| block).map_err(failed(format!("read {}", device.display())))
 }
 
-/// It is on the medium when this returns.
+/// Writes a block and syncs it to the medium.
 pub(super) fn write(device: &Path, sector: u64, block: &[u8]) -> io::Result<()> {
     let write = |file: File| file.write_all_at(block, sector * SECTOR).and_then(|()| file.sync_data());
     File::options()
@@ -71,15 +71,15 @@ pub(super) fn copy_head(from: &Disk, to: &Disk) -> io::Result<()> {
 }
 
 impl Disk {
-    pub(super) fn label(&self) -> io::Result<Option<Label>> {
+    pub(super) fn label(&self) -> io::Result<Option<DiskLabel>> {
         Ok(unframed(&read(&self.node(), LABEL..DATA)?))
     }
 
-    pub(super) fn set_label(&self, label: &Label) -> io::Result<()> {
+    pub(super) fn set_label(&self, label: &DiskLabel) -> io::Result<()> {
         write(&self.node(), LABEL, &framed(label, DATA - LABEL)?)
     }
 
-    /// For a volume, which has no label. It returns within the session's timeouts.
+    /// Tests whether a volume accepts writes, using its unused label sectors. Returns within the session's timeouts.
     pub(super) fn try_writing(&self) -> io::Result<()> {
         // The kernel remembers that it was write-protected at the login (`sd_read_write_protect_flag` in drivers/scsi/sd.c).
         if self.is_read_only() {
@@ -88,25 +88,25 @@ impl Disk {
         zero(&self.node(), LABEL..DATA)
     }
 
-    /// Makes the kernel take it for a new half of a mirror.
+    /// Erases the mirror metadata, so that the kernel treats the disk as a new half.
     pub(super) fn forget_mirror(&self) -> io::Result<()> {
         zero(&self.node(), METADATA..SETUP)
     }
 
-    /// Makes the next guard copy everything, for the bitmap misses what is written without one. Gives the labelled disks.
-    pub(super) fn void_copies() -> io::Result<Vec<(Disk, Label)>> {
+    /// Makes the next guard copy everything, because the bitmap misses writes made without a guard. Returns the labelled disks.
+    pub(super) fn void_copies() -> io::Result<Vec<(Disk, DiskLabel)>> {
         let disks = Vec::from_iter(Disk::labelled());
         if disks.is_empty() {
             return Err(io::Error::other("found no protected disk"));
         }
-        for (disk, label) in disks.iter().filter(|(_, label)| label.content == Content::Mirrored) {
-            disk.set_label(&Label { content: Content::Own, ..label.clone() })?;
+        for (disk, label) in disks.iter().filter(|(_, label)| label.content == DiskContent::Mirrored) {
+            disk.set_label(&DiskLabel { content: DiskContent::Own, ..label.clone() })?;
         }
         Ok(disks)
     }
 
     /// The local disks that have a label.
-    pub(super) fn labelled() -> impl Iterator<Item = (Disk, Label)> {
+    pub(super) fn labelled() -> impl Iterator<Item = (Disk, DiskLabel)> {
         Disk::local().filter_map(|disk| Some((disk.clone(), disk.label().ok()??)))
     }
 }
@@ -123,7 +123,7 @@ mod tests {
             prop_assert_eq!(unframed::<String>(&block), Some("seven".to_owned()));
             block[at] ^= 1;
             prop_assert_eq!(unframed::<String>(&block), None);
-            prop_assert_eq!(unframed::<Label>(&[MAGIC, &other].concat()), None);
+            prop_assert_eq!(unframed::<DiskLabel>(&[MAGIC, &other].concat()), None);
         }
     }
 }

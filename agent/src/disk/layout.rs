@@ -19,13 +19,13 @@ pub(super) const METADATA: u64 = 1024;
 pub(super) const SETUP: u64 = 1976;
 pub(super) const LABEL: u64 = 2040;
 pub(super) const DATA: u64 = 2048;
-/// In one mirror. Their table must fit into one request to the device mapper.
+/// Maximum number of disks in one mirror. Their table must fit into one device-mapper request.
 pub(super) const DISKS_MAX: usize = 16;
 
-/// The disks that the system sees, whichever disks hold them.
+/// The sizes of the disks that the system sees, independent of the physical disks behind them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Layout {
-    /// Of all disks together.
+    /// Total size of all disks.
     pub(super) sectors: u64,
     /// The sectors of each disk after the system disk.
     #[serde(default)]
@@ -62,12 +62,12 @@ impl Disk {
         entries("/sys/block").into_iter().map(Disk).filter(|disk| disk.is_local() && !disk.is_removable())
     }
 
-    /// Some controllers call their hot-swap bays so.
+    /// Some controllers report their hot-swap bays as removable.
     pub(super) fn is_removable(&self) -> bool {
         !number(self.0.join("removable")).is_ok_and(|removable| removable == 0)
     }
 
-    /// Not one over iSCSI, and no optical drive. A server may start from a Fibre Channel disk, so that counts.
+    /// False for iSCSI disks and optical drives. Fibre Channel disks count as local, because a server may boot from one.
     pub(super) fn is_local(&self) -> bool {
         self.0.join("device").exists()
             && !self.name().starts_with("sr")
@@ -89,7 +89,7 @@ impl Disk {
         text(self.0.join("dev"))
     }
 
-    /// What tells it from the machine's other disks after a restart: as NVMe, SCSI and virtio report it.
+    /// An id that is stable across restarts, as NVMe, SCSI or virtio report it.
     pub(super) fn wwid(&self) -> Option<String> {
         let read = |file| text(self.0.join(file)).ok().filter(|it| !it.is_empty());
         ["wwid", "device/wwid", "serial"].into_iter().find_map(read)
@@ -112,7 +112,7 @@ impl Disk {
         entries(&self.0).iter().any(|it| it.join("partition").exists())
     }
 
-    /// As the kernel has read them.
+    /// The partitions that the kernel knows.
     pub(super) fn partitions(&self) -> io::Result<Vec<Partition>> {
         let read = |at: PathBuf| {
             let [number, start, sectors] = ["partition", "start", "size"].map(|name| number(at.join(name)));

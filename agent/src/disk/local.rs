@@ -2,18 +2,18 @@
 
 use super::label::{self, framed, unframed};
 use super::layout::{DATA, DISKS_MAX, Disk, LABEL, Layout, SETUP};
-use super::spare::Identity;
+use super::spare::SpareIdentity;
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// What a system disk records beside its label. Release 1a15dda wrote none.
+/// The setup stored next to the label of the system disk. Release 1a15dda did not write it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Setup {
     pub(super) layout: Layout,
     /// The WWID of each further disk, and the sectors that the mirror uses of it.
     further: Vec<(String, u64)>,
-    /// On a former spare.
-    pub(super) identity: Option<Identity>,
+    /// Set on a former spare.
+    pub(super) identity: Option<SpareIdentity>,
 }
 
 impl Disk {
@@ -28,7 +28,7 @@ impl Disk {
 
 pub(super) struct LocalHalf {
     pub(super) system: Disk,
-    /// With the sectors that the mirror uses of each. The system disk holds the rest.
+    /// The additional disks, each with the number of sectors that the mirror uses. The system disk holds the rest.
     pub(super) further: Vec<(Disk, u64)>,
 }
 
@@ -48,7 +48,7 @@ impl LocalHalf {
         Ok(LocalHalf { system, further })
     }
 
-    /// Disks to fill: blank ones, and those that were mirrored together with the system disk `before`.
+    /// Chooses the disks to fill, among blank ones and those that were mirrored together with the system disk `before`.
     pub(super) fn choose(layout: &Layout, before: Option<&Disk>) -> io::Result<Option<LocalHalf>> {
         let setup = before.map(Disk::setup).transpose()?.flatten();
         let further = setup.iter().flat_map(|setup| &setup.further).filter_map(|(wwid, _)| by_wwid(wwid));
@@ -57,12 +57,12 @@ impl LocalHalf {
             |disk: &Disk| used.contains(disk) || label::is_zero(&disk.node(), 0..DATA).is_ok_and(|is| is);
         let free = Disk::local().filter(|disk| disk.has_small_sectors() && is_free(disk)).map(|disk| {
             let has_wwid = disk.wwid().is_some_and(|wwid| by_wwid(&wwid).is_some());
-            Ok(Candidate { sectors: disk.sectors()?, has_wwid, is_labelled: before == Some(&disk), disk })
+            Ok(CandidateDisk { sectors: disk.sectors()?, has_wwid, is_labelled: before == Some(&disk), disk })
         });
         Ok(assign(layout, free.collect::<io::Result<_>>()?))
     }
 
-    pub(super) fn record(&self, layout: &Layout, identity: Option<Identity>) -> io::Result<()> {
+    pub(super) fn record(&self, layout: &Layout, identity: Option<SpareIdentity>) -> io::Result<()> {
         let named = |(disk, used): &(Disk, u64)| {
             let none = || io::Error::other(format!("{} has no WWID", disk.node().display()));
             Ok((disk.wwid().ok_or_else(none)?, *used))
@@ -77,17 +77,17 @@ impl LocalHalf {
 }
 
 #[derive(Clone)]
-struct Candidate {
+struct CandidateDisk {
     disk: Disk,
     sectors: u64,
     has_wwid: bool,
     is_labelled: bool,
 }
 
-/// One disk for each of the layout's if possible, for only then does the system also start without the guard. Otherwise as many as
-/// add up.
-fn assign(layout: &Layout, mut free: Vec<Candidate>) -> Option<LocalHalf> {
-    // A machine should not get a second label.
+/// Assigns one physical disk to each disk of the layout if possible, because only then can the system also boot without the guard.
+/// Otherwise concatenates as many disks as needed.
+fn assign(layout: &Layout, mut free: Vec<CandidateDisk>) -> Option<LocalHalf> {
+    // Prefer the labelled disk, so that the machine does not get a second label.
     free.sort_by_key(|it| (!it.is_labelled, it.sectors));
     let system = free.remove(free.iter().position(|it| it.sectors >= layout.system())?);
     free.retain(|it| it.has_wwid);
@@ -99,7 +99,7 @@ fn assign(layout: &Layout, mut free: Vec<Candidate>) -> Option<LocalHalf> {
     };
     let further = layout.further.iter().map(smallest).collect::<Option<_>>().or_else(|| {
         // In whole MiB, so that what follows stays aligned.
-        let usable = |it: &Candidate| it.sectors / DATA * DATA;
+        let usable = |it: &CandidateDisk| it.sectors / DATA * DATA;
         let (mut missing, mut further) = (layout.sectors.saturating_sub(usable(&system)), vec![]);
         while missing > 0 {
             let next = free.pop().filter(|it| usable(it) > 0 && further.len() + 1 < DISKS_MAX)?;
@@ -119,7 +119,7 @@ mod tests {
     /// Sizes are in MiB, and a disk is named by its size.
     fn assigned(system: u64, further: &[u64], free: &[u64]) -> Option<String> {
         let layout = Layout::new(system * DATA, further.iter().map(|it| it * DATA).collect());
-        let candidate = |mib: &u64| Candidate {
+        let candidate = |mib: &u64| CandidateDisk {
             disk: Disk(mib.to_string().into()),
             sectors: mib * DATA,
             has_wwid: true,

@@ -1,6 +1,6 @@
-//! The kernel's device mapper, by the ioctls of `linux/dm-ioctl.h`.
+//! Controls the kernel's device mapper through the ioctls of `linux/dm-ioctl.h`.
 //!
-//! Not by `dmsetup`: starting a process needs memory, and there may be none to free while writes wait for the volume.
+//! It does not use `dmsetup`: starting a process needs memory, and none may be reclaimable while writes wait for the volume.
 
 use super::failed;
 use nix::errno::Errno;
@@ -14,16 +14,16 @@ const CONTROL: &str = "/dev/mapper/control";
 /// The sizes of `struct dm_ioctl` and `struct dm_target_spec`.
 const HEADER: usize = 312;
 const SPEC: usize = 40;
-/// Of a request, and of its answer. The longest has a line of less than 80 bytes for each disk.
+/// Buffer size for a request and its response. The longest has a line of less than 80 bytes per disk.
 const BUFFER: usize = 2048;
-/// Where `struct dm_ioctl` has `data_start`, `dev` and `uuid`.
+/// Offsets of `data_start`, `dev` and `uuid` in `struct dm_ioctl`.
 const DATA_START: usize = 16;
 const DEV: usize = 40;
 const UUID: usize = 176;
 
 const CREATE: u8 = 3;
 const REMOVE: u8 = 4;
-/// Resumes, without [`SUSPEND_FLAG`].
+/// Resumes the device unless [`SUSPEND_FLAG`] is set.
 const SUSPEND: u8 = 6;
 const DEV_STATUS: u8 = 7;
 const TABLE_LOAD: u8 = 9;
@@ -36,15 +36,15 @@ const SKIP_LOCKFS_FLAG: u32 = 1 << 10;
 
 /// One line of a table. It begins where the line before it ends.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Target {
+pub(super) struct DmTarget {
     pub(super) sectors: u64,
     pub(super) kind: &'static str,
     pub(super) parameters: String,
 }
 
-impl Target {
-    pub(super) fn linear(sectors: u64, below: &str, start: u64) -> Target {
-        Target { sectors, kind: "linear", parameters: format!("{below} {start}") }
+impl DmTarget {
+    pub(super) fn linear(sectors: u64, below: &str, start: u64) -> DmTarget {
+        DmTarget { sectors, kind: "linear", parameters: format!("{below} {start}") }
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) enum UsedBy<'a> {
 const PRIMARY_SOURCE: u32 = 0x40 << 16;
 
 #[derive(Default)]
-struct Request<'a> {
+struct DmRequest<'a> {
     command: u8,
     name: &'a str,
     uuid: &'a str,
@@ -70,7 +70,7 @@ struct Request<'a> {
     data: &'a [u8],
 }
 
-impl Request<'_> {
+impl DmRequest<'_> {
     fn bytes(&self) -> io::Result<[u8; BUFFER]> {
         let [size, start] = [BUFFER, HEADER].map(|it| u32::try_from(it).unwrap_or_default());
         // Version 4.0.0, `data_size`, `data_start`, `target_count`, `open_count`, `flags`, `event_nr`, `padding`, `dev`.
@@ -101,24 +101,24 @@ impl Request<'_> {
     }
 }
 
-fn request(command: u8, name: &str) -> Request<'_> {
-    Request { command, name, ..Request::default() }
+fn request(command: u8, name: &str) -> DmRequest<'_> {
+    DmRequest { command, name, ..DmRequest::default() }
 }
 
-fn field<const N: usize>(answer: &[u8], at: usize) -> [u8; N] {
-    answer.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
+fn field<const N: usize>(response: &[u8], at: usize) -> [u8; N] {
+    response.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
 }
 
 /// `MAJOR:MINOR`.
-fn id(answer: [u8; BUFFER]) -> String {
-    let device = u64::from_ne_bytes(field(&answer, DEV));
+fn id(response: [u8; BUFFER]) -> String {
+    let device = u64::from_ne_bytes(field(&response, DEV));
     format!("{}:{}", major(device), minor(device))
 }
 
 /// The device's id, if it exists.
 fn find(name: &str) -> io::Result<Option<String>> {
     match request(DEV_STATUS, name).send() {
-        Ok(answer) => Ok(Some(id(answer))),
+        Ok(response) => Ok(Some(id(response))),
         Err(error) if error.raw_os_error() == Some(Errno::ENXIO as i32) => Ok(None),
         Err(error) => Err(failed(format!("look for {name}"))(error)),
     }
@@ -126,18 +126,18 @@ fn find(name: &str) -> io::Result<Option<String>> {
 
 /// Whether the module for this kind of target is loaded.
 pub(super) fn has_target(kind: &str) -> io::Result<bool> {
-    let answer = request(LIST_VERSIONS, "").send().map_err(failed("list the kinds of targets"))?;
-    Ok(answer.split(|byte| *byte == 0).any(|name| name == kind.as_bytes()))
+    let response = request(LIST_VERSIONS, "").send().map_err(failed("list the kinds of targets"))?;
+    Ok(response.split(|byte| *byte == 0).any(|name| name == kind.as_bytes()))
 }
 
-/// The file of a device with this id.
+/// The path of the device file with this id.
 pub(super) fn node(id: &str) -> io::Result<PathBuf> {
     let directory = Path::new("/sys/dev/block").join(id).canonicalize()?;
     Ok(Path::new("/dev").join(directory.file_name().unwrap_or_default()))
 }
 
-/// Makes a device or changes its table, and gives its id.
-pub(super) fn set(name: &str, table: &[Target], used_by: UsedBy) -> io::Result<String> {
+/// Creates a device or replaces its table. Returns its id.
+pub(super) fn set(name: &str, table: &[DmTarget], used_by: UsedBy) -> io::Result<String> {
     if find(name)?.is_none() {
         return create(name, table, used_by);
     }
@@ -146,15 +146,15 @@ pub(super) fn set(name: &str, table: &[Target], used_by: UsedBy) -> io::Result<S
     resume(name, used_by)
 }
 
-/// Makes a device unless it exists, and gives its id.
-pub(super) fn once(name: &str, table: &[Target]) -> io::Result<String> {
+/// Creates a device unless it exists. Returns its id.
+pub(super) fn ensure(name: &str, table: &[DmTarget]) -> io::Result<String> {
     find(name)?.map_or_else(|| create(name, table, UsedBy::Guard), Ok)
 }
 
-/// If that fails, no empty device is left for [`find`].
-fn create(name: &str, table: &[Target], used_by: UsedBy) -> io::Result<String> {
+/// On failure, removes the empty device so that [`find`] does not return it.
+fn create(name: &str, table: &[DmTarget], used_by: UsedBy) -> io::Result<String> {
     let uuid = if let UsedBy::System { uuid } = used_by { uuid } else { "" };
-    Request { uuid, ..request(CREATE, name) }.send_to("create")?;
+    DmRequest { uuid, ..request(CREATE, name) }.send_to("create")?;
     load(name, table).and_then(|()| resume(name, used_by)).or_else(|error| {
         request(REMOVE, name)
             .send_to("remove")
@@ -164,7 +164,7 @@ fn create(name: &str, table: &[Target], used_by: UsedBy) -> io::Result<String> {
 }
 
 /// The table takes effect at the next [`resume`].
-pub(super) fn load(name: &str, table: &[Target]) -> io::Result<()> {
+pub(super) fn load(name: &str, table: &[DmTarget]) -> io::Result<()> {
     let (mut data, mut start) = (vec![], 0);
     for target in table {
         let (at, length) = (data.len(), (SPEC + target.parameters.len() + 1).next_multiple_of(8));
@@ -180,22 +180,24 @@ pub(super) fn load(name: &str, table: &[Target]) -> io::Result<()> {
         start += target.sectors;
     }
     let targets = u32::try_from(table.len()).map_err(io::Error::other)?;
-    Request { targets, data: &data, ..request(TABLE_LOAD, name) }.send_to("load the table of").map(drop)
+    DmRequest { targets, data: &data, ..request(TABLE_LOAD, name) }.send_to("load the table of").map(drop)
 }
 
-/// Waits for the I/O that is under way, and holds the rest.
+/// Waits for in-flight I/O, and queues new I/O.
 pub(super) fn suspend(name: &str) -> io::Result<()> {
-    Request { flags: SUSPEND_FLAG | SKIP_LOCKFS_FLAG, ..request(SUSPEND, name) }.send_to("suspend").map(drop)
+    DmRequest { flags: SUSPEND_FLAG | SKIP_LOCKFS_FLAG, ..request(SUSPEND, name) }
+        .send_to("suspend")
+        .map(drop)
 }
 
 pub(super) fn resume(name: &str, used_by: UsedBy) -> io::Result<String> {
     let cookie = if matches!(used_by, UsedBy::Guard) { 0 } else { PRIMARY_SOURCE };
-    Request { cookie, ..request(SUSPEND, name) }.send_to("resume").map(id)
+    DmRequest { cookie, ..request(SUSPEND, name) }.send_to("resume").map(id)
 }
 
 pub(super) fn message(name: &str, text: &str) -> io::Result<()> {
     let data = [&0_u64.to_ne_bytes(), text.as_bytes()].concat();
-    Request { data: &data, ..request(TARGET_MSG, name) }.send_to(&format!("send {text} to")).map(drop)
+    DmRequest { data: &data, ..request(TARGET_MSG, name) }.send_to(&format!("send {text} to")).map(drop)
 }
 
 /// What `dmsetup status` prints after the target's kind.
@@ -204,17 +206,19 @@ pub(super) fn status(name: &str) -> io::Result<String> {
 }
 
 /// The table of a device that has one linear target, if it exists.
-pub(super) fn linear_table(name: &str) -> io::Result<Option<Target>> {
-    let table = |_| Request { flags: TABLE_FLAG, ..request(TABLE_STATUS, name) }.send_to("read the table of");
-    let target = find(name)?.map(table).transpose()?.map(|answer| first_target(&answer));
-    Ok(target.map(|(sectors, parameters)| Target { sectors, kind: "linear", parameters }))
+pub(super) fn linear_table(name: &str) -> io::Result<Option<DmTarget>> {
+    let table =
+        |_| DmRequest { flags: TABLE_FLAG, ..request(TABLE_STATUS, name) }.send_to("read the table of");
+    let target = find(name)?.map(table).transpose()?.map(|response| first_target(&response));
+    Ok(target.map(|(sectors, parameters)| DmTarget { sectors, kind: "linear", parameters }))
 }
 
-/// Its length and its text.
-fn first_target(answer: &[u8]) -> (u64, String) {
-    let start = u32::from_ne_bytes(field(answer, DATA_START)) as usize;
-    let text = answer.iter().skip(start + SPEC).take_while(|byte| **byte != 0).map(|byte| char::from(*byte));
-    (u64::from_ne_bytes(field(answer, start + 8)), text.collect())
+/// Returns the length and parameter text of the first target in a response.
+fn first_target(response: &[u8]) -> (u64, String) {
+    let start = u32::from_ne_bytes(field(response, DATA_START)) as usize;
+    let text =
+        response.iter().skip(start + SPEC).take_while(|byte| **byte != 0).map(|byte| char::from(*byte));
+    (u64::from_ne_bytes(field(response, start + 8)), text.collect())
 }
 
 #[cfg(test)]
@@ -224,7 +228,7 @@ mod tests {
     /// The offsets are those of `struct dm_ioctl`.
     #[test]
     fn a_request_has_the_kernels_layout() {
-        let request = Request {
+        let request = DmRequest {
             command: TABLE_LOAD,
             name: "ha-disk1",
             uuid: "HA",
@@ -242,7 +246,7 @@ mod tests {
 
     #[test]
     fn a_text_that_would_lose_its_end_is_refused() {
-        let with = |length| Request { data: &vec![b'x'; length], ..request(TARGET_MSG, "a") }.bytes();
+        let with = |length| DmRequest { data: &vec![b'x'; length], ..request(TARGET_MSG, "a") }.bytes();
         assert!(with(BUFFER - HEADER - 1).is_ok());
         assert!(with(BUFFER - HEADER).is_err());
     }

@@ -9,14 +9,15 @@
 //!                                                ha-mirror-errors           makes every failure one that multipath holds
 //! ```
 //!
-//! The mirror must never see a write to the volume fail, or the kernel would go on alone without leave. Multipath holds only what looks
-//! like a lost path, and passes on a refusal such as "no space" or "write protected" (`blk_path_error` in linux/blk_types.h). A RAID 1 with
-//! a single half reports every failure as a plain I/O error (`call_bio_endio` in drivers/md/raid1.c), so one lies in between.
+//! The mirror must never see a write to the volume fail, or the kernel would drop the volume without the leader's permission. Multipath
+//! queues only errors that look like a lost path, and passes on others such as "no space" or "write protected" (`blk_path_error` in
+//! linux/blk_types.h). A RAID 1 with a single half reports every failure as a plain I/O error (`call_bio_endio` in drivers/md/raid1.c),
+//! so one sits between multipath and the volume.
 
 use super::layout::{DATA, Disk, Layout, METADATA, SETUP};
 use super::local::LocalHalf;
-use super::mapper::{self, Target, UsedBy, once, set};
-use super::superblock::{self, Reset};
+use super::mapper::{self, DmTarget, UsedBy, ensure, set};
+use super::superblock::{self, SuperblockReset};
 use super::{label, put, text, view};
 use std::io;
 use std::path::Path;
@@ -29,21 +30,21 @@ const LOCAL: &str = "ha-mirror-local";
 const VOLUME: &str = "ha-mirror-volume";
 const PATH: &str = "ha-mirror-path";
 const ERRORS: &str = "ha-mirror-errors";
-/// The kernel takes no more regions, and their bitmap fits before the label.
+/// The kernel's limit on regions. Their bitmap fits before the label.
 const REGIONS_MAX: u64 = 1 << 21;
 /// In KiB/s. Without it the kernel copies at most 200 MB/s (`speed_limit_max`). Copying still yields to the system's own I/O.
 const FULL_SPEED: &str = "max_recovery_rate 100000000";
-/// For the requests to a stalled volume to fail: longer than the timeouts of its session. Writes are not held up meanwhile.
+/// How long to wait for requests to a stalled volume to fail; longer than the session's timeouts. Writes continue meanwhile.
 const FAILURE_WAIT: Duration = Duration::from_secs(10);
 
-/// What `ha-mirror` is made of.
+/// The device-mapper table of `ha-mirror`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Table {
+pub(super) enum MirrorTable {
     /// The local disk, with no record of what is written.
     Local,
     /// The local disk; the bitmap records what the volume misses.
     Tracking,
-    /// Both; the kernel copies what the bitmap says.
+    /// Both; the kernel copies the regions marked in the bitmap.
     Both,
     /// Both; all of the volume is overwritten.
     ToVolume,
@@ -52,27 +53,27 @@ pub(super) enum Table {
     Volume,
 }
 
-impl Table {
+impl MirrorTable {
     pub(super) fn has_volume(self) -> bool {
-        !matches!(self, Table::Local | Table::Tracking)
+        !matches!(self, MirrorTable::Local | MirrorTable::Tracking)
     }
 
     /// `local` and `volume`: the ids of each half's metadata and data.
-    fn target(self, sectors: u64, local: &[String; 2], volume: &[String; 2]) -> Target {
+    fn target(self, sectors: u64, local: &[String; 2], volume: &[String; 2]) -> DmTarget {
         let (sectors, both) = (sectors - DATA, volume.join(" "));
         let raid = |more: &str, volume: &str| {
             let (count, region, local) =
                 (3 + more.split_whitespace().count(), region(sectors), local.join(" "));
             let parameters = format!("raid1 {count} 0 {more}region_size {region} 2 {local} {volume}");
-            Target { sectors, kind: "raid", parameters }
+            DmTarget { sectors, kind: "raid", parameters }
         };
         match self {
-            Table::Local => Target::linear(sectors, &local[1], 0),
-            Table::Volume => Target::linear(sectors, &volume[1], 0),
-            Table::Tracking => raid("", "- -"),
-            Table::Both => raid(&format!("{FULL_SPEED} write_mostly 1 "), &both),
-            Table::ToVolume => raid(&format!("rebuild 1 {FULL_SPEED} write_mostly 1 "), &both),
-            Table::ToLocal => raid("rebuild 0 write_mostly 1 ", &both),
+            MirrorTable::Local => DmTarget::linear(sectors, &local[1], 0),
+            MirrorTable::Volume => DmTarget::linear(sectors, &volume[1], 0),
+            MirrorTable::Tracking => raid("", "- -"),
+            MirrorTable::Both => raid(&format!("{FULL_SPEED} write_mostly 1 "), &both),
+            MirrorTable::ToVolume => raid(&format!("rebuild 1 {FULL_SPEED} write_mostly 1 "), &both),
+            MirrorTable::ToLocal => raid("rebuild 0 write_mostly 1 ", &both),
         }
     }
 }
@@ -81,9 +82,9 @@ fn region(sectors: u64) -> u64 {
     sectors.div_ceil(REGIONS_MAX).next_power_of_two().max(1024)
 }
 
-/// What the kernel says of the two halves.
+/// The state of the two halves, as the kernel reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Health {
+pub(super) enum MirrorHealth {
     InSync,
     /// After a start, the regions where writes may have been under way are copied. Neither half lacks an acknowledged write.
     Resyncing,
@@ -105,64 +106,64 @@ pub(super) enum Scrub {
     Running {
         percent: u8,
     },
-    /// With the sectors that the last `check` has counted, in blocks of 64 KiB.
+    /// `mismatches` is the number of differing sectors in the last `check`, counted in blocks of 64 KiB.
     Idle {
         mismatches: u64,
     },
 }
 
 /// `raid1 2 Aa 32768/260096 recover 0 0 -`
-fn status(line: &str) -> Option<(Health, Scrub)> {
+fn status(line: &str) -> Option<(MirrorHealth, Scrub)> {
     let mut words = line.split_whitespace().skip(2);
     let (halves, (done, all), action) = (words.next()?, words.next()?.split_once('/')?, words.next()?);
     let (done, all): (u64, u64) = (done.parse().ok()?, all.parse().ok()?);
     let percent = u8::try_from(done.saturating_mul(100).checked_div(all)?.min(99)).ok()?;
     let is_scrubbing = ["check", "repair"].contains(&action);
     let health = match halves.as_bytes() {
-        [b'D', _] => Health::LocalFailed,
-        [_, b'D'] => Health::VolumeFailed,
-        b"AA" if is_scrubbing || done == all && action == "idle" => Health::InSync,
-        b"AA" if action == "resync" => Health::Resyncing,
+        [b'D', _] => MirrorHealth::LocalFailed,
+        [_, b'D'] => MirrorHealth::VolumeFailed,
+        b"AA" if is_scrubbing || done == all && action == "idle" => MirrorHealth::InSync,
+        b"AA" if action == "resync" => MirrorHealth::Resyncing,
         // Also for a moment before the kernel has chosen what to do (`rs_get_progress` in drivers/md/dm-raid.c).
-        b"aa" => Health::Resyncing,
-        [b'A', _] => Health::VolumeBehind { percent },
-        _ => Health::LocalBehind { percent },
+        b"aa" => MirrorHealth::Resyncing,
+        [b'A', _] => MirrorHealth::VolumeBehind { percent },
+        _ => MirrorHealth::LocalBehind { percent },
     };
     let mismatches = words.next()?.parse().ok()?;
-    // A scrub that is only requested still shows the end of the one before.
+    // A scrub that is requested but not started still shows the final progress of the previous one.
     let percent = if done == all { 0 } else { percent };
     Some((health, if is_scrubbing { Scrub::Running { percent } } else { Scrub::Idle { mismatches } }))
 }
 
 #[derive(Default)]
-pub(super) struct Devices {
+pub(super) struct MirrorDevices {
     pub(super) layout: Layout,
-    /// `None` until it is made.
-    pub(super) table: Option<Table>,
+    /// `None` until the mirror is created.
+    pub(super) table: Option<MirrorTable>,
     /// The ids of each half's metadata and data.
     local: [String; 2],
     volume: [String; 2],
-    /// The ids of the volume's device, which is another after a new login, and of `ha-mirror-errors`.
+    /// The ids of the volume's device, which changes with each login, and of `ha-mirror-errors`.
     path: Option<(String, String)>,
     head: String,
-    /// The id of the disk or volume that `head` shows.
+    /// The id of the disk or volume behind `head`.
     head_source: String,
-    /// What the system sees, each after the device below it.
-    view: Vec<view::Device>,
+    /// The devices that the system sees, lower ones first.
+    view: Vec<view::ViewDevice>,
 }
 
-/// `data`: the table of what is mirrored.
-fn half(name: &str, below: &str, data: &[Target]) -> io::Result<[String; 2]> {
-    let metadata = Target::linear(SETUP - METADATA, below, METADATA);
-    Ok([once(&format!("{name}-meta"), &[metadata])?, once(name, data)?])
+/// Creates the metadata and data devices of one half. `data` is the table of the mirrored data.
+fn half(name: &str, below: &str, data: &[DmTarget]) -> io::Result<[String; 2]> {
+    let metadata = DmTarget::linear(SETUP - METADATA, below, METADATA);
+    Ok([ensure(&format!("{name}-meta"), &[metadata])?, ensure(name, data)?])
 }
 
-impl Devices {
+impl MirrorDevices {
     pub(super) fn use_local(&mut self, LocalHalf { system, further }: &LocalHalf) -> io::Result<()> {
         let first = further.iter().fold(self.layout.sectors, |rest, (_, used)| rest.saturating_sub(*used));
-        let mut data = vec![Target::linear(first.saturating_sub(DATA), &system.id()?, DATA)];
+        let mut data = vec![DmTarget::linear(first.saturating_sub(DATA), &system.id()?, DATA)];
         for (disk, used) in further {
-            data.push(Target::linear(*used, &disk.id()?, 0));
+            data.push(DmTarget::linear(*used, &disk.id()?, 0));
         }
         self.local = half(LOCAL, &system.id()?, &data)?;
         // A page that changes while it is written reaches the halves in different states. With this flag, which the devices
@@ -171,34 +172,34 @@ impl Devices {
         if Path::new(&flag).exists() { put(flag, "1") } else { Ok(()) }
     }
 
-    /// Also after the volume was lost: what waits for it goes on.
+    /// Sets up the volume's devices. After a lost connection, this also resumes the queued I/O.
     pub(super) fn use_volume(&mut self, volume: &Disk) -> io::Result<()> {
         let (id, sectors) = (volume.id()?, self.layout.sectors);
         let parameters = format!("raid1 4 0 nosync region_size {} 2 - {id} - -", region(sectors));
-        let table = [Target { sectors, kind: "raid", parameters }];
+        let table = [DmTarget { sectors, kind: "raid", parameters }];
         let errors = match self.path.as_ref().is_some_and(|(before, _)| *before == id) {
-            true => once(ERRORS, &table)?,
+            true => ensure(ERRORS, &table)?,
             false => set(ERRORS, &table, UsedBy::Guard)?,
         };
         let parameters = format!("2 queue_mode bio 0 1 1 round-robin 0 1 1 {errors} 1");
-        let path = once(PATH, &[Target { sectors, kind: "multipath", parameters }])?;
-        self.volume = half(VOLUME, &path, &[Target::linear(sectors.saturating_sub(DATA), &path, DATA)])?;
+        let path = ensure(PATH, &[DmTarget { sectors, kind: "multipath", parameters }])?;
+        self.volume = half(VOLUME, &path, &[DmTarget::linear(sectors.saturating_sub(DATA), &path, DATA)])?;
         self.path = Some((id, errors.clone()));
         mapper::message(PATH, &format!("reinstate_path {errors}"))
     }
 
-    /// Shows the partition table and boot loader of this disk, or else of the volume. Requests for these never wait for a lost volume.
+    /// Maps the partition table and boot loader of `disk`, or else of the volume. Requests for these never wait for a lost volume.
     pub(super) fn use_head(&mut self, disk: Option<&Disk>) -> io::Result<()> {
         let local = disk.map(Disk::id).transpose()?.map(|id| (id.clone(), id));
         let (source, below) = local.or_else(|| self.path.clone()).ok_or(io::ErrorKind::NotFound)?;
         self.head_source = source;
-        self.head = set(HEAD, &[Target::linear(METADATA, &below, 0)], UsedBy::Guard)?;
+        self.head = set(HEAD, &[DmTarget::linear(METADATA, &below, 0)], UsedBy::Guard)?;
         // Each flush of the system disk would come here too, and fail with the local disk. This makes the kernel skip it
         // (`submit_bio_noacct`); the mirror flushes the same disk anyway.
         put(format!("/sys/dev/block/{}/queue/write_cache", self.head), "write through")
     }
 
-    /// Only a disk that is filled gets the partition table, so that firmware never starts an incomplete one.
+    /// Copies the partition table to a filled disk. This comes last, so that firmware never boots an incomplete disk.
     pub(super) fn move_head(&mut self, volume: &Disk, to: &Disk) -> io::Result<()> {
         mapper::suspend(HEAD)?;
         let copied = label::copy_head(volume, to);
@@ -212,9 +213,10 @@ impl Devices {
         Ok(())
     }
 
-    /// Afterwards writes wait for the volume if the table has it. They do not meanwhile, or a lost volume would hang the guard: so
-    /// call it only while the log does not count on the volume, or before anything is mounted.
-    pub(super) fn switch(&mut self, table: Table) -> io::Result<()> {
+    /// Switches to `table`. Afterwards writes wait for the volume if the table includes it. During the switch they do not, or a lost
+    /// volume would hang the guard. So call it only while the replicated log does not rely on the volume, or before anything is
+    /// mounted.
+    pub(super) fn switch(&mut self, table: MirrorTable) -> io::Result<()> {
         self.wait_for_volume(false)?;
         let mirror = set(MIRROR, &self.target(table), UsedBy::Guard)?;
         if self.table.is_none() {
@@ -229,17 +231,18 @@ impl Devices {
         } else if table.has_volume() {
             // A device passes flushes on only if one below it had a write cache when its table was loaded
             // (`dm_table_set_restrictions`). The volume may have one where the local disk has none.
-            self.view.iter().try_for_each(view::Device::reload)?;
+            self.view.iter().try_for_each(view::ViewDevice::reload)?;
         }
         self.wait_for_volume(table.has_volume())?;
         self.table = Some(table);
         Ok(())
     }
 
-    /// Switches from a table that has the volume to [`Table::Tracking`], so that the bitmap keeps every write that the volume has missed.
+    /// Switches from a table that has the volume to [`MirrorTable::Tracking`], so that the bitmap keeps every write that the volume has missed.
     ///
-    /// The kernel reads the superblocks when it loads a table, and keeps the old marks only if they say that the volume has failed. It
-    /// also needs memory then, and a suspended mirror cannot swap. So the failure is awaited, and the table is loaded before the suspension.
+    /// The kernel reads the superblocks when it loads a table, and keeps the old bitmap only if they record the volume as failed.
+    /// Loading also needs memory, and a suspended mirror cannot swap. So this waits for the failure, and loads the table before
+    /// suspending.
     pub(super) fn track(&mut self, local: &Disk, is_stalled: bool) -> io::Result<()> {
         self.wait_for_volume(false)?;
         let began = Instant::now();
@@ -249,24 +252,24 @@ impl Devices {
                 is_recorded => break is_recorded,
             }
         };
-        if Self::status()?.0 == Health::LocalFailed {
+        if Self::status()?.0 == MirrorHealth::LocalFailed {
             self.wait_for_volume(true)?;
             return Err(io::Error::other("the disk has just failed, so writes stay with the volume"));
         }
-        let target = self.target(Table::Tracking);
+        let target = self.target(MirrorTable::Tracking);
         mapper::load(MIRROR, &target)?;
         Self::freeze()?;
-        // It has failed just now.
-        if !is_recorded && Self::status()?.0 == Health::VolumeFailed {
-            superblock::reset(local, &[Reset::Cleared])?;
+        // The volume failed after the superblock was read.
+        if !is_recorded && Self::status()?.0 == MirrorHealth::VolumeFailed {
+            superblock::reset(local, &[SuperblockReset::Cleared])?;
             mapper::load(MIRROR, &target)?;
         }
         mapper::resume(MIRROR, UsedBy::Guard)?;
-        self.table = Some(Table::Tracking);
+        self.table = Some(MirrorTable::Tracking);
         Ok(())
     }
 
-    fn target(&self, table: Table) -> [Target; 1] {
+    fn target(&self, table: MirrorTable) -> [DmTarget; 1] {
         [table.target(self.layout.sectors, &self.local, &self.volume)]
     }
 
@@ -275,7 +278,7 @@ impl Devices {
         mapper::suspend(MIRROR)
     }
 
-    pub(super) fn status() -> io::Result<(Health, Scrub)> {
+    pub(super) fn status() -> io::Result<(MirrorHealth, Scrub)> {
         let line = mapper::status(MIRROR)?;
         status(&line).ok_or_else(|| io::Error::other(format!("cannot read the mirror's status {line:?}")))
     }
@@ -285,18 +288,19 @@ impl Devices {
         mapper::message(MIRROR, action)
     }
 
-    /// Requests that wait for the volume, and those that it has answered. Reading from it to find out could not be interrupted.
+    /// Returns the number of requests waiting for the volume, and a counter that grows as requests complete. A test read could not be
+    /// interrupted.
     pub(super) fn traffic(&self) -> io::Result<(u64, u64)> {
-        let (mut waiting, mut answered) = (0, 0);
+        let (mut waiting, mut completed) = (0, 0);
         for id in &self.volume {
             let counts = text(format!("/sys/dev/block/{id}/stat"))?;
             let counts = Vec::from_iter(counts.split_whitespace().map(|it| it.parse().unwrap_or(0)));
             // The kernel's `block/stat.rst`; the time spent on reads and writes grows only when one ends.
             if let [_, _, _, read_time, _, _, _, write_time, in_flight, ..] = counts[..] {
-                (waiting, answered) = (waiting + in_flight, answered + read_time + write_time);
+                (waiting, completed) = (waiting + in_flight, completed + read_time + write_time);
             }
         }
-        Ok((waiting, answered))
+        Ok((waiting, completed))
     }
 }
 
@@ -307,14 +311,14 @@ mod tests {
     #[test]
     fn the_status_of_linux_6_1_is_read() {
         for (line, expected) in [
-            ("AA 1024/260096 check", Health::InSync),
-            ("AA 260096/260096 idle", Health::InSync),
-            ("Aa 32768/260096 recover", Health::VolumeBehind { percent: 12 }),
-            ("aA 260096/260096 recover", Health::LocalBehind { percent: 99 }),
-            ("aa 0/260096 idle", Health::Resyncing),
-            ("aa 1024/260096 resync", Health::Resyncing),
-            ("AD 260096/260096 idle", Health::VolumeFailed),
-            ("DA 260096/260096 idle", Health::LocalFailed),
+            ("AA 1024/260096 check", MirrorHealth::InSync),
+            ("AA 260096/260096 idle", MirrorHealth::InSync),
+            ("Aa 32768/260096 recover", MirrorHealth::VolumeBehind { percent: 12 }),
+            ("aA 260096/260096 recover", MirrorHealth::LocalBehind { percent: 99 }),
+            ("aa 0/260096 idle", MirrorHealth::Resyncing),
+            ("aa 1024/260096 resync", MirrorHealth::Resyncing),
+            ("AD 260096/260096 idle", MirrorHealth::VolumeFailed),
+            ("DA 260096/260096 idle", MirrorHealth::LocalFailed),
         ] {
             assert_eq!(status(&format!("raid1 2 {line} 0 0 -")).unwrap().0, expected, "{line}");
         }
@@ -325,9 +329,9 @@ mod tests {
     #[test]
     fn regions_grow_with_the_disk() {
         let [local, volume] = [["1:0", "1:1"], ["1:2", "1:3"]].map(|half| half.map(str::to_owned));
-        let target = |sectors| Table::ToLocal.target(sectors, &local, &volume);
+        let target = |sectors| MirrorTable::ToLocal.target(sectors, &local, &volume);
         let parameters = "raid1 7 0 rebuild 0 write_mostly 1 region_size 1024 2 1:0 1:1 1:2 1:3".to_owned();
-        assert_eq!(target(4096), Target { sectors: 2048, kind: "raid", parameters });
+        assert_eq!(target(4096), DmTarget { sectors: 2048, kind: "raid", parameters });
         assert!(target(15_002_931_888).parameters.contains("region_size 8192 "));
     }
 }

@@ -1,34 +1,34 @@
-//! Keeps looking for mounts that the mirror does not cover, in a thread of its own: sysfs may hang with a disk.
+//! Polls for mounts that the mirror does not cover. It has its own thread, because sysfs may hang together with a disk.
 
-use super::{Log, stack, view};
+use super::{KernelLog, stack, view};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 use vocabulary::MOUNTS_REPORTED_MAX;
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// A system that has just started has not mounted everything yet, so finding nothing does not count for so long.
+const POLL_EVERY: Duration = Duration::from_secs(2);
+/// An empty result is ignored for this long after boot, because not everything is mounted yet.
 const START_GRACE: Duration = Duration::from_secs(60);
-/// Of a mount point in a report, which must fit into one message.
+/// Maximum length of a mount point in a report, which must fit into one message.
 const CHARACTERS_MAX: usize = 100;
 
 #[derive(Default)]
 pub(super) struct MountWatcher(Arc<Mutex<Option<Vec<String>>>>);
 
 impl MountWatcher {
-    /// `None` while that is not known.
+    /// The unprotected mount points, or `None` while they are unknown.
     pub(super) fn unprotected(&self) -> Option<Vec<String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn start(&self, expendable: Vec<PathBuf>) -> io::Result<()> {
-        let (found, began, mut log) = (Arc::clone(&self.0), Instant::now(), Log::default());
+        let (found, began, mut log) = (Arc::clone(&self.0), Instant::now(), KernelLog::default());
         let watch = move || {
             loop {
-                thread::sleep(LOOK_EVERY);
-                let points = look(&expendable)
-                    .map_err(|error| log.say(format_args!("cannot read the mounts: {error}")));
+                thread::sleep(POLL_EVERY);
+                let points = find_unprotected(&expendable)
+                    .map_err(|error| log.print(format_args!("cannot read the mounts: {error}")));
                 *found.lock().unwrap_or_else(PoisonError::into_inner) =
                     points.ok().filter(|points| !points.is_empty() || began.elapsed() >= START_GRACE);
             }
@@ -37,7 +37,7 @@ impl MountWatcher {
     }
 }
 
-fn look(expendable: &[PathBuf]) -> io::Result<Vec<String>> {
+fn find_unprotected(expendable: &[PathBuf]) -> io::Result<Vec<String>> {
     let mounts = stack::mounts(Path::new("/"), &String::from_utf8_lossy(&fs::read("/proc/1/mountinfo")?));
     let unprotected =
         stack::unprotected(&mounts, &view::is_mirrored, expendable).into_iter().take(MOUNTS_REPORTED_MAX);

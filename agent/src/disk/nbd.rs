@@ -33,7 +33,7 @@ const EPERM: u32 = 1;
 const EIO: u32 = 5;
 const EINVAL: u32 = 22;
 
-/// Returns when the client says goodbye. Every export name means this disk.
+/// Returns when the client disconnects. Every export name refers to this disk.
 pub(super) fn serve(from: &mut impl Read, to: &mut impl Write, disk: &File, bytes: u64) -> io::Result<()> {
     if !negotiate(from, to, bytes)? {
         return Ok(());
@@ -44,7 +44,7 @@ pub(super) fn serve(from: &mut impl Read, to: &mut impl Write, disk: &File, byte
         let (cookie, at) = (take::<8>(from)?, u64::from_be_bytes(take(from)?));
         let length = u32::from_be_bytes(take(from)?);
         let is_inside = at.checked_add(length.into()).is_some_and(|end| end <= bytes);
-        let answer = match u16::from_be_bytes(command) {
+        let reply = match u16::from_be_bytes(command) {
             CMD_DISC => return Ok(()),
             CMD_WRITE => skip(from, length).map(|()| Err(EPERM))?,
             CMD_READ if is_inside && length <= READ_MAX => {
@@ -53,16 +53,16 @@ pub(super) fn serve(from: &mut impl Read, to: &mut impl Write, disk: &File, byte
             }
             _ => Err(EINVAL),
         };
-        let error = answer.as_ref().err().copied().unwrap_or(0);
+        let error = reply.as_ref().err().copied().unwrap_or(0);
         to.write_all(&[&REPLY_MAGIC.to_be_bytes()[..], &error.to_be_bytes(), &cookie].concat())?;
-        to.write_all(&answer.unwrap_or_default())?;
+        to.write_all(&reply.unwrap_or_default())?;
     }
 }
 
 /// False if the client gives up.
 fn negotiate(from: &mut impl Read, to: &mut impl Write, bytes: u64) -> io::Result<bool> {
     to.write_all(&[b"NBDMAGIC", OPTION_MAGIC, &FIXED_NEWSTYLE.to_be_bytes()].concat())?;
-    // The client's flags: we have offered nothing that it could choose.
+    // Ignore the client's flags: the server offers no optional feature.
     take::<4>(from)?;
     let export = [&bytes.to_be_bytes()[..], &READ_ONLY.to_be_bytes()].concat();
     loop {
@@ -118,14 +118,14 @@ mod tests {
     /// Greeting, size, flags and padding.
     const HANDSHAKE: usize = 18 + 10 + 124;
 
-    /// What a client gets for these requests, and the disk afterwards. The file is open for writing.
-    fn answers(requests: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    /// Returns the replies to these requests, and the disk's content afterwards. The file is open for writing.
+    fn replies(requests: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let mut disk = tempfile::NamedTempFile::new().unwrap();
         disk.write_all(DATA).unwrap();
-        let said = [&[0, 0, 0, 1], OPTION_MAGIC, &[0, 0, 0, 1, 0, 0, 0, 0], requests].concat();
-        let mut heard = vec![];
-        serve(&mut said.as_slice(), &mut heard, disk.as_file(), 10).ok();
-        (heard.split_off(HANDSHAKE), std::fs::read(disk.path()).unwrap())
+        let input = [&[0, 0, 0, 1], OPTION_MAGIC, &[0, 0, 0, 1, 0, 0, 0, 0], requests].concat();
+        let mut output = vec![];
+        serve(&mut input.as_slice(), &mut output, disk.as_file(), 10).ok();
+        (output.split_off(HANDSHAKE), std::fs::read(disk.path()).unwrap())
     }
 
     fn request(command: u16, at: u64, length: u32) -> Vec<u8> {
@@ -140,7 +140,7 @@ mod tests {
             [write, request(CMD_READ, 8, 3), request(CMD_READ, u64::MAX, 1), request(CMD_READ, 2, 3)];
         let reply = |error: u32| [&REPLY_MAGIC.to_be_bytes()[..], &error.to_be_bytes(), b"a cookie"].concat();
         let expected = [reply(EPERM), reply(EINVAL), reply(EINVAL), reply(0), b"234".to_vec()].concat();
-        assert_eq!(answers(&requests.concat()), (expected, DATA.to_vec()));
+        assert_eq!(replies(&requests.concat()), (expected, DATA.to_vec()));
     }
 
     proptest! {
@@ -151,7 +151,7 @@ mod tests {
             length in prop_oneof![0_u32..12, any::<u32>()],
             rest in any::<Vec<u8>>(),
         ) {
-            prop_assert_eq!(answers(&[request(command, at, length), rest].concat()).1, DATA);
+            prop_assert_eq!(replies(&[request(command, at, length), rest].concat()).1, DATA);
         }
     }
 }

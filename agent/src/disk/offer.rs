@@ -1,8 +1,8 @@
-//! A quarantined node lets one host read its old disk, for as long as the leader says so.
+//! Lets one host read a quarantined node's old disk, until the leader ends the offer.
 
 use super::layout::{Disk, SECTOR};
-use super::rules::Content;
-use super::talk::Leader;
+use super::rules::DiskContent;
+use super::talk::LeaderClient;
 use super::{failed, nbd};
 use std::fs::File;
 use std::io;
@@ -10,17 +10,18 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use vocabulary::{DiskAnswer, OFFER_PORT};
+use vocabulary::{DiskResponse, OFFER_PORT};
 
-/// Between two questions to the leader. A new client waits as long.
-const ASK_EVERY: Duration = Duration::from_secs(1);
-/// Each may hold 32 MiB. One more displaces the oldest, whose host may be gone.
+/// Interval between polls of the leader. A new client may wait this long.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// Each client may use 32 MiB. A further client evicts the oldest, whose host may be gone.
 const CLIENTS_MAX: usize = 4;
 
-/// Returns when the offer has ended. It goes on while no leader answers.
-pub(super) fn serve(leader: &mut Leader, say: &mut impl FnMut(String)) -> io::Result<()> {
-    let DiskAnswer::Offers(to) = leader.ask(None)? else { return Ok(()) };
-    let own = Disk::labelled().filter(|(_, it)| it.node == *leader.node() && it.content != Content::Filling);
+/// Returns when the offer has ended. Keeps serving while no leader responds.
+pub(super) fn serve(leader: &mut LeaderClient, log: &mut impl FnMut(String)) -> io::Result<()> {
+    let DiskResponse::Offers(to) = leader.request_orders(None)? else { return Ok(()) };
+    let own =
+        Disk::labelled().filter(|(_, it)| it.node == *leader.node() && it.content != DiskContent::Filling);
     let (disk, _) = own
         .max_by_key(|(_, label)| label.placed.as_ref().map(|(_, epoch)| *epoch))
         .ok_or_else(|| io::Error::other("found no old disk to offer; check that its driver is loaded"))?;
@@ -29,12 +30,12 @@ pub(super) fn serve(leader: &mut Leader, say: &mut impl FnMut(String)) -> io::Re
     let listener =
         TcpListener::bind((anywhere, OFFER_PORT)).map_err(failed(format!("listen on port {OFFER_PORT}")))?;
     let mut offer = Offer::new(listener, to, File::open(disk.node())?, disk.sectors()? * SECTOR)?;
-    say(format!("offering {} read-only to {to} (NBD, port {OFFER_PORT})", disk.node().display()));
-    while leader.ask(None).ok().is_none_or(|answer| answer == DiskAnswer::Offers(to)) {
+    log(format!("offering {} read-only to {to} (NBD, port {OFFER_PORT})", disk.node().display()));
+    while leader.request_orders(None).ok().is_none_or(|response| response == DiskResponse::Offers(to)) {
         if let Err(error) = offer.admit() {
-            say(error.to_string());
+            log(error.to_string());
         }
-        thread::sleep(ASK_EVERY);
+        thread::sleep(POLL_EVERY);
     }
     Ok(())
 }
@@ -45,14 +46,14 @@ struct Offer {
     to: IpAddr,
     disk: Arc<File>,
     bytes: u64,
-    clients: Vec<Client>,
+    clients: Vec<NbdClient>,
 }
 
-struct Client(Arc<TcpStream>, JoinHandle<()>);
+struct NbdClient(Arc<TcpStream>, JoinHandle<()>);
 
-impl Drop for Client {
+impl Drop for NbdClient {
     fn drop(&mut self) {
-        // Fails if it has gone already.
+        // Fails if the connection is already closed.
         self.0.shutdown(Shutdown::Both).ok();
     }
 }
@@ -63,16 +64,17 @@ impl Offer {
         Ok(Offer { listener, to, disk: Arc::new(disk), bytes, clients: vec![] })
     }
 
-    /// Takes the connections that wait. Strangers do not keep the host waiting, and the last of them is the error.
+    /// Accepts pending connections. Those from other hosts are refused without delaying the permitted host; the last refusal is
+    /// returned as the error.
     fn admit(&mut self) -> io::Result<()> {
         let mut result = Ok(());
-        // No more than the kernel's queue holds, so that the leader is asked again.
+        // Accept at most one listen backlog, so that the leader is polled again.
         for _ in 0..128 {
             match self.listener.accept() {
                 Ok((stream, from)) if from.ip().to_canonical() == self.to => self.begin(stream)?,
                 Ok((_, from)) => {
-                    let why = format!("refused {}: the disk is offered to {} only", from.ip(), self.to);
-                    result = Err(io::Error::other(why));
+                    let reason = format!("refused {}: the disk is offered to {} only", from.ip(), self.to);
+                    result = Err(io::Error::other(reason));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => return Err(failed("accept a connection")(error)),
@@ -83,16 +85,16 @@ impl Offer {
 
     fn begin(&mut self, stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        self.clients.retain(|Client(_, thread)| !thread.is_finished());
+        self.clients.retain(|NbdClient(_, thread)| !thread.is_finished());
         self.clients.drain(..self.clients.len().saturating_sub(CLIENTS_MAX - 1));
         let stream = Arc::new(stream);
         let (client, disk, bytes) = (Arc::clone(&stream), Arc::clone(&self.disk), self.bytes);
         let serve = move || {
-            // Whatever went wrong, the client learns it from the end of its connection.
+            // The client learns of any error from the closed connection.
             nbd::serve(&mut &*client, &mut &*client, &disk, bytes).ok();
             client.shutdown(Shutdown::Both).ok();
         };
-        self.clients.push(Client(stream, thread::Builder::new().name("nbd".into()).spawn(serve)?));
+        self.clients.push(NbdClient(stream, thread::Builder::new().name("nbd".into()).spawn(serve)?));
         Ok(())
     }
 }
@@ -102,8 +104,8 @@ mod tests {
     use super::*;
     use std::io::Read;
 
-    /// What a client on 127.0.0.1 hears first, and what after the offer has ended.
-    fn heard(to: [u8; 4]) -> (io::Result<()>, Vec<u8>, Vec<u8>) {
+    /// Returns what a client on 127.0.0.1 receives first, and after the offer has ended.
+    fn received(to: [u8; 4]) -> (io::Result<()>, Vec<u8>, Vec<u8>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let mut offer = Offer::new(listener, to.into(), tempfile::tempfile().unwrap(), 0).unwrap();
@@ -116,9 +118,9 @@ mod tests {
 
     #[test]
     fn only_the_named_host_is_served_and_only_while_the_offer_lasts() {
-        let (admitted, first, rest) = heard([127, 0, 0, 1]);
+        let (admitted, first, rest) = received([127, 0, 0, 1]);
         assert!(admitted.is_ok() && first.starts_with(b"NBDMAGIC") && rest.is_empty());
-        let (admitted, first, _) = heard([127, 0, 0, 2]);
+        let (admitted, first, _) = received([127, 0, 0, 2]);
         assert_eq!(
             admitted.unwrap_err().to_string(),
             "refused 127.0.0.1: the disk is offered to 127.0.0.2 only"

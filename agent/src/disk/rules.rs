@@ -1,35 +1,35 @@
-//! What the guard does with the leader's orders. No I/O: the simulator plays these, too.
+//! Decides how the guard acts on the leader's orders. It does no I/O, so the simulator uses it too.
 
 use serde::{Deserialize, Serialize};
 use vocabulary::{CopyStage, DiskOrders, Epoch, InstanceId, Mirror, NodeId};
 
-/// What the guard has written on a local disk about it.
+/// The label that the guard writes on a local disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Label {
+pub struct DiskLabel {
     pub node: NodeId,
     /// Whose data it holds; `None` until its first guarded start.
     pub placed: Option<(InstanceId, Epoch)>,
-    pub content: Content,
+    pub content: DiskContent,
     /// The volume left the mirror while this disk was complete, so it has no write that this disk lacks.
     #[serde(default)]
     pub is_detached: bool,
 }
 
-/// Whether writes went on without the local disk. One that dropped out and has returned looks as it did before: only the volume's
-/// superblock tells.
+/// Whether writes continued without the local disk. A disk that dropped out and came back looks unchanged; only the volume's superblock
+/// shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     Current,
     Stale,
-    /// The volume does not answer.
+    /// The volume is unreachable.
     Unknown,
-    /// The same, and an operator accepts the loss of whatever only the volume has.
+    /// The volume is unreachable, and an operator accepts the loss of the writes that only it has.
     Approved,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Content {
+pub enum DiskContent {
     /// Complete, and nothing is known about how the volume differs from it.
     Own,
     /// Complete, and the mirror's bitmap says where the volume differs.
@@ -38,84 +38,93 @@ pub enum Content {
     Filling,
 }
 
-/// How the system's disk is put together before it is mounted.
+/// How the system disk is assembled before it is mounted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub enum StartMode {
     /// From the local disk alone.
-    Alone(Content),
+    Alone(DiskContent),
     /// From both.
     Mirrored,
     /// From the volume, while a local disk is filled.
     Fill,
-    /// Not before the volume answers.
+    /// Wait until the volume is reachable.
     AwaitVolume,
-    /// Not before the leader has taken this report.
+    /// Wait until the leader has accepted this report.
     Report(Mirror),
     Refuse(&'static str),
 }
 
 /// True if [`start`] needs to know the disk's [`Freshness`].
-pub fn may_be_stale(orders: &DiskOrders, label: &Label) -> bool {
+pub fn may_be_stale(orders: &DiskOrders, label: &DiskLabel) -> bool {
     label.placed == Some((orders.instance.clone(), orders.epoch))
-        && label.content == Content::Mirrored
+        && label.content == DiskContent::Mirrored
         && !label.is_detached
         && orders.volume.is_some()
 }
 
 /// `is_spare`: a standby image has started this kernel from the volume.
-pub fn start(orders: &DiskOrders, label: Option<&Label>, freshness: Freshness, is_spare: bool) -> Start {
+pub fn start(
+    orders: &DiskOrders,
+    label: Option<&DiskLabel>,
+    freshness: Freshness,
+    is_spare: bool,
+) -> StartMode {
     let placed = Some((orders.instance.clone(), orders.epoch));
     let content = match label.filter(|label| may_be_stale(orders, label)).map(|_| freshness) {
-        // In every stage: the disk may have dropped out just after the guard had asked for leave.
-        Some(Freshness::Stale) => return Start::Mirrored,
-        Some(Freshness::Unknown) => return Start::AwaitVolume,
-        // The volume's superblock may count as the newer one, so the copy is made anew.
-        Some(Freshness::Approved) => Some(Content::Own),
+        // Applies in every stage: the disk may have dropped out just after the guard requested permission to detach.
+        Some(Freshness::Stale) => return StartMode::Mirrored,
+        Some(Freshness::Unknown) => return StartMode::AwaitVolume,
+        // The volume's superblock may count as the newer one, so copy everything again.
+        Some(Freshness::Approved) => Some(DiskContent::Own),
         Some(Freshness::Current) | None => {
             label.filter(|label| label.placed == placed).map(|label| label.content)
         }
     };
     match (content, orders.stage) {
-        (Some(Content::Mirrored), CopyStage::Whole) => Start::Mirrored,
-        (Some(Content::Mirrored), CopyStage::Apart) => Start::Alone(Content::Mirrored),
-        // An earlier life's report that the two are in sync may still be on its way; the next stage voids it.
-        (Some(Content::Mirrored), CopyStage::Copying) => Start::Report(Mirror::Detached),
-        (Some(Content::Own), _) if orders.was_whole || orders.stage != CopyStage::Apart => {
-            Start::Report(Mirror::Unguarded)
+        (Some(DiskContent::Mirrored), CopyStage::Whole) => StartMode::Mirrored,
+        (Some(DiskContent::Mirrored), CopyStage::Apart) => StartMode::Alone(DiskContent::Mirrored),
+        // An in-sync report from an earlier boot may still be in flight; the next stage invalidates it.
+        (Some(DiskContent::Mirrored), CopyStage::Copying) => StartMode::Report(Mirror::Detached),
+        (Some(DiskContent::Own), _) if orders.was_whole || orders.stage != CopyStage::Apart => {
+            StartMode::Report(Mirror::Unguarded)
         }
-        (Some(Content::Own), _) => Start::Alone(Content::Own),
-        (Some(Content::Filling) | None, CopyStage::Whole) if is_spare => Start::Fill,
+        (Some(DiskContent::Own), _) => StartMode::Alone(DiskContent::Own),
+        (Some(DiskContent::Filling) | None, CopyStage::Whole) if is_spare => StartMode::Fill,
         (None, _)
-            if !orders.was_whole && !is_spare && label.is_some_and(|it| it.content != Content::Filling) =>
+            if !orders.was_whole
+                && !is_spare
+                && label.is_some_and(|it| it.content != DiskContent::Filling) =>
         {
             if orders.stage == CopyStage::Apart {
-                Start::Alone(Content::Own)
+                StartMode::Alone(DiskContent::Own)
             } else {
-                Start::Report(Mirror::Detached)
+                StartMode::Report(Mirror::Detached)
             }
         }
-        (Some(Content::Filling) | None, _) if is_spare => Start::Refuse(
+        (Some(DiskContent::Filling) | None, _) if is_spare => StartMode::Refuse(
             "neither a local disk nor the volume has the instance's data; restore it from a backup",
         ),
-        (Some(Content::Filling) | None, _) => Start::Refuse(
+        (Some(DiskContent::Filling) | None, _) => StartMode::Refuse(
             "this disk does not have the instance's newest data; boot from the network, or run `hactl instance evacuate`",
         ),
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Move {
+pub enum MirrorAction {
     /// Bring the volume up to date, and make writes wait for it.
     Attach,
-    /// Let writes go on without the volume.
+    /// Let writes continue without the volume.
     Detach,
 }
 
 /// What the guard has to do before it reports again.
-pub fn next_move(stage: CopyStage, mirror: Mirror) -> Option<Move> {
+pub fn next_action(stage: CopyStage, mirror: Mirror) -> Option<MirrorAction> {
     match (stage, mirror) {
-        (CopyStage::Apart, Mirror::Copying { .. } | Mirror::InSync | Mirror::Stalled) => Some(Move::Detach),
-        (CopyStage::Copying, Mirror::Ready) => Some(Move::Attach),
+        (CopyStage::Apart, Mirror::Copying { .. } | Mirror::InSync | Mirror::Stalled) => {
+            Some(MirrorAction::Detach)
+        }
+        (CopyStage::Copying, Mirror::Ready) => Some(MirrorAction::Attach),
         (_, _) => None,
     }
 }
@@ -138,57 +147,57 @@ mod tests {
         }
     }
 
-    fn label(epoch: u64, content: Content) -> Label {
+    fn label(epoch: u64, content: DiskContent) -> DiskLabel {
         let placed = Some(("web".parse().unwrap(), Epoch(epoch)));
-        Label { node: "n1".parse().unwrap(), placed, content, is_detached: false }
+        DiskLabel { node: "n1".parse().unwrap(), placed, content, is_detached: false }
     }
 
     #[test]
     fn a_disk_that_may_have_dropped_out_does_not_start_alone() {
-        let attached = label(2, Content::Mirrored);
+        let attached = label(2, DiskContent::Mirrored);
         for stage in [CopyStage::Apart, CopyStage::Copying, CopyStage::Whole] {
             let start = |freshness| start(&orders(stage, true), Some(&attached), freshness, false);
             assert_eq!(
                 [Freshness::Unknown, Freshness::Stale, Freshness::Approved].map(start),
-                [Start::AwaitVolume, Start::Mirrored, Start::Report(Mirror::Unguarded)]
+                [StartMode::AwaitVolume, StartMode::Mirrored, StartMode::Report(Mirror::Unguarded)]
             );
         }
-        let detached = Label { is_detached: true, ..attached };
+        let detached = DiskLabel { is_detached: true, ..attached };
         assert_eq!(
             start(&orders(CopyStage::Apart, true), Some(&detached), Freshness::Unknown, false),
-            Start::Alone(Content::Mirrored)
+            StartMode::Alone(DiskContent::Mirrored)
         );
     }
 
     #[test]
     fn a_label_of_the_second_release_is_read() {
         let text = r#"{"node":"n1","placed":["web",2],"content":"mirrored"}"#;
-        assert_eq!(serde_json::from_str::<Label>(text).unwrap(), label(2, Content::Mirrored));
+        assert_eq!(serde_json::from_str::<DiskLabel>(text).unwrap(), label(2, DiskContent::Mirrored));
     }
 
     #[test]
     fn a_disk_of_an_earlier_placement_never_serves_and_only_a_spare_overwrites_it() {
-        for content in [Content::Own, Content::Mirrored, Content::Filling] {
+        for content in [DiskContent::Own, DiskContent::Mirrored, DiskContent::Filling] {
             for stage in [CopyStage::Apart, CopyStage::Copying, CopyStage::Whole] {
                 let start = |is_spare| {
                     start(&orders(stage, true), Some(&label(1, content)), Freshness::Current, is_spare)
                 };
-                assert!(matches!(start(false), Start::Refuse(_)));
-                assert_eq!(start(true) == Start::Fill, stage == CopyStage::Whole);
+                assert!(matches!(start(false), StartMode::Refuse(_)));
+                assert_eq!(start(true) == StartMode::Fill, stage == CopyStage::Whole);
             }
         }
     }
 
     #[test]
     fn a_disk_that_was_written_without_the_guard_voids_its_copy_first() {
-        let own = label(2, Content::Own);
+        let own = label(2, DiskContent::Own);
         assert_eq!(
             start(&orders(CopyStage::Whole, true), Some(&own), Freshness::Current, false),
-            Start::Report(Mirror::Unguarded)
+            StartMode::Report(Mirror::Unguarded)
         );
         assert_eq!(
             start(&orders(CopyStage::Apart, false), Some(&own), Freshness::Current, false),
-            Start::Alone(Content::Own)
+            StartMode::Alone(DiskContent::Own)
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The section `[disk]` of the agent's configuration, and that configuration as it goes into an initial RAM disk.
+//! The section `[disk]` of the agent's configuration, and the self-contained configuration for an initial RAM disk.
 
 use crate::config::{Config, read_bounded};
 use serde::Deserialize;
@@ -28,7 +28,7 @@ impl std::fmt::Debug for DiskConfig {
     }
 }
 
-/// These become lines of open-iscsi's configuration.
+/// Whether the text is safe to use as a value in open-iscsi's configuration.
 pub(crate) fn is_word(text: &str) -> bool {
     (1..=223).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
@@ -52,7 +52,7 @@ impl DiskConfig {
         }
     }
 
-    /// Its file is read only here: the service's own user need not have access.
+    /// Reads the secret's file only on demand, so the agent's service user needs no access to it.
     pub(super) fn chap_secret(&self) -> io::Result<Option<String>> {
         let read = |file: &PathBuf| read_bounded(file, "the CHAP secret").map(|text| text.trim().to_owned());
         let from_file = self.chap_secret_file.as_ref().map(read).transpose().map_err(with_causes)?;
@@ -69,10 +69,10 @@ fn with_causes(error: impl std::error::Error) -> io::Error {
     io::Error::other(vocabulary::causes(&error))
 }
 
-/// A configuration with all that a guard needs.
+/// Reads a configuration, and checks that it has everything that a guard needs.
 ///
 /// # Errors
-/// It is wrong, or lacks something.
+/// The configuration is invalid or incomplete.
 pub fn read(file: &Path) -> io::Result<(Config, DiskConfig)> {
     let config = Config::read(file).map_err(with_causes)?;
     let lacks =

@@ -1,8 +1,8 @@
-//! A spare takes an instance's kernel from the copy of its disk, and adds to the RAM disk what belongs to this machine.
+//! Loads an instance's kernel from the copy of its disk on a spare, and adds this machine's own files to the RAM disk.
 
 use super::boot_files::{self, BootFiles};
 use super::iscsi::{self, Initiator};
-use super::talk::Leader;
+use super::talk::LeaderClient;
 use super::{entries, offer, put, run, settings, text};
 use crate::kexec;
 use serde::{Deserialize, Serialize};
@@ -19,36 +19,36 @@ pub(super) const LAYOUT: &str = "/etc/ha-agent/layout.json";
 const LINKS: &str = "/etc/systemd/network";
 const LINK_PREFIX: &str = "10-ha-agent-";
 
-/// For a login. Then the members are asked again.
+/// Login timeout. Afterwards the members are queried again.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// What a standby image adds to the RAM disk and the command line. A spare keeps it on its disk, to start from there later.
+/// The files and kernel arguments that a standby image adds. A spare stores them on its disk, to boot from that disk later.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Identity {
-    /// By path. One has the node's key.
+pub(super) struct SpareIdentity {
+    /// Paths and contents. One file contains the node's key.
     files: Vec<(String, String)>,
     /// The kernel's arguments for the network.
     pub(super) arguments: Vec<String>,
 }
 
-impl std::fmt::Debug for Identity {
+impl std::fmt::Debug for SpareIdentity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Identity").field("arguments", &self.arguments).finish_non_exhaustive()
     }
 }
 
-impl Identity {
-    /// As this RAM disk has it.
-    pub(super) fn read() -> io::Result<Identity> {
+impl SpareIdentity {
+    /// Reads the identity from this RAM disk.
+    pub(super) fn read() -> io::Result<SpareIdentity> {
         let files = [CONFIG.into()].into_iter().chain(links());
         let files = files.map(|file| Ok((file.to_string_lossy().into_owned(), text(file)? + "\n")));
         let arguments =
             text("/proc/cmdline")?.split_whitespace().filter(is_network).map(str::to_owned).collect();
-        Ok(Identity { files: files.collect::<io::Result<_>>()?, arguments })
+        Ok(SpareIdentity { files: files.collect::<io::Result<_>>()?, arguments })
     }
 
-    /// For a system that has started without the guard. Gives the file's path.
+    /// Writes the configuration for a system that has started without the guard. Returns the file's path.
     pub(super) fn write_config(&self) -> io::Result<&'static Path> {
         let path = Path::new("/run/ha-agent-spare.toml");
         let (_, config) =
@@ -64,7 +64,7 @@ impl Identity {
         }
     }
 
-    /// Into this RAM disk.
+    /// Writes the files into this RAM disk.
     pub(super) fn install(&self) -> io::Result<()> {
         self.files.iter().try_for_each(|(file, content)| put(file, content))
     }
@@ -81,20 +81,20 @@ fn is_network(word: &&str) -> bool {
     ["ip=", "BOOTIF=", "ifname="].iter().any(|key| word.starts_with(key))
 }
 
-pub(crate) struct Spare {
+pub(crate) struct CopyBooter {
     config: PathBuf,
     initiator: Option<Initiator>,
 }
 
-impl Spare {
-    pub(crate) fn new(config: PathBuf) -> Spare {
-        Spare { config, initiator: None }
+impl CopyBooter {
+    pub(crate) fn new(config: PathBuf) -> CopyBooter {
+        CopyBooter { config, initiator: None }
     }
 
-    /// Lets the node's old disk be read, until the leader ends the offer.
-    pub(crate) fn offer(&self, say: &mut impl FnMut(String)) -> io::Result<()> {
+    /// Serves the node's old disk read-only, until the leader ends the offer.
+    pub(crate) fn offer(&self, log: &mut impl FnMut(String)) -> io::Result<()> {
         let (config, _) = settings::read(&self.config)?;
-        offer::serve(&mut Leader::new(config.boot_services, config.node, config.key), say)
+        offer::serve(&mut LeaderClient::new(config.boot_services, config.node, config.key), log)
     }
 
     /// Loads the kernel for `kexec`.
@@ -107,13 +107,15 @@ impl Spare {
                 unset.insert(Initiator::configure(&disk)?)
             }
         };
-        initiator.aim(Leader::new(config.boot_services, config.node, config.key).login()?)?;
+        initiator.set_target(LeaderClient::new(config.boot_services, config.node, config.key).login()?)?;
         let began = Instant::now();
         let volume = loop {
             match initiator.reach()? {
                 Some(volume) => break volume,
-                None if began.elapsed() >= LOGIN_MAX => return Err(io::Error::other(initiator.why_not())),
-                None => std::thread::sleep(LOOK_EVERY),
+                None if began.elapsed() >= LOGIN_MAX => {
+                    return Err(io::Error::other(initiator.unreachable_reason()));
+                }
+                None => std::thread::sleep(POLL_EVERY),
             }
         };
         let (mut kernel, mut initrd) = (kexec::file_in_memory("kernel")?, kexec::file_in_memory("initrd")?);
@@ -126,7 +128,7 @@ impl Spare {
         kexec::load(&kernel, Some(&initrd), &arguments(&files.args, &text("/proc/cmdline")?))
     }
 
-    /// The network cards get the names that the system knows, slot by slot.
+    /// The files to add to the RAM disk. The network cards get the names that the system knows, slot by slot.
     fn own_files(&self, files: &BootFiles) -> io::Result<Vec<(String, String)>> {
         let link = |(name, (_, mac)): (&String, (String, String))| {
             let rule = format!("[Match]\nPermanentMACAddress={mac}\n[Link]\nName={name}\n");
@@ -148,8 +150,8 @@ fn arguments(system: &str, standby: &str) -> String {
     let is_console = |word: &&str| word.starts_with("console=");
     let own = Vec::from_iter(standby.split_whitespace().filter(|word| is_network(word) || is_console(word)));
     let is_replaced = |word: &&str| is_network(word) || is_console(word) && own.iter().any(is_console);
-    let kept = system.split_whitespace().filter(|word| !is_replaced(word) && !is_loaders(word));
-    Vec::from_iter(own.iter().copied().chain(kept)).join(" ")
+    let retained = system.split_whitespace().filter(|word| !is_replaced(word) && !is_loaders(word));
+    Vec::from_iter(own.iter().copied().chain(retained)).join(" ")
 }
 
 /// A cpio archive in the format "newc", with the directories above its files.

@@ -5,38 +5,38 @@ use super::{entries, text};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-pub(super) struct Mount {
+pub(super) struct SystemMount {
     pub(super) point: PathBuf,
     kind: String,
     /// Its block device's directory in sysfs.
     pub(super) device: Option<PathBuf>,
 }
 
-impl Mount {
+impl SystemMount {
     /// Such a file system finds its devices by itself, and sysfs does not lead to them.
     pub(super) fn is_pooled(&self) -> bool {
         ["btrfs", "zfs", "bcachefs"].contains(&self.kind.as_str())
     }
 }
 
-/// A path as fstab(5) and mountinfo write it.
+/// Unescapes a path from fstab(5) or mountinfo.
 pub(super) fn unescaped(path: &str) -> PathBuf {
     let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     escapes.into_iter().fold(path.to_owned(), |path, (escape, plain)| path.replace(escape, plain)).into()
 }
 
-/// `mountinfo`: as in proc_pid_mountinfo(5). `root` has the sysfs.
-pub(super) fn mounts(root: &Path, mountinfo: &str) -> Vec<Mount> {
+/// Parses `mountinfo` (proc_pid_mountinfo(5)). sysfs is read below `root`.
+pub(super) fn mounts(root: &Path, mountinfo: &str) -> Vec<SystemMount> {
     let mount = |line: &str| {
         let mut words = line.split(' ');
         let (id, point) = (words.nth(2)?, unescaped(words.nth(1)?));
         let kind = words.skip_while(|word| *word != "-").nth(1)?.to_owned();
-        Some(Mount { point, kind, device: root.join("sys/dev/block").join(id).canonicalize().ok() })
+        Some(SystemMount { point, kind, device: root.join("sys/dev/block").join(id).canonicalize().ok() })
     };
     mountinfo.lines().filter_map(mount).collect()
 }
 
-/// The local disks that a spare would need for `device`, beyond the devices that it `has`.
+/// The local disks that a spare would need for `device`, apart from the devices for which `has` is true.
 pub(super) fn lacking(device: &Path, has: &dyn Fn(&Path) -> bool) -> BTreeSet<Disk> {
     if has(device) {
         return BTreeSet::new();
@@ -64,17 +64,18 @@ pub(super) fn is_expendable(point: &Path, expendable: &[PathBuf]) -> bool {
     expendable.iter().any(|it| point.starts_with(it))
 }
 
-/// The mounts whose data a spare would lack. A file system whose first mount is expendable is so in its bind mounts too.
+/// The mounts whose data a spare would lack. If a file system's first mount is expendable, so are its bind mounts.
 pub(super) fn unprotected<'a>(
-    mounts: &'a [Mount],
+    mounts: &'a [SystemMount],
     has: &dyn Fn(&Path) -> bool,
     expendable: &[PathBuf],
-) -> Vec<&'a Mount> {
-    let is_given_up = |mount: &Mount| {
+) -> Vec<&'a SystemMount> {
+    let is_given_up = |mount: &SystemMount| {
         let first = mounts.iter().find(|it| it.device.is_some() && it.device == mount.device);
         first.into_iter().chain([mount]).any(|it| is_expendable(&it.point, expendable))
     };
-    let is_lacking =
-        |mount: &Mount| mount.device.as_ref().map_or(mount.is_pooled(), |it| !lacking(it, has).is_empty());
+    let is_lacking = |mount: &SystemMount| {
+        mount.device.as_ref().map_or(mount.is_pooled(), |it| !lacking(it, has).is_empty())
+    };
     mounts.iter().filter(|it| is_lacking(it) && !is_given_up(it)).collect()
 }

@@ -1,9 +1,9 @@
-//! Starts the guard from the initial RAM disk, in a place that outlives it and needs nothing from the system's disk.
+//! Starts the guard from the initial RAM disk, in a root directory that outlives the RAM disk and does not depend on the system disk.
 
 use super::layout::{Disk, Layout};
 use super::settings::{self, DiskConfig};
-use super::spare::Identity;
-use super::{Log, failed, iscsi, put, run, spare, text};
+use super::spare::SpareIdentity;
+use super::{KernelLog, failed, iscsi, put, run, spare, text};
 use crate::config::Config;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
@@ -25,18 +25,18 @@ const SHARED: &str = "/run/ha-agent";
 const HOME: &str = "/run/ha-agent/root";
 pub(super) const PROGRAMS: [&str; 3] = ["iscsid", "iscsiadm", "partx"];
 const SEARCHED: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
-/// The guard does their work. open-iscsi's would also end its session at shutdown.
+/// Units that the guard replaces. open-iscsi's units would also end the guard's session at shutdown.
 const REPLACED: [&str; 4] = ["ha-agent.service", "iscsid.service", "iscsid.socket", "open-iscsi.service"];
 /// ifupdown takes the network cards down at shutdown, while writes still wait for the volume.
 const NEVER_STOPPED: [&str; 2] = ["networking.service", "ifup@.service"];
 /// What the guard prints when the disk may be mounted.
 pub(super) const READY: &str = "ready";
-/// For the driver to find the disk.
+/// How long to wait for the driver to find the disk.
 const DISK_WAIT: Duration = Duration::from_secs(60);
 /// From linux/prctl.h.
 const PR_SET_IO_FLUSHER: nix::libc::c_int = 57;
 
-/// Returns when the disk may be mounted. A guard that fails is started again: going on without one is a human's decision.
+/// Returns when the disk may be mounted. A failed guard is restarted: only an operator may decide to boot without one.
 ///
 /// # Errors
 /// The guard cannot be started at all.
@@ -61,14 +61,14 @@ pub fn start() -> io::Result<()> {
     }
 }
 
-/// A spare has one member of each RAID 1, and would wait in vain for the other.
+/// Starts degraded arrays. A spare has only one member of each RAID 1, and would wait in vain for the other.
 fn start_arrays() {
     if Path::new(spare::CONFIG).exists()
         && let Some(mdadm) = program("mdadm")
         && let Err(error) = run(Command::new("udevadm").arg("settle"))
             .and_then(|_| run(Command::new(mdadm).args(["--incremental", "--run", "--scan"])))
     {
-        Log::default().say(error);
+        KernelLog::default().print(error);
     }
 }
 
@@ -79,8 +79,8 @@ fn wait_for_disk() {
     }
 }
 
-/// If the firmware of a former spare has started this RAM disk, gives it the spare's configuration. Returns the arguments that
-/// replace those of the kernel for the network.
+/// On a former spare that booted from its own disk, installs the spare's configuration into this RAM disk. Returns the replacements for
+/// the kernel's network arguments.
 ///
 /// # Errors
 /// A disk or the configuration cannot be read.
@@ -102,41 +102,42 @@ pub(super) fn has_argument(argument: &str) -> io::Result<bool> {
     Ok(text("/proc/cmdline")?.split_whitespace().any(|word| word == argument))
 }
 
-/// The disk is marked before anything is mounted: `single` and `emergency` never reach the unit that tells the leader. This is the
-/// emergency exit, so no failure closes it.
+/// Invalidates the copy before anything is mounted: `single` and `emergency` never reach the unit that notifies the leader. This is the
+/// emergency boot path, so errors are only logged.
 fn start_unguarded() {
-    let mut log = Log::default();
-    log.say("ha.disk=off: starting from the local disk without asking the members");
+    let mut log = KernelLog::default();
+    log.print("ha.disk=off: starting from the local disk without asking the members");
     wait_for_disk();
     if let Err(error) = Disk::void_copies() {
-        log.say(format_args!("{error}; run `ha-agent disk void-copy` before the next start"));
+        log.print(format_args!("{error}; run `ha-agent disk void-copy` before the next start"));
     }
 }
 
-/// What the guard has read before the RAM disk goes.
-pub struct Settled {
+/// The settings that the guard reads before the RAM disk is freed.
+pub struct GuardSettings {
     pub config: Config,
     pub(super) disk: DiskConfig,
     /// The disk's layout, if a standby image has started this kernel.
     pub(super) inherited: Option<Layout>,
-    /// If this node came to the instance as a spare.
-    pub(super) identity: Option<Identity>,
+    /// Set if this node took the instance over as a spare.
+    pub(super) identity: Option<SpareIdentity>,
 }
 
 /// Moves this process out of the RAM disk. Call it before there are threads.
 ///
 /// # Errors
 /// Something is missing in the RAM disk.
-pub fn settle() -> io::Result<Settled> {
-    settle_quietly().inspect_err(|error| {
-        Log::default().say(format_args!("{error}; to start without the guard, boot with ha.disk=off"));
+pub fn leave_ram_disk() -> io::Result<GuardSettings> {
+    try_leave_ram_disk().inspect_err(|error| {
+        KernelLog::default()
+            .print(format_args!("{error}; to start without the guard, boot with ha.disk=off"));
     })
 }
 
-fn settle_quietly() -> io::Result<Settled> {
+fn try_leave_ram_disk() -> io::Result<GuardSettings> {
     let (mut config, mut disk) = settings::read(Path::new(CONFIG))?;
     let mut probe = config.write_probe.take();
-    let identity = std::fs::exists(spare::CONFIG)?.then(Identity::read).transpose()?;
+    let identity = std::fs::exists(spare::CONFIG)?.then(SpareIdentity::read).transpose()?;
     if identity.is_some() {
         let expendable = std::mem::take(&mut disk.expendable);
         (config, disk) = settings::read(Path::new(spare::CONFIG))?;
@@ -149,25 +150,25 @@ fn settle_quietly() -> io::Result<Settled> {
     let modules = ["dm_raid", "raid1", "dm_multipath", "dm_round_robin"];
     run(Command::new("modprobe").arg("-a").args(modules).args(iscsi::MODULES))?;
     if let Err(error) = run(Command::new("modprobe").arg("dm_zero")) {
-        Log::default().say(format_args!("warning: {error}; repeat `ha-agent disk enable`"));
+        KernelLog::default().print(format_args!("warning: {error}; repeat `ha-agent disk enable`"));
     }
-    tell_the_system()?;
+    write_runtime_files()?;
     // systemd ends whatever is left in the control group of the unit that ran the hook.
     let group = "/sys/fs/cgroup/cgroup.procs";
     std::fs::exists(group)?.then(|| put(group, "0")).transpose()?;
     put("/proc/self/oom_score_adj", "-1000")?;
     if let Err(error) = become_io_flusher() {
-        Log::default().say(format_args!(
+        KernelLog::default().print(format_args!(
             "warning: with swap on this disk the guard can hang; it needs Linux 5.6 ({error})"
         ));
     }
     move_out().map_err(failed("move the guard out of the RAM disk"))?;
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE)?;
-    Ok(Settled { config, disk, inherited, identity })
+    Ok(GuardSettings { config, disk, inherited, identity })
 }
 
-/// When this process needs memory, the kernel no longer writes pages out to get it: that would wait for the mirror, which waits for
-/// the guard. Threads and children inherit it (PR_SET_IO_FLUSHER(2const)).
+/// Stops the kernel from writing pages out to satisfy this process's allocations: that would wait for the mirror, which waits for the
+/// guard. Threads and children inherit the flag (PR_SET_IO_FLUSHER(2const)).
 fn become_io_flusher() -> nix::Result<()> {
     let (on, unused): (nix::libc::c_ulong, nix::libc::c_ulong) = (1, 0);
     #[expect(unsafe_code, reason = "nix does not wrap this option")]
@@ -184,8 +185,8 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
     SEARCHED.into_iter().map(|directory| Path::new(directory).join(name)).find(|path| path.exists())
 }
 
-/// `/run` is handed over to the system.
-fn tell_the_system() -> io::Result<()> {
+/// Writes the PID file, unit drop-ins and link files to `/run`, which the booted system inherits.
+fn write_runtime_files() -> io::Result<()> {
     put(PID_FILE, std::process::id().to_string())?;
     // Not /run/systemd/system: while that exists, LVM's rules leave activation to a systemd that may not run yet.
     let drop_in = |unit: &str, text: &str| {
@@ -204,7 +205,7 @@ fn tell_the_system() -> io::Result<()> {
     Ok(())
 }
 
-/// Into a ramfs, which is never swapped, among mounts that nobody else can unmount.
+/// Moves the process into a ramfs, which is never swapped, in a private mount namespace.
 fn move_out() -> io::Result<()> {
     let fresh = |kind: &str, at: &Path| {
         std::fs::create_dir_all(at)?;

@@ -12,7 +12,7 @@ const RECOVERED: usize = 32;
 const RESYNCED: usize = 40;
 const BITMAP: usize = 4096;
 const EVENTS_CLEARED: usize = BITMAP + 32;
-/// Hold both superblocks.
+/// The number of sectors that contain both superblocks.
 const SECTORS: u64 = 16;
 
 struct Superblock {
@@ -42,7 +42,7 @@ pub(super) fn freshness(local: &Disk, volume: &Disk) -> io::Result<Freshness> {
 }
 
 fn compare(local: &[u8], volume: &[u8]) -> Freshness {
-    // A volume that is incomplete never took a write alone: the kernel does not drop the last complete half.
+    // An incomplete volume never has writes that the local disk lacks: the kernel does not drop the last complete half.
     let Some(volume) = Superblock::parse(volume).filter(|it| it.recovered == u64::MAX) else {
         return Freshness::Current;
     };
@@ -60,33 +60,33 @@ pub(super) fn has_dropped_volume(local: &Disk) -> io::Result<bool> {
     Ok(Superblock::parse(&read(local)?).is_some_and(|it| it.failed_halves & 2 != 0))
 }
 
-/// Why the kernel would not copy all regions that the bitmap marks. Each is overcome by zeroing a field of a half.
+/// Conditions under which the kernel would skip regions that the bitmap marks. Each is fixed by zeroing a field of one half.
 #[derive(Clone, Copy)]
-pub(super) enum Reset {
+pub(super) enum SuperblockReset {
     /// If `events_cleared` equals the event count, the marks are dropped although a half is missing (`bitmap_load` in md-bitmap.c).
     Cleared,
     /// Unlike md's own superblocks, this one says "clean" even while writes are under way (`super_sync` in dm-raid.c).
     Clean,
     /// A copy resumes where it was interrupted, but regions before that place may have been marked again.
     PartialCopy,
-    /// A half that says it is complete is believed, whatever its event count.
+    /// The kernel trusts a half that is marked complete, regardless of its event count.
     Complete,
 }
 
-/// No table may be writing to this half.
-pub(super) fn reset(half: &Disk, resets: &[Reset]) -> io::Result<()> {
+/// Applies the resets. No active table may be writing to this half.
+pub(super) fn reset(half: &Disk, resets: &[SuperblockReset]) -> io::Result<()> {
     let before = read(half)?;
     let after = with_resets(before.clone(), resets);
     if after == before { Ok(()) } else { label::write(&half.node(), METADATA, &after) }
 }
 
-fn with_resets(mut metadata: Vec<u8>, resets: &[Reset]) -> Vec<u8> {
+fn with_resets(mut metadata: Vec<u8>, resets: &[SuperblockReset]) -> Vec<u8> {
     let Some(superblock) = Superblock::parse(&metadata) else { return metadata };
-    let field = |reset: &Reset| match reset {
-        Reset::Cleared => Some(EVENTS_CLEARED),
-        Reset::Clean => Some(RESYNCED),
-        Reset::PartialCopy => (superblock.recovered != u64::MAX).then_some(RECOVERED),
-        Reset::Complete => Some(RECOVERED),
+    let field = |reset: &SuperblockReset| match reset {
+        SuperblockReset::Cleared => Some(EVENTS_CLEARED),
+        SuperblockReset::Clean => Some(RESYNCED),
+        SuperblockReset::PartialCopy => (superblock.recovered != u64::MAX).then_some(RECOVERED),
+        SuperblockReset::Complete => Some(RECOVERED),
     };
     for at in resets.iter().filter_map(field) {
         metadata.iter_mut().skip(at).take(size_of::<u64>()).for_each(|byte| *byte = 0);
@@ -100,16 +100,18 @@ mod tests {
 
     #[test]
     fn a_reset_changes_only_its_field() {
-        let changed = |mut metadata: Vec<u8>, resets: &[Reset]| {
+        let changed = |mut metadata: Vec<u8>, resets: &[SuperblockReset]| {
             metadata.resize(8192, 0xff);
             let after = with_resets(metadata.clone(), resets);
             Vec::from_iter((0..8192).step_by(8).filter(|at| metadata[*at..at + 8] != after[*at..at + 8]))
         };
-        let (complete, restart) =
-            (sector(7, 0, u64::MAX), [Reset::Cleared, Reset::Clean, Reset::PartialCopy]);
+        let (complete, restart) = (
+            sector(7, 0, u64::MAX),
+            [SuperblockReset::Cleared, SuperblockReset::Clean, SuperblockReset::PartialCopy],
+        );
         assert_eq!(changed(complete.clone(), &restart), [40, 4128]);
-        assert_eq!(changed(complete, &[Reset::Complete]), [32]);
-        assert_eq!(changed(sector(7, 0, 4096), &[Reset::PartialCopy]), [32]);
+        assert_eq!(changed(complete, &[SuperblockReset::Complete]), [32]);
+        assert_eq!(changed(sector(7, 0, 4096), &[SuperblockReset::PartialCopy]), [32]);
         assert_eq!(changed(vec![], &restart), [0_usize; 0]);
     }
 

@@ -2,7 +2,7 @@
 
 use super::layout::{DATA, DISKS_MAX, Disk};
 use super::settings::DiskConfig;
-use super::stack::{self, Mount};
+use super::stack::{self, SystemMount};
 use super::{entries, view};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ mod tests;
 
 /// The first that is mounted decides which disk is the system disk: a spare's firmware must find the boot loader on it.
 const SYSTEM_MOUNTS: [&str; 4] = ["/boot/efi", "/efi", "/boot", "/"];
-/// Names below /dev that mean the same on a spare. So does /dev/GROUP/VOLUME.
+/// Names below /dev that refer to the same device on a spare, as /dev/GROUP/VOLUME does.
 const STABLE_NAMES: [&str; 11] = [
     "mapper/",
     "md",
@@ -27,24 +27,24 @@ const STABLE_NAMES: [&str; 11] = [
     "zram",
 ];
 
-/// Runs a program and gives its output; `None` if it is not installed.
-type Ask<'a> = &'a dyn Fn(&[&str]) -> Option<Result<String, String>>;
+/// Runs a program and returns its output; `None` if it is not installed.
+type ProgramRunner<'a> = &'a dyn Fn(&[&str]) -> Option<Result<String, String>>;
 
-pub(super) struct System<'a> {
+pub(super) struct SystemInspector<'a> {
     pub(super) root: &'a Path,
-    pub(super) ask: Ask<'a>,
-    /// It runs on the mirror already.
+    pub(super) run: ProgramRunner<'a>,
+    /// Whether the system already runs on the mirror.
     pub(super) is_guarded: bool,
 }
 
 #[derive(Default)]
-pub(super) struct Survey {
-    /// The system disk first. None if the mirror has them already.
+pub(super) struct DiskSelection {
+    /// The disks to mirror, system disk first. Empty if the mirror already has them.
     pub(super) disks: Vec<Disk>,
     pub(super) warnings: Vec<String>,
 }
 
-impl Survey {
+impl DiskSelection {
     fn has(&self, device: &Path) -> bool {
         view::is_mirrored(device) || self.disks.iter().any(|disk| disk.0 == device)
     }
@@ -69,43 +69,43 @@ fn outside_the_mirror(point: &Path, disks: &BTreeSet<Disk>) -> String {
     )
 }
 
-impl System<'_> {
-    pub(super) fn survey(&self, config: &DiskConfig) -> Result<Survey, String> {
+impl SystemInspector<'_> {
+    pub(super) fn select_disks(&self, config: &DiskConfig) -> Result<DiskSelection, String> {
         let mounts = stack::mounts(self.root, &self.read("proc/self/mountinfo"));
-        let mut survey = self.choose_disks(&mounts, config)?;
-        if self.is_guarded && !survey.disks.is_empty() {
+        let mut selection = self.choose_disks(&mounts, config)?;
+        if self.is_guarded && !selection.disks.is_empty() {
             return Err(format!(
                 "the system needs {}, which the running mirror lacks; let a RAID 1 finish its rebuild, or end the protection and enable it anew",
-                names(&survey.disks)
+                names(&selection.disks)
             ));
         }
-        self.check_disks(&survey.disks)?;
-        if let Some(Mount { point, device, .. }) =
-            stack::unprotected(&mounts, &|it| survey.has(it), &config.expendable).first()
+        self.check_disks(&selection.disks)?;
+        if let Some(SystemMount { point, device, .. }) =
+            stack::unprotected(&mounts, &|it| selection.has(it), &config.expendable).first()
         {
             return Err(match device {
-                Some(device) => outside_the_mirror(point, &survey.lacking(device)),
+                Some(device) => outside_the_mirror(point, &selection.lacking(device)),
                 None => format!(
                     "{point:?} is on Btrfs, ZFS or bcachefs, which cannot be mirrored; add it to `expendable` in [disk]"
                 ),
             });
         }
-        self.check_fstab(&mut survey, &config.expendable)?;
-        self.check_crypttab(&mut survey, &config.expendable)?;
+        self.check_fstab(&mut selection, &config.expendable)?;
+        self.check_crypttab(&mut selection, &config.expendable)?;
         match self
             .read("proc/cmdline")
             .split_whitespace()
             .filter_map(|word| word.strip_prefix("root="))
             .next_back()
         {
-            Some(source) if !self.is_unstable(source) => Ok(survey),
+            Some(source) if !self.is_unstable(source) => Ok(selection),
             Some(source) => Err(format!("the kernel's command line has root={source}; use root=UUID=...")),
             None => Err("the kernel's command line names no root file system; add root=UUID=...".to_owned()),
         }
     }
 
-    fn choose_disks(&self, mounts: &[Mount], config: &DiskConfig) -> Result<Survey, String> {
-        let mut survey = Survey::default();
+    fn choose_disks(&self, mounts: &[SystemMount], config: &DiskConfig) -> Result<DiskSelection, String> {
+        let mut selection = DiskSelection::default();
         let mounted = |point: &Path| mounts.iter().rfind(|it| it.point == point);
         let root = mounted(Path::new("/")).ok_or("/ is not a mount point")?;
         if root.is_pooled() {
@@ -113,22 +113,22 @@ impl System<'_> {
         }
         // In an image that is being built, the system disk is a loop device.
         let image = root.device.as_deref().and_then(Path::parent).filter(|it| it.join("loop").exists());
-        survey.disks.extend(image.map(|it| Disk(it.to_owned())));
+        selection.disks.extend(image.map(|it| Disk(it.to_owned())));
         let is_local = root.device.as_ref().is_some_and(|it| !stack::lacking(it, &|_| false).is_empty());
         if !(is_local || image.is_some() || self.is_guarded) {
             return Err("the root file system is not on a local disk".to_owned());
         }
         for device in SYSTEM_MOUNTS.iter().filter_map(|point| mounted(Path::new(point))?.device.as_ref()) {
-            survey.add(device);
+            selection.add(device);
         }
         for point in &config.protect {
             let device = mounted(point).and_then(|it| it.device.as_ref());
-            survey.add(device.ok_or_else(|| {
+            selection.add(device.ok_or_else(|| {
                 format!("`protect` names {point:?}, where no ext4, XFS or similar file system is mounted")
             })?);
         }
         // LVM does not activate a group that lacks a physical volume.
-        let listed = (self.ask)(&["pvs", "--noheadings", "--options", "vg_name,pv_name"])
+        let listed = (self.run)(&["pvs", "--noheadings", "--options", "vg_name,pv_name"])
             .transpose()?
             .unwrap_or_default();
         let mut groups = BTreeMap::<_, Vec<_>>::new();
@@ -138,10 +138,10 @@ impl System<'_> {
         loop {
             let is_partly_mirrored = |volumes: &&Vec<PathBuf>| {
                 (1..volumes.len())
-                    .contains(&volumes.iter().filter(|it| survey.lacking(it).is_empty()).count())
+                    .contains(&volumes.iter().filter(|it| selection.lacking(it).is_empty()).count())
             };
-            let Some(volumes) = groups.values().find(is_partly_mirrored) else { return Ok(survey) };
-            volumes.iter().for_each(|volume| survey.add(volume));
+            let Some(volumes) = groups.values().find(is_partly_mirrored) else { return Ok(selection) };
+            volumes.iter().for_each(|volume| selection.add(volume));
         }
     }
 
@@ -191,12 +191,12 @@ impl System<'_> {
         })
     }
 
-    fn check_fstab(&self, survey: &mut Survey, expendable: &[PathBuf]) -> Result<(), String> {
+    fn check_fstab(&self, selection: &mut DiskSelection, expendable: &[PathBuf]) -> Result<(), String> {
         for [source, point, kind, options] in self.table("etc/fstab") {
             let (point, has_option) =
                 (stack::unescaped(&point), |name| options.split(',').any(|it| it == name));
             let is_optional = has_option("nofail") || has_option("noauto");
-            let lacking = self.device(&source).map(|it| survey.lacking(&it)).unwrap_or_default();
+            let lacking = self.device(&source).map(|it| selection.lacking(&it)).unwrap_or_default();
             if stack::is_expendable(&point, expendable) {
                 if !is_optional && !lacking.is_empty() {
                     return Err(format!(
@@ -210,7 +210,7 @@ impl System<'_> {
                     "a spare lacks the swap space on {}, and waits 90 s for it; add `nofail` to it in /etc/fstab",
                     names(&lacking)
                 );
-                survey.warnings.extend(Some(warning).filter(|_| !lacking.is_empty() && !is_optional));
+                selection.warnings.extend(Some(warning).filter(|_| !lacking.is_empty() && !is_optional));
             } else if !lacking.is_empty() && !has_option("noauto") {
                 return Err(outside_the_mirror(&point, &lacking));
             }
@@ -218,10 +218,10 @@ impl System<'_> {
         Ok(())
     }
 
-    fn check_crypttab(&self, survey: &mut Survey, expendable: &[PathBuf]) -> Result<(), String> {
+    fn check_crypttab(&self, selection: &mut DiskSelection, expendable: &[PathBuf]) -> Result<(), String> {
         for [name, source, key, options] in self.table("etc/crypttab") {
             let device = self.device(&source);
-            if device.as_ref().is_some_and(|it| !survey.lacking(it).is_empty()) {
+            if device.as_ref().is_some_and(|it| !selection.lacking(it).is_empty()) {
                 continue;
             }
             if self.is_unstable(&source) {
@@ -239,11 +239,13 @@ impl System<'_> {
                 }
                 continue;
             }
-            // A binding may be in the header alone. What cannot be read counts as a passphrase.
+            // A binding may be recorded only in the header. If that is unreadable, assume a passphrase.
             let node = device.map(|it| names([&Disk(it)])).unwrap_or_default();
-            let said = |words: &[&str]| (self.ask)(words).and_then(Result::ok).unwrap_or_default();
-            let (header, clevis) =
-                (said(&["cryptsetup", "luksDump", &node]), said(&["clevis", "luks", "list", "-d", &node]));
+            let output_of = |command: &[&str]| (self.run)(command).and_then(Result::ok).unwrap_or_default();
+            let (header, clevis) = (
+                output_of(&["cryptsetup", "luksDump", &node]),
+                output_of(&["clevis", "luks", "list", "-d", &node]),
+            );
             if clevis.lines().any(|binding| binding.contains("tang") && !binding.contains("tpm2")) {
                 continue;
             }
@@ -252,7 +254,7 @@ impl System<'_> {
                     "the key of {name} is bound to this machine's TPM, so a spare could not unlock it; use a key file or Tang"
                 ));
             }
-            survey
+            selection
                 .warnings
                 .push(format!("each failover waits for somebody to type the passphrase of {name}"));
         }
@@ -266,13 +268,13 @@ impl System<'_> {
     /// The first four fields of each entry.
     fn table(&self, file: &str) -> Vec<[String; 4]> {
         let fields = |line: &str| {
-            let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#')).fuse();
-            [(); 4].map(|()| words.next().unwrap_or_default().to_owned())
+            let mut command = line.split_whitespace().take_while(|word| !word.starts_with('#')).fuse();
+            [(); 4].map(|()| command.next().unwrap_or_default().to_owned())
         };
         self.read(file).lines().map(fields).filter(|[first, ..]| !first.is_empty()).collect()
     }
 
-    /// The directory in sysfs of what a table calls `source`.
+    /// The sysfs directory of the device that fstab or crypttab calls `source`.
     fn device(&self, source: &str) -> Option<PathBuf> {
         let file = match source.split_once('=') {
             Some((tag, value)) => format!("dev/disk/by-{}/{}", tag.to_lowercase(), value.trim_matches('"')),
@@ -282,7 +284,7 @@ impl System<'_> {
         self.root.join("sys/class/block").join(node.file_name()?).canonicalize().ok()
     }
 
-    /// Such a name would lead past the mirror, and to nothing on a spare.
+    /// Whether this name would bypass the mirror, and not exist on a spare.
     fn is_unstable(&self, source: &str) -> bool {
         let is_logical_volume = |name: &str| name.split('/').count() == 2;
         let is_stable =

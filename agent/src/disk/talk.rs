@@ -1,6 +1,6 @@
-//! The guard's questions to the leader, by `POST /boot/disk/NODE` at the boot service.
+//! The guard's client for the leader, using `POST /boot/disk/NODE` at the boot service.
 //!
-//! A recorded question names an old version, and changes nothing.
+//! A replayed request carries an old version, and changes nothing.
 
 use crate::key::Key;
 use crate::sealed::DISKS;
@@ -8,34 +8,34 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
-use vocabulary::{DiskAnswer, DiskReport, HttpUrl, NodeId, VolumeLogin};
+use vocabulary::{DiskReport, DiskResponse, HttpUrl, NodeId, VolumeLogin};
 
-/// For one member. Lower: a busy leader is never heard. Higher: writes wait longer behind a dead member.
-const ANSWER_MAX: Duration = Duration::from_millis(1_500);
-/// The same while the leader asks the storage.
+/// Timeout per member. Lower: a busy leader never responds in time. Higher: writes wait longer behind a dead member.
+const RESPONSE_MAX: Duration = Duration::from_millis(1_500);
+/// Timeout for a login request, for which the leader queries the storage.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Question {
-    /// Answered by a [`DiskAnswer`]. Without a report it only asks.
+pub enum GuardRequest {
+    /// Requests the orders, optionally with a report. The response is a [`DiskResponse`].
     Orders(Option<DiskReport>),
-    /// Answered by a [`VolumeLogin`], or why there is none.
+    /// The response is a [`VolumeLogin`] or an error message.
     Login,
 }
 
-/// Whoever of the members leads.
-pub struct Leader {
-    /// The one that answered last comes first.
+/// Sends requests to whichever member is the leader.
+pub struct LeaderClient {
+    /// The member that responded last comes first.
     services: Vec<HttpUrl>,
     node: NodeId,
     key: Key,
     http: ureq::Agent,
 }
 
-impl Leader {
-    pub fn new(services: Vec<HttpUrl>, node: NodeId, key: Key) -> Leader {
-        Leader { services, node, key, http: crate::standby::http() }
+impl LeaderClient {
+    pub fn new(services: Vec<HttpUrl>, node: NodeId, key: Key) -> LeaderClient {
+        LeaderClient { services, node, key, http: crate::standby::http() }
     }
 
     pub(super) fn node(&self) -> &NodeId {
@@ -43,38 +43,42 @@ impl Leader {
     }
 
     /// # Errors
-    /// What each member said.
-    pub fn ask(&mut self, report: Option<&DiskReport>) -> io::Result<DiskAnswer> {
-        self.ask_each(&Question::Orders(report.cloned()), ANSWER_MAX)
+    /// No leader responded; lists each member's error.
+    pub fn request_orders(&mut self, report: Option<&DiskReport>) -> io::Result<DiskResponse> {
+        self.send_to_each(&GuardRequest::Orders(report.cloned()), RESPONSE_MAX)
     }
 
     /// # Errors
-    /// What each member said, or the storage.
+    /// No leader responded, or the storage returned an error.
     pub fn login(&mut self) -> io::Result<VolumeLogin> {
-        self.ask_each::<Result<_, String>>(&Question::Login, LOGIN_MAX)?.map_err(io::Error::other)
+        self.send_to_each::<Result<_, String>>(&GuardRequest::Login, LOGIN_MAX)?.map_err(io::Error::other)
     }
 
-    /// Asks each member once, until one answers.
-    fn ask_each<T: DeserializeOwned>(&mut self, question: &Question, limit: Duration) -> io::Result<T> {
-        let mut said = vec![];
+    /// Tries each member once, until one responds.
+    fn send_to_each<T: DeserializeOwned>(
+        &mut self,
+        request: &GuardRequest,
+        limit: Duration,
+    ) -> io::Result<T> {
+        let mut errors = vec![];
         for _ in 0..self.services.len() {
             let Some(service) = self.services.first() else { break };
-            match self.ask_at(service, question, limit) {
-                Ok(answer) => return Ok(answer),
-                Err(why) => said.push(format!("{}: {why}", service.authority())),
+            match self.send_to(service, request, limit) {
+                Ok(response) => return Ok(response),
+                Err(reason) => errors.push(format!("{}: {reason}", service.authority())),
             }
             self.services.rotate_left(1);
         }
-        Err(io::Error::other(format!("no leader answers ({})", said.join("; "))))
+        Err(io::Error::other(format!("no leader answers ({})", errors.join("; "))))
     }
 
-    fn ask_at<T: DeserializeOwned>(
+    fn send_to<T: DeserializeOwned>(
         &self,
         service: &HttpUrl,
-        question: &Question,
+        request: &GuardRequest,
         limit: Duration,
     ) -> Result<T, Box<dyn std::error::Error>> {
         let url = format!("http://{}/boot/disk/{}", service.authority(), self.node);
-        DISKS.ask(&self.http, &url, &self.key, question, limit)
+        DISKS.call(&self.http, &url, &self.key, request, limit)
     }
 }

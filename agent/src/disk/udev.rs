@@ -10,12 +10,12 @@ const HIDDEN: &str = "/run/ha-agent/hidden";
 /// Until it exists, the RAM disk hides every disk.
 const ASSEMBLED: &str = "/run/ha-agent/assembled";
 
-/// Call it before logging in. `id_path`: as udev names the volume.
+/// Call it before logging in. `id_path` is udev's `ID_PATH` of the volume.
 pub(super) fn hide_volume(id_path: &str) -> io::Result<()> {
     put(format!("{HIDDEN}/path-{}", id_path.replace('/', "_")), "")
 }
 
-/// Its partitions leave the kernel, too: they have the same UUIDs as the mirror's.
+/// Hides a disk and removes its partitions from the kernel, because they have the same UUIDs as the mirror's.
 pub(super) fn hide(disk: &Disk) -> io::Result<()> {
     put(format!("{HIDDEN}/name-{}", disk.name()), "")?;
     let can_delete = disk.has_partitions() && program("partx").is_some();

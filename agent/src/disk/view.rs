@@ -5,11 +5,11 @@
 //! ha-disk                    ha-data1 ...         the system disk, with zeros for the guard's sectors; each further disk
 //! ```
 //!
-//! A kernel upgrade may put this program into a RAM disk by the hook of release 1a15dda, which adds neither `partx` nor `dm_zero`.
-//! The server must start without them.
+//! A kernel upgrade may put this program into a RAM disk using the hook of release 1a15dda, which adds neither `partx` nor `dm_zero`.
+//! The server must boot without them.
 
 use super::layout::{DATA, Disk, Layout, METADATA, Partition};
-use super::mapper::{self, Target, UsedBy};
+use super::mapper::{self, DmTarget, UsedBy};
 use super::start::program;
 use super::{label, run, text};
 use std::io;
@@ -21,14 +21,14 @@ const FURTHER: &str = "ha-data";
 /// The types of an MBR's extended partition, which only contains others.
 const EXTENDED: [&str; 3] = ["0x5", "0xf", "0x85"];
 
-pub(super) struct Device {
+pub(super) struct ViewDevice {
     name: String,
     uuid: String,
-    table: Vec<Target>,
+    table: Vec<DmTarget>,
 }
 
-impl Device {
-    /// Makes it, and gives its id.
+impl ViewDevice {
+    /// Creates or updates the device, and returns its id.
     pub(super) fn load(&self) -> io::Result<String> {
         mapper::set(&self.name, &self.table, UsedBy::System { uuid: &self.uuid })
     }
@@ -44,46 +44,50 @@ impl Device {
     }
 }
 
-/// Whether the block device with this directory in sysfs is one of these.
+/// Whether the block device with this sysfs directory is a mirrored disk or partition.
 pub(super) fn is_mirrored(device: &Path) -> bool {
     text(device.join("dm/name")).is_ok_and(|name| name.starts_with(SYSTEM) || name.starts_with(FURTHER))
 }
 
-/// `head` and `mirror`: ids. `has_zero`: the kernel has that target.
-pub(super) fn disks(layout: &Layout, head: &str, mirror: &str, has_zero: bool) -> Vec<Device> {
+/// `head` and `mirror` are device ids. `has_zero` says whether the kernel has the `zero` target.
+pub(super) fn disks(layout: &Layout, head: &str, mirror: &str, has_zero: bool) -> Vec<ViewDevice> {
     let mut end = layout.system().saturating_sub(DATA);
     let table = vec![
         // One stripe maps as `linear` does. GRUB would follow a first target that is linear, and take `head` for the disk
         // (`grub_util_get_dm_node_linear_info`).
-        Target { sectors: METADATA, kind: "striped", parameters: format!("1 8 {head} 0") },
-        Target {
+        DmTarget { sectors: METADATA, kind: "striped", parameters: format!("1 8 {head} 0") },
+        DmTarget {
             sectors: DATA - METADATA,
             kind: if has_zero { "zero" } else { "error" },
             parameters: String::new(),
         },
-        Target::linear(end, mirror, 0),
+        DmTarget::linear(end, mirror, 0),
     ];
-    let mut disks = vec![Device { name: SYSTEM.to_owned(), uuid: "HA-disk".to_owned(), table }];
+    let mut disks = vec![ViewDevice { name: SYSTEM.to_owned(), uuid: "HA-disk".to_owned(), table }];
     for (number, sectors) in (1..).zip(&layout.further) {
-        let table = vec![Target::linear(*sectors, mirror, end)];
-        disks.push(Device { name: format!("{FURTHER}{number}"), uuid: format!("HA-data{number}"), table });
+        let table = vec![DmTarget::linear(*sectors, mirror, end)];
+        disks.push(ViewDevice {
+            name: format!("{FURTHER}{number}"),
+            uuid: format!("HA-data{number}"),
+            table,
+        });
         end += sectors;
     }
     disks
 }
 
-/// Reads the partition table of `disk`, which is loaded and has this id. `source`: where the system disk's table lies.
-pub(super) fn partitions(disk: &Device, id: &str, source: &Disk) -> io::Result<Vec<Device>> {
+/// Reads the partition table of `disk`, which is loaded and has this id. `source` is the device with the system disk's table.
+pub(super) fn partitions(disk: &ViewDevice, id: &str, source: &Disk) -> io::Result<Vec<ViewDevice>> {
     let (node, is_system) = (mapper::node(id)?, disk.name == SYSTEM);
     let found =
         if program("partx").is_some() { read_table(&node, is_system)? } else { source.partitions()? };
     // As kpartx and parted name them. GRUB and libblkid recognise a partition by such a UUID.
-    let device = |Partition { number, start, sectors }| Device {
+    let device = |Partition { number, start, sectors }| ViewDevice {
         name: format!("{}{}{number}", disk.name, if is_system { "" } else { "p" }),
         uuid: format!("part{number}-{}", disk.uuid),
-        table: vec![Target::linear(sectors, id, start)],
+        table: vec![DmTarget::linear(sectors, id, start)],
     };
-    // One before DATA is a BIOS boot partition, which a UEFI machine does not use.
+    // A partition before `DATA` is a BIOS boot partition, which a UEFI machine does not use.
     Ok(found.into_iter().filter(|it| !is_system || it.start >= DATA).map(device).collect())
 }
 
@@ -115,7 +119,7 @@ mod tests {
     fn further_disks_follow_the_system_disk_in_the_mirror() {
         let disks = disks(&Layout::new(10_000, vec![500, 300]), "1:0", "1:1", true);
         let tables = Vec::from_iter(disks.iter().map(|it| (it.name.as_str(), it.table.last().unwrap())));
-        let linear = |sectors, start| Target::linear(sectors, "1:1", start);
+        let linear = |sectors, start| DmTarget::linear(sectors, "1:1", start);
         assert_eq!(
             tables,
             [

@@ -1,10 +1,10 @@
-//! Qualities of a node in OpenStack's words (os-traits): what its CPUs can do, whether its NICs and its firmware offer more.
+//! Detects a node's traits, named as in OpenStack's os-traits: CPU, NIC and firmware features.
 //!
-//! Why it exists: an instance that needs AVX-512 dies on a spare without it, at the first instruction. What it never does:
-//! guess; a word is told only if a file of the kernel says so, and one that is not told may still be true.
+//! An instance that needs AVX-512 crashes on a spare without it. A trait is reported only if a kernel file confirms it, so the node may
+//! have traits that are not reported.
 //!
-//! The words are those of os-traits 3: hw/cpu/x86, hw/cpu/aarch64, hw/cpu (hyperthreading), hw/nic, storage/disk,
-//! compute/security. The flags are those of arch/x86/include/asm/cpufeatures.h and Documentation/arch/arm64/elf_hwcaps.rst.
+//! The names are those of os-traits 3: hw/cpu/x86, hw/cpu/aarch64, hw/cpu (hyperthreading), hw/nic, storage/disk, compute/security. The
+//! flags are those of arch/x86/include/asm/cpufeatures.h and Documentation/arch/arm64/elf_hwcaps.rst.
 
 use super::{entries, is_port, text};
 use std::collections::BTreeSet;
@@ -13,8 +13,8 @@ use std::io::Read;
 use std::path::Path;
 use vocabulary::{DiskKind, Disks, Trait};
 
-/// The kernel's word for what an x86 CPU can do, and ours; what is asked for most often comes first. What every server of
-/// the last ten years has (MMX to SSE4.1) is left out, for all are told in one datagram.
+/// The kernel's x86 CPU flags and their traits, most often required first. Flags that every server of the last ten years has (MMX to
+/// SSE4.1) are omitted, because all traits must fit into one datagram.
 const X86: [(&str, &str); 33] = [
     ("vmx", "HW_CPU_X86_VMX"),
     ("svm", "HW_CPU_X86_SVM"),
@@ -50,7 +50,7 @@ const X86: [(&str, &str); 33] = [
     ("vaes", "HW_CPU_X86_AVX512VAES"),
     ("vpclmulqdq", "HW_CPU_X86_AVX512VPCLMULQDQ"),
 ];
-/// The same of a 64-bit ARM CPU.
+/// The flags and traits of a 64-bit ARM CPU.
 const AARCH64: [(&str, &str); 10] = [
     ("sve", "HW_CPU_AARCH64_SVE"),
     ("aes", "HW_CPU_AARCH64_AES"),
@@ -63,7 +63,7 @@ const AARCH64: [(&str, &str); 10] = [
     ("crc32", "HW_CPU_AARCH64_CRC32"),
     ("pmull", "HW_CPU_AARCH64_PMULL"),
 ];
-/// What does not come from a flag; none of these is left out for room.
+/// Traits that do not come from a CPU flag. They are never dropped to save space.
 const HYPERTHREADING: &str = "HW_CPU_HYPERTHREADING";
 const SRIOV: &str = "HW_NIC_SRIOV";
 const SECURE_BOOT: &str = "COMPUTE_SECURITY_UEFI_SECURE_BOOT";
@@ -74,16 +74,16 @@ const HDD: &str = "STORAGE_DISK_HDD";
 /// (Documentation/filesystems/efivarfs.rst).
 const SECURE_BOOT_VARIABLE: &str = "sys/firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c";
 
-/// All that is known of this machine. `disks`: those that are built in.
-pub(super) fn look(root: &Path, cpu_arch: &str, disks: &[Disks]) -> BTreeSet<Trait> {
+/// Returns all detected traits of this machine. `disks` are its built-in disks.
+pub(super) fn detect(root: &Path, cpu_arch: &str, disks: &[Disks]) -> BTreeSet<Trait> {
     let (key, known): (&str, &[(&str, &str)]) = match cpu_arch {
         "x86_64" => ("flags", &X86),
         "aarch64" => ("Features", &AARCH64),
         _ => ("", &[]),
     };
     let flags = cpu_flags(root, key);
-    let words = known.iter().filter(|(flag, _)| flags.contains(*flag)).map(|(_, word)| *word);
-    // Two threads of one core run at this moment (Documentation/ABI/testing/sysfs-devices-system-cpu).
+    let names = known.iter().filter(|(flag, _)| flags.contains(*flag)).map(|(_, word)| *word);
+    // Whether SMT is currently active (Documentation/ABI/testing/sysfs-devices-system-cpu).
     let threads = text(&root.join("sys/devices/system/cpu/smt/active")).as_deref() == Some("1");
     let solid = |disks: &Disks| match disks.kind {
         DiskKind::Ssd | DiskKind::Nvme => true,
@@ -96,16 +96,16 @@ pub(super) fn look(root: &Path, cpu_arch: &str, disks: &[Disks]) -> BTreeSet<Tra
         disks.iter().any(solid).then_some(SSD),
         disks.iter().any(|disks| !solid(disks)).then_some(HDD),
     ];
-    words.chain(others.into_iter().flatten()).filter_map(|word| word.parse().ok()).collect()
+    names.chain(others.into_iter().flatten()).filter_map(|word| word.parse().ok()).collect()
 }
 
-/// The one that is missed least if not all can be told; `None` if there is none left that may be left out.
-pub fn least(traits: &BTreeSet<Trait>) -> Option<Trait> {
-    let words = X86.iter().chain(&AARCH64).rev().filter_map(|(_, word)| word.parse().ok());
-    words.into_iter().find(|word| traits.contains(word))
+/// The trait to drop first if not all fit. `None` if no remaining trait may be dropped.
+pub fn least_important(traits: &BTreeSet<Trait>) -> Option<Trait> {
+    let names = X86.iter().chain(&AARCH64).rev().filter_map(|(_, word)| word.parse().ok());
+    names.into_iter().find(|word| traits.contains(word))
 }
 
-/// The flags of the first CPU; of a machine with unlike ones (Arm's big.LITTLE), servers are none.
+/// The flags of the first CPU. Servers do not mix CPU types (as Arm's big.LITTLE does).
 fn cpu_flags(root: &Path, key: &str) -> BTreeSet<String> {
     let info = text(&root.join("proc/cpuinfo")).unwrap_or_default();
     let value = |line: &str| {
@@ -115,7 +115,7 @@ fn cpu_flags(root: &Path, key: &str) -> BTreeSet<String> {
     info.lines().filter(|_| !key.is_empty()).find_map(value).unwrap_or_default()
 }
 
-/// A port whose card can be divided (Documentation/ABI/testing/sysfs-bus-pci).
+/// Whether any network port supports virtual functions (Documentation/ABI/testing/sysfs-bus-pci).
 fn has_sriov(root: &Path) -> bool {
     let parts = |path: &Path| text(&path.join("device/sriov_totalvfs"))?.parse::<u32>().ok();
     entries(&root.join("sys/class/net"))

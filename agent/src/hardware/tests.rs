@@ -1,4 +1,4 @@
-//! Machines made of files, in the form in which the kernel shows real ones.
+//! Tests against fake sysfs and procfs trees, laid out as on real machines.
 
 use super::*;
 use proptest::prelude::*;
@@ -23,7 +23,7 @@ impl Tree {
         self
     }
 
-    /// A device, and the link by which its class shows it.
+    /// Adds a device and its class link.
     fn device(&self, place: &str, class: &str, files: &[(&str, &str)]) -> &Self {
         fs::create_dir_all(self.root().join("sys").join(place)).unwrap();
         for (name, text) in files {
@@ -63,8 +63,8 @@ impl Tree {
         self.device(&format!("devices/pci0000:00/{slot}"), "bus/pci/devices", &files)
     }
 
-    fn look(&self) -> Hardware {
-        Hardware::look(self.root(), "x86_64")
+    fn scan(&self) -> Hardware {
+        Hardware::scan(self.root(), "x86_64")
     }
 }
 
@@ -166,7 +166,7 @@ fn cards(tree: &Tree) {
 fn a_server_is_read_and_printed_as_a_document() {
     let tree = server();
     cards(&tree);
-    let hardware = tree.look();
+    let hardware = tree.scan();
     let expected = r##"# eno2 has no link, so its speed is unknown and it is left out of `nics`
 # mlx5_1 port 1 has no link, so its speed is unknown and it is left out of `nics`
 [node.capabilities]
@@ -219,66 +219,66 @@ traits = [
 #[test]
 fn what_is_not_there_is_left_out() {
     let tree = Tree::new();
-    assert_eq!(tree.look().to_document(), "[node.capabilities]\ncpu_arch = \"x86_64\"\n");
+    assert_eq!(tree.scan().to_document(), "[node.capabilities]\ncpu_arch = \"x86_64\"\n");
     tree.file("proc/meminfo", "MemTotal:       16266120 kB\nMemFree: 1 kB\n")
         .file("sys/firmware/memmap/0/type", "x");
-    let hardware = tree.look();
+    let hardware = tree.scan();
     assert_eq!(hardware.capabilities.memory, Some(Bytes(15 << 30)));
     assert_eq!(hardware.capabilities.boot_mode, Some(BootMode::Bios));
     assert!(hardware.remarks[0].starts_with("memory excludes what the kernel reserves"));
-    assert_eq!(Hardware::look(tree.root(), "aarch64").capabilities.boot_mode, None);
+    assert_eq!(Hardware::scan(tree.root(), "aarch64").capabilities.boot_mode, None);
 }
 
 #[test]
 fn a_quality_is_told_only_if_a_file_says_so() {
     let tree = Tree::new();
-    let told = |arch: &str| -> Vec<String> {
-        Hardware::look(tree.root(), arch).capabilities.traits.iter().map(ToString::to_string).collect()
+    let detected = |arch: &str| -> Vec<String> {
+        Hardware::scan(tree.root(), arch).capabilities.traits.iter().map(ToString::to_string).collect()
     };
-    // The flag `ht` says what the CPU could do, not that it does.
+    // The flag `ht` shows CPU support, not that hyperthreading is active.
     tree.file("proc/cpuinfo", "flags\t: ht vmx avx2x\nflags\t: avx2\n")
         .file("sys/devices/system/cpu/smt/active", "0\n");
     tree.file(SECURE_BOOT, [6, 0, 0, 0, 0]).disk("pci0000:00/ata1/block/sda", "937703088\n", "1\n");
     tree.nic("pci0000:80/0000:81:00.0", "ens1", &[("speed", "25000\n")]);
     tree.file("sys/devices/pci0000:80/0000:81:00.0/sriov_totalvfs", "0\n");
-    assert_eq!(told("x86_64"), ["HW_CPU_X86_VMX", "STORAGE_DISK_HDD"]);
+    assert_eq!(detected("x86_64"), ["HW_CPU_X86_VMX", "STORAGE_DISK_HDD"]);
     // Cut off, or longer than a variable of one byte.
     tree.file(SECURE_BOOT, [6, 0, 0, 0]);
-    assert_eq!(told("x86_64").len(), 2);
+    assert_eq!(detected("x86_64").len(), 2);
     tree.file("proc/cpuinfo", "processor\t: 0\nFeatures\t: fp asimd aes crc32 atomics sve\n");
     let arm = ["AES", "ASIMD", "ATOMICS", "CRC32", "SVE"].map(|word| format!("HW_CPU_AARCH64_{word}"));
-    assert_eq!(told("aarch64")[..5], arm);
-    assert_eq!(told("riscv64"), ["STORAGE_DISK_HDD"]);
+    assert_eq!(detected("aarch64")[..5], arm);
+    assert_eq!(detected("riscv64"), ["STORAGE_DISK_HDD"]);
 }
 
 #[test]
 fn what_is_missed_least_is_left_out_first() {
     let tree = server();
     cards(&tree);
-    let mut traits = tree.look().capabilities.traits;
+    let mut traits = tree.scan().capabilities.traits;
     let mut left_out = vec![];
-    while let Some(word) = least(&traits) {
+    while let Some(word) = least_important(&traits) {
         traits.remove(&word);
         left_out.push(word.to_string());
     }
     assert_eq!(left_out.first().map(String::as_str), Some("HW_CPU_X86_AVX512VAES"));
     assert_eq!(left_out.last().map(String::as_str), Some("HW_CPU_X86_SVM"));
-    let kept: Vec<String> = traits.iter().map(ToString::to_string).collect();
+    let remaining: Vec<String> = traits.iter().map(ToString::to_string).collect();
     assert_eq!(
-        kept,
+        remaining,
         ["COMPUTE_SECURITY_UEFI_SECURE_BOOT", "HW_CPU_HYPERTHREADING", "HW_NIC_SRIOV", "STORAGE_DISK_SSD"]
     );
 }
 
 #[test]
 fn this_machine_is_read_into_a_document_that_can_be_read_back() {
-    let document = Hardware::look(Path::new("/"), std::env::consts::ARCH).to_document();
+    let document = Hardware::scan(Path::new("/"), std::env::consts::ARCH).to_document();
     let node: vocabulary::Node =
         toml::from_str(&format!("name = \"n1\"\n{}", document.replace("[node.", "["))).unwrap();
     assert!(node.capabilities.cpus > Some(0) && node.capabilities.memory > Some(Bytes(0)), "{document}");
 }
 
-/// Drivers and firmware write these files; whatever they write, the document can be read and is within its limits.
+/// Whatever drivers and firmware write into these files, the document parses and stays within its limits.
 #[test]
 fn any_content_gives_a_document_that_can_be_read() {
     let tree = server();
@@ -300,7 +300,7 @@ fn any_content_gives_a_document_that_can_be_read() {
         let cpuinfo = [b"model name\t: ".as_slice(), &bytes, b"\nflags\t: avx2 ", &bytes].concat();
         tree.file("proc/cpuinfo", cpuinfo).file(SECURE_BOOT, &bytes);
         tree.file("sys/devices/system/cpu/smt/active", &bytes);
-        let hardware = tree.look();
+        let hardware = tree.scan();
         let text = format!("name = \"n1\"\n{}", hardware.to_document().replace("[node.", "["));
         let node: vocabulary::Node = toml::from_str(&text).map_err(|e| TestCaseError::fail(e.to_string()))?;
         prop_assert_eq!(node.capabilities.check(), Ok(()));

@@ -1,16 +1,16 @@
 //! Probes, adds and announces an instance's addresses, and removes them.
 
-use super::instance::Instance;
-use super::reconciler::Node;
-use super::record::{Stage, TakenAddress};
+use super::instance::HeldInstance;
+use super::reconciler::NodeContext;
+use super::record::{HoldStage, TakenAddress};
 use super::task::Task;
-use super::{network, say};
+use super::{log_line, network};
 use std::net::IpAddr;
 use std::time::Duration;
 use vocabulary::Address;
 
-/// A machine that has the address answers the first probe within this time. The volumes wait no longer on the first try; the
-/// rest of the probe runs beside their check.
+/// A machine that has the address replies to the first probe within this time. On the first attempt, the volumes wait only this long;
+/// the rest of the probe runs in parallel with their check.
 const VETO_WAIT: Duration = Duration::from_millis(20);
 
 /// The addresses on this node's interfaces.
@@ -23,9 +23,9 @@ pub(super) fn present() -> Result<Vec<IpAddr>, String> {
     Ok(all.filter_map(|it| ip(it.address?)).collect())
 }
 
-impl Instance {
-    /// Finds the interfaces of new addresses, and begins to ask whether another machine has them.
-    pub(super) fn start_probe(&mut self, node: &Node) -> Result<(), String> {
+impl HeldInstance {
+    /// Finds the interfaces of new addresses, and starts probing whether another machine has them.
+    pub(super) fn start_probe(&mut self, node: &NodeContext) -> Result<(), String> {
         for wanted in self.record.service.addresses.clone() {
             if !self.record.addresses.iter().any(|it| it.wanted == wanted) {
                 let placed = network::locate(&wanted)?;
@@ -43,12 +43,12 @@ impl Instance {
         Ok(())
     }
 
-    /// A machine that still has an address may have the volumes too.
-    pub(super) fn heed_veto(&mut self) -> Result<(), String> {
+    /// Fails if the probe finds a duplicate: a machine that still has an address may have the volumes too.
+    pub(super) fn check_for_duplicate(&mut self) -> Result<(), String> {
         self.finish_probe(if self.record.trouble.is_some() { Duration::MAX } else { VETO_WAIT })
     }
 
-    /// A probe that has not ended within `limit` goes on.
+    /// Waits up to `limit` for the probe. An unfinished probe keeps running.
     pub(super) fn finish_probe(&mut self, limit: Duration) -> Result<(), String> {
         if let Some(result) = Task::finish_within(&mut self.probe, limit) {
             result?;
@@ -57,10 +57,10 @@ impl Instance {
         Ok(())
     }
 
-    pub(super) fn add_addresses(&mut self, node: &Node) -> Result<(), String> {
+    pub(super) fn add_addresses(&mut self, node: &NodeContext) -> Result<(), String> {
         let probed = self.finish_probe(Duration::MAX);
         let mut result = Ok(());
-        let is_repair = self.record.stage == Stage::Holding;
+        let is_repair = self.record.stage == HoldStage::Holding;
         let (present, mut placed) = (present()?, vec![]);
         for taken in self.record.addresses.iter().filter(|it| it.is_probed) {
             let Address { address, .. } = taken.wanted;
@@ -75,7 +75,7 @@ impl Instance {
                 false => network::ensure(&taken.placed),
             });
             if ensured == Ok(true) && is_repair {
-                say(format_args!("address {address} was changed or removed, and is put back"));
+                log_line(format_args!("address {address} was changed or removed, and is put back"));
                 node.announcer.again();
             }
             placed.extend((is_present || ensured.is_ok()).then(|| taken.placed.clone()));
@@ -85,14 +85,14 @@ impl Instance {
         probed.and(result)
     }
 
-    fn announce(&mut self, node: &Node, placed: Vec<network::Placed>) {
+    fn announce(&mut self, node: &NodeContext, placed: Vec<network::PlacedAddress>) {
         if placed != self.announced {
             node.announcer.set(placed.clone());
             self.announced = placed;
         }
     }
 
-    pub(super) fn drop_surplus_addresses(&mut self, node: &Node) -> Result<(), String> {
+    pub(super) fn drop_surplus_addresses(&mut self, node: &NodeContext) -> Result<(), String> {
         while let Some(at) =
             self.record.addresses.iter().rposition(|it| !self.record.service.addresses.contains(&it.wanted))
         {

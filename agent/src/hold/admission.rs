@@ -1,4 +1,4 @@
-//! Why this node refuses a description: `[hold]` does not allow it, or its units and paths cannot be used.
+//! The reasons to refuse a service: `[hold]` does not allow it, or its units and paths cannot be used.
 
 use super::systemd::Unit;
 use super::{mounts, unit_files, units_and_check};
@@ -6,7 +6,7 @@ use crate::config::{HoldConfig, toml_list};
 use std::path::Path;
 use vocabulary::{MountPath, Service};
 
-/// What `[hold]` lacks, with the line to write.
+/// Returns what `[hold]` does not allow, each with the line that would allow it.
 pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Vec<String> {
     let Some(allowed) = allowed else {
         return vec!["agent.toml has no section [hold]; add it".to_owned()];
@@ -27,7 +27,7 @@ pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Ve
     units.into_iter().chain(paths).collect()
 }
 
-/// `units`: those of the service and its check.
+/// Returns the unusable units and paths. `units` are those of the service and its check.
 pub(super) fn unusable(service: &Service, units: &[Unit]) -> Vec<String> {
     let unit = |unit: &Unit| {
         let (name, is_one_shot) = (&unit.name, unit.get("Type") == "oneshot");

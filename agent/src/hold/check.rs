@@ -11,7 +11,7 @@ use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 use vocabulary::{HttpUrl, Service, ServiceCheck};
 
-/// For one check. Lower: a busy service is restarted. Higher: a hung one is noticed later.
+/// Timeout of one check. Lower: a busy service is restarted. Higher: a hung one is noticed later.
 const CHECK_MAX: Duration = Duration::from_secs(10);
 /// While a service starts, the reconciler gets a result this often.
 const ROUND: Duration = Duration::from_secs(1);
@@ -40,14 +40,14 @@ impl Checker {
     }
 
     pub(super) fn run(&self) -> Result<(), CheckError> {
-        let failed = |why| CheckError::Failed(format!("the check ({}) fails: {why}", self.check));
+        let failed = |reason| CheckError::Failed(format!("the check ({}) fails: {reason}", self.check));
         let failed_at_host = |error: io::Error| failed(format!("{error} at {}", self.host));
         match &self.check {
             ServiceCheck::Tcp(port) => self.connect(*port).map(drop).map_err(failed_at_host),
             ServiceCheck::Postgresql(port) => {
                 match self.connect(*port).and_then(postgresql::ping).map_err(failed_at_host)? {
                     Ping::Accepts => Ok(()),
-                    Ping::NotYet(why) => Err(CheckError::Starting(format!("PostgreSQL says: {why}"))),
+                    Ping::NotYet(reason) => Err(CheckError::Starting(format!("PostgreSQL says: {reason}"))),
                 }
             }
             ServiceCheck::Http(url) => get(url).map_err(failed),
@@ -76,8 +76,9 @@ fn run_unit(name: &str) -> Result<(), String> {
 
 fn get(url: &HttpUrl) -> Result<(), String> {
     let request = crate::standby::http().get(url.to_string()).config().proxy(None);
-    let answer = request.timeout_global(Some(CHECK_MAX)).build().call().map_err(|error| error.to_string())?;
-    match answer.status().as_u16() {
+    let response =
+        request.timeout_global(Some(CHECK_MAX)).build().call().map_err(|error| error.to_string())?;
+    match response.status().as_u16() {
         ..400 => Ok(()),
         status => Err(format!("HTTP status {status}")),
     }

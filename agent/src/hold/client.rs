@@ -1,9 +1,9 @@
-//! Asks the members for orders, and tells them the status.
+//! Polls the members for orders, and reports the status to them.
 //!
-//! Every member is asked all the time, by threads of its own, so a dead leader delays nothing and a new one is heard at once.
+//! Each member is polled continuously by its own threads, so a dead leader delays nothing and a new one is reached at once.
 
-use super::exchange::{Exchange, Request};
-use super::{say, spawn};
+use super::exchange::{HolderExchange, PollRequest};
+use super::{log_line, spawn};
 use crate::config::Config;
 use crate::key::Key;
 use crate::learner::read_roster;
@@ -14,37 +14,37 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use vocabulary::{HOLDER_POLL, HolderAnswer, HolderRequest, LoginAnswer, NodeId, Volume, VolumeLogin};
+use vocabulary::{HOLDER_POLL, HolderRequest, HolderResponse, LoginResponse, NodeId, Volume, VolumeLogin};
 
-/// Lower: a busy leader is never heard. Higher: a connection that has died is noticed later.
-const ANSWER_MAX: Duration = Duration::from_millis(HOLDER_POLL.0 + 2_000);
-/// The leader asks the storage for a login.
+/// Response timeout. Lower: a busy leader never responds in time. Higher: a dead connection is noticed later.
+const RESPONSE_MAX: Duration = Duration::from_millis(HOLDER_POLL.0 + 2_000);
+/// Timeout for a login request, for which the leader queries the storage.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
-/// The least time between the starts of two polls that bring nothing; it doubles with each error in a row.
+/// Minimum time between the starts of two polls that return no change. It doubles with each consecutive error.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Higher: a member that has just started, and leads, is heard later.
+/// Higher: a member that has just started and become leader is reached later.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const ROSTER_EVERY: Duration = Duration::from_secs(5);
-/// The log says so after this long without a leader. An election takes less.
+/// A missing leader is logged after this long. An election takes less.
 const NO_LEADER_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) struct Client {
     node: NodeId,
     key: Key,
-    exchange: Arc<Exchange>,
-    members: Mutex<BTreeMap<SocketAddr, Arc<Member>>>,
+    exchange: Arc<HolderExchange>,
+    members: Mutex<BTreeMap<SocketAddr, Arc<MemberClient>>>,
 }
 
-struct Member {
+struct MemberClient {
     url: String,
     key: Key,
     http: ureq::Agent,
-    /// When it last answered, and why it has not since.
+    /// The time of its last response, and the latest error since then.
     contact: Mutex<(Option<Instant>, Option<String>)>,
 }
 
 impl Client {
-    pub(super) fn start(config: &Config, exchange: Arc<Exchange>) -> Arc<Client> {
+    pub(super) fn start(config: &Config, exchange: Arc<HolderExchange>) -> Arc<Client> {
         let (node, key, file) = (config.node.clone(), config.key.clone(), config.members_file.clone());
         let client = Arc::new(Client { node, key, exchange, members: Mutex::default() });
         let configured = BTreeSet::from_iter(config.paths.iter().flat_map(|it| it.members.clone()));
@@ -58,9 +58,9 @@ impl Client {
                 let errors = own.errors_without_leader();
                 match &errors {
                     Some(errors) if had_leader => {
-                        say(format_args!("no leader answers; starting nothing new ({errors})"));
+                        log_line(format_args!("no leader answers; starting nothing new ({errors})"));
                     }
-                    None if !had_leader => say(format_args!("a leader answers again")),
+                    None if !had_leader => log_line(format_args!("a leader answers again")),
                     Some(_) | None => {}
                 }
                 had_leader = errors.is_none();
@@ -69,7 +69,7 @@ impl Client {
         client
     }
 
-    fn members(&self) -> BTreeMap<SocketAddr, Arc<Member>> {
+    fn members(&self) -> BTreeMap<SocketAddr, Arc<MemberClient>> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -80,8 +80,12 @@ impl Client {
         for address in addresses {
             members.entry(*address).or_insert_with(|| {
                 let (url, key) = (format!("http://{address}/hold/{}", self.node), self.key.clone());
-                let member =
-                    Arc::new(Member { url, key, http: crate::standby::http(), contact: Mutex::default() });
+                let member = Arc::new(MemberClient {
+                    url,
+                    key,
+                    http: crate::standby::http(),
+                    contact: Mutex::default(),
+                });
                 for (name, work) in [("poll", keep_polling as fn(&_, &_)), ("report", keep_reporting)] {
                     let (member, exchange) = (Arc::downgrade(&member), self.exchange.clone());
                     spawn(name, move || work(&member, &exchange));
@@ -91,52 +95,52 @@ impl Client {
         }
     }
 
-    /// What each member said last, if none has answered lately.
+    /// Returns each member's last error, if no member has responded recently.
     fn errors_without_leader(&self) -> Option<String> {
-        let error = |(address, member): (SocketAddr, Arc<Member>)| {
-            let (answered, error) = member.contact.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let is_silent = answered.is_none_or(|at| at.elapsed() > NO_LEADER_AFTER);
+        let error = |(address, member): (SocketAddr, Arc<MemberClient>)| {
+            let (responded, error) = member.contact.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let is_silent = responded.is_none_or(|at| at.elapsed() > NO_LEADER_AFTER);
             is_silent.then(|| format!("{address}: {}", error.as_deref().unwrap_or("no answer")))
         };
         Some(self.members().into_iter().map(error).collect::<Option<Vec<_>>>()?.join("; "))
     }
 
-    /// Asks all members, and takes the first answer.
+    /// Sends the request to all members, and returns the first response.
     pub(super) fn login(&self, volume: &Volume) -> Result<VolumeLogin, String> {
-        let (answered, answers) = mpsc::channel();
+        let (responded, responses) = mpsc::channel();
         for member in self.members().into_values() {
-            let (answered, request) = (answered.clone(), HolderRequest::Login(volume.clone()));
-            // Sending fails once another member has answered.
-            spawn("login", move || drop(answered.send(member.ask::<LoginAnswer>(&request, LOGIN_MAX))));
+            let (responded, request) = (responded.clone(), HolderRequest::Login(volume.clone()));
+            // Sending fails once another member has responded.
+            spawn("login", move || drop(responded.send(member.send::<LoginResponse>(&request, LOGIN_MAX))));
         }
-        drop(answered);
-        let answer = answers.into_iter().find_map(Result::ok);
-        answer
+        drop(responded);
+        let response = responses.into_iter().find_map(Result::ok);
+        response
             .unwrap_or_else(|| Err("no leader answers; check `hactl status`".to_owned()))
-            .map_err(|why| format!("cannot get the address of volume {}: {why}", volume.volume))
+            .map_err(|reason| format!("cannot get the address of volume {}: {reason}", volume.volume))
     }
 }
 
-impl Member {
-    fn ask<T: DeserializeOwned>(&self, request: &HolderRequest, limit: Duration) -> Result<T, String> {
-        HOLDER.ask(&self.http, &self.url, &self.key, request, limit).map_err(|error| error.to_string())
+impl MemberClient {
+    fn send<T: DeserializeOwned>(&self, request: &HolderRequest, limit: Duration) -> Result<T, String> {
+        HOLDER.call(&self.http, &self.url, &self.key, request, limit).map_err(|error| error.to_string())
     }
 
-    /// `None` without an answer; else whether it differs from what the request knew.
-    fn poll(&self, exchange: &Exchange, request: &Request, known: Option<String>) -> Option<bool> {
+    /// Returns whether the response has a different log index than the request, or `None` if there is no response.
+    fn poll(&self, exchange: &HolderExchange, request: &PollRequest, known: Option<String>) -> Option<bool> {
         let poll = HolderRequest::Poll { report: request.report.clone(), known };
-        let answer = self.ask::<HolderAnswer>(&poll, ANSWER_MAX);
+        let response = self.send::<HolderResponse>(&poll, RESPONSE_MAX);
         let mut contact = self.contact.lock().unwrap_or_else(PoisonError::into_inner);
-        let answer = answer.map_err(|error| contact.1 = Some(error)).ok()?;
+        let response = response.map_err(|error| contact.1 = Some(error)).ok()?;
         *contact = (Some(Instant::now()), None);
-        let is_news = answer.index != request.report.seen;
-        exchange.accept(request, answer);
-        Some(is_news)
+        let has_changed = response.index != request.report.seen;
+        exchange.accept(request, response);
+        Some(has_changed)
     }
 }
 
 /// Keeps one long poll open.
-fn keep_polling(member: &Weak<Member>, exchange: &Exchange) {
+fn keep_polling(member: &Weak<MemberClient>, exchange: &HolderExchange) {
     let mut pause = PAUSE_MIN;
     while let Some(member) = member.upgrade() {
         let (request, start) = (exchange.request(None), Instant::now());
@@ -150,7 +154,7 @@ fn keep_polling(member: &Weak<Member>, exchange: &Exchange) {
 }
 
 /// Sends each new status at once. If that fails, the next long poll carries it.
-fn keep_reporting(member: &Weak<Member>, exchange: &Exchange) {
+fn keep_reporting(member: &Weak<MemberClient>, exchange: &HolderExchange) {
     let mut request = exchange.request(None);
     loop {
         request = exchange.request(Some(&request.report.status));

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 const NEED_A_FILE: [&str; 5] =
     ["PathExists", "PathIsDirectory", "DirectoryNotEmpty", "FileNotEmpty", "FileIsExecutable"];
 
-/// From the text of the unit and its drop-ins. What lies in `/run` or below one of `mounts` comes with the start.
+/// Returns the missing files, given the text of the unit and its drop-ins. Paths in `/run` or below `mounts` are ignored, because they
+/// appear at start.
 pub(super) fn missing_files(unit: &str, text: &str, mounts: &[&Path]) -> Vec<PathBuf> {
     let comes_later = |path: &Path| {
         let is_dangling = |part: &Path| part.is_symlink() && !part.exists();
@@ -26,7 +27,7 @@ fn demanded(unit: &str, text: &str) -> Vec<PathBuf> {
         match (kind("Assert").or_else(|| kind("Condition")), value.trim()) {
             // An empty value resets its whole group.
             (Some((group, _)), "") => paths.retain(|(other, _)| *other != group),
-            // Not the negated ones, nor alternatives.
+            // Skip negated conditions and alternatives.
             (Some((group, kind)), value) if NEED_A_FILE.contains(&kind) && value.starts_with('/') => {
                 paths.extend(expand(unit, value).map(|path| (group, path)));
             }
@@ -36,7 +37,7 @@ fn demanded(unit: &str, text: &str) -> Vec<PathBuf> {
     paths.into_iter().map(|(_, path)| path.into()).collect()
 }
 
-/// `None` if it has other specifiers than the instance's name.
+/// Expands the instance name specifiers. `None` if the value has any other specifier.
 fn expand(unit: &str, value: &str) -> Option<String> {
     let instance =
         unit.split_once('@').and_then(|(_, rest)| rest.rsplit_once('.')).map_or("", |(name, _)| name);

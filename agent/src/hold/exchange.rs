@@ -1,4 +1,4 @@
-//! What the client's threads and the reconciler share: the order in force, and the status to report.
+//! The state shared by the client's threads and the reconciler: the current order, and the status to report.
 //!
 //! One lock covers both, so that a report's `seen` and `status` always fit together.
 
@@ -6,7 +6,7 @@ use super::now;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::{
-    BootId, HolderAnswer, HolderOrder, HolderReport, HolderStatus, LACKS_MAX, LIST_MAX, LogIndex, Millis,
+    BootId, HolderOrder, HolderReport, HolderResponse, HolderStatus, LACKS_MAX, LIST_MAX, LogIndex, Millis,
     PREPARED_MAX, SENTENCE_MAX, ServiceState,
 };
 
@@ -14,66 +14,68 @@ use vocabulary::{
 const CONFIRMED_FOR: Millis = Millis::secs(10);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Order {
+pub(super) struct TaggedOrder {
     pub(super) tag: String,
     pub(super) content: HolderOrder,
 }
 
 /// A poll, as it was sent.
-pub(super) struct Request {
+pub(super) struct PollRequest {
     pub(super) report: HolderReport,
-    pub(super) known: Option<Arc<Order>>,
+    pub(super) known: Option<Arc<TaggedOrder>>,
     sent: Instant,
     sent_since_boot: Millis,
 }
 
-pub(super) struct Exchange {
+pub(super) struct HolderExchange {
     boot: BootId,
-    state: Mutex<State>,
+    state: Mutex<ExchangeState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
-    order: Option<Arc<Order>>,
+struct ExchangeState {
+    order: Option<Arc<TaggedOrder>>,
     seen: LogIndex,
-    /// When the answer with the index `seen` arrived.
+    /// When the response with the index `seen` arrived.
     seen_at: Option<Instant>,
-    /// When the last answer arrived that was followed by one with a lower index, as after the members' restore from a backup.
+    /// When the last response before a drop of the index arrived. The index drops when the members are restored from a backup.
     restored_at: Option<Instant>,
     confirmed: Option<Millis>,
-    /// `None` until the reconciler has looked at the node.
+    /// `None` until the reconciler has inspected the node.
     status: Option<HolderStatus>,
     sequence: u64,
     is_woken: bool,
 }
 
-impl Exchange {
-    pub(super) fn new(boot: BootId) -> Exchange {
-        Exchange { boot, state: Mutex::default(), changed: Condvar::new() }
+impl HolderExchange {
+    pub(super) fn new(boot: BootId) -> HolderExchange {
+        HolderExchange { boot, state: Mutex::default(), changed: Condvar::new() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ExchangeState> {
         // A panic ends the process.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The next request, as soon as there is a status other than `unless`.
-    pub(super) fn request(&self, unless: Option<&HolderStatus>) -> Request {
-        let waiting = |state: &mut State| state.status.is_none() || state.status.as_ref() == unless;
+    /// Waits for a status other than `unless`, and returns the next request.
+    pub(super) fn request(&self, unless: Option<&HolderStatus>) -> PollRequest {
+        let waiting = |state: &mut ExchangeState| state.status.is_none() || state.status.as_ref() == unless;
         let mut state = self.changed.wait_while(self.lock(), waiting).unwrap_or_else(PoisonError::into_inner);
         // The clock carries the sequence across restarts of the holder.
         state.sequence = (state.sequence + 1).max(now().0 * 1000);
         let status = state.status.clone().unwrap_or_default();
         let report = HolderReport { boot: self.boot, sequence: state.sequence, seen: state.seen, status };
-        Request { report, known: state.order.clone(), sent: Instant::now(), sent_since_boot: now() }
+        PollRequest { report, known: state.order.clone(), sent: Instant::now(), sent_since_boot: now() }
     }
 
-    /// Takes the answer to `request`, unless a newer one has overtaken it.
-    pub(super) fn accept(&self, request: &Request, answer: HolderAnswer) {
-        let HolderAnswer { index, tag, order } = answer;
+    /// Applies the response to `request`, unless a newer response has already arrived.
+    pub(super) fn accept(&self, request: &PollRequest, response: HolderResponse) {
+        let HolderResponse { index, tag, order } = response;
         let known = request.known.clone().filter(|known| known.tag == tag);
-        let Some(order) = order.map(|content| Arc::new(Order { tag, content })).or(known) else { return };
+        let Some(order) = order.map(|content| Arc::new(TaggedOrder { tag, content })).or(known) else {
+            return;
+        };
         let mut state = self.lock();
         let was_sent_before = |arrival: Option<Instant>| arrival.is_some_and(|it| request.sent <= it);
         if was_sent_before(state.restored_at) || index < state.seen && was_sent_before(state.seen_at) {
@@ -94,12 +96,12 @@ impl Exchange {
         }
     }
 
-    pub(super) fn order(&self) -> Option<Arc<Order>> {
+    pub(super) fn order(&self) -> Option<Arc<TaggedOrder>> {
         self.lock().order.clone()
     }
 
-    /// True if `order` is in force, and a leader has said so lately.
-    pub(super) fn is_confirmed(&self, order: &Arc<Order>) -> bool {
+    /// Whether `order` is current, and a leader has confirmed it recently.
+    pub(super) fn is_confirmed(&self, order: &Arc<TaggedOrder>) -> bool {
         let state = self.lock();
         state.has(order) && state.confirmed.is_some_and(|at| now().0.saturating_sub(at.0) <= CONFIRMED_FOR.0)
     }
@@ -108,8 +110,8 @@ impl Exchange {
         self.set_status(&mut self.lock(), status);
     }
 
-    /// Publishes only while `order` is in force. The holder announces this way what it is about to take.
-    pub(super) fn publish_under(&self, order: &Arc<Order>, status: HolderStatus) -> bool {
+    /// Publishes only if `order` is still current. The holder uses this to announce what it is about to acquire.
+    pub(super) fn publish_under(&self, order: &Arc<TaggedOrder>, status: HolderStatus) -> bool {
         let mut state = self.lock();
         let is_in_force = state.has(order);
         if is_in_force {
@@ -118,7 +120,7 @@ impl Exchange {
         is_in_force
     }
 
-    fn set_status(&self, state: &mut State, mut status: HolderStatus) {
+    fn set_status(&self, state: &mut ExchangeState, mut status: HolderStatus) {
         clip(&mut status);
         let token = state.order.as_ref().and_then(|order| order.content.token());
         status.released = status.released.filter(|released| Some(*released) == token);
@@ -133,20 +135,20 @@ impl Exchange {
         self.changed.notify_all();
     }
 
-    /// Returns at a new order, at [`Exchange::wake`], or after `limit`.
+    /// Returns at a new order, at [`HolderExchange::wake`], or after `limit`.
     pub(super) fn wait(&self, limit: Duration) {
         let waited = self.changed.wait_timeout_while(self.lock(), limit, |state| !state.is_woken);
         waited.unwrap_or_else(PoisonError::into_inner).0.is_woken = false;
     }
 }
 
-impl State {
-    fn has(&self, order: &Arc<Order>) -> bool {
+impl ExchangeState {
+    fn has(&self, order: &Arc<TaggedOrder>) -> bool {
         self.order.as_ref().is_some_and(|it| Arc::ptr_eq(it, order))
     }
 }
 
-/// Makes it pass [`HolderStatus::check`].
+/// Truncates the status so that it passes [`HolderStatus::check`].
 fn clip(status: &mut HolderStatus) {
     let clip_list = |list: &mut Vec<String>| {
         list.truncate(LACKS_MAX);
@@ -171,7 +173,7 @@ fn clip(status: &mut HolderStatus) {
     }
 }
 
-/// Cuts out the middle, because a sentence ends with what to do.
+/// Cuts out the middle, because the end of a message says what to do.
 fn clip_text(text: &mut String) {
     let chars = Vec::from_iter(text.chars().map(|it| if it.is_control() { ' ' } else { it }));
     *text = match chars.len() > SENTENCE_MAX {
@@ -186,33 +188,33 @@ fn clip_text(text: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vocabulary::Prepared;
+    use vocabulary::SpareReadiness;
 
-    fn exchange() -> Exchange {
-        let exchange = Exchange::new(BootId(1));
+    fn exchange() -> HolderExchange {
+        let exchange = HolderExchange::new(BootId(1));
         exchange.publish(HolderStatus::default());
         exchange
     }
 
     /// A release whose token and tag are its index.
-    fn answer(index: u64) -> HolderAnswer {
+    fn response(index: u64) -> HolderResponse {
         let service =
             serde_json::json!({ "instance": "db", "mounts": [], "addresses": [], "units": [], "owners": {} });
         let service = serde_json::from_value(service).unwrap();
         let handover = vocabulary::Handover { token: LogIndex(index), epoch: vocabulary::Epoch(1), service };
         let order = HolderOrder::Release { handover: Some(Box::new(handover)), prepare: vec![] };
-        HolderAnswer { index: LogIndex(index), tag: index.to_string(), order: Some(order) }
+        HolderResponse { index: LogIndex(index), tag: index.to_string(), order: Some(order) }
     }
 
     #[test]
     fn a_lower_index_counts_only_if_it_was_asked_for_afterwards() {
         let exchange = exchange();
         let [first, late, later] = [(); 3].map(|()| exchange.request(None));
-        exchange.accept(&first, answer(100));
-        exchange.accept(&late, answer(98));
+        exchange.accept(&first, response(100));
+        exchange.accept(&late, response(98));
         assert_eq!(exchange.order().unwrap().tag, "100");
-        exchange.accept(&exchange.request(None), answer(5));
-        exchange.accept(&later, answer(99));
+        exchange.accept(&exchange.request(None), response(5));
+        exchange.accept(&later, response(99));
         assert_eq!(exchange.order().unwrap().tag, "5");
         assert_eq!(exchange.request(None).report.seen, LogIndex(5));
     }
@@ -220,22 +222,22 @@ mod tests {
     #[test]
     fn an_answer_without_an_order_means_the_one_that_its_request_knew() {
         let exchange = exchange();
-        exchange.accept(&exchange.request(None), answer(1));
+        exchange.accept(&exchange.request(None), response(1));
         let [a, b] = [(); 2].map(|()| exchange.request(None));
-        exchange.accept(&a, answer(2));
-        exchange.accept(&b, HolderAnswer { index: LogIndex(3), tag: "1".into(), order: None });
+        exchange.accept(&a, response(2));
+        exchange.accept(&b, HolderResponse { index: LogIndex(3), tag: "1".into(), order: None });
         assert_eq!(exchange.order().unwrap().tag, "1");
     }
 
     #[test]
     fn nothing_is_claimed_or_released_under_an_order_that_is_gone() {
         let exchange = exchange();
-        exchange.accept(&exchange.request(None), answer(1));
+        exchange.accept(&exchange.request(None), response(1));
         let old = exchange.order().unwrap();
         let released = HolderStatus { released: Some(LogIndex(1)), ..HolderStatus::default() };
         assert!(exchange.publish_under(&old, released.clone()) && exchange.is_confirmed(&old));
         assert_eq!(exchange.request(None).report.status, released);
-        exchange.accept(&exchange.request(None), answer(2));
+        exchange.accept(&exchange.request(None), response(2));
         assert_eq!(exchange.request(None).report.status.released, None);
         assert!(!exchange.publish_under(&old, released.clone()) && !exchange.is_confirmed(&old));
         exchange.publish(released);
@@ -246,7 +248,7 @@ mod tests {
     fn a_long_status_is_cut_to_the_limits_and_keeps_the_advice() {
         let lacks = vec![format!("{}\n; do this", "ä".repeat(400)); 20];
         let prepared =
-            (0..300).map(|n| (format!("i{n}").parse().unwrap(), Prepared { lacks: lacks.clone() }));
+            (0..300).map(|n| (format!("i{n}").parse().unwrap(), SpareReadiness { lacks: lacks.clone() }));
         let exchange = exchange();
         exchange.publish(HolderStatus { prepared: prepared.collect(), ..HolderStatus::default() });
         let status = exchange.request(None).report.status;

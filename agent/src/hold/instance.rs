@@ -1,56 +1,56 @@
-//! One instance in one epoch on this node: accepts its description, and makes the node match it.
+//! One instance in one epoch on this node: accepts its service definition, and reconciles the node with it.
 //!
-//! Every step compares first, so taking, adopting, repairing and changing are the same code. To release is to match a description
-//! without parts.
+//! Every step compares before it acts, so taking over, adopting, repairing and changing share the same code. Releasing is reconciling
+//! with an empty service.
 
-use super::exchange::Order;
+use super::exchange::TaggedOrder;
 use super::lifecycle::Lifecycle;
-use super::mounts::{self, Found, Table};
-use super::network::Placed;
-use super::reconciler::{Node, TICK};
-use super::record::{Record, Stage, without_parts};
+use super::mounts::{self, MountState, MountTable};
+use super::network::PlacedAddress;
+use super::reconciler::{NodeContext, TICK};
+use super::record::{HoldRecord, HoldStage, without_parts};
 use super::systemd::{self, Unit};
 use super::task::Task;
-use super::units::Watch;
-use super::{addresses, admission, now, say, unit_files, units_and_check};
+use super::units::BackgroundTasks;
+use super::{addresses, admission, log_line, now, unit_files, units_and_check};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use vocabulary::{Assignment, HolderStatus, Milestone, Owners, Service, ServiceState, Supervision};
+use vocabulary::{HolderStatus, Milestone, Owners, Service, ServiceAssignment, ServiceState, Supervision};
 
 /// The pause after a step has failed; it doubles each time. Higher: a take-over waits longer after a short fault.
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-pub(super) struct Instance {
-    pub(super) record: Record,
-    /// The order to hold it, if that is the one in force.
-    pub(super) order: Option<Arc<Order>>,
+pub(super) struct HeldInstance {
+    pub(super) record: HoldRecord,
+    /// The order to hold this instance, if it is the current order.
+    pub(super) order: Option<Arc<TaggedOrder>>,
     pub(super) probe: Option<Task<Result<(), String>>>,
-    pub(super) announced: Vec<Placed>,
-    pub(super) watch: Watch,
-    /// The service's units, if they and the check were just seen stopped and have no permit. Saves a take-over two requests.
+    pub(super) announced: Vec<PlacedAddress>,
+    pub(super) watch: BackgroundTasks,
+    /// The service's units, if they and the check were just seen stopped and have no permit. Saves two systemd requests in a take-over.
     pub(super) stopped_units: Option<Vec<Unit>>,
     /// Its units, and those that they require.
     related_units: Vec<String>,
     /// When mounts and addresses are compared next.
     due: Instant,
-    /// Of that comparison, in a row.
+    /// Consecutive failures of that comparison.
     failures: u32,
     /// Its volumes are mounted, and its units have their permits.
     may_run: bool,
-    /// Why its volumes are to be unmounted before the units start again.
+    /// The file system failure that requires unmounting the volumes before the units restart.
     failed_mount: Option<String>,
     logged: String,
 }
 
-impl Instance {
-    pub(super) fn new(record: Record) -> Instance {
-        Instance {
+impl HeldInstance {
+    pub(super) fn new(record: HoldRecord) -> HeldInstance {
+        HeldInstance {
             record,
             order: None,
             probe: None,
             announced: vec![],
-            watch: Watch::default(),
+            watch: BackgroundTasks::default(),
             stopped_units: None,
             related_units: vec![],
             due: Instant::now(),
@@ -66,28 +66,35 @@ impl Instance {
     }
 
     /// Reports and saves the record.
-    pub(super) fn commit(&mut self, node: &Node) -> Result<(), String> {
+    pub(super) fn commit(&mut self, node: &NodeContext) -> Result<(), String> {
         node.exchange.publish(self.status());
-        let Record { service, epoch, reached, .. } = &self.record;
+        let HoldRecord { service, epoch, reached, .. } = &self.record;
         let reached = reached.map(|it| format!(" ({it})")).unwrap_or_default();
         let line = format!("{} in {epoch}{reached}: {}", service.instance, self.record.state());
         if line != self.logged {
-            say(format_args!("{line}"));
+            log_line(format_args!("{line}"));
             self.logged = line;
         }
         node.run_dir.save(&self.record)
     }
 
-    /// Takes over the description, or records why not. False if the order has been replaced meanwhile.
-    pub(super) fn accept(&mut self, node: &Node, order: &Arc<Order>, assignment: &Assignment) -> bool {
+    /// Accepts the assigned service, or records the refusal. Returns false if the order has been replaced meanwhile.
+    pub(super) fn accept(
+        &mut self,
+        node: &NodeContext,
+        order: &Arc<TaggedOrder>,
+        assignment: &ServiceAssignment,
+    ) -> bool {
         let ordered = Service { owners: Owners::default(), ..assignment.service.clone() };
         self.record.supervision = assignment.supervision;
-        if matches!(self.record.stage, Stage::Taking | Stage::Holding) && ordered == self.record.service {
+        if matches!(self.record.stage, HoldStage::Taking | HoldStage::Holding)
+            && ordered == self.record.service
+        {
             (self.record.ordered, self.record.refusal) = (ordered, None);
             return true;
         }
         let units = self.admit(node, &ordered);
-        // The leader must know what the node may take before it takes any of it.
+        // Report the volumes and addresses to the leader before acquiring any of them.
         let mut status = self.status();
         if let (Some(holding), Ok(_)) = (&mut status.holding, &units) {
             holding.volumes.extend(ordered.mounts.iter().map(|it| it.volume()));
@@ -105,7 +112,7 @@ impl Instance {
         true
     }
 
-    fn admit(&self, node: &Node, service: &Service) -> Result<Vec<Unit>, String> {
+    fn admit(&self, node: &NodeContext, service: &Service) -> Result<Vec<Unit>, String> {
         let refuse = |refusals: Vec<String>| refusals.into_iter().next().map_or(Ok(()), Err);
         refuse(admission::not_allowed(node.allowed.as_ref(), service))?;
         node.guards.clone()?;
@@ -121,7 +128,7 @@ impl Instance {
             units.truncate(record.ordered.units.len());
             self.stopped_units = Some(units);
         }
-        if record.stage == Stage::Releasing {
+        if record.stage == HoldStage::Releasing {
             record.lifecycle = Lifecycle::new(now());
         }
         if record.ordered.check != record.service.check {
@@ -132,51 +139,51 @@ impl Instance {
         let wanted = Vec::from_iter(units_and_check(&record.service).cloned());
         record.units.retain(|it| !wanted.contains(it));
         record.units.splice(0..0, wanted);
-        (record.stage, record.refusal) = (Stage::Taking, None);
+        (record.stage, record.refusal) = (HoldStage::Taking, None);
         record.trouble = Some(ServiceState::Starting { trouble: None });
         (self.due, self.failures, self.watch.check) = (Instant::now(), 0, None);
     }
 
-    /// Why `[hold]` no longer allows what the node has.
-    pub(super) fn forbidden(&self, node: &Node) -> Option<String> {
+    /// Returns the reason if `[hold]` no longer allows the current service.
+    pub(super) fn forbidden(&self, node: &NodeContext) -> Option<String> {
         admission::not_allowed(node.allowed.as_ref(), &self.record.service).into_iter().next()
     }
 
-    /// `None`: only observe.
-    pub(super) fn limits(&self, node: &Node) -> Option<Supervision> {
+    /// The restart limits. `None` means observe only.
+    pub(super) fn limits(&self, node: &NodeContext) -> Option<Supervision> {
         self.record.supervision.filter(|_| self.forbidden(node).is_none())
     }
 
-    pub(super) fn is_ordered(&self, node: &Node) -> bool {
+    pub(super) fn is_ordered(&self, node: &NodeContext) -> bool {
         self.order.as_ref().is_some_and(|order| node.exchange.is_confirmed(order))
     }
 
     pub(super) fn is_repairing(&self) -> bool {
-        self.record.stage == Stage::Holding
+        self.record.stage == HoldStage::Holding
     }
 
-    /// Asked before each step that takes something.
-    pub(super) fn may_take(&self, node: &Node) -> Result<(), String> {
+    /// Called before each step that acquires a resource.
+    pub(super) fn may_take(&self, node: &NodeContext) -> Result<(), String> {
         match self.forbidden(node) {
-            Some(why) => Err(why),
+            Some(reason) => Err(reason),
             None if self.is_repairing() || self.is_ordered(node) => Ok(()),
             None => Err("waiting for an order from the leader; see `hactl status`".to_owned()),
         }
     }
 
-    pub(super) fn may_repair(&self, node: &Node, why: &str) -> Result<(), String> {
+    pub(super) fn may_repair(&self, node: &NodeContext, reason: &str) -> Result<(), String> {
         match (self.forbidden(node), self.record.supervision) {
-            (Some(forbidden), _) => Err(format!("{why}, and {forbidden}")),
-            (None, None) => Err(format!("{why}; it is put back when the maintenance ends")),
+            (Some(forbidden), _) => Err(format!("{reason}, and {forbidden}")),
+            (None, None) => Err(format!("{reason}; it is put back when the maintenance ends")),
             (None, Some(_)) if systemd::is_shutting_down()? => Err("the system is shutting down".to_owned()),
             (None, Some(_)) => Ok(()),
         }
     }
 
-    /// One round. Returns the time until the next.
-    pub(super) fn hold(&mut self, node: &Node) -> Duration {
+    /// Runs one reconciliation round. Returns the time until the next.
+    pub(super) fn hold(&mut self, node: &NodeContext) -> Duration {
         let mut pause = TICK;
-        if self.record.stage != Stage::Refused && Instant::now() >= self.due {
+        if self.record.stage != HoldStage::Refused && Instant::now() >= self.due {
             let order = node.exchange.order();
             let result = self.take(node);
             self.probe = None;
@@ -187,81 +194,81 @@ impl Instance {
                 Err(_) if systemd::is_shutting_down() == Ok(true) => {
                     (self.may_run, self.due) = (false, Instant::now() + TICK);
                 }
-                Err(why) => self.fail(node, why),
+                Err(reason) => self.fail(node, reason),
             }
         }
         if self.may_run {
             pause = self.supervise(node).unwrap_or_else(|error| {
-                node.complain(&error);
+                node.log_error(&error);
                 TICK
             });
         }
         self.stopped_units = None;
         if let Err(error) = self.commit(node) {
-            node.complain(&error);
+            node.log_error(&error);
         }
         match self.record.stage {
-            Stage::Refused => pause,
-            Stage::Taking | Stage::Holding | Stage::Releasing => {
+            HoldStage::Refused => pause,
+            HoldStage::Taking | HoldStage::Holding | HoldStage::Releasing => {
                 pause.min(self.due.saturating_duration_since(Instant::now()))
             }
         }
     }
 
-    fn fail(&mut self, node: &Node, why: String) {
+    fn fail(&mut self, node: &NodeContext, reason: String) {
         self.due = Instant::now() + RETRY_MIN.saturating_mul(1 << self.failures.min(16)).min(RETRY_MAX);
         self.failures = self.failures.saturating_add(1);
         let was_failed = matches!(self.record.trouble, Some(ServiceState::Failed { .. }));
         let is_within_budget =
             self.limits(node).is_some_and(|it| !was_failed && self.failures <= it.restarts_max);
         self.record.trouble = Some(match self.record.stage {
-            Stage::Holding if is_within_budget => ServiceState::Restarting { why },
-            Stage::Holding => ServiceState::Failed { why },
-            Stage::Refused | Stage::Taking => ServiceState::Starting { trouble: Some(why) },
-            Stage::Releasing => ServiceState::Stopping { trouble: Some(why) },
+            HoldStage::Holding if is_within_budget => ServiceState::Restarting { why: reason },
+            HoldStage::Holding => ServiceState::Failed { why: reason },
+            HoldStage::Refused | HoldStage::Taking => ServiceState::Starting { trouble: Some(reason) },
+            HoldStage::Releasing => ServiceState::Stopping { trouble: Some(reason) },
         });
     }
 
     /// If a file system has failed, the next round checks and mounts the volumes again.
-    pub(super) fn probe_mounts(&mut self, node: &Node) {
+    pub(super) fn probe_mounts(&mut self, node: &NodeContext) {
         self.failed_mount = self.find_failed_mount(node);
-        if let Some(why) = &self.failed_mount {
-            say(format_args!("{why}; mounting it again"));
+        if let Some(reason) = &self.failed_mount {
+            log_line(format_args!("{reason}; mounting it again"));
             (self.may_run, self.due) = (false, Instant::now());
         }
     }
 
-    /// Everything but the start of the units.
-    fn take(&mut self, node: &Node) -> Result<(), String> {
+    /// Sets up everything except starting the units.
+    fn take(&mut self, node: &NodeContext) -> Result<(), String> {
         self.may_run = false;
         let paths = self.record.service.mounts.iter().map(|it| &it.mount.path);
         self.record.warnings =
             paths.filter_map(mounts::mounted_at_boot).chain(self.forbidden(node)).collect();
         self.record.warnings.extend(node.announcer.failures());
         self.drop_surplus(node)?;
-        // Trouble with an address does not keep a service that has run from being watched.
+        // Once a service has run, an address error must not stop its supervision.
         let has_run = self.record.reached >= Some(Milestone::AddressesAdded);
         let unless_it_has_run = |result: &Result<(), String>| if has_run { Ok(()) } else { result.clone() };
         let probing = self.start_probe(node);
         unless_it_has_run(&probing)?;
-        // Since the last try an operator may have mounted it again, or a restart of the holder has forgotten the failure.
-        // A known failure stays for the rest of a maintenance, or the units would start under the operator's hands.
+        // Check again: an operator may have remounted it since the last attempt, or a holder restart may have lost the failure. During
+        // maintenance a known failure stays, or the units would start while the operator is working.
         let stays = self.failed_mount.is_some() && self.record.supervision.is_none();
         if self.is_repairing() && self.record.trouble.is_some() && !stays {
             self.failed_mount = self.find_failed_mount(node);
         }
-        if let Some(why) = self.failed_mount.clone() {
-            self.may_repair(node, &why)?;
+        if let Some(reason) = self.failed_mount.clone() {
+            self.may_repair(node, &reason)?;
             self.stop_all_units(node)?;
-            self.unmount_volumes(node).map_err(|error| format!("{why}; {error}"))?;
+            self.unmount_volumes(node).map_err(|error| format!("{reason}; {error}"))?;
             self.failed_mount = None;
         }
         let missing = self.connect_volumes(node)?;
         if !missing.is_empty() {
             if !has_run {
-                self.heed_veto()?;
+                self.check_for_duplicate()?;
             }
-            // A unit that runs now writes into the empty mount point.
+            // A running unit would write into the empty mount point.
             self.stop_all_units(node)?;
         }
         let files = unit_files::of_service(node.run_dir.path(), &self.record.service);
@@ -281,23 +288,24 @@ impl Instance {
         node.run_dir.set_epoch(Some(self.record.epoch))?;
         self.record.units.iter().try_for_each(|unit| node.run_dir.permit(unit.as_str()))?;
         self.may_run = true;
-        added.map(|()| self.record.stage = Stage::Holding)
+        added.map(|()| self.record.stage = HoldStage::Holding)
     }
 
-    fn drop_surplus(&mut self, node: &Node) -> Result<(), String> {
+    fn drop_surplus(&mut self, node: &NodeContext) -> Result<(), String> {
         self.drop_surplus_units(node)?;
-        if self.record.stage == Stage::Releasing {
+        if self.record.stage == HoldStage::Releasing {
             node.run_dir.set_epoch(None)?;
         }
         self.drop_surplus_addresses(node)?;
         self.drop_surplus_volumes(node)
     }
 
-    /// Gives up everything; or returns the time until the next try. `moving`: what another node takes over on this report.
-    pub(super) fn release(&mut self, node: &Node, moving: Option<&Service>) -> Result<(), Duration> {
-        if self.record.stage != Stage::Releasing {
+    /// Releases everything, or returns the time until the next attempt. `moving` is the service that another node takes over once the
+    /// release is reported.
+    pub(super) fn release(&mut self, node: &NodeContext, moving: Option<&Service>) -> Result<(), Duration> {
+        if self.record.stage != HoldStage::Releasing {
             self.record.service = without_parts(&self.record.service);
-            (self.record.stage, self.record.trouble) = (Stage::Releasing, None);
+            (self.record.stage, self.record.trouble) = (HoldStage::Releasing, None);
             (self.failures, self.may_run, self.stopped_units) = (0, false, None);
         }
         let result = self
@@ -305,25 +313,26 @@ impl Instance {
             .and_then(|()| self.drop_surplus(node))
             .and_then(|()| moving.map_or(Ok(()), verify_gone))
             .and_then(|()| node.run_dir.clear());
-        let Err(why) = result else {
-            say(format_args!("{} in {}: released", self.record.service.instance, self.record.epoch));
+        let Err(reason) = result else {
+            log_line(format_args!("{} in {}: released", self.record.service.instance, self.record.epoch));
             return Ok(());
         };
-        self.fail(node, why);
+        self.fail(node, reason);
         if let Err(error) = self.commit(node) {
-            node.complain(&error);
+            node.log_error(&error);
         }
         Err(self.due.saturating_duration_since(Instant::now()).min(TICK))
     }
 }
 
-/// The node may have parts that the holder has no record of: somebody has set them up by hand, or has deleted the record.
+/// Checks that no unit, mount or address of the service is left. The holder may have no record of them if they were set up manually or
+/// the record was deleted.
 pub(super) fn verify_gone(service: &Service) -> Result<(), String> {
     let Service { units, mounts, addresses, .. } = service;
-    let (table, present) = (Table::read()?, addresses::present()?);
+    let (table, present) = (MountTable::read()?, addresses::present()?);
     let units = systemd::show(units.iter().map(|it| it.as_str()))?;
     let units = units.iter().filter(|it| !it.is_stopped()).map(|it| format!("{} still runs", it.name));
-    let paths = mounts.iter().map(|it| &it.mount.path).filter(|it| table.at(it, None) != Found::Nothing);
+    let paths = mounts.iter().map(|it| &it.mount.path).filter(|it| table.at(it, None) != MountState::Nothing);
     let addresses = addresses.iter().map(|it| it.address).filter(|it| present.contains(&it.ip));
     let mut left = units
         .chain(paths.map(|path| format!("{path} is still mounted")))

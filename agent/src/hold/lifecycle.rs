@@ -7,10 +7,10 @@ use vocabulary::{Millis, ServiceState, Supervision};
 
 /// A check that has passed must fail this often in a row. Lower: one slow answer restarts the service.
 const CHECK_FAILURES_MAX: u32 = 3;
-/// From a failure to the restart. Lower: a short fault uses up all restarts.
+/// Delay between a failure and the restart. Lower: a short fault uses up all restarts.
 const RESTART_PAUSE: Millis = Millis(500);
 /// After giving up, the service must work for this long to count as running. Lower: a unit that systemd keeps restarting flaps.
-const MENDED_AFTER: Millis = Millis::secs(3);
+const RECOVERED_AFTER: Millis = Millis::secs(3);
 /// A start that takes longer reports why its check fails. Lower: every start adds an entry to the log.
 pub(super) const SLOW_START: Millis = Millis::secs(10);
 
@@ -21,9 +21,9 @@ pub(super) struct UnitState {
     pub(super) invocation: String,
 }
 
-pub(super) struct Observation<'a> {
+pub(super) struct ServiceObservation<'a> {
     pub(super) now: Millis,
-    /// In the order of their start.
+    /// The units in start order.
     pub(super) units: &'a [UnitState],
     pub(super) has_check: bool,
     /// `None`: restart nothing.
@@ -34,33 +34,33 @@ pub(super) struct Observation<'a> {
 /// Why a check has not passed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum CheckError {
-    /// The service says itself that it is not ready yet. A restart would only make it begin again.
+    /// The service itself reports that it is not ready yet. A restart would only lose its progress.
     Starting(String),
     Failed(String),
 }
 
-/// With the unit's position.
+/// The next action. The numbers are indexes into the units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum UnitAction {
     Start(usize),
     Stop(usize),
-    /// Before the starts of a restart: the fault may be in a file system.
+    /// Check the mounts before a restart, because the fault may be in a file system.
     ProbeMounts,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lifecycle {
-    phase: Phase,
+    phase: ServicePhase,
     /// Units that were started, or found running. One of these that is down has failed.
     started: BTreeSet<String>,
     invocations: Vec<String>,
-    check: Check,
+    check: CheckState,
     restarts: Vec<Millis>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Phase {
+enum ServicePhase {
     Starting {
         since: Millis,
         trouble: Option<String>,
@@ -88,7 +88,7 @@ enum Phase {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Check {
+enum CheckState {
     /// It has not passed since the last start.
     Pending {
         error: Option<String>,
@@ -103,90 +103,90 @@ enum Check {
 impl Lifecycle {
     pub(super) fn new(now: Millis) -> Lifecycle {
         Lifecycle {
-            phase: Phase::Starting { since: now, trouble: None },
+            phase: ServicePhase::Starting { since: now, trouble: None },
             started: BTreeSet::new(),
             invocations: vec![],
-            check: Check::Pending { error: None },
+            check: CheckState::Pending { error: None },
             restarts: vec![],
         }
     }
 
     pub(super) fn state(&self) -> ServiceState {
         match self.phase.clone() {
-            Phase::Starting { trouble, .. } => ServiceState::Starting { trouble },
-            Phase::Running => ServiceState::Running,
-            Phase::Restarting { why, .. } => ServiceState::Restarting { why },
-            Phase::Overdue { why } | Phase::Unsupervised { why } | Phase::GivenUp { why, .. } => {
-                ServiceState::Failed { why }
-            }
+            ServicePhase::Starting { trouble, .. } => ServiceState::Starting { trouble },
+            ServicePhase::Running => ServiceState::Running,
+            ServicePhase::Restarting { why, .. } => ServiceState::Restarting { why },
+            ServicePhase::Overdue { why }
+            | ServicePhase::Unsupervised { why }
+            | ServicePhase::GivenUp { why, .. } => ServiceState::Failed { why },
         }
     }
 
     pub(super) fn has_check_passed(&self) -> bool {
-        self.check == Check::Passed
+        self.check == CheckState::Passed
     }
 
     pub(super) fn is_check_pending(&self) -> bool {
-        matches!(self.check, Check::Pending { .. })
+        matches!(self.check, CheckState::Pending { .. })
     }
 
     /// True in the first seconds of a start, when every millisecond counts.
     pub(super) fn is_starting_quickly(&self, now: Millis) -> bool {
-        matches!(self.phase, Phase::Starting { since, .. } if !has_lasted(since, SLOW_START, now))
+        matches!(self.phase, ServicePhase::Starting { since, .. } if !has_lasted(since, SLOW_START, now))
     }
 
-    /// The check is another one from now on.
+    /// Discards the check's results, as when the check has changed.
     pub(super) fn forget_check(&mut self) {
-        self.check = Check::Pending { error: None };
+        self.check = CheckState::Pending { error: None };
     }
 
     /// The holder has stopped the unit on purpose.
     pub(super) fn forget_unit(&mut self, name: &str, now: Millis) {
         self.started.remove(name);
-        self.phase = Phase::Starting { since: now, trouble: None };
+        self.phase = ServicePhase::Starting { since: now, trouble: None };
     }
 
-    pub(super) fn checked(&mut self, result: Result<(), CheckError>) {
+    pub(super) fn record_check(&mut self, result: Result<(), CheckError>) {
         self.check = match (result, &self.check) {
-            (Ok(()), _) => Check::Passed,
+            (Ok(()), _) => CheckState::Passed,
             (Err(CheckError::Starting(error)), _)
-            | (Err(CheckError::Failed(error)), Check::Pending { .. }) => {
-                Check::Pending { error: Some(error) }
+            | (Err(CheckError::Failed(error)), CheckState::Pending { .. }) => {
+                CheckState::Pending { error: Some(error) }
             }
-            (Err(CheckError::Failed(error)), Check::Passed) => Check::Failing { count: 1, error },
-            (Err(CheckError::Failed(error)), Check::Failing { count, .. }) => {
-                Check::Failing { count: (count + 1).min(CHECK_FAILURES_MAX), error }
+            (Err(CheckError::Failed(error)), CheckState::Passed) => CheckState::Failing { count: 1, error },
+            (Err(CheckError::Failed(error)), CheckState::Failing { count, .. }) => {
+                CheckState::Failing { count: (count + 1).min(CHECK_FAILURES_MAX), error }
             }
         };
     }
 
-    pub(super) fn step(&mut self, seen: &Observation<'_>) -> Option<Action> {
-        let Observation { now, units, .. } = *seen;
+    pub(super) fn step(&mut self, seen: &ServiceObservation<'_>) -> Option<UnitAction> {
+        let ServiceObservation { now, units, .. } = *seen;
         let is_down = |unit: &UnitState| matches!(unit.activity, Activity::Down(_));
         if !units.iter().map(|it| &it.invocation).eq(&self.invocations) {
             self.invocations = units.iter().map(|it| it.invocation.clone()).collect();
             self.forget_check();
-            self.reset_mending();
+            self.reset_recovery();
         }
-        if let Phase::Restarting { since, why, stop_from } = self.phase.clone() {
+        if let ServicePhase::Restarting { since, why, stop_from } = self.phase.clone() {
             let Some(Supervision { start_max, .. }) = seen.limits else {
-                self.phase = Phase::Unsupervised { why };
+                self.phase = ServicePhase::Unsupervised { why };
                 return None;
             };
             if let Some(at) = units.iter().rposition(|it| !is_down(it)).filter(|at| *at >= stop_from) {
                 if has_lasted(since, start_max.max(SLOW_START), now) {
                     let why = format!("its units do not stop, so it cannot be restarted: {why}");
-                    self.phase = Phase::GivenUp { why, works_since: None };
+                    self.phase = ServicePhase::GivenUp { why, works_since: None };
                     return None;
                 }
-                return Some(Action::Stop(at));
+                return Some(UnitAction::Stop(at));
             }
             if !has_lasted(since, RESTART_PAUSE, now) {
                 return None;
             }
             self.started.clear();
-            self.phase = Phase::Starting { since: now, trouble: Some(why) };
-            return Some(Action::ProbeMounts);
+            self.phase = ServicePhase::Starting { since: now, trouble: Some(why) };
+            return Some(UnitAction::ProbeMounts);
         }
         self.started.extend(units.iter().filter(|it| !is_down(it)).map(|it| it.name.clone()));
         let Some((at, unit)) = units.iter().enumerate().find(|(_, it)| it.activity != Activity::Active)
@@ -199,7 +199,7 @@ impl Lifecycle {
             Activity::Down(_) if seen.may_start => {
                 self.started.insert(unit.name.clone());
                 self.wait(seen, &format!("{} is starting", unit.name));
-                return Some(Action::Start(at));
+                return Some(UnitAction::Start(at));
             }
             Activity::Down(_) => {
                 self.wait(seen, &format!("{} waits for an order from the leader", unit.name));
@@ -210,66 +210,66 @@ impl Lifecycle {
         None
     }
 
-    /// All units are active.
-    fn judge_check(&mut self, seen: &Observation<'_>) {
+    /// Evaluates the check. Called when all units are active.
+    fn judge_check(&mut self, seen: &ServiceObservation<'_>) {
         match self.check.clone() {
-            Check::Pending { error } if seen.has_check => {
+            CheckState::Pending { error } if seen.has_check => {
                 self.wait(seen, error.as_deref().unwrap_or("the check has not passed yet"));
             }
-            Check::Failing { count, error } if count >= CHECK_FAILURES_MAX => self.fail(seen, &error, 0),
-            Check::Pending { .. } | Check::Passed | Check::Failing { .. } => {
-                if let Phase::GivenUp { works_since, .. } = &mut self.phase
-                    && !has_lasted(*works_since.get_or_insert(seen.now), MENDED_AFTER, seen.now)
+            CheckState::Failing { count, error } if count >= CHECK_FAILURES_MAX => self.fail(seen, &error, 0),
+            CheckState::Pending { .. } | CheckState::Passed | CheckState::Failing { .. } => {
+                if let ServicePhase::GivenUp { works_since, .. } = &mut self.phase
+                    && !has_lasted(*works_since.get_or_insert(seen.now), RECOVERED_AFTER, seen.now)
                 {
                     return;
                 }
-                self.phase = Phase::Running;
+                self.phase = ServicePhase::Running;
             }
         }
     }
 
-    fn reset_mending(&mut self) {
-        if let Phase::GivenUp { works_since, .. } = &mut self.phase {
+    fn reset_recovery(&mut self) {
+        if let ServicePhase::GivenUp { works_since, .. } = &mut self.phase {
             *works_since = None;
         }
     }
 
-    /// The service has not failed, and does not answer yet.
-    fn wait(&mut self, seen: &Observation<'_>, reason: &str) {
+    /// Handles a service that has not failed, but is not ready yet.
+    fn wait(&mut self, seen: &ServiceObservation<'_>, reason: &str) {
         match &mut self.phase {
-            Phase::Starting { since, trouble } => match seen.limits {
+            ServicePhase::Starting { since, trouble } => match seen.limits {
                 Some(Supervision { start_max, .. }) if has_lasted(*since, start_max, seen.now) => {
                     let why = format!("not ready after {start_max}, and left running: {reason}");
-                    self.phase = Phase::Overdue { why };
+                    self.phase = ServicePhase::Overdue { why };
                 }
                 _ if has_lasted(*since, SLOW_START, seen.now) => *trouble = Some(reason.to_owned()),
                 _ => {}
             },
-            Phase::Running | Phase::Unsupervised { .. } | Phase::Restarting { .. } => {
-                self.phase = Phase::Starting { since: seen.now, trouble: None };
+            ServicePhase::Running | ServicePhase::Unsupervised { .. } | ServicePhase::Restarting { .. } => {
+                self.phase = ServicePhase::Starting { since: seen.now, trouble: None };
             }
-            Phase::Overdue { .. } | Phase::GivenUp { .. } => self.reset_mending(),
+            ServicePhase::Overdue { .. } | ServicePhase::GivenUp { .. } => self.reset_recovery(),
         }
     }
 
-    fn fail(&mut self, seen: &Observation<'_>, why: &str, stop_from: usize) {
+    fn fail(&mut self, seen: &ServiceObservation<'_>, why: &str, stop_from: usize) {
         // An address or a mount alone has nothing to restart.
         let limits = seen.limits.filter(|_| !seen.units.is_empty());
         match (&self.phase, limits) {
-            (Phase::GivenUp { .. }, _) => self.reset_mending(),
-            (Phase::Unsupervised { .. }, None) => {}
-            (_, None) => self.phase = Phase::Unsupervised { why: why.to_owned() },
+            (ServicePhase::GivenUp { .. }, _) => self.reset_recovery(),
+            (ServicePhase::Unsupervised { .. }, None) => {}
+            (_, None) => self.phase = ServicePhase::Unsupervised { why: why.to_owned() },
             (_, Some(Supervision { restarts_max, restarts_within, .. })) => {
-                // Restarts expire only once one has worked. Otherwise a start that fails slowly would be tried for ever.
-                if self.phase == Phase::Running {
+                // Restarts expire only after one has succeeded. Otherwise a start that fails slowly would be retried forever.
+                if self.phase == ServicePhase::Running {
                     self.restarts.retain(|at| !has_lasted(*at, restarts_within, seen.now));
                 }
                 self.phase = if self.restarts.len() < restarts_max as usize {
                     self.restarts.push(seen.now);
-                    Phase::Restarting { since: seen.now, why: why.to_owned(), stop_from }
+                    ServicePhase::Restarting { since: seen.now, why: why.to_owned(), stop_from }
                 } else {
                     let why = format!("no restart left (at most {restarts_max} in {restarts_within}): {why}");
-                    Phase::GivenUp { why, works_since: None }
+                    ServicePhase::GivenUp { why, works_since: None }
                 };
             }
         }

@@ -1,7 +1,7 @@
-//! What is mounted where, by the kernel's table, and what `/etc/fstab` would mount.
+//! Reads the kernel's mount table, and what `/etc/fstab` would mount.
 
-use super::record::Connection;
-use super::storage::Source;
+use super::record::VolumeConnection;
+use super::storage::MountSource;
 use nix::sys::stat::makedev;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -9,16 +9,16 @@ use vocabulary::MountPath;
 
 const MOUNTINFO: &str = "/proc/self/mountinfo";
 
-pub(super) struct Table(Vec<Entry>);
+pub(super) struct MountTable(Vec<MountEntry>);
 
-struct Entry {
+struct MountEntry {
     device: u64,
     path: String,
     source: String,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum MountState {
     Nothing,
     Volume,
     /// The uppermost mount has this other source.
@@ -28,37 +28,39 @@ pub(super) enum Found {
     },
 }
 
-impl Table {
-    pub(super) fn read() -> Result<Table, String> {
+impl MountTable {
+    pub(super) fn read() -> Result<MountTable, String> {
         let bytes =
             fs::read(MOUNTINFO).map_err(|error| format!("cannot read {MOUNTINFO}: {error}; mount /proc"))?;
-        Ok(Table::parse(&String::from_utf8_lossy(&bytes)))
+        Ok(MountTable::parse(&String::from_utf8_lossy(&bytes)))
     }
 
     /// proc_pid_mountinfo(5). A [`MountPath`] has no character that the kernel escapes.
-    fn parse(text: &str) -> Table {
+    fn parse(text: &str) -> MountTable {
         let entry = |line: &str| {
             let (left, right) = line.split_once(" - ")?;
             let mut fields = left.split(' ');
             let ((major, minor), path) = (fields.nth(2)?.split_once(':')?, fields.nth(1)?.to_owned());
             let device = makedev(major.parse().ok()?, minor.parse().ok()?);
-            Some(Entry { device, path, source: right.split(' ').nth(1)?.to_owned() })
+            Some(MountEntry { device, path, source: right.split(' ').nth(1)?.to_owned() })
         };
-        Table(text.lines().filter_map(entry).collect())
+        MountTable(text.lines().filter_map(entry).collect())
     }
 
-    pub(super) fn at(&self, path: &MountPath, volume: Option<&Connection>) -> Found {
-        let is_volume = |entry: &Entry| volume.is_some_and(|it| entry.is_of(&it.source.what, it.device));
+    pub(super) fn at(&self, path: &MountPath, volume: Option<&VolumeConnection>) -> MountState {
+        let is_volume = |entry: &MountEntry| volume.is_some_and(|it| entry.is_of(&it.source.what, it.device));
         let mut entries = self.0.iter().rev().filter(|it| it.path == path.as_str());
         match entries.next() {
-            None => Found::Nothing,
-            Some(top) if is_volume(top) => Found::Volume,
-            Some(top) => Found::Other { source: top.source.clone(), hides_volume: entries.any(is_volume) },
+            None => MountState::Nothing,
+            Some(top) if is_volume(top) => MountState::Volume,
+            Some(top) => {
+                MountState::Other { source: top.source.clone(), hides_volume: entries.any(is_volume) }
+            }
         }
     }
 }
 
-impl Entry {
+impl MountEntry {
     fn is_of(&self, what: &str, device: Option<u64>) -> bool {
         match device {
             // btrfs has a device number of its own.
@@ -75,10 +77,10 @@ fn device_of(path: &str) -> Option<u64> {
     fs::metadata(path).ok().filter(|it| it.file_type().is_block_device()).map(|it| it.rdev())
 }
 
-pub(super) fn connection(source: Source) -> Result<Connection, String> {
+pub(super) fn connection(source: MountSource) -> Result<VolumeConnection, String> {
     match device_of(&source.what).filter(|_| source.is_block) {
         None if source.is_block => Err(format!("{} is not a block device; check `lsblk`", source.what)),
-        device => Ok(Connection { source, device }),
+        device => Ok(VolumeConnection { source, device }),
     }
 }
 
@@ -93,7 +95,7 @@ pub(super) fn unit_name(path: &MountPath) -> String {
     path.as_str().chars().skip(1).enumerate().map(escape).chain([".mount".to_owned()]).collect()
 }
 
-/// Why a boot would mount the path without an order.
+/// Returns a warning if a boot would mount the path without an order.
 pub(super) fn mounted_at_boot(path: &MountPath) -> Option<String> {
     let is_listed = is_in_fstab(&fs::read_to_string("/etc/fstab").ok()?, path);
     is_listed
@@ -127,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_mount_is_known_by_its_device_or_its_export() {
-        let table = Table::parse(
+        let table = MountTable::parse(
             "36 35 7:3 / /a rw shared:1 - ext4 /dev/gone rw\n37 35 0:50 / /b rw - nfs4 nas:/x/ rw\n",
         );
         let [disk, export] = table.0.as_slice() else { panic!() };
@@ -135,7 +137,7 @@ mod tests {
             disk.is_of("/dev/other", Some(makedev(7, 3))) && !disk.is_of("/dev/gone", Some(makedev(7, 4)))
         );
         assert!(export.is_of("nas:/x", None) && !export.is_of("nas:/y", None));
-        assert_eq!(table.at(&path("/c"), None), Found::Nothing);
+        assert_eq!(table.at(&path("/c"), None), MountState::Nothing);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Puts an instance's addresses on this node, and takes them off again.
 //!
-//! Nothing is remembered: each call reads the kernel's state, so a restarted holder goes on where it was. MAC addresses never
-//! move, and an interface that the holder did not make is never brought up or deleted.
+//! This module is stateless: each call reads the kernel's state, so a restarted holder can resume. It never moves MAC addresses, and
+//! never brings up or deletes an interface that the holder did not create.
 
 mod announcer;
 mod frames;
@@ -21,14 +21,14 @@ use vocabulary::{Address, Cidr};
 
 /// An address with the interface of this node that carries it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placed {
+pub struct PlacedAddress {
     pub address: Address,
     /// With `vlan`, the VLAN interface, which need not exist yet.
     pub interface: String,
 }
 
 /// Finds the interface for an address. Changes nothing.
-pub fn locate(address: &Address) -> Result<Placed, String> {
+pub fn locate(address: &Address) -> Result<PlacedAddress, String> {
     address.check()?;
     let interfaces = ip::interfaces()?;
     let interface = match &address.link {
@@ -39,7 +39,7 @@ pub fn locate(address: &Address) -> Result<Placed, String> {
             address.vlan.map_or_else(|| link.ifname.clone(), |id| vlan::name(link, id, &interfaces))
         }
     };
-    Ok(Placed { address: address.clone(), interface })
+    Ok(PlacedAddress { address: address.clone(), interface })
 }
 
 fn no_interface(name: &str) -> String {
@@ -63,21 +63,21 @@ fn in_network(cidr: Cidr, interfaces: &[Interface]) -> Result<String, String> {
     narrowest.ok_or_else(|| format!("no interface is in the network of {cidr}; give the address a `link`"))
 }
 
-/// Adds what is missing of the VLAN interface, the address and its gateway. True if something was missing.
-pub fn ensure(placed: &Placed) -> Result<bool, String> {
+/// Adds the VLAN interface, the address and its gateway where they are missing. Returns whether anything was added.
+pub fn ensure(placed: &PlacedAddress) -> Result<bool, String> {
     let cidr = placed.address.address;
     let add = || {
         let (interface, has_made_interface) = vlan::ensure(placed)?;
         let has_added = add_address(cidr, &interface)?;
         Ok(gateway::ensure(placed)? || has_added || has_made_interface)
     };
-    add().map_err(|why: String| format!("cannot add {cidr}: {why}"))
+    add().map_err(|reason: String| format!("cannot add {cidr}: {reason}"))
 }
 
 fn add_address(cidr: Cidr, interface: &Interface) -> Result<bool, String> {
     let (address, name) = (cidr.to_string(), interface.ifname.as_str());
     match interface.address(cidr) {
-        // Somebody else has added it, with duplicate detection. After a failed one it stays unusable.
+        // Someone else added it with duplicate address detection. If that fails, the address stays unusable.
         Some(found) if found.tentative => ip::change(&["address", "delete", &address, "dev", name])?,
         Some(found) if cidr.ip.is_ipv4() || found.deprecated => return Ok(false),
         Some(_) | None => {}
@@ -90,12 +90,12 @@ fn add_address(cidr: Cidr, interface: &Interface) -> Result<bool, String> {
 }
 
 /// Undoes [`ensure`]. `Ok` means that the address was seen to be gone.
-pub fn remove(placed: &Placed) -> Result<(), String> {
+pub fn remove(placed: &PlacedAddress) -> Result<(), String> {
     let cidr = placed.address.address;
     let removed = remove_address(cidr, &placed.interface)
         .and_then(|()| gateway::remove(placed))
         .and_then(|()| vlan::remove_if_unused(placed));
-    removed.map_err(|why| format!("cannot remove {cidr}: {why}"))
+    removed.map_err(|reason| format!("cannot remove {cidr}: {reason}"))
 }
 
 fn remove_address(cidr: Cidr, name: &str) -> Result<(), String> {
@@ -123,11 +123,11 @@ fn set_sysctl(name: &str, value: &str) -> Result<(), String> {
     std::fs::write(&file, value).map_err(|error| format!("cannot write {file}: {error}; set it to {value}"))
 }
 
-/// Why this node could not take the address.
+/// The reasons why this node could not take the address.
 pub fn lacks(address: &Address) -> Vec<String> {
-    let Placed { interface, .. } = match locate(address) {
+    let PlacedAddress { interface, .. } = match locate(address) {
         Ok(placed) => placed,
-        Err(why) => return vec![why],
+        Err(reason) => return vec![reason],
     };
     let link = address.link.as_ref().map_or(interface.as_str(), |it| it.as_str());
     let mut lacks = Vec::from_iter(match ip::interface(link) {
@@ -137,7 +137,7 @@ pub fn lacks(address: &Address) -> Vec<String> {
         }
         Ok(Some(_)) => Some(is_down(link)),
         Ok(None) => Some(no_interface(link)),
-        Err(why) => Some(why),
+        Err(reason) => Some(reason),
     });
     if address.vlan.is_some() {
         lacks.extend(program::load_module("8021q", "/proc/net/vlan").err());

@@ -9,7 +9,7 @@ use vocabulary::{MountPath, Owners};
 /// A directory service may be slow.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
 
-/// The name and id for either. A static program cannot load the system's name services, so it asks `getent` for those.
+/// Looks up a name or id, and returns both. A static binary cannot load the system's name services, so it falls back to `getent`.
 fn look_up(database: &str, key: &str) -> Option<(String, u32)> {
     let find = |text: String| {
         text.lines().find_map(|line| {
@@ -23,7 +23,7 @@ fn look_up(database: &str, key: &str) -> Option<(String, u32)> {
     local.or_else(|| program::run("getent", ["--", database, key], LOOKUP_MAX).ok().and_then(find))
 }
 
-/// Those that the units run as, and those that own the mounts' roots. Root is the same everywhere.
+/// The users and groups that the units run as, or that own the mounts' roots. Root is omitted, since it is the same everywhere.
 pub(super) fn find(units: &[Unit], paths: &[MountPath]) -> Owners {
     let units = Vec::from_iter(units.iter().filter(|it| it.get("DynamicUser") != "yes"));
     // Debian's PostgreSQL has no `User=`: it changes its user itself.

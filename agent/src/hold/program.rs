@@ -20,8 +20,8 @@ use std::time::Duration;
 pub const LOCAL_MAX: Duration = Duration::from_secs(10);
 /// Bytes kept of each output. `ip -j -d address` prints about 1 kB for each interface.
 const OUTPUT_MAX: u64 = 8 << 20;
-/// Characters of a program's complaint in a message, which must fit a report together with its next step.
-const COMPLAINT_MAX: usize = 160;
+/// Maximum characters of a program's error output in a message, which must fit into a report together with the advice.
+const ERROR_TEXT_MAX: usize = 160;
 
 /// The standard output of a program that has succeeded within `limit`.
 pub fn run(
@@ -32,41 +32,41 @@ pub fn run(
     output(program, args, limit)?.success()
 }
 
-/// What a program has left behind.
+/// The exit status and output of a finished program.
 #[derive(Debug)]
-pub struct Output {
+pub struct ProcessOutput {
     program: String,
     status: ExitStatus,
     pub stdout: String,
     pub stderr: String,
 }
 
-impl Output {
+impl ProcessOutput {
     /// `None` if a signal ended it.
     pub fn code(&self) -> Option<i32> {
         self.status.code()
     }
 
-    /// The standard output, or the program's complaint on one line.
+    /// The standard output, or the program's error message on one line.
     pub fn success(self) -> Result<String, String> {
-        if self.status.success() { Ok(self.stdout) } else { Err(self.complaint()) }
+        if self.status.success() { Ok(self.stdout) } else { Err(self.error_message()) }
     }
 
-    pub fn complaint(&self) -> String {
-        let said = if self.stderr.trim().is_empty() { &self.stdout } else { &self.stderr };
-        let words = said.split(|it: char| it.is_whitespace() || it.is_control()).filter(|it| !it.is_empty());
-        let line = String::from_iter(Vec::from_iter(words).join(" ").chars().take(COMPLAINT_MAX));
+    pub fn error_message(&self) -> String {
+        let text = if self.stderr.trim().is_empty() { &self.stdout } else { &self.stderr };
+        let words = text.split(|it: char| it.is_whitespace() || it.is_control()).filter(|it| !it.is_empty());
+        let line = String::from_iter(Vec::from_iter(words).join(" ").chars().take(ERROR_TEXT_MAX));
         let failed = format!("{} failed ({})", self.program, self.status);
         if line.is_empty() { failed } else { format!("{failed}: {line}") }
     }
 }
 
-/// As [`run`], for a program whose exit status is an answer.
+/// Like [`run`], for callers that interpret the exit status themselves.
 pub fn output(
     program: &str,
     args: impl IntoIterator<Item = impl AsRef<OsStr>>,
     limit: Duration,
-) -> Result<Output, String> {
+) -> Result<ProcessOutput, String> {
     let cannot = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => not_installed(program),
         _ => format!("cannot run {program}: {error}"),
@@ -80,14 +80,14 @@ pub fn output(
         return Err(format!("{program} did not finish in {limit:?} and was killed; see `journalctl -k`"));
     };
     let (stdout, stderr) = (stdout.finish().map_err(cannot)?, stderr.finish().map_err(cannot)?);
-    Ok(Output { program: program.to_owned(), status, stdout, stderr })
+    Ok(ProcessOutput { program: program.to_owned(), status, stdout, stderr })
 }
 
 /// `None` after `limit`. The child's process group is then killed, but not waited for: it may be stuck in the kernel.
 fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     let pid = Pid::from_raw(child.id().cast_signed());
     let (ended, has_ended) = mpsc::channel();
-    // WNOWAIT keeps the pid ours, so the signal cannot hit a stranger.
+    // WNOWAIT keeps the pid reserved, so the signal cannot hit an unrelated process.
     let watch = move || waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
     let watcher = thread::Builder::new().spawn(move || {
         while watch() == Err(Errno::EINTR) {}
@@ -101,7 +101,7 @@ fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     watcher.map(|_| None)
 }
 
-/// One output of a child. A socket, unlike a pipe, can be ended while a daemon that the child has started keeps it open.
+/// Captures one output stream of a child. Unlike a pipe, a socket can be shut down while a daemon that the child started keeps it open.
 struct Capture {
     socket: UnixStream,
     reader: Option<JoinHandle<io::Result<Vec<u8>>>>,
@@ -136,7 +136,7 @@ impl Drop for Capture {
     }
 }
 
-/// What to do, if `program` is not on the `PATH`.
+/// Returns installation advice if `program` is not on the `PATH`.
 pub fn missing(program: &str) -> Option<String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there = std::env::split_paths(&path).any(|directory| directory.join(program).is_file());
@@ -164,7 +164,7 @@ pub(super) fn load_module(module: &str, evidence: &str) -> Result<(), String> {
         return Ok(());
     }
     let loaded = run("modprobe", [module], LOCAL_MAX).map(drop);
-    loaded.map_err(|why| format!("the kernel lacks {module}; install its modules ({why})"))
+    loaded.map_err(|reason| format!("the kernel lacks {module}; install its modules ({reason})"))
 }
 
 #[cfg(test)]
@@ -177,8 +177,8 @@ mod tests {
     #[test]
     fn a_failure_has_the_complaint_on_one_line_and_no_argument() {
         assert_eq!(run("sh", ["-c", "echo out; echo noise >&2"], LONG).unwrap(), "out\n");
-        let why = run("sh", ["-c", "printf 'no\\n\\033such\\n' >&2; exit 3", "s3cret"], LONG).unwrap_err();
-        assert_eq!(why, "sh failed (exit status: 3): no such");
+        let reason = run("sh", ["-c", "printf 'no\\n\\033such\\n' >&2; exit 3", "s3cret"], LONG).unwrap_err();
+        assert_eq!(reason, "sh failed (exit status: 3): no such");
         assert_eq!(run("no-such-program", ["a"], LONG).unwrap_err(), missing("no-such-program").unwrap());
         assert_eq!(missing("sh"), None);
     }
@@ -186,8 +186,8 @@ mod tests {
     #[test]
     fn a_program_that_does_not_end_is_killed() {
         let began = Instant::now();
-        let why = run("sh", ["-c", "sleep 600; true"], Duration::from_millis(50)).unwrap_err();
-        assert!(why.contains("did not finish") && began.elapsed() < LONG, "{why}");
+        let reason = run("sh", ["-c", "sleep 600; true"], Duration::from_millis(50)).unwrap_err();
+        assert!(reason.contains("did not finish") && began.elapsed() < LONG, "{reason}");
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! What a spare lacks for the instances that it may be given. It only looks, in a thread of its own.
+//! Finds what a spare lacks for the instances that it may take over. Read-only; runs in its own thread.
 
 use super::client::Client;
-use super::mounts::{self, Found, Table};
-use super::storage::{self, Target};
+use super::mounts::{self, MountState, MountTable};
+use super::storage::{self, StorageTarget};
 use super::systemd::{self, Unit};
 use super::unit_files::{self, Files, GUARD};
 use super::{admission, conditions, network, owners, units_and_check, volumes};
@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use vocabulary::{InstanceId, Prepared, Service, ServiceMount, Volume, VolumeSource};
+use vocabulary::{InstanceId, Service, ServiceMount, SpareReadiness, Volume, VolumeSource};
 
 /// Where systemd looks for a program that is named without a path; see systemd.service(5).
 const PROGRAM_DIRS: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
-/// A provider is asked again for a volume's address after this long. Lower: every spare loads the storage's API.
-const LOGIN_KEPT_FOR: Duration = Duration::from_secs(300);
+/// How long a volume's address from a provider is cached. Lower: every spare adds load on the storage's API.
+const LOGIN_CACHED_FOR: Duration = Duration::from_secs(300);
 
-/// Where providers have said their volumes are, and when.
-pub(super) type Logins = BTreeMap<Volume, (Instant, Option<Target>)>;
+/// The cached volume addresses from providers, with the time of each lookup.
+pub(super) type Logins = BTreeMap<Volume, (Instant, Option<StorageTarget>)>;
 
 pub(super) struct Inspection {
     pub(super) allowed: Option<HoldConfig>,
@@ -30,15 +30,15 @@ pub(super) struct Inspection {
 }
 
 pub(super) struct Readiness {
-    pub(super) prepared: BTreeMap<InstanceId, Prepared>,
-    /// To be loaded now. Where two instances differ in a file, the later one loads its own when it is taken.
+    pub(super) prepared: BTreeMap<InstanceId, SpareReadiness>,
+    /// The unit files to load in advance. If two instances differ in a file, the later one loads its own at take-over.
     pub(super) files: Files,
     pub(super) logins: Logins,
 }
 
 impl Inspection {
     pub(super) fn run<'a>(mut self, services: impl Iterator<Item = &'a Service>) -> Readiness {
-        self.logins.retain(|_, (at, _)| at.elapsed() < LOGIN_KEPT_FOR);
+        self.logins.retain(|_, (at, _)| at.elapsed() < LOGIN_CACHED_FOR);
         let (mut prepared, mut files) = (BTreeMap::new(), Files::new());
         for service in services {
             let mut lacks = self.obstacles(service).unwrap_or_else(|error| vec![error]);
@@ -55,15 +55,16 @@ impl Inspection {
                 lacks.iter().enumerate().filter(|(at, it)| !lacks.iter().take(*at).any(|other| other == *it));
             prepared.insert(
                 service.instance.clone(),
-                Prepared { lacks: unique.map(|(_, it)| it.clone()).collect() },
+                SpareReadiness { lacks: unique.map(|(_, it)| it.clone()).collect() },
             );
         }
         Readiness { prepared, files, logins: self.logins }
     }
 
-    /// What is wrong with its units and mount points.
+    /// The problems with the service's units and mount points.
     fn obstacles(&self, service: &Service) -> Result<Vec<String>, String> {
-        let (units, table) = (systemd::show(units_and_check(service).map(|it| it.as_str()))?, Table::read()?);
+        let (units, table) =
+            (systemd::show(units_and_check(service).map(|it| it.as_str()))?, MountTable::read()?);
         let mut lacks = admission::not_allowed(self.allowed.as_ref(), service);
         lacks.extend(admission::unusable(service, &units));
         for unit in units.iter().filter(|it| admission::not_loaded(it).is_none()) {
@@ -88,7 +89,7 @@ impl Inspection {
         }
         for path in service.mounts.iter().map(|it| &it.mount.path) {
             lacks.extend(mounts::mounted_at_boot(path));
-            if let Found::Other { source, .. } = table.at(path, None) {
+            if let MountState::Other { source, .. } = table.at(path, None) {
                 lacks.push(format!(
                     "{source} is mounted at {path}, although this node does not hold it; run `umount {path}`"
                 ));

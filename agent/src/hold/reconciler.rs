@@ -1,14 +1,14 @@
-//! The holder's loop: follows the order in force, at once when it changes and otherwise each second.
+//! The holder's main loop. It reconciles with the current order whenever that changes, and otherwise every second.
 
 use super::client::Client;
-use super::exchange::{Exchange, Order};
-use super::instance::{Instance, verify_gone};
+use super::exchange::{HolderExchange, TaggedOrder};
+use super::instance::{HeldInstance, verify_gone};
 use super::network::Announcer;
 use super::readiness::{Inspection, Logins, Readiness};
-use super::record::{Record, Stage};
+use super::record::{HoldRecord, HoldStage};
 use super::run_dir::RunDir;
 use super::task::Task;
-use super::{say, unit_files};
+use super::{log_line, unit_files};
 use crate::config::{Config, HoldConfig};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,77 +16,78 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use vocabulary::{
-    Assignment, BootId, Handover, HolderOrder, HolderStatus, InstanceId, PREPARED_MAX, Prepared, Service,
-    causes,
+    BootId, Handover, HolderOrder, HolderStatus, InstanceId, PREPARED_MAX, Service, ServiceAssignment,
+    SpareReadiness, causes,
 };
 
-/// Between rounds. Higher: a failed unit or a deleted address is noticed later.
+/// Interval between rounds. Higher: a failed unit or a deleted address is noticed later.
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// Between two inspections of a spare. Each opens connections to the storage.
+/// Interval between inspections of a spare. Each opens connections to the storage.
 const INSPECT_EVERY: Duration = Duration::from_secs(10);
 /// An error that persists is logged again after this long.
 const REPEAT_AFTER: Duration = Duration::from_secs(600);
 
-/// What every step needs.
-pub(super) struct Node {
-    pub(super) exchange: Arc<Exchange>,
+/// The context that every step needs.
+pub(super) struct NodeContext {
+    pub(super) exchange: Arc<HolderExchange>,
     pub(super) client: Arc<Client>,
     pub(super) announcer: Announcer,
     pub(super) run_dir: RunDir,
     /// `None`: the section has been removed.
     pub(super) allowed: Option<HoldConfig>,
-    /// Why the allowed units are not guarded.
+    /// The result of installing the guard drop-ins for the allowed units.
     pub(super) guards: Result<(), String>,
-    complaints: RefCell<BTreeMap<String, Instant>>,
+    logged_errors: RefCell<BTreeMap<String, Instant>>,
 }
 
-impl Node {
+impl NodeContext {
     /// Logs an error that has no place in the status.
-    pub(super) fn complain(&self, error: &str) {
-        let mut complaints = self.complaints.borrow_mut();
-        complaints.retain(|_, at| at.elapsed() < REPEAT_AFTER);
-        complaints.entry(error.to_owned()).or_insert_with(|| {
-            say(format_args!("{error}"));
+    pub(super) fn log_error(&self, error: &str) {
+        let mut logged_errors = self.logged_errors.borrow_mut();
+        logged_errors.retain(|_, at| at.elapsed() < REPEAT_AFTER);
+        logged_errors.entry(error.to_owned()).or_insert_with(|| {
+            log_line(format_args!("{error}"));
             Instant::now()
         });
     }
 }
 
-pub(super) struct Reconciler {
+pub(super) struct HoldReconciler {
     file: PathBuf,
     boot: BootId,
-    node: Node,
+    node: NodeContext,
     configured_at: Option<Instant>,
-    instance: Option<Instance>,
-    spare: Spare,
+    instance: Option<HeldInstance>,
+    spare: SpareState,
 }
 
 #[derive(Default)]
-struct Spare {
+struct SpareState {
     /// The order that `inspection` is for.
-    order: Option<Arc<Order>>,
+    order: Option<Arc<TaggedOrder>>,
     inspection: Option<Task<Readiness>>,
     inspected_at: Option<Instant>,
-    prepared: BTreeMap<InstanceId, Prepared>,
+    prepared: BTreeMap<InstanceId, SpareReadiness>,
     logins: Logins,
 }
 
-impl Reconciler {
-    pub(super) fn new(file: PathBuf, config: Config, run_dir: RunDir) -> Result<Reconciler, String> {
-        let instance = run_dir.load(config.boot)?.map(Instance::new);
+impl HoldReconciler {
+    pub(super) fn new(file: PathBuf, config: Config, run_dir: RunDir) -> Result<HoldReconciler, String> {
+        let instance = run_dir.load(config.boot)?.map(HeldInstance::new);
         let announcer =
             Announcer::start().map_err(|error| format!("cannot start to announce addresses: {error}"))?;
-        let exchange = Arc::new(Exchange::new(config.boot));
+        let exchange = Arc::new(HolderExchange::new(config.boot));
         let client = Client::start(&config, exchange.clone());
-        let (allowed, complaints) = (config.hold, RefCell::default());
-        let node = Node { exchange, client, announcer, run_dir, allowed, guards: Ok(()), complaints };
-        Ok(Reconciler {
+        let (allowed, logged_errors) = (config.hold, RefCell::default());
+        let node =
+            NodeContext { exchange, client, announcer, run_dir, allowed, guards: Ok(()), logged_errors };
+        Ok(HoldReconciler {
             file,
             boot: config.boot,
             node,
             configured_at: None,
             instance,
-            spare: Spare::default(),
+            spare: SpareState::default(),
         })
     }
 
@@ -105,32 +106,32 @@ impl Reconciler {
         let node = &mut self.node;
         match Config::read(&self.file).map(|config| config.hold) {
             Ok(Some(allowed)) if allowed.run_dir() != node.run_dir.path() => {
-                node.complain(
+                node.log_error(
                     "run_dir has changed; keeping the old [hold]. Change it back, or reboot this node",
                 );
             }
             Ok(allowed) if allowed != node.allowed => {
-                say(format_args!("[hold] has changed"));
+                log_line(format_args!("[hold] has changed"));
                 (node.allowed, self.spare.order) = (allowed, None);
                 // A unit that is no longer allowed must not stay tied to a mount that it was only prepared for.
                 let held = self.instance.iter().map(|it| &it.record.service);
                 let files = held.flat_map(|it| unit_files::of_service(node.run_dir.path(), it)).collect();
                 if let Err(error) = unit_files::keep_runtime(node.run_dir.path(), &files) {
-                    node.complain(&error);
+                    node.log_error(&error);
                 }
             }
             Ok(_) => {}
-            Err(error) => node.complain(&format!("{}; keeping the old [hold]", causes(&error))),
+            Err(error) => node.log_error(&format!("{}; keeping the old [hold]", causes(&error))),
         }
         node.guards =
             unit_files::set_guards(node.run_dir.path(), node.allowed.as_ref().map_or(&[], |it| &it.units));
         if let Err(error) = &node.guards {
-            node.complain(error);
+            node.log_error(error);
         }
         self.configured_at = Some(Instant::now());
     }
 
-    /// One round. Returns the time until the next.
+    /// Runs one round. Returns the time until the next.
     fn follow(&mut self) -> Duration {
         if let Some(instance) = &mut self.instance {
             instance.order = None;
@@ -146,9 +147,9 @@ impl Reconciler {
         }
     }
 
-    /// Takes nothing new. A release that has begun is finished.
+    /// Keeps what the node holds and acquires nothing new. Finishes a release that has begun.
     fn keep(&mut self) -> Duration {
-        if let Some(instance) = self.instance.as_mut().filter(|it| it.record.stage != Stage::Releasing) {
+        if let Some(instance) = self.instance.as_mut().filter(|it| it.record.stage != HoldStage::Releasing) {
             return instance.hold(&self.node);
         }
         if let Err(pause) = self.release(None) {
@@ -165,8 +166,8 @@ impl Reconciler {
             && self.instance.is_none()
             && verify_gone(service).is_err()
         {
-            // The record is lost. A new one makes the reports say what is left.
-            self.instance = Some(Instance::new(Record::new(self.boot, *epoch, service)));
+            // The record is lost. Create a new one, so that the reports show what is left.
+            self.instance = Some(HeldInstance::new(HoldRecord::new(self.boot, *epoch, service)));
         }
         let moving = handover.map(|it| &it.service);
         self.instance.as_mut().map_or(Ok(()), |it| it.release(&self.node, moving))?;
@@ -174,7 +175,7 @@ impl Reconciler {
         Ok(())
     }
 
-    fn hold(&mut self, order: &Arc<Order>, assignment: &Assignment) -> Duration {
+    fn hold(&mut self, order: &Arc<TaggedOrder>, assignment: &ServiceAssignment) -> Duration {
         if self.instance.as_ref().is_some_and(|it| !it.record.is_of(assignment))
             && let Err(pause) = self.release(None)
         {
@@ -183,23 +184,23 @@ impl Reconciler {
         if !self.node.exchange.is_confirmed(order) {
             return self.keep();
         }
-        self.spare = Spare::default();
+        self.spare = SpareState::default();
         let is_new = self.instance.is_none();
-        let new = || Instance::new(Record::new(self.boot, assignment.epoch, &assignment.service));
+        let new = || HeldInstance::new(HoldRecord::new(self.boot, assignment.epoch, &assignment.service));
         let instance = self.instance.get_or_insert_with(new);
         if !instance.accept(&self.node, order, assignment) {
             self.instance.take_if(|_| is_new);
             return Duration::ZERO;
         }
-        if instance.record.stage == Stage::Releasing {
+        if instance.record.stage == HoldStage::Releasing {
             return self.keep();
         }
         instance.order = Some(order.clone());
         instance.hold(&self.node)
     }
 
-    /// The node has nothing.
-    fn prepare(&mut self, order: &Arc<Order>, services: &[Service]) -> Duration {
+    /// Prepares the node as a spare. Called when it holds nothing.
+    fn prepare(&mut self, order: &Arc<TaggedOrder>, services: &[Service]) -> Duration {
         let (node, spare) = (&self.node, &mut self.spare);
         if !spare.order.as_ref().is_some_and(|it| Arc::ptr_eq(it, order)) {
             (spare.order, spare.inspection, spare.inspected_at) = (Some(order.clone()), None, None);

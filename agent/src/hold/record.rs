@@ -1,47 +1,48 @@
-//! What the node has, or may have, of an instance. It is saved before each step, so that a restarted holder can go on or undo it.
+//! The record of an instance's resources that this node holds or may hold. It is saved before each step, so that a restarted holder can
+//! resume or undo it.
 
 use super::lifecycle::Lifecycle;
-use super::network::Placed;
+use super::network::PlacedAddress;
 use super::now;
-use super::storage::{Source, Target};
+use super::storage::{MountSource, StorageTarget};
 use serde::{Deserialize, Serialize};
 use vocabulary::{
-    Address, Assignment, BootId, Epoch, Holding, Milestone, Owners, Service, ServiceMount, ServiceState,
-    Supervision, UnitName, VolumeSource,
+    Address, BootId, Epoch, Holding, Milestone, Owners, Service, ServiceAssignment, ServiceMount,
+    ServiceState, Supervision, UnitName, VolumeSource,
 };
 
 /// The next version of the holder reads this after an upgrade, so a new field needs a default.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct HoldRecord {
     pub(super) boot: BootId,
     pub(super) epoch: Epoch,
-    /// The newest description, without `owners`.
+    /// The most recently ordered service, without `owners`.
     pub(super) ordered: Service,
-    /// Why `service` is not `ordered`.
+    /// The reason why `ordered` was refused, and so differs from `service`.
     pub(super) refusal: Option<String>,
-    /// What the node is to have.
+    /// The service that the node reconciles with.
     pub(super) service: Service,
     pub(super) supervision: Option<Supervision>,
-    pub(super) stage: Stage,
+    pub(super) stage: HoldStage,
     pub(super) volumes: Vec<TakenVolume>,
     pub(super) addresses: Vec<TakenAddress>,
-    /// With the check's unit.
+    /// The service's units, including that of the check.
     pub(super) units: Vec<UnitName>,
     pub(super) reached: Option<Milestone>,
     pub(super) lifecycle: Lifecycle,
     /// The state while something other than the units is wrong.
     pub(super) trouble: Option<ServiceState>,
     pub(super) owners: Owners,
-    /// Those that concern no single volume.
+    /// Warnings that are not specific to a volume.
     pub(super) warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Stage {
-    /// No description has been accepted, and nothing is taken.
+pub(super) enum HoldStage {
+    /// No service has been accepted, and nothing is acquired.
     Refused,
-    /// Mounts or addresses of `service` are still to be taken.
+    /// Some mounts or addresses of `service` are not acquired yet.
     Taking,
     /// All were in place once; from now on they are repaired.
     Holding,
@@ -51,15 +52,15 @@ pub(super) enum Stage {
 #[derive(Serialize, Deserialize)]
 pub(super) struct TakenVolume {
     pub(super) wanted: ServiceMount,
-    pub(super) target: Target,
+    pub(super) target: StorageTarget,
     /// `None` until it is connected.
-    pub(super) connection: Option<Connection>,
+    pub(super) connection: Option<VolumeConnection>,
     pub(super) warnings: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Connection {
-    pub(super) source: Source,
+pub(super) struct VolumeConnection {
+    pub(super) source: MountSource,
     /// The number of a block device. It identifies the mount even after the device has gone.
     pub(super) device: Option<u64>,
 }
@@ -67,21 +68,21 @@ pub(super) struct Connection {
 #[derive(Serialize, Deserialize)]
 pub(super) struct TakenAddress {
     pub(super) wanted: Address,
-    pub(super) placed: Placed,
-    /// No other machine had it, and it may have been added.
+    pub(super) placed: PlacedAddress,
+    /// The probe found no duplicate, so the address may already have been added.
     pub(super) is_probed: bool,
 }
 
-impl Record {
-    pub(super) fn new(boot: BootId, epoch: Epoch, service: &Service) -> Record {
-        Record {
+impl HoldRecord {
+    pub(super) fn new(boot: BootId, epoch: Epoch, service: &Service) -> HoldRecord {
+        HoldRecord {
             boot,
             epoch,
             ordered: without_parts(service),
             refusal: None,
             service: without_parts(service),
             supervision: None,
-            stage: Stage::Refused,
+            stage: HoldStage::Refused,
             volumes: vec![],
             addresses: vec![],
             units: vec![],
@@ -93,7 +94,7 @@ impl Record {
         }
     }
 
-    pub(super) fn is_of(&self, assignment: &Assignment) -> bool {
+    pub(super) fn is_of(&self, assignment: &ServiceAssignment) -> bool {
         self.epoch == assignment.epoch && self.service.instance == assignment.service.instance
     }
 
@@ -104,8 +105,8 @@ impl Record {
     pub(super) fn state(&self) -> ServiceState {
         let state = self.trouble.clone().unwrap_or_else(|| self.lifecycle.state());
         match (self.stage, state) {
-            (Stage::Releasing, state @ ServiceState::Stopping { .. }) => state,
-            (Stage::Releasing, _) => ServiceState::Stopping { trouble: None },
+            (HoldStage::Releasing, state @ ServiceState::Stopping { .. }) => state,
+            (HoldStage::Releasing, _) => ServiceState::Stopping { trouble: None },
             (_, ServiceState::Running | ServiceState::Starting { .. }) if self.refusal.is_some() => {
                 ServiceState::Starting { trouble: self.refusal.clone() }
             }
@@ -133,8 +134,8 @@ impl Record {
         }
     }
 
-    /// The positions of the volumes that must be unmounted: those that are no longer wanted, and those below a mount that
-    /// comes or goes.
+    /// The indexes of the volumes that must be unmounted: those that are no longer wanted, and those below a mount that is added or
+    /// removed.
     pub(super) fn surplus_volumes(&self) -> Vec<usize> {
         let (taken, wanted) =
             (Vec::from_iter(self.volumes.iter().map(|it| &it.wanted)), &self.service.mounts);

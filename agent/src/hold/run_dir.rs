@@ -1,6 +1,6 @@
 //! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
 
-use super::record::Record;
+use super::record::HoldRecord;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -54,14 +54,14 @@ impl RunDir {
         &self.path
     }
 
-    pub(super) fn load(&self, boot: BootId) -> Result<Option<Record>, String> {
+    pub(super) fn load(&self, boot: BootId) -> Result<Option<HoldRecord>, String> {
         let file = self.path.join(RECORD);
-        let unreadable = |why: String| {
-            format!("cannot read {}: {why}; what this node holds is unknown, so reboot it", file.display())
+        let unreadable = |reason: String| {
+            format!("cannot read {}: {reason}; what this node holds is unknown, so reboot it", file.display())
         };
-        let record: Record = match fs::read(&file) {
+        let record: HoldRecord = match fs::read(&file) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?,
-            // With permits, it was deleted. A report that the node has nothing would let another node mount its volumes.
+            // If permits exist, the record was deleted. Reporting that the node holds nothing would let another node mount its volumes.
             Err(error)
                 if error.kind() == ErrorKind::NotFound && entries(&self.path.join("permits"))?.is_empty() =>
             {
@@ -76,13 +76,13 @@ impl RunDir {
         self.clear().map(|()| None)
     }
 
-    pub(super) fn save(&self, record: &Record) -> Result<(), String> {
+    pub(super) fn save(&self, record: &HoldRecord) -> Result<(), String> {
         let json =
             serde_json::to_string(record).map_err(|error| format!("cannot encode the record: {error}"))?;
         update(&self.path.join(RECORD), &json, 0o600)
     }
 
-    /// The node holds nothing any more.
+    /// Removes the permits, device links, epoch and record, once the node holds nothing.
     pub(super) fn clear(&self) -> Result<(), String> {
         for dir in ["permits", "devices"] {
             entries(&self.path.join(dir))?.iter().try_for_each(|file| remove(file))?;
@@ -130,12 +130,12 @@ pub(super) fn update(file: &Path, text: &str, mode: u32) -> Result<(), String> {
     let dir = file.parent().unwrap_or(Path::new("/"));
     let write = || {
         fs::create_dir_all(dir)?;
-        let aside = dir.join(".ha-agent.new");
-        let mut new = File::create(&aside)?;
+        let temporary = dir.join(".ha-agent.new");
+        let mut new = File::create(&temporary)?;
         new.set_permissions(Permissions::from_mode(mode))?;
         new.write_all(text.as_bytes())?;
         new.sync_all()?;
-        fs::rename(&aside, file)?;
+        fs::rename(&temporary, file)?;
         File::open(dir)?.sync_all()
     };
     write().map_err(|error| cannot("write", file, &error))

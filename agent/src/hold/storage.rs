@@ -1,6 +1,6 @@
 //! Connects an instance's volumes, checks their file systems, and disconnects them (`docs/drivers/shared.md`).
 //!
-//! The kernel's state is read at each call, so a restarted holder goes on where it was. Nothing here mounts or formats.
+//! Each call reads the kernel's state, so a restarted holder can resume. Nothing here mounts or formats.
 
 mod block;
 mod file_system;
@@ -11,26 +11,26 @@ mod portal;
 mod readiness;
 mod session;
 
-pub use file_system::{Checked, check};
+pub use file_system::{CheckedFileSystem, check};
 pub use readiness::lacks;
 
-use block::Disk;
+use block::BlockDevice;
 use portal::Portal;
 use serde::{Deserialize, Serialize};
-use session::{Remote, Transport};
+use session::{RemoteVolume, Transport};
 use std::num::NonZeroU8;
 use std::time::{Duration, Instant};
 use vocabulary::{Chap, SharedVolume, VolumeUrl, Wwid};
 
 /// How long a device may take to appear after the login. Higher: a wrong LUN is reported later.
 const DEVICE_MAX: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(3);
+const POLL_EVERY: Duration = Duration::from_millis(3);
 
-/// Where a file system is.
+/// The location of a file system.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Target {
+pub struct StorageTarget {
     pub volume: SharedVolume,
-    /// `None`: as the node's `iscsid.conf` says. Never saved; [`disconnect`] does not need it.
+    /// `None` uses the node's `iscsid.conf`. Never saved; [`disconnect`] does not need it.
     #[serde(skip)]
     pub chap: Option<Chap>,
     pub partition: Option<NonZeroU8>,
@@ -38,25 +38,25 @@ pub struct Target {
 
 /// What to mount.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Source {
+pub struct MountSource {
     /// A device, or `HOST:/PATH`.
     pub what: String,
     pub is_block: bool,
 }
 
 /// How the node reaches a volume.
-enum Access<'a> {
-    Session(Remote<'a>),
+enum VolumeAccess<'a> {
+    Session(RemoteVolume<'a>),
     Nfs(Portal<'a>, &'a str),
     /// The node's own system connects it.
     Attached(&'a Wwid),
 }
 
-impl Target {
-    fn access(&self) -> Result<Access<'_>, String> {
+impl StorageTarget {
+    fn access(&self) -> Result<VolumeAccess<'_>, String> {
         let session = |transport, host, port: &u16, name, number: &u32| {
             let portal = Portal { host, port: *port };
-            Ok(Access::Session(Remote { transport, portal, name, number: *number }))
+            Ok(VolumeAccess::Session(RemoteVolume { transport, portal, name, number: *number }))
         };
         match (&self.volume.url, &self.volume.wwid) {
             (Some(VolumeUrl::Iscsi { host, port, target, lun }), _) => {
@@ -66,56 +66,58 @@ impl Target {
                 session(Transport::NvmeTcp, host.as_str(), port, nqn.as_str(), namespace)
             }
             (Some(VolumeUrl::Nfs { host, port, path }), _) => {
-                Ok(Access::Nfs(Portal { host, port: *port }, path))
+                Ok(VolumeAccess::Nfs(Portal { host, port: *port }, path))
             }
-            (None, Some(wwid)) => Ok(Access::Attached(wwid)),
+            (None, Some(wwid)) => Ok(VolumeAccess::Attached(wwid)),
             (None, None) => Err("the volume has no `url` and no `wwid`; give it one".to_owned()),
         }
     }
 
     /// The device to mount, given a path to the volume.
-    fn device(&self, path: &Disk) -> Result<Disk, String> {
+    fn device(&self, path: &BlockDevice) -> Result<BlockDevice, String> {
         self.volume.wwid.iter().try_for_each(|wwid| path.expect_wwid(wwid))?;
         wait_for(|| path.usable(self.partition))
     }
 }
 
 /// Makes the volume available on this node. After an `Err` it may be connected all the same: call [`disconnect`].
-pub fn connect(target: &Target) -> Result<Source, String> {
+pub fn connect(target: &StorageTarget) -> Result<MountSource, String> {
     let device = match target.access()? {
-        Access::Nfs(portal, path) => return nfs::connect(portal, path),
-        Access::Session(remote) => remote.locked(|| target.device(&remote.connect(target.chap.as_ref())?))?,
-        Access::Attached(wwid) => {
+        VolumeAccess::Nfs(portal, path) => return nfs::connect(portal, path),
+        VolumeAccess::Session(remote) => {
+            remote.locked(|| target.device(&remote.connect(target.chap.as_ref())?))?
+        }
+        VolumeAccess::Attached(wwid) => {
             let path = wait_for(|| block::find(wwid))?;
             path.rescan()?;
             wait_for(|| path.usable(target.partition))?
         }
     };
-    Ok(Source { what: device.node.to_string_lossy().into_owned(), is_block: true })
+    Ok(MountSource { what: device.node.to_string_lossy().into_owned(), is_block: true })
 }
 
 /// Undoes [`connect`]. `Ok` means that no file system of this node can write to the target any more.
-pub fn disconnect(target: &Target) -> Result<(), String> {
+pub fn disconnect(target: &StorageTarget) -> Result<(), String> {
     match target.access()? {
-        Access::Nfs(portal, path) => nfs::expect_unused(portal, path),
-        Access::Session(remote) => remote.locked(|| remote.disconnect(target.partition)),
-        Access::Attached(wwid) => {
+        VolumeAccess::Nfs(portal, path) => nfs::expect_unused(portal, path),
+        VolumeAccess::Session(remote) => remote.locked(|| remote.disconnect(target.partition)),
+        VolumeAccess::Attached(wwid) => {
             block::paths(wwid).iter().try_for_each(|it| it.expect_unused(target.partition))
         }
     }
 }
 
-fn wait_for<T>(look: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-    retry(DEVICE_MAX, look)
+fn wait_for<T>(attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    retry(DEVICE_MAX, attempt)
 }
 
 /// The first `Ok`, or the last `Err` after `limit`.
-fn retry<T>(limit: Duration, mut look: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     let began = Instant::now();
     loop {
         let is_last = began.elapsed() >= limit;
-        match look() {
-            Err(_) if !is_last => std::thread::sleep(LOOK_EVERY),
+        match attempt() {
+            Err(_) if !is_last => std::thread::sleep(POLL_EVERY),
             found => return found,
         }
     }

@@ -1,12 +1,12 @@
-//! What the holder asks of systemd, through `systemctl`.
+//! The holder's requests to systemd, made through `systemctl`.
 
 use super::program;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// For a request that waits for no unit. A reload on a large, busy system takes seconds.
+/// Timeout for a request that does not wait for a unit. A reload on a large, busy system takes seconds.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
-/// One wait for a unit to stop. Its job goes on afterwards, and the holder waits again.
+/// How long one call waits for a unit to stop. The job continues afterwards, and the holder waits again.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Job,InvocationID,Type,User,Group,\
@@ -17,14 +17,14 @@ pub(super) enum Activity {
     Active,
     Activating,
     Deactivating,
-    /// With a sentence that says how it ended.
+    /// Contains a message that says how the unit ended.
     Down(String),
 }
 
 /// A unit as `systemctl show` describes it.
 #[derive(Clone, Debug)]
 pub(super) struct Unit {
-    /// As it was asked for, which may be an alias.
+    /// The requested name, which may be an alias.
     pub(super) name: String,
     properties: BTreeMap<String, String>,
 }
@@ -97,7 +97,7 @@ pub(super) fn cat(name: &str) -> Result<String, String> {
     systemctl(&["cat", "--", name], REQUEST_MAX)
 }
 
-/// Waits for the start. After `limit` the job goes on.
+/// Starts the unit and waits up to `limit`. The job continues after a timeout.
 pub(super) fn start(name: &str, limit: Duration) -> Result<(), String> {
     systemctl(&["start", "--", name], limit).map(drop)
 }
@@ -143,6 +143,6 @@ mod tests {
         assert_eq!(activity("ActiveState=inactive\nJob=17"), Activity::Activating);
         assert_eq!(activity("ActiveState=activating\nSubState=start\nJob=17"), Activity::Activating);
         let waiting = activity("ActiveState=activating\nSubState=auto-restart\nResult=exit-code\nJob=");
-        assert!(matches!(waiting, Activity::Down(why) if why.contains("exit-code")));
+        assert!(matches!(waiting, Activity::Down(reason) if reason.contains("exit-code")));
     }
 }

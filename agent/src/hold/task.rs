@@ -1,6 +1,6 @@
-//! Work that may block, done beside the reconciler so that it can follow a new order meanwhile.
+//! Runs blocking work in the background, so that the reconciler can react to a new order meanwhile.
 
-use super::exchange::Exchange;
+use super::exchange::HolderExchange;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
@@ -11,7 +11,7 @@ pub(super) struct Task<T>(Receiver<T>);
 impl<T: Send + 'static> Task<T> {
     /// Wakes the reconciler when the result is there.
     pub(super) fn start(
-        exchange: &Arc<Exchange>,
+        exchange: &Arc<HolderExchange>,
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Task<T> {
@@ -24,7 +24,7 @@ impl<T: Send + 'static> Task<T> {
         Task(result)
     }
 
-    /// Waits for the result for `limit`, and empties `slot` if it has come.
+    /// Waits up to `limit` for the result, and empties `slot` if it arrives.
     pub(super) fn finish_within(slot: &mut Option<Task<T>>, limit: Duration) -> Option<T> {
         let result = slot.as_ref()?.0.recv_timeout(limit).ok()?;
         *slot = None;

@@ -13,7 +13,7 @@ const PERSISTENT: &str = "/etc/systemd/system";
 const RUNTIME: &str = "/run/systemd/system";
 pub(super) const GUARD: &str = "50-ha-agent-guard.conf";
 const BINDING: &str = "51-ha-agent-mounts.conf";
-/// Tells the holder's mount units from others.
+/// Marks the mount units that the holder has written.
 const HEADER: &str = "# Written by `ha-agent hold`, which overwrites changes.\n";
 const NFS_PORT: u16 = 2049;
 
@@ -122,7 +122,7 @@ pub(super) fn ensure_runtime(run_dir: &Path, files: &Files, related: &[String]) 
     replace(run_dir, &old, files)
 }
 
-/// A mount unit of the administrator's, which systemd would prefer to the holder's.
+/// Finds an administrator's mount unit with this name, which systemd would prefer to the holder's.
 pub(super) fn foreign_mount_unit(name: &str) -> Option<PathBuf> {
     let files = [PERSISTENT, RUNTIME].map(|dir| Path::new(dir).join(name));
     files.into_iter().find(|file| file.symlink_metadata().is_ok() && !is_own(file))
@@ -143,7 +143,7 @@ fn present(dir: &str, drop_in: &str) -> Result<Vec<PathBuf>, String> {
 }
 
 fn replace(run_dir: &Path, old: &[PathBuf], new: &Files) -> Result<(), String> {
-    // It outlives a holder that is killed between a change and the reload.
+    // This marker file survives if the holder is killed between a change and the reload.
     let needs_reload = run_dir.join("needs-reload");
     for file in old.iter().filter(|file| !new.contains_key(*file)) {
         run_dir::update(&needs_reload, "", 0o644)?;

@@ -1,45 +1,45 @@
 //! Starts, watches and stops an instance's units, as [`Lifecycle`](super::lifecycle::Lifecycle) decides.
 
 use super::check::Checker;
-use super::instance::Instance;
-use super::lifecycle::{Action, CheckError, Observation, UnitState};
-use super::reconciler::{Node, TICK};
+use super::instance::HeldInstance;
+use super::lifecycle::{CheckError, ServiceObservation, UnitAction, UnitState};
+use super::reconciler::{NodeContext, TICK};
 use super::systemd::{self, Activity, Unit};
 use super::task::Task;
-use super::{now, owners, say, units_and_check};
+use super::{log_line, now, owners, units_and_check};
 use std::time::{Duration, Instant};
 use vocabulary::{Milestone, Owners, ServiceState, UnitName};
 
-/// One wait for a start. A unit that takes longer is watched by polling.
+/// How long to wait for a start. A unit that takes longer is polled.
 const START_WAIT: Duration = Duration::from_secs(600);
-/// Between looks at a service that is changing, if nothing wakes the reconciler.
+/// Poll interval for a service that is changing state, unless the reconciler is woken earlier.
 const CHANGING_TICK: Duration = Duration::from_millis(200);
-/// Between checks in the first seconds of a start, later in a start, and once the check has passed.
+/// Check intervals: in the first seconds of a start, later in a start, and once the check has passed.
 const CHECK_PAUSE_QUICK: Duration = Duration::from_millis(50);
 const CHECK_PAUSE_SLOW: Duration = Duration::from_millis(500);
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// An administrator may change a mount's owner at any time.
 const OWNERS_EVERY: Duration = Duration::from_secs(30);
 
-/// The work under way beside the reconciler.
+/// The reconciler's running background tasks.
 #[derive(Default)]
-pub(super) struct Watch {
+pub(super) struct BackgroundTasks {
     start: Option<Task<Result<(), String>>>,
     starting: String,
     pub(super) check: Option<Task<Result<(), CheckError>>>,
-    /// The invocations of the units that `check` asks.
+    /// The invocation ids of the units when `check` was started.
     checking: Vec<String>,
     checked_at: Option<Instant>,
     owners: Option<Task<Owners>>,
     owners_at: Option<Instant>,
 }
 
-impl Instance {
-    /// Returns the time until it wants to look again.
-    pub(super) fn supervise(&mut self, node: &Node) -> Result<Duration, String> {
-        // Both before the look at the units, which must not be older than these results.
+impl HeldInstance {
+    /// Runs one supervision step. Returns the time until the next.
+    pub(super) fn supervise(&mut self, node: &NodeContext) -> Result<Duration, String> {
+        // Collect both results first: the units' state must not be older than they are.
         if let Some(Err(error)) = Task::finished(&mut self.watch.start) {
-            say(format_args!("{error}"));
+            log_line(format_args!("{error}"));
         }
         let checked = Task::finished(&mut self.watch.check);
         let units = match self.stopped_units.take() {
@@ -56,9 +56,9 @@ impl Instance {
             self.watch.check = None;
         } else if let Some(result) = checked {
             self.watch.checked_at = Some(Instant::now());
-            self.record.lifecycle.checked(result);
+            self.record.lifecycle.record_check(result);
         }
-        let action = self.record.lifecycle.step(&Observation {
+        let action = self.record.lifecycle.step(&ServiceObservation {
             now: now(),
             units: &states,
             has_check: self.record.service.check.is_some(),
@@ -86,9 +86,9 @@ impl Instance {
         Ok(if is_restarting || is_unwatched { CHANGING_TICK } else { TICK })
     }
 
-    fn act(&mut self, node: &Node, action: Action, units: &[Unit]) -> Result<Duration, String> {
+    fn act(&mut self, node: &NodeContext, action: UnitAction, units: &[Unit]) -> Result<Duration, String> {
         match action {
-            Action::Start(at) => {
+            UnitAction::Start(at) => {
                 let Some(unit) = units.get(at) else { return Ok(TICK) };
                 let name = unit.name.clone();
                 systemd::reset_if_failed(unit)?;
@@ -97,17 +97,17 @@ impl Instance {
                     Some(Task::start(&node.exchange, "start", move || systemd::start(&name, START_WAIT)));
                 Ok(TICK)
             }
-            Action::Stop(at) => {
+            UnitAction::Stop(at) => {
                 units.get(at).map_or(Ok(TICK), |it| systemd::stop(&it.name).map(|()| Duration::ZERO))
             }
-            Action::ProbeMounts => {
+            UnitAction::ProbeMounts => {
                 self.probe_mounts(node);
                 Ok(Duration::ZERO)
             }
         }
     }
 
-    fn keep_checking(&mut self, node: &Node, states: &[UnitState]) {
+    fn keep_checking(&mut self, node: &NodeContext, states: &[UnitState]) {
         let lifecycle = &self.record.lifecycle;
         let every = if lifecycle.has_check_passed() { CHECK_EVERY } else { TICK };
         let is_pending = lifecycle.is_check_pending();
@@ -122,8 +122,8 @@ impl Instance {
         self.watch.check = Some(Task::start(&node.exchange, "check", check));
     }
 
-    /// In a task, because a look at a mount whose storage is gone may hang.
-    fn keep_finding_owners(&mut self, node: &Node, units: Vec<Unit>) {
+    /// Refreshes the owners in a task, because reading a mount whose storage is gone may hang.
+    fn keep_finding_owners(&mut self, node: &NodeContext, units: Vec<Unit>) {
         if let Some(owners) = Task::finished(&mut self.watch.owners) {
             self.record.owners = owners;
         }
@@ -135,7 +135,7 @@ impl Instance {
         }
     }
 
-    pub(super) fn drop_surplus_units(&mut self, node: &Node) -> Result<(), String> {
+    pub(super) fn drop_surplus_units(&mut self, node: &NodeContext) -> Result<(), String> {
         let wanted = Vec::from_iter(units_and_check(&self.record.service));
         let surplus = Vec::from_iter(self.record.units.iter().filter(|it| !wanted.contains(it)).cloned());
         if !surplus.is_empty() {
@@ -145,20 +145,20 @@ impl Instance {
         Ok(())
     }
 
-    /// Before a mount comes or goes.
-    pub(super) fn stop_all_units(&mut self, node: &Node) -> Result<(), String> {
+    /// Called before a mount is added or removed.
+    pub(super) fn stop_all_units(&mut self, node: &NodeContext) -> Result<(), String> {
         self.stop_units(node, &self.record.units.clone())
     }
 
-    /// In reverse. Without its permit a unit stays stopped, even if a start is still on its way to systemd.
-    fn stop_units(&mut self, node: &Node, names: &[UnitName]) -> Result<(), String> {
-        self.watch = Watch::default();
+    /// Stops the units in reverse order. Without its permit a unit stays stopped, even if a start request is still in flight.
+    fn stop_units(&mut self, node: &NodeContext, names: &[UnitName]) -> Result<(), String> {
+        self.watch = BackgroundTasks::default();
         names.iter().try_for_each(|name| node.run_dir.revoke(name.as_str()))?;
         if self.stopped_units.is_some() {
             return Ok(());
         }
         for name in names.iter().rev() {
-            // A lost mount counts against the restarts; a change of the description does not.
+            // A lost mount counts against the restart limit; a change of the service does not.
             if !self.is_repairing() {
                 self.record.lifecycle.forget_unit(name.as_str(), now());
             }
@@ -169,7 +169,7 @@ impl Instance {
     }
 }
 
-impl Watch {
+impl BackgroundTasks {
     fn state_of(&self, unit: &Unit) -> UnitState {
         let activity = match unit.activity() {
             // systemd may not have got the request yet.

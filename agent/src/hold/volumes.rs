@@ -1,25 +1,25 @@
-//! Connects, checks and mounts an instance's volumes, and undoes that. Never formats, never unmounts lazily, and kills nobody.
+//! Connects, checks and mounts an instance's volumes, and undoes that. Never formats, unmounts lazily or kills processes.
 
 use super::client::Client;
-use super::instance::Instance;
-use super::mounts::{self, Found, Table};
-use super::reconciler::Node;
-use super::record::{Stage, TakenVolume, is_same_mount};
-use super::storage::{self, Target};
+use super::instance::HeldInstance;
+use super::mounts::{self, MountState, MountTable};
+use super::reconciler::NodeContext;
+use super::record::{HoldStage, TakenVolume, is_same_mount};
+use super::storage::{self, StorageTarget};
 use super::systemd::{self, Activity};
 use super::task::Task;
-use super::{admission, say};
+use super::{admission, log_line};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::time::Duration;
 use vocabulary::{MountPath, ServiceMount, ServiceState, SharedVolume, VolumeSource};
 
-/// One wait for a mount. After it the holder looks whether its order still stands.
+/// How long to wait for a mount before checking that the order is still current.
 const MOUNT_WAIT: Duration = Duration::from_secs(2);
-/// For the probe of the mounts. A file system that takes longer is waiting for its storage, and has not failed.
+/// Timeout for probing the mounts. A file system that takes longer is waiting for its storage, and has not failed.
 const PROBE_WAIT: Duration = Duration::from_secs(5);
 
-pub(super) fn target(client: &Client, wanted: &ServiceMount) -> Result<Target, String> {
+pub(super) fn target(client: &Client, wanted: &ServiceMount) -> Result<StorageTarget, String> {
     let (volume, chap) = match &wanted.source {
         VolumeSource::Shared(volume) => (volume.clone(), None),
         VolumeSource::Provider => {
@@ -27,36 +27,36 @@ pub(super) fn target(client: &Client, wanted: &ServiceMount) -> Result<Target, S
             (SharedVolume { url: Some(login.address.parse()?), wwid: None }, login.chap)
         }
     };
-    Ok(Target { volume, chap, partition: wanted.mount.partition })
+    Ok(StorageTarget { volume, chap, partition: wanted.mount.partition })
 }
 
-impl Instance {
+impl HeldInstance {
     fn volume(&mut self, wanted: &ServiceMount) -> Option<&mut TakenVolume> {
         self.record.volumes.iter_mut().find(|it| is_same_mount(&it.wanted, wanted))
     }
 
-    fn found(&mut self, table: &Table, wanted: &ServiceMount) -> Found {
+    fn mount_state(&mut self, table: &MountTable, wanted: &ServiceMount) -> MountState {
         table.at(&wanted.mount.path, self.volume(wanted).and_then(|it| it.connection.as_ref()))
     }
 
     /// Connects the volumes that are not mounted, and returns their mounts. One that is mounted already is adopted.
-    pub(super) fn connect_volumes(&mut self, node: &Node) -> Result<Vec<ServiceMount>, String> {
-        let (table, mut missing) = (Table::read()?, vec![]);
+    pub(super) fn connect_volumes(&mut self, node: &NodeContext) -> Result<Vec<ServiceMount>, String> {
+        let (table, mut missing) = (MountTable::read()?, vec![]);
         for wanted in self.record.service.mounts.clone() {
             let (volume, path) = (&wanted.mount.volume, &wanted.mount.path);
-            if self.found(&table, &wanted) == Found::Volume {
+            if self.mount_state(&table, &wanted) == MountState::Volume {
                 continue;
             }
-            if self.record.stage == Stage::Holding {
-                let why = format!("volume {volume} is no longer mounted at {path}");
-                self.may_repair(node, &why)?;
-                self.record.trouble.get_or_insert(ServiceState::Restarting { why });
+            if self.record.stage == HoldStage::Holding {
+                let reason = format!("volume {volume} is no longer mounted at {path}");
+                self.may_repair(node, &reason)?;
+                self.record.trouble.get_or_insert(ServiceState::Restarting { why: reason });
             }
             self.connect(node, &wanted)?;
-            match self.found(&Table::read()?, &wanted) {
-                Found::Volume => say(format_args!("volume {volume} is already mounted at {path}")),
-                Found::Nothing => missing.push(wanted),
-                Found::Other { source, .. } => {
+            match self.mount_state(&MountTable::read()?, &wanted) {
+                MountState::Volume => log_line(format_args!("volume {volume} is already mounted at {path}")),
+                MountState::Nothing => missing.push(wanted),
+                MountState::Other { source, .. } => {
                     return Err(format!(
                         "{source} is mounted at {path}, in place of volume {volume}; run `umount {path}`"
                     ));
@@ -66,7 +66,7 @@ impl Instance {
         Ok(missing)
     }
 
-    fn connect(&mut self, node: &Node, wanted: &ServiceMount) -> Result<(), String> {
+    fn connect(&mut self, node: &NodeContext, wanted: &ServiceMount) -> Result<(), String> {
         self.may_take(node)?;
         // A login's secret is not in the record, and a repair must work without a leader.
         let target = match (target(&node.client, wanted), self.volume(wanted)) {
@@ -90,14 +90,14 @@ impl Instance {
         self.commit(node)
     }
 
-    pub(super) fn mount(&mut self, node: &Node, wanted: &ServiceMount) -> Result<(), String> {
+    pub(super) fn mount(&mut self, node: &NodeContext, wanted: &ServiceMount) -> Result<(), String> {
         let (volume, path) = (&wanted.mount.volume, &wanted.mount.path);
         let unit = mounts::unit_name(path);
         self.may_take(node)?;
         if let Some(TakenVolume { connection: Some(connection), warnings, .. }) = self.volume(wanted) {
             *warnings = storage::check(&connection.source, &wanted.mount)?.warnings;
         }
-        // Only now, because the way may lead through an outer volume.
+        // Checked only now, because the path may lead through an outer volume.
         admission::symlink_on_the_way(path).map_or(Ok(()), Err)?;
         self.permit_mount(node, wanted)?;
         loop {
@@ -109,16 +109,16 @@ impl Instance {
                 return Err(format!("cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`"));
             }
         }
-        match self.found(&Table::read()?, wanted) {
-            Found::Volume => Ok(()),
-            Found::Nothing | Found::Other { .. } => Err(format!(
+        match self.mount_state(&MountTable::read()?, wanted) {
+            MountState::Volume => Ok(()),
+            MountState::Nothing | MountState::Other { .. } => Err(format!(
                 "systemd has mounted {path}, but the holder does not see volume {volume} there; check `findmnt {path}`, and that \
                  the holder has no mount namespace of its own"
             )),
         }
     }
 
-    pub(super) fn permit_mount(&mut self, node: &Node, wanted: &ServiceMount) -> Result<(), String> {
+    pub(super) fn permit_mount(&mut self, node: &NodeContext, wanted: &ServiceMount) -> Result<(), String> {
         let unit = mounts::unit_name(&wanted.mount.path);
         let connection = self.volume(wanted).and_then(|it| it.connection.as_ref());
         if let Some(connection) = connection.filter(|it| it.source.is_block) {
@@ -128,7 +128,7 @@ impl Instance {
     }
 
     /// A file system that has aborted, as after a long storage outage, refuses to sync. It recovers only by being mounted again.
-    pub(super) fn find_failed_mount(&self, node: &Node) -> Option<String> {
+    pub(super) fn find_failed_mount(&self, node: &NodeContext) -> Option<String> {
         let paths = Vec::from_iter(self.record.volumes.iter().map(|it| it.wanted.mount.path.clone()));
         let failure = |path: &MountPath| {
             let error = File::open(path.as_str()).and_then(|directory| directory.sync_all()).err()?;
@@ -140,21 +140,21 @@ impl Instance {
         Task::finish_within(&mut Some(probe), PROBE_WAIT)?
     }
 
-    /// They stay connected.
-    pub(super) fn unmount_volumes(&self, node: &Node) -> Result<(), String> {
+    /// Unmounts the volumes, but leaves them connected.
+    pub(super) fn unmount_volumes(&self, node: &NodeContext) -> Result<(), String> {
         unmount_all(node, self.record.volumes.iter())
     }
 
-    pub(super) fn drop_surplus_volumes(&mut self, node: &Node) -> Result<(), String> {
+    pub(super) fn drop_surplus_volumes(&mut self, node: &NodeContext) -> Result<(), String> {
         let surplus = self.record.surplus_volumes();
         if surplus.is_empty() {
             return Ok(());
         }
-        let table = Table::read()?;
+        let table = MountTable::read()?;
         let is_mounted = |it: &TakenVolume| match table.at(&it.wanted.mount.path, it.connection.as_ref()) {
-            Found::Volume => true,
-            Found::Other { hides_volume, .. } => hides_volume,
-            Found::Nothing => false,
+            MountState::Volume => true,
+            MountState::Other { hides_volume, .. } => hides_volume,
+            MountState::Nothing => false,
         };
         if surplus.iter().filter_map(|at| self.record.volumes.get(*at)).any(is_mounted) {
             self.stop_all_units(node)?;
@@ -170,27 +170,27 @@ impl Instance {
     }
 }
 
-fn unmount_all<'a>(node: &Node, volumes: impl Iterator<Item = &'a TakenVolume>) -> Result<(), String> {
+fn unmount_all<'a>(node: &NodeContext, volumes: impl Iterator<Item = &'a TakenVolume>) -> Result<(), String> {
     let mut inner_first = Vec::from_iter(volumes);
     inner_first.sort_by(|a, b| b.wanted.mount.path.cmp(&a.wanted.mount.path));
     inner_first.into_iter().try_for_each(|it| unmount(node, it))
 }
 
-fn unmount(node: &Node, taken: &TakenVolume) -> Result<(), String> {
+fn unmount(node: &NodeContext, taken: &TakenVolume) -> Result<(), String> {
     let path: &MountPath = &taken.wanted.mount.path;
     let unit = mounts::unit_name(path);
-    let found = || Table::read().map(|table| table.at(path, taken.connection.as_ref()));
+    let found = || MountTable::read().map(|table| table.at(path, taken.connection.as_ref()));
     node.run_dir.revoke(&unit)?;
     match found()? {
-        Found::Other { hides_volume: false, .. } => return Ok(()),
-        Found::Other { source, .. } => {
+        MountState::Other { hides_volume: false, .. } => return Ok(()),
+        MountState::Other { source, .. } => {
             return Err(format!("{source} is mounted over {path}; run `umount {path}`"));
         }
         // A mount may still be under way.
-        Found::Nothing | Found::Volume => {}
+        MountState::Nothing | MountState::Volume => {}
     }
     let stopped = systemd::stop(&unit);
-    if found()? != Found::Nothing {
+    if found()? != MountState::Nothing {
         return Err(format!(
             "cannot unmount {path}; end what still uses it (`fuser -vm {path}`), or see `journalctl -u '{unit}'`"
         ));

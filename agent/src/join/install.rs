@@ -1,9 +1,9 @@
 //! `ha-agent join` on a server: redeems the code, writes the key and the configuration, and starts the services.
 //!
-//! What can fail locally is tried before the code is used up. An existing configuration is never changed, except that
-//! `[hold]` is appended on request.
+//! Local steps that can fail run before the code is redeemed. An existing configuration is never changed, except that `[hold]` is
+//! appended on request.
 
-use super::exchange::{Exchange, Join};
+use super::exchange::{Join, JoinExchange};
 use crate::config::{Config, HoldConfig};
 use crate::key::Key;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use vocabulary::causes;
 
-/// Where the systemd unit looks.
+/// The configuration directory that the systemd unit uses.
 const SERVICE_DIR: &str = "/etc/ha-agent";
 const AGENT_UNIT: &str = "ha-agent";
 const HOLDER_UNIT: &str = "ha-agent-hold";
@@ -32,22 +32,22 @@ pub struct Install {
 
 impl Install {
     pub fn run(&self, out: &mut impl Write) -> Result<(), String> {
-        let mut say =
+        let mut print =
             |line: String| writeln!(out, "{line}").map_err(|error| format!("cannot print: {error}"));
         let Join { node, members, .. } = &self.join;
         if self.dir.is_none() {
             let hint = "Install the package, or add `--dir /etc/ha-agent` and start the agent yourself";
             let needed = [Some(AGENT_UNIT), (!self.allowed.allows_nothing()).then_some(HOLDER_UNIT)];
             let installed = needed.into_iter().flatten().try_for_each(|unit| systemctl("cat", unit));
-            installed.map_err(|why| format!("{why}. {hint}"))?;
+            installed.map_err(|reason| format!("{reason}. {hint}"))?;
         }
         let uuid = self.uuid.clone().map_or_else(smbios_uuid, Ok)?;
-        let mut exchange = Exchange::open(&self.join, uuid)
+        let mut exchange = JoinExchange::open(&self.join, uuid)
             .map_err(|error| format!("cannot prepare the request: {error}"))?;
         let dir = self.dir.as_deref().unwrap_or(Path::new(SERVICE_DIR));
         let verified = self.write_files(dir, &mut exchange)?;
-        say(format!("Joined as {node}. The key and agent.toml are in {}.", dir.display()))?;
-        say(match verified {
+        print(format!("Joined as {node}. The key and agent.toml are in {}.", dir.display()))?;
+        print(match verified {
             true => "This machine's UUID matches the node's BMC GUID.".to_owned(),
             false => format!(
                 "warning: cannot verify that the BMC belongs to this machine: its UUID or the node's GUID is unknown. \
@@ -57,21 +57,22 @@ impl Install {
         if self.dir.is_some() {
             let file = dir.join("agent.toml");
             if !self.allowed.allows_nothing() {
-                say(format!("Start the holder, as root: ha-agent hold --config {}", file.display()))?;
+                print(format!("Start the holder, as root: ha-agent hold --config {}", file.display()))?;
             }
-            return say(format!("Start the agent: ha-agent run --config {}", file.display()));
+            return print(format!("Start the agent: ha-agent run --config {}", file.display()));
         }
         let hint = "Check `journalctl -u ha-agent`, the addresses in agent.toml and the firewall. You need no new code";
-        start(AGENT_UNIT).map_err(|why| format!("{why}. {hint}"))?;
+        start(AGENT_UNIT).map_err(|reason| format!("{reason}. {hint}"))?;
         if systemctl("cat", HOLDER_UNIT).is_ok() {
-            start(HOLDER_UNIT)
-                .map_err(|why| format!("{why}. Check `journalctl -u {HOLDER_UNIT}`. You need no new code"))?;
+            start(HOLDER_UNIT).map_err(|reason| {
+                format!("{reason}. Check `journalctl -u {HOLDER_UNIT}`. You need no new code")
+            })?;
         }
-        let unheard = exchange.unheard_by(self.join.timeout)?;
-        let heard = members.len() - unheard.len();
-        say(format!("{heard} of {} members receive heartbeats from {node}.", members.len()))?;
-        if !unheard.is_empty() {
-            return Err(format!("no heartbeat was confirmed by {unheard:?}. {hint}"));
+        let unconfirmed = exchange.wait_for_heartbeats(self.join.timeout)?;
+        let confirmed = members.len() - unconfirmed.len();
+        print(format!("{confirmed} of {} members receive heartbeats from {node}.", members.len()))?;
+        if !unconfirmed.is_empty() {
+            return Err(format!("no heartbeat was confirmed by {unconfirmed:?}. {hint}"));
         }
         if self.allowed.allows_nothing() || exchange.is_holder_known(self.join.timeout)? {
             return Ok(());
@@ -83,7 +84,7 @@ impl Install {
     }
 
     /// Puts the files in place only if the cluster accepts the code.
-    fn write_files(&self, dir: &Path, exchange: &mut Exchange<'_>) -> Result<bool, String> {
+    fn write_files(&self, dir: &Path, exchange: &mut JoinExchange<'_>) -> Result<bool, String> {
         let failed = |error: io::Error| {
             format!("cannot write to {}: {error}; check the disk, and run this as root", dir.display())
         };
@@ -95,7 +96,7 @@ impl Install {
                 .map_err(failed)?;
         }
         let (key_file, file, key) = (dir.join("key"), dir.join("agent.toml"), exchange.key());
-        let mut staged = vec![Staged::new(&key_file, &key.to_hex(), 0o600).map_err(failed)?];
+        let mut staged = vec![StagedFile::new(&key_file, &key.to_hex(), 0o600).map_err(failed)?];
         let text = if file.exists() {
             let unreadable = |error| format!("cannot read {}: {error}", file.display());
             let mut text = fs::read_to_string(&file).map_err(unreadable)?;
@@ -103,19 +104,19 @@ impl Install {
                 text = format!("{text}\n{}", self.allowed.to_toml());
                 let target = fs::canonicalize(&file).map_err(unreadable)?;
                 let old = fs::metadata(&target).map_err(unreadable)?;
-                let new = Staged::new(&target, &text, old.mode() & 0o777).map_err(failed)?;
-                chown(&new.aside, Some(old.uid()), Some(old.gid())).map_err(failed)?;
+                let new = StagedFile::new(&target, &text, old.mode() & 0o777).map_err(failed)?;
+                chown(&new.temporary, Some(old.uid()), Some(old.gid())).map_err(failed)?;
                 staged.push(new);
             }
             text
         } else {
             let text = self.configuration(&key_file);
-            staged.push(Staged::new(&file, &text, 0o644).map_err(failed)?);
+            staged.push(StagedFile::new(&file, &text, 0o644).map_err(failed)?);
             text
         };
         self.check(&file, &text, &key_file, &key)?;
         let verified = exchange.redeem()?;
-        staged.iter().try_for_each(|it| fs::rename(&it.aside, &it.target)).map_err(failed)?;
+        staged.iter().try_for_each(|it| fs::rename(&it.temporary, &it.target)).map_err(failed)?;
         File::open(&dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(verified)
     }
@@ -163,16 +164,16 @@ impl Install {
 }
 
 /// A complete file next to its target. It is deleted unless it has been renamed.
-struct Staged {
-    aside: PathBuf,
+struct StagedFile {
+    temporary: PathBuf,
     target: PathBuf,
 }
 
-impl Staged {
-    fn new(target: &Path, text: &str, mode: u32) -> io::Result<Staged> {
-        let aside = target.with_extension(format!("new-{}", std::process::id()));
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&aside)?;
-        let staged = Staged { aside, target: target.to_owned() };
+impl StagedFile {
+    fn new(target: &Path, text: &str, mode: u32) -> io::Result<StagedFile> {
+        let temporary = target.with_extension(format!("new-{}", std::process::id()));
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+        let staged = StagedFile { temporary, target: target.to_owned() };
         file.set_permissions(Permissions::from_mode(mode))?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
@@ -180,10 +181,10 @@ impl Staged {
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedFile {
     fn drop(&mut self) {
         // After the rename there is nothing to delete, and nothing reads a file that is left over.
-        fs::remove_file(&self.aside).ok();
+        fs::remove_file(&self.temporary).ok();
     }
 }
 
@@ -200,12 +201,12 @@ fn start(unit: &str) -> Result<(), String> {
 }
 
 fn systemctl(verb: &str, unit: &str) -> Result<(), String> {
-    let why = match Command::new("systemctl").args([verb, unit]).output() {
+    let reason = match Command::new("systemctl").args([verb, unit]).output() {
         Ok(output) if output.status.success() => return Ok(()),
         Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
         Err(error) => error.to_string(),
     };
-    Err(format!("`systemctl {verb} {unit}` failed: {}", why.trim_end_matches(['.', '\n'])))
+    Err(format!("`systemctl {verb} {unit}` failed: {}", reason.trim_end_matches(['.', '\n'])))
 }
 
 #[cfg(test)]

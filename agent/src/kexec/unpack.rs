@@ -8,7 +8,7 @@ use flate2::read::GzDecoder;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
-/// Largest unpacked kernel, in bytes. Distributions' have under 100 MiB.
+/// Maximum size of an unpacked kernel, in bytes. Distribution kernels are under 100 MiB.
 pub(super) const KERNEL_MAX: u64 = 1 << 30;
 /// The zboot header up to the end of the compression's name.
 const HEADER: u64 = 0x38;

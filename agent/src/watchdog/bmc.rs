@@ -3,8 +3,8 @@
 //! Why it exists: it switches the power *off*, which members can read back, and it works when the kernel does not.
 //! What it never does: change anything else in the BMC.
 //!
-//! The transport is `ipmi-rs`'s; its answers are matched to questions by number, but one that came too late stays in the
-//! driver's queue and is taken for the next. So after any failure the device is opened anew, which empties the queue.
+//! The transport is `ipmi-rs`. It matches responses to requests by number, but a late response stays in the driver's queue and is
+//! mistaken for the next. So the device is reopened after any failure, which empties the queue.
 
 use ipmi_rs::connection::{CompletionErrorCode, IpmiCommand, IpmiConnection, Message, NetFn};
 use ipmi_rs::{File, Ipmi, IpmiError};
@@ -14,45 +14,45 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use vocabulary::Millis;
 
-/// How long an answer may take. A BMC takes milliseconds; one that starts anew takes a minute, and is asked again.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// Response timeout. A BMC takes milliseconds; a restarting one takes a minute, and the request is retried.
+const RESPONSE_MAX: Duration = Duration::from_secs(1);
 /// The timer counts in tenths of a second.
 const TICK_MS: u64 = 100;
 
-/// Timer use SMS/OS: the running system (IPMI 2.0 section 27.6). Without "don't log": that it expired belongs into the
-/// event log, where members find why the node died. Without "don't stop": setting it again begins anew.
+/// Timer use SMS/OS: the running system (IPMI 2.0 section 27.6). "Don't log" is clear, so an expiry goes into the event log, where
+/// members find why the node died. "Don't stop" is clear, so setting the timer stops it until the next reset.
 const USE_OS: u8 = 4;
 /// Timeout action: power down.
 const ACTION_OFF: u8 = 2;
-/// In the timer use, as it is read: it counts.
+/// The bit of the timer use field that shows that the timer is running.
 const RUNS: u8 = 0x40;
-/// Of the timer use and of the timeout action. Other bits are not ours.
+/// The mask for the timer use and timeout action values. The other bits are ignored.
 const LOW: u8 = 0x07;
-/// Between two looks at a timer that does not say that it runs: more than two of its ticks.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
-/// Completion code of a reset: the timer was never set, so the BMC has started anew (section 27.5).
+/// Delay between two reads of a timer that does not report that it runs: more than two ticks.
+const REREAD_AFTER: Duration = Duration::from_millis(250);
+/// Completion code of a reset if the timer was never set, which means that the BMC has restarted (section 27.5).
 const NEVER_SET: u8 = 0x80;
 
 /// A BMC's watchdog that counts down.
-pub(super) struct Bmc {
+pub(super) struct BmcWatchdog {
     path: PathBuf,
     timeout: Millis,
     /// `None` after a failure.
     open: Option<Ipmi<File>>,
 }
 
-impl Bmc {
+impl BmcWatchdog {
     pub(super) fn arm(path: &Path, timeout: Millis) -> io::Result<Self> {
         let mut open = open(path)?;
         arm(&mut open, timeout)?;
-        Ok(Bmc { path: path.to_owned(), timeout, open: Some(open) })
+        Ok(BmcWatchdog { path: path.to_owned(), timeout, open: Some(open) })
     }
 
     pub(super) fn timeout(&self) -> Millis {
         self.timeout
     }
 
-    /// Begins the countdown again; arms it anew if the BMC has forgotten it.
+    /// Restarts the countdown. Arms the timer again if the BMC has lost its settings.
     pub(super) fn feed(&mut self) -> io::Result<()> {
         let mut ipmi = self.take()?;
         feed(&mut ipmi, self.timeout)?;
@@ -70,10 +70,10 @@ impl Bmc {
 }
 
 fn open(path: &Path) -> io::Result<Ipmi<File>> {
-    Ok(Ipmi::new(File::new(path, ANSWER_MAX)?))
+    Ok(Ipmi::new(File::new(path, RESPONSE_MAX)?))
 }
 
-/// Sets the timer, starts it, and reads back whether it does what it was told. If not, nothing counts that nobody feeds.
+/// Sets the timer, starts it, and reads it back. On a mismatch it disarms the timer, so that it does not run unfed.
 fn arm<C: IpmiConnection<Error = io::Error>>(ipmi: &mut Ipmi<C>, timeout: Millis) -> io::Result<()> {
     let ticks = u16::try_from(timeout.0 / TICK_MS).unwrap_or(u16::MAX);
     send(ipmi, SetTimer { action: ACTION_OFF, ticks })?;
@@ -89,9 +89,12 @@ fn arm<C: IpmiConnection<Error = io::Error>>(ipmi: &mut Ipmi<C>, timeout: Millis
     )))
 }
 
-/// Whether it was seen to count. Some BMCs do not set the bit that says so (QEMU's does not).
-fn counts<C: IpmiConnection<Error = io::Error>>(ipmi: &mut Ipmi<C>, earlier: &Timer) -> io::Result<bool> {
-    std::thread::sleep(LOOK_AGAIN);
+/// Whether the countdown advances. Some BMCs, such as QEMU's, do not set the running bit.
+fn counts<C: IpmiConnection<Error = io::Error>>(
+    ipmi: &mut Ipmi<C>,
+    earlier: &TimerState,
+) -> io::Result<bool> {
+    std::thread::sleep(REREAD_AFTER);
     Ok(send(ipmi, GetTimer)?.left < earlier.left)
 }
 
@@ -108,7 +111,7 @@ fn disarm<C: IpmiConnection<Error = io::Error>>(ipmi: &mut Ipmi<C>) -> io::Resul
     send(ipmi, SetTimer { action: 0, ticks: 0 })
 }
 
-fn send<C: IpmiConnection<Error = io::Error>, T: Named>(
+fn send<C: IpmiConnection<Error = io::Error>, T: NamedCommand>(
     ipmi: &mut Ipmi<C>,
     command: T,
 ) -> io::Result<T::Output> {
@@ -125,13 +128,12 @@ fn failed<E: fmt::Debug>(name: &str, error: IpmiError<io::Error, E>) -> io::Erro
     }
 }
 
-trait Named: IpmiCommand<Error = Short> {
+trait NamedCommand: IpmiCommand<Error = ShortResponse> {
     const NAME: &'static str;
 }
 
-/// An answer that is too short.
 #[derive(Debug)]
-struct Short;
+struct ShortResponse;
 
 /// Reset Watchdog Timer (section 27.5).
 struct ResetTimer;
@@ -144,18 +146,18 @@ impl From<ResetTimer> for Message {
 
 impl IpmiCommand for ResetTimer {
     type Output = ();
-    type Error = Short;
+    type Error = ShortResponse;
 
-    fn parse_success_response(_: &[u8]) -> Result<(), Short> {
+    fn parse_success_response(_: &[u8]) -> Result<(), ShortResponse> {
         Ok(())
     }
 }
 
-impl Named for ResetTimer {
+impl NamedCommand for ResetTimer {
     const NAME: &'static str = "reset the timer";
 }
 
-/// Set Watchdog Timer (section 27.6): it stands still, its pre-timeout is off, and it has not expired.
+/// Set Watchdog Timer (section 27.6). Stops the timer, disables the pre-timeout, and clears the expiration flag.
 struct SetTimer {
     action: u8,
     ticks: u16,
@@ -170,28 +172,28 @@ impl From<SetTimer> for Message {
 
 impl IpmiCommand for SetTimer {
     type Output = ();
-    type Error = Short;
+    type Error = ShortResponse;
 
-    fn parse_success_response(_: &[u8]) -> Result<(), Short> {
+    fn parse_success_response(_: &[u8]) -> Result<(), ShortResponse> {
         Ok(())
     }
 }
 
-impl Named for SetTimer {
+impl NamedCommand for SetTimer {
     const NAME: &'static str = "set the timer";
 }
 
 /// Get Watchdog Timer (section 27.7).
 struct GetTimer;
 
-/// What is read of it.
+/// The response to Get Watchdog Timer.
 #[derive(Debug, PartialEq, Eq)]
-struct Timer {
+struct TimerState {
     timer_use: u8,
     action: u8,
-    /// Where it begins.
+    /// The initial countdown value.
     ticks: u16,
-    /// Where it is.
+    /// The current countdown value.
     left: u16,
 }
 
@@ -202,17 +204,19 @@ impl From<GetTimer> for Message {
 }
 
 impl IpmiCommand for GetTimer {
-    type Output = Timer;
-    type Error = Short;
+    type Output = TimerState;
+    type Error = ShortResponse;
 
-    fn parse_success_response(data: &[u8]) -> Result<Timer, Short> {
-        let [timer_use, actions, _pre, _expired, i0, i1, l0, l1, ..] = data else { return Err(Short) };
+    fn parse_success_response(data: &[u8]) -> Result<TimerState, ShortResponse> {
+        let [timer_use, actions, _pre, _expired, i0, i1, l0, l1, ..] = data else {
+            return Err(ShortResponse);
+        };
         let [ticks, left] = [[*i0, *i1], [*l0, *l1]].map(u16::from_le_bytes);
-        Ok(Timer { timer_use: *timer_use, action: *actions, ticks, left })
+        Ok(TimerState { timer_use: *timer_use, action: *actions, ticks, left })
     }
 }
 
-impl Named for GetTimer {
+impl NamedCommand for GetTimer {
     const NAME: &'static str = "read the timer";
 }
 
@@ -221,22 +225,22 @@ mod tests {
     use super::*;
     use ipmi_rs::connection::{Request, Response};
 
-    /// A BMC as the specification has it; its commands are written down.
+    /// A BMC that follows the specification and records its commands.
     #[derive(Default)]
-    struct Emulated {
+    struct FakeBmc {
         set: Option<[u8; 6]>,
         runs: bool,
-        /// Does not start when it is told to.
-        lies: bool,
-        /// Does not say that it runs.
-        shy: bool,
+        /// Accepts the start command, but does not start.
+        ignores_start: bool,
+        /// Does not set the running bit.
+        hides_running_bit: bool,
         /// Times that it was read since it started.
         read: u8,
         asked: Vec<u8>,
         answer: Vec<u8>,
     }
 
-    impl IpmiConnection for Emulated {
+    impl IpmiConnection for FakeBmc {
         type SendError = io::Error;
         type RecvError = io::Error;
         type Error = io::Error;
@@ -247,7 +251,7 @@ mod tests {
             self.answer = match (request.cmd(), request.data(), self.set) {
                 (0x22, [], None) => vec![NEVER_SET],
                 (0x22, [], Some(_)) => {
-                    self.runs = !self.lies;
+                    self.runs = !self.ignores_start;
                     vec![0]
                 }
                 (0x24, set, _) => {
@@ -256,7 +260,7 @@ mod tests {
                     vec![0]
                 }
                 (0x25, [], Some([timer_use, action, pre, _, low, high])) => {
-                    let timer_use = timer_use | if self.runs && !self.shy { RUNS } else { 0 };
+                    let timer_use = timer_use | if self.runs && !self.hides_running_bit { RUNS } else { 0 };
                     self.read += 1;
                     let counted = if self.runs { self.read } else { 0 };
                     vec![0, timer_use, action, pre, 0, low, high, low - counted, high]
@@ -281,7 +285,7 @@ mod tests {
 
     #[test]
     fn it_is_set_to_power_off_started_and_read_back() {
-        let mut ipmi = Ipmi::new(Emulated::default());
+        let mut ipmi = Ipmi::new(FakeBmc::default());
         arm(&mut ipmi, TIMEOUT).unwrap();
         feed(&mut ipmi, TIMEOUT).unwrap();
         let bmc = ipmi.inner_mut();
@@ -295,7 +299,7 @@ mod tests {
 
     #[test]
     fn a_bmc_that_has_started_anew_is_armed_anew() {
-        let mut ipmi = Ipmi::new(Emulated::default());
+        let mut ipmi = Ipmi::new(FakeBmc::default());
         feed(&mut ipmi, TIMEOUT).unwrap();
         assert!(ipmi.inner_mut().runs);
         assert_eq!(ipmi.inner_mut().asked, [0x22, 0x24, 0x22, 0x25]);
@@ -303,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_bmc_that_only_says_so_is_not_believed() {
-        let mut ipmi = Ipmi::new(Emulated { lies: true, ..Emulated::default() });
+        let mut ipmi = Ipmi::new(FakeBmc { ignores_start: true, ..FakeBmc::default() });
         let error = arm(&mut ipmi, TIMEOUT).unwrap_err().to_string();
         assert!(
             error.contains("the BMC reports Timer { timer_use: 4, action: 2, ticks: 600, left: 600 }"),
@@ -314,13 +318,13 @@ mod tests {
 
     #[test]
     fn a_bmc_that_is_seen_to_count_is_believed() {
-        let mut ipmi = Ipmi::new(Emulated { shy: true, ..Emulated::default() });
+        let mut ipmi = Ipmi::new(FakeBmc { hides_running_bit: true, ..FakeBmc::default() });
         arm(&mut ipmi, TIMEOUT).unwrap();
         assert_eq!(ipmi.inner_mut().asked, [0x24, 0x22, 0x25, 0x25]);
     }
 
     #[test]
     fn no_device_is_an_error() {
-        assert!(Bmc::arm(Path::new("/nowhere"), TIMEOUT).is_err());
+        assert!(BmcWatchdog::arm(Path::new("/nowhere"), TIMEOUT).is_err());
     }
 }

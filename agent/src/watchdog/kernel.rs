@@ -1,6 +1,6 @@
 //! A watchdog device of the Linux kernel, through its character device (Documentation/watchdog/watchdog-api.rst).
 //!
-//! What it never does: let go of the device, unless it is told to.
+//! The device is disarmed only on request.
 
 use super::support::{self, Caveat};
 use nix::libc::c_int;
@@ -11,44 +11,44 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use vocabulary::Millis;
 
-/// Written before the device is closed: this is on purpose. Drivers with `nowayout` do not care.
+/// Written before closing, to stop the watchdog. Drivers with `nowayout` ignore it.
 const MAGIC_CLOSE: &[u8] = b"V";
 /// Anything else feeds it.
-const FOOD: &[u8] = b"\0";
+const KEEPALIVE: &[u8] = b"\0";
 
 /// A device that counts down.
-pub(super) struct Kernel {
+pub(super) struct KernelWatchdog {
     file: File,
     timeout: Millis,
     pub(super) caveat: Caveat,
 }
 
-impl Kernel {
-    /// Opens the device, and with that it counts.
+impl KernelWatchdog {
+    /// Opens the device, which starts the countdown.
     pub(super) fn arm(path: &Path, wanted: Millis) -> io::Result<Self> {
-        // Any other file would be written to.
+        // Refuse other files, because feeding would write to them.
         if !path.metadata()?.file_type().is_char_device() {
             return Err(io::Error::other("not a character device; correct watchdog.device"));
         }
         let file = File::options().write(true).open(path)?;
         let caveat = options(&file).and_then(support::judge);
         match caveat.and_then(|caveat| Ok((caveat, set(&file, wanted)?))) {
-            Ok((caveat, timeout)) => Ok(Kernel { file, timeout, caveat }),
+            Ok((caveat, timeout)) => Ok(KernelWatchdog { file, timeout, caveat }),
             Err(error) => {
-                // Whether it is a watchdog or not, it must not be one that counts and that nobody feeds.
-                Kernel { file, timeout: wanted, caveat: None }.disarm()?;
+                // In case it is a watchdog, do not leave it running unfed.
+                KernelWatchdog { file, timeout: wanted, caveat: None }.disarm()?;
                 Err(error)
             }
         }
     }
 
-    /// Not fed for so long, it acts.
+    /// The watchdog fires if it is not fed for this long.
     pub(super) fn timeout(&self) -> Millis {
         self.timeout
     }
 
     pub(super) fn feed(&mut self) -> io::Result<()> {
-        self.file.write_all(FOOD)
+        self.file.write_all(KEEPALIVE)
     }
 
     pub(super) fn disarm(mut self) -> io::Result<()> {
@@ -74,19 +74,19 @@ fn options(file: &File) -> io::Result<u32> {
     let mut info = [0; 10];
     #[expect(unsafe_code, reason = "nix has no safe form of this call")]
     // SAFETY: the descriptor is open, and the kernel writes the 40 bytes of `info`, which outlives the call.
-    let asked = unsafe { ioctl::get_support(file.as_raw_fd(), &raw mut info) };
-    asked?;
+    let result = unsafe { ioctl::get_support(file.as_raw_fd(), &raw mut info) };
+    result?;
     let [options, ..] = info;
     Ok(options)
 }
 
-/// Sets the timeout, if the device can, and reads back what it took; that counts.
+/// Sets the timeout if the device supports that, and returns the effective timeout.
 fn set(file: &File, wanted: Millis) -> io::Result<Millis> {
     let (fd, mut seconds) = (file.as_raw_fd(), c_int::try_from(wanted.0 / 1000).unwrap_or(c_int::MAX));
     #[expect(unsafe_code, reason = "nix has no safe form of this call")]
     // SAFETY: the descriptor is open, and the kernel reads and writes one int there, which outlives the calls.
     let read_back = unsafe {
-        // Some cannot be set; what they have is read all the same.
+        // Some devices have a fixed timeout, which is still read back.
         ioctl::set_timeout(fd, &raw mut seconds).ok();
         ioctl::get_timeout(fd, &raw mut seconds)
     };
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn it_is_fed_with_anything_and_let_go_with_a_v() {
         let mut written = tempfile::NamedTempFile::new().unwrap();
-        let armed = |file: File| Kernel { file, timeout: Millis::secs(10), caveat: None };
+        let armed = |file: File| KernelWatchdog { file, timeout: Millis::secs(10), caveat: None };
         let mut kernel = armed(written.reopen().unwrap());
         kernel.feed().unwrap();
         kernel.feed().unwrap();
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn what_is_no_watchdog_is_refused_and_files_are_not_written_to() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let refused = |path: &Path| Kernel::arm(path, Millis::secs(10)).err().unwrap().to_string();
+        let refused = |path: &Path| KernelWatchdog::arm(path, Millis::secs(10)).err().unwrap().to_string();
         assert_eq!(refused(file.path()), "not a character device; correct watchdog.device");
         assert_eq!(file.path().metadata().unwrap().len(), 0);
         assert!(refused(Path::new("/dev/null")).contains("Inappropriate ioctl"));

@@ -13,7 +13,7 @@ const WDIOF_ALARMONLY: u32 = 0x0400;
 /// Device number of `/dev/watchdog`, an alias of `watchdog0`.
 const FIRST_WATCHDOG: (u64, u64) = (10, 130);
 
-/// What limits the promise of a watchdog, for the operator.
+/// A limitation of a watchdog that the operator should know.
 pub(super) type Caveat = Option<&'static str>;
 
 /// Refuses a driver that resets nothing, such as Intel AMT's (drivers/watchdog/mei_wdt.c).

@@ -1,13 +1,12 @@
-//! **Nothing that was acknowledged is lost.** What a client was told to be in the log at a place is there in every log
-//! that reaches that far.
+//! **No acknowledged write is lost.** An entry that was acknowledged to a client at some index is in every log that reaches that index.
 
-use super::{Answer, Checker, Entries, Fact, Request, Scene};
+use super::{CheckContext, Checker, ClientRequest, ClientResponse, Entries, Fact};
 use policies::{LogIndex, Proposal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
-pub(super) struct Acknowledged {
+pub(super) struct AcknowledgedChecker {
     asked: BTreeMap<u64, Arc<Proposal>>,
     acknowledged: Entries,
     applied: BTreeMap<LogIndex, Arc<Proposal>>,
@@ -20,17 +19,17 @@ fn compare(index: LogIndex, promised: &Proposal, found: &Proposal) -> Result<(),
     }
 }
 
-impl Checker for Acknowledged {
+impl Checker for AcknowledgedChecker {
     fn name(&self) -> &'static str {
         "acknowledged"
     }
 
-    fn see(&mut self, _scene: &Scene, fact: &Fact) -> Result<(), String> {
+    fn see(&mut self, _scene: &CheckContext, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Asked { request, what: Request::Propose(proposal) } => {
+            Fact::Asked { request, what: ClientRequest::Propose(proposal) } => {
                 self.asked.insert(*request, Arc::clone(proposal));
             }
-            Fact::Answered { request, answer: Answer::Committed(index) } => {
+            Fact::Answered { request, answer: ClientResponse::Committed(index) } => {
                 let Some(proposal) = self.asked.get(request) else { return Ok(()) };
                 self.acknowledged.insert(*index, Arc::clone(proposal));
                 if let Some(found) = self.applied.get(index) {
@@ -48,11 +47,11 @@ impl Checker for Acknowledged {
         Ok(())
     }
 
-    fn end(&mut self, scene: &Scene) -> Result<(), String> {
-        let mut lost = self.acknowledged.keys().filter(|index| **index > scene.state.applied);
+    fn end(&mut self, context: &CheckContext) -> Result<(), String> {
+        let mut lost = self.acknowledged.keys().filter(|index| **index > context.state.applied);
         match lost.next() {
             Some(index) => {
-                Err(format!("{index} was acknowledged, but the log ends at {}", scene.state.applied))
+                Err(format!("{index} was acknowledged, but the log ends at {}", context.state.applied))
             }
             None => Ok(()),
         }

@@ -1,33 +1,33 @@
 //! **A stopped instance stays stopped.** Until somebody starts it, it is recorded as stopped wherever it is moved, it does not fail
 //! over, and its node gets power only by an order.
 
-use super::{Checker, Deed, Fact, Scene};
+use super::{CheckContext, Checker, DeviceCommand, Fact};
 use policies::{Cause, Command, InstanceId, Pause, Step};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
-pub struct Desired {
+pub struct DesiredChecker {
     stopped: BTreeSet<InstanceId>,
 }
 
-impl Checker for Desired {
+impl Checker for DesiredChecker {
     fn name(&self) -> &'static str {
         "desired"
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
-        if let Fact::Sent { deed: deed @ Deed::PowerOn { node }, .. } = fact
-            && let Some(instance) = scene.state.instance_on(node).map(|it| &it.instance)
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
+        if let Fact::Sent { command: command @ DeviceCommand::PowerOn { node }, .. } = fact
+            && let Some(instance) = context.state.instance_on(node).map(|it| &it.instance)
             && self.stopped.contains(&instance.name)
-            && !(instance.is_held() || scene.is_ordered(deed) || scene.is_of_aborted(deed))
+            && !(instance.is_held() || context.is_ordered(command) || context.is_of_aborted(command))
         {
-            return Err(format!("`{deed}` was sent although {} is stopped", instance.name));
+            return Err(format!("`{command}` was sent although {} is stopped", instance.name));
         }
-        let Some((_, proposal)) = scene.entry(fact) else { return Ok(()) };
-        self.follow(scene, proposal.command.unforced())?;
-        self.stopped.retain(|name| scene.state.instances.contains_key(name));
-        let mut records = self.stopped.iter().filter_map(|name| scene.state.instances.get(name));
-        match records.find(|it| !scene.state.is_stopped(it)) {
+        let Some((_, proposal)) = context.entry(fact) else { return Ok(()) };
+        self.follow(context, proposal.command.unforced())?;
+        self.stopped.retain(|name| context.state.instances.contains_key(name));
+        let mut records = self.stopped.iter().filter_map(|name| context.state.instances.get(name));
+        match records.find(|it| !context.state.is_stopped(it)) {
             Some(record) => {
                 Err(format!("{} is no longer stopped, and nobody has started it", record.instance.name))
             }
@@ -36,15 +36,15 @@ impl Checker for Desired {
     }
 }
 
-impl Desired {
-    fn follow(&mut self, scene: &Scene, command: &Command) -> Result<(), String> {
-        let state = &scene.state;
+impl DesiredChecker {
+    fn follow(&mut self, context: &CheckContext, command: &Command) -> Result<(), String> {
+        let state = &context.state;
         match command {
             Command::Stop { instance, .. } => drop(self.stopped.insert(instance.clone())),
             Command::Start { instance, .. } | Command::Adopt { instance, .. }
                 if self.stopped.remove(instance) =>
             {
-                scene.sometimes("a stopped instance is started");
+                context.sometimes("a stopped instance is started");
             }
             Command::Pause { node, pause, .. } => {
                 let instance = state.instance_on(node).map(|it| it.instance.name.clone());
@@ -63,7 +63,7 @@ impl Desired {
                     Some(name) if decision.cause != Cause::Ordered => {
                         return Err(format!("{name} fails over although it is stopped"));
                     }
-                    Some(_) => scene.sometimes("a stopped instance is moved"),
+                    Some(_) => context.sometimes("a stopped instance is moved"),
                     None => {}
                 }
             }

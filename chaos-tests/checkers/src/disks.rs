@@ -1,6 +1,7 @@
-//! Which disks are old copies, and which other disks and which nodes can prove it. Worked out from the world's facts, not from the members' cards.
+//! Tracks which disks are old copies, and which other disks and nodes can prove it. Derived from the recorded facts, not from the
+//! status that members report.
 
-use super::{Fact, Request};
+use super::{ClientRequest, Fact};
 use policies::{MemberId, NodeId, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,15 +12,15 @@ const SEEN_AFTER: u64 = 3_000_000;
 const MARKED_WITHIN: u64 = 30_000;
 
 #[derive(Clone, Debug, Default)]
-struct Disk {
+struct TrackedDisk {
     member: MemberId,
     /// For each member the time up to which its progress is surely on this disk.
     saw: BTreeMap<MemberId, u64>,
-    old: Option<Old>,
+    old: Option<OldDiskCopy>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Old {
+struct OldDiskCopy {
     /// When the snapshot was taken, and when it was put back.
     taken: u64,
     back: u64,
@@ -29,37 +30,39 @@ struct Old {
 }
 
 #[derive(Debug)]
-struct Snapshot {
-    disk: Disk,
+struct DiskSnapshot {
+    disk: TrackedDisk,
     taken: u64,
     outdated: Option<u64>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Disks {
+pub(super) struct DiskTracker {
     /// By process.
-    disks: BTreeMap<MemberId, Disk>,
-    snapshots: BTreeMap<MemberId, Snapshot>,
+    disks: BTreeMap<MemberId, TrackedDisk>,
+    snapshots: BTreeMap<MemberId, DiskSnapshot>,
     /// When each client's proposal was made, by its stamp and author.
     asked: BTreeMap<(Wall, String), u64>,
     /// When the newest mark was made that each running agent holds of each process, from before any rollback of it.
     held: BTreeMap<(NodeId, MemberId), u64>,
 }
 
-impl Disk {
-    fn exposes(&self, other: &Disk) -> bool {
+impl TrackedDisk {
+    fn exposes(&self, other: &TrackedDisk) -> bool {
         let outdated = other.old.and_then(|old| old.outdated);
         outdated.is_some_and(|outdated| self.saw.get(&other.member).is_some_and(|saw| *saw >= outdated))
     }
 }
 
-impl Disks {
+impl DiskTracker {
     pub(super) fn take(&mut self, now: u64, fact: &Fact) {
         match fact {
             Fact::Started { member, .. } => {
-                self.disks.entry(*member).or_insert_with(|| Disk { member: *member, ..Disk::default() });
+                self.disks
+                    .entry(*member)
+                    .or_insert_with(|| TrackedDisk { member: *member, ..TrackedDisk::default() });
             }
-            Fact::Asked { what: Request::Propose(proposal), .. } => {
+            Fact::Asked { what: ClientRequest::Propose(proposal), .. } => {
                 self.asked.insert((proposal.at, proposal.by.clone()), now);
             }
             Fact::Applied { member, proposal, .. } => {
@@ -81,12 +84,17 @@ impl Disks {
             }
             Fact::Copied { member } => {
                 let disk = self.disks.get(member).cloned().unwrap_or_default();
-                self.snapshots.insert(*member, Snapshot { disk, taken: now, outdated: None });
+                self.snapshots.insert(*member, DiskSnapshot { disk, taken: now, outdated: None });
             }
             Fact::PutBack { member, host, as_file } => {
-                if let Some(Snapshot { disk, outdated, taken }) = self.snapshots.get(member) {
-                    let old = Some(Old { taken: *taken, back: now, outdated: *outdated, as_file: *as_file });
-                    self.disks.insert(*host, Disk { old, ..disk.clone() });
+                if let Some(DiskSnapshot { disk, outdated, taken }) = self.snapshots.get(member) {
+                    let old = Some(OldDiskCopy {
+                        taken: *taken,
+                        back: now,
+                        outdated: *outdated,
+                        as_file: *as_file,
+                    });
+                    self.disks.insert(*host, TrackedDisk { old, ..disk.clone() });
                 }
             }
             Fact::Holds { node, host, made }
@@ -100,7 +108,7 @@ impl Disks {
         }
     }
 
-    fn old(&self) -> impl Iterator<Item = &Disk> {
+    fn old(&self) -> impl Iterator<Item = &TrackedDisk> {
         self.disks.values().filter(|disk| disk.old.is_some())
     }
 
@@ -133,7 +141,7 @@ impl Disks {
 
     /// True if a majority of three has forgotten, or if two can form one without either finding the other out.
     pub(super) fn can_lose(&self) -> bool {
-        let is_fooled = |old: &Disk, other: &Disk| {
+        let is_fooled = |old: &TrackedDisk, other: &TrackedDisk| {
             other.member != old.member && !other.exposes(old) && !old.exposes(other)
         };
         self.rolled_back().len() * 2 > self.members()

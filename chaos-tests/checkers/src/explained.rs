@@ -1,9 +1,9 @@
-//! **Whatever it does or does not do, it can say why.** An instance whose node is judged failed and which has no running
-//! plan has a committed reason for that, within a while in which somebody led, unless it is stopped or starting. A reason about
-//! arming, maintenance, a hold or a limit is true, in the log and in the leader's view. (The mission; style rule 6.)
+//! **Every decision, and every wait, has a reason.** If an instance's node is judged failed and the instance has no running plan, a
+//! reason is committed within a bounded time under a leader, unless the instance is stopped or starting. A reason about arming,
+//! maintenance, a hold or a limit is true, in the log and in the leader's view. (The mission; style rule 6.)
 
-use super::reasons::Reasons;
-use super::{Checker, Fact, Scene};
+use super::reasons::ReasonValidator;
+use super::{CheckContext, Checker, Fact};
 use policies::{Command, InstanceId, NodeState, Step, Verdict};
 use std::collections::BTreeMap;
 
@@ -12,39 +12,39 @@ use std::collections::BTreeMap;
 const ENTRIES: u64 = 60;
 
 #[derive(Debug, Default)]
-pub(super) struct Explained {
+pub(super) struct ExplainedChecker {
     /// Entries of leaders since each instance has neither plan nor reason.
     silent: BTreeMap<InstanceId, u64>,
-    reasons: Reasons,
+    reasons: ReasonValidator,
 }
 
-impl Checker for Explained {
+impl Checker for ExplainedChecker {
     fn name(&self) -> &'static str {
         "explained"
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
         if let Fact::Viewed { view } = fact
-            && view.leads == scene.state.leadership.map(|it| it.epoch)
+            && view.leads == context.state.leadership.map(|it| it.epoch)
         {
             let of_nodes = view.nodes.values().map(|node| &node.waiting);
             let mut given = view.instances.values().chain(view.plans.values()).chain(of_nodes).flatten();
-            return given.try_for_each(|why| self.reasons.check(scene, why));
+            return given.try_for_each(|why| self.reasons.check(context, why));
         }
-        let Some((_, proposal)) = scene.entry(fact) else { return Ok(()) };
-        self.reasons.record(scene);
+        let Some((_, proposal)) = context.entry(fact) else { return Ok(()) };
+        self.reasons.record(context);
         let Command::Lead { step, .. } = &proposal.command else { return Ok(()) };
         for step in step.each() {
             if let Step::Withhold { why, .. } = step {
-                scene.sometimes("a refusal is committed with its reason");
-                self.reasons.check(scene, why)?;
+                context.sometimes("a refusal is committed with its reason");
+                self.reasons.check(context, why)?;
             }
         }
-        for (name, record) in &scene.state.instances {
-            let Some(node) = scene.state.nodes.get(&record.node) else { continue };
+        for (name, record) in &context.state.instances {
+            let Some(node) = context.state.nodes.get(&record.node) else { continue };
             let should_move =
                 matches!(node.verdict, Verdict::Failed(_)) && matches!(node.state, NodeState::Active { .. });
-            let said = node.withheld.is_some() || scene.state.plan_of_instance(name).is_some();
+            let said = node.withheld.is_some() || context.state.plan_of_instance(name).is_some();
             if !should_move || said || record.pause.is_some() {
                 self.silent.remove(name);
                 continue;

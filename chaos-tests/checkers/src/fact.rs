@@ -1,4 +1,4 @@
-//! What happened: in the world, and in the program.
+//! The facts that checkers see: events at the devices and in the program.
 //!
 //! Why it exists: whoever judges a run, simulated or real, needs the same few facts.
 //! What it never does: say whether it was right.
@@ -8,13 +8,13 @@ use policies::{
     Action, ClusterState, Epoch, InstanceId, Intent, LogIndex, MemberId, NodeId, Proposal, SnapshotName,
     View, VolumeId,
 };
-use provisioning::Wish;
+use provisioning::DesiredState;
 use std::fmt;
 use std::sync::Arc;
 
-/// What is done to a device; an [`Action`] without the names of providers.
+/// A command to a device: an [`Action`] without provider names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Deed {
+pub enum DeviceCommand {
     PowerOff {
         node: NodeId,
     },
@@ -66,9 +66,9 @@ pub enum Deed {
     },
 }
 
-impl Deed {
+impl DeviceCommand {
     /// A provider's wish, where initiators and ports are named after their nodes.
-    pub fn of(wish: &Wish) -> Option<Deed> {
+    pub fn of(desired: &DesiredState) -> Option<DeviceCommand> {
         let node = |name: &str| {
             let node = name.parse();
             #[expect(
@@ -77,26 +77,38 @@ impl Deed {
             )]
             node.expect("an initiator or port named after its node")
         };
-        Some(match wish {
+        Some(match desired {
             // The simulated world has no cloud.
-            Wish::VifAttached { .. } | Wish::Claimed { .. } | Wish::Cleaned { .. } => return None,
-            Wish::Revoked { volume, holder } => Deed::Revoke { node: node(holder), volume: volume.clone() },
-            Wish::Attached { volume, holder, index: _ } => {
-                Deed::Attach { node: node(holder), volume: volume.clone() }
+            DesiredState::VifAttached { .. }
+            | DesiredState::Claimed { .. }
+            | DesiredState::Cleaned { .. } => return None,
+            DesiredState::Revoked { volume, holder } => {
+                DeviceCommand::Revoke { node: node(holder), volume: volume.clone() }
             }
-            Wish::Snapshot { volume, name, .. } => Deed::Snapshot { volume: volume.clone(), name: *name },
-            Wish::Made { volume, holder, .. } => Deed::Make { volume: volume.clone(), holder: node(holder) },
-            Wish::Restored { volume, name } => Deed::Restore { volume: volume.clone(), name: *name },
-            Wish::PortClosed { port, holder: _ } => Deed::Close { node: node(port) },
-            Wish::PortOpen { port, vlan, .. } => Deed::Open { node: node(port), vlan: *vlan },
-            Wish::Boots { node, instance, epoch, .. } => {
-                Deed::Boot { node: node.clone(), instance: instance.clone(), epoch: *epoch }
+            DesiredState::Attached { volume, holder, index: _ } => {
+                DeviceCommand::Attach { node: node(holder), volume: volume.clone() }
+            }
+            DesiredState::Snapshot { volume, name, .. } => {
+                DeviceCommand::Snapshot { volume: volume.clone(), name: *name }
+            }
+            DesiredState::Created { volume, holder, .. } => {
+                DeviceCommand::Make { volume: volume.clone(), holder: node(holder) }
+            }
+            DesiredState::Restored { volume, name } => {
+                DeviceCommand::Restore { volume: volume.clone(), name: *name }
+            }
+            DesiredState::PortClosed { port, holder: _ } => DeviceCommand::Close { node: node(port) },
+            DesiredState::PortOpen { port, vlan, .. } => {
+                DeviceCommand::Open { node: node(port), vlan: *vlan }
+            }
+            DesiredState::Boots { node, instance, epoch, .. } => {
+                DeviceCommand::Boot { node: node.clone(), instance: instance.clone(), epoch: *epoch }
             }
         })
     }
 
     /// What an action does, if it does anything.
-    pub fn by(action: &Action) -> Option<Deed> {
+    pub fn by(action: &Action) -> Option<DeviceCommand> {
         Some(match action.clone() {
             // A holder asks for its orders, so nothing is sent.
             Action::StopService { .. } | Action::StartService { .. } => return None,
@@ -105,112 +117,117 @@ impl Deed {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. } => return None,
-            Action::Interrupt { node } => Deed::Interrupt { node },
-            Action::ShutDown { node } => Deed::ShutDown { node },
-            Action::PowerOff { node, .. } => Deed::PowerOff { node },
-            Action::PowerOn { node } => Deed::PowerOn { node },
-            Action::Revoke { node, volume, .. } => Deed::Revoke { node, volume },
-            Action::Snapshot { volume, name, .. } => Deed::Snapshot { volume, name },
-            Action::MakeVolume { node, volume, .. } => Deed::Make { volume, holder: node },
-            Action::Restore { volume, name, .. } => Deed::Restore { volume, name },
-            Action::Attach { node, volume, .. } => Deed::Attach { node, volume },
-            Action::ClosePort { node, .. } => Deed::Close { node },
-            Action::OpenPort { node, vlan, .. } => Deed::Open { node, vlan },
-            Action::SetBoot { node, instance, epoch, .. } => Deed::Boot { node, instance, epoch },
+            Action::Interrupt { node } => DeviceCommand::Interrupt { node },
+            Action::ShutDown { node } => DeviceCommand::ShutDown { node },
+            Action::PowerOff { node, .. } => DeviceCommand::PowerOff { node },
+            Action::PowerOn { node } => DeviceCommand::PowerOn { node },
+            Action::Revoke { node, volume, .. } => DeviceCommand::Revoke { node, volume },
+            Action::Snapshot { volume, name, .. } => DeviceCommand::Snapshot { volume, name },
+            Action::MakeVolume { node, volume, .. } => DeviceCommand::Make { volume, holder: node },
+            Action::Restore { volume, name, .. } => DeviceCommand::Restore { volume, name },
+            Action::Attach { node, volume, .. } => DeviceCommand::Attach { node, volume },
+            Action::ClosePort { node, .. } => DeviceCommand::Close { node },
+            Action::OpenPort { node, vlan, .. } => DeviceCommand::Open { node, vlan },
+            Action::SetBoot { node, instance, epoch, .. } => DeviceCommand::Boot { node, instance, epoch },
         })
     }
 
     pub fn is_of(&self, intent: &Intent) -> bool {
-        Deed::by(&intent.action).as_ref() == Some(self)
+        DeviceCommand::by(&intent.action).as_ref() == Some(self)
     }
 
     pub fn node_mut(&mut self) -> Option<&mut NodeId> {
         match self {
-            Deed::Snapshot { .. } | Deed::Restore { .. } => None,
-            Deed::PowerOff { node }
-            | Deed::ShutDown { node }
-            | Deed::Interrupt { node }
-            | Deed::PowerOn { node }
-            | Deed::Make { holder: node, .. }
-            | Deed::Revoke { node, .. }
-            | Deed::Attach { node, .. }
-            | Deed::Close { node }
-            | Deed::Open { node, .. }
-            | Deed::Boot { node, .. } => Some(node),
+            DeviceCommand::Snapshot { .. } | DeviceCommand::Restore { .. } => None,
+            DeviceCommand::PowerOff { node }
+            | DeviceCommand::ShutDown { node }
+            | DeviceCommand::Interrupt { node }
+            | DeviceCommand::PowerOn { node }
+            | DeviceCommand::Make { holder: node, .. }
+            | DeviceCommand::Revoke { node, .. }
+            | DeviceCommand::Attach { node, .. }
+            | DeviceCommand::Close { node }
+            | DeviceCommand::Open { node, .. }
+            | DeviceCommand::Boot { node, .. } => Some(node),
         }
     }
 
     pub fn node(&self) -> Option<&NodeId> {
         match self {
-            Deed::Snapshot { .. } | Deed::Make { .. } | Deed::Restore { .. } => None,
-            Deed::PowerOff { node }
-            | Deed::ShutDown { node }
-            | Deed::Interrupt { node }
-            | Deed::PowerOn { node }
-            | Deed::Revoke { node, .. }
-            | Deed::Attach { node, .. }
-            | Deed::Close { node }
-            | Deed::Open { node, .. }
-            | Deed::Boot { node, .. } => Some(node),
+            DeviceCommand::Snapshot { .. } | DeviceCommand::Make { .. } | DeviceCommand::Restore { .. } => {
+                None
+            }
+            DeviceCommand::PowerOff { node }
+            | DeviceCommand::ShutDown { node }
+            | DeviceCommand::Interrupt { node }
+            | DeviceCommand::PowerOn { node }
+            | DeviceCommand::Revoke { node, .. }
+            | DeviceCommand::Attach { node, .. }
+            | DeviceCommand::Close { node }
+            | DeviceCommand::Open { node, .. }
+            | DeviceCommand::Boot { node, .. } => Some(node),
         }
     }
 
     /// The thing at the device that a token is compared for.
     pub fn object(&self) -> String {
         match self {
-            Deed::PowerOff { node }
-            | Deed::ShutDown { node }
-            | Deed::Interrupt { node }
-            | Deed::PowerOn { node } => format!("power of {node}"),
-            Deed::Make { volume, .. }
-            | Deed::Restore { volume, .. }
-            | Deed::Revoke { volume, .. }
-            | Deed::Snapshot { volume, .. }
-            | Deed::Attach { volume, .. } => {
+            DeviceCommand::PowerOff { node }
+            | DeviceCommand::ShutDown { node }
+            | DeviceCommand::Interrupt { node }
+            | DeviceCommand::PowerOn { node } => format!("power of {node}"),
+            DeviceCommand::Make { volume, .. }
+            | DeviceCommand::Restore { volume, .. }
+            | DeviceCommand::Revoke { volume, .. }
+            | DeviceCommand::Snapshot { volume, .. }
+            | DeviceCommand::Attach { volume, .. } => {
                 format!("volume {volume}")
             }
-            Deed::Close { node } | Deed::Open { node, .. } => format!("port of {node}"),
-            Deed::Boot { instance, .. } => format!("role of {instance}"),
+            DeviceCommand::Close { node } | DeviceCommand::Open { node, .. } => format!("port of {node}"),
+            DeviceCommand::Boot { instance, .. } => format!("role of {instance}"),
         }
     }
 
     pub fn gives(&self) -> bool {
         match self {
-            Deed::PowerOff { .. }
-            | Deed::ShutDown { .. }
-            | Deed::Interrupt { .. }
-            | Deed::Revoke { .. }
-            | Deed::Close { .. }
-            | Deed::Make { .. }
-            | Deed::Restore { .. }
-            | Deed::Snapshot { .. } => false,
-            Deed::PowerOn { .. } | Deed::Attach { .. } | Deed::Open { .. } | Deed::Boot { .. } => true,
+            DeviceCommand::PowerOff { .. }
+            | DeviceCommand::ShutDown { .. }
+            | DeviceCommand::Interrupt { .. }
+            | DeviceCommand::Revoke { .. }
+            | DeviceCommand::Close { .. }
+            | DeviceCommand::Make { .. }
+            | DeviceCommand::Restore { .. }
+            | DeviceCommand::Snapshot { .. } => false,
+            DeviceCommand::PowerOn { .. }
+            | DeviceCommand::Attach { .. }
+            | DeviceCommand::Open { .. }
+            | DeviceCommand::Boot { .. } => true,
         }
     }
 }
 
-impl fmt::Display for Deed {
+impl fmt::Display for DeviceCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Deed::PowerOff { node } => write!(f, "power off {node}"),
-            Deed::ShutDown { node } => write!(f, "ask {node} to shut down"),
-            Deed::Interrupt { node } => write!(f, "interrupt {node}"),
-            Deed::PowerOn { node } => write!(f, "power on {node}"),
-            Deed::Revoke { node, volume } => write!(f, "revoke {volume} from {node}"),
-            Deed::Snapshot { volume, name } => write!(f, "keep {volume} as snapshot {name}"),
-            Deed::Make { volume, holder } => write!(f, "create {volume} for {holder}"),
-            Deed::Restore { volume, name } => write!(f, "restore {volume} from {name}"),
-            Deed::Attach { node, volume } => write!(f, "attach {volume} to {node}"),
-            Deed::Close { node } => write!(f, "close the port of {node}"),
-            Deed::Open { node, vlan } => write!(f, "open the port of {node} into vlan {vlan}"),
-            Deed::Boot { node, instance, epoch } => write!(f, "let {node} boot {instance} {epoch}"),
+            DeviceCommand::PowerOff { node } => write!(f, "power off {node}"),
+            DeviceCommand::ShutDown { node } => write!(f, "ask {node} to shut down"),
+            DeviceCommand::Interrupt { node } => write!(f, "interrupt {node}"),
+            DeviceCommand::PowerOn { node } => write!(f, "power on {node}"),
+            DeviceCommand::Revoke { node, volume } => write!(f, "revoke {volume} from {node}"),
+            DeviceCommand::Snapshot { volume, name } => write!(f, "keep {volume} as snapshot {name}"),
+            DeviceCommand::Make { volume, holder } => write!(f, "create {volume} for {holder}"),
+            DeviceCommand::Restore { volume, name } => write!(f, "restore {volume} from {name}"),
+            DeviceCommand::Attach { node, volume } => write!(f, "attach {volume} to {node}"),
+            DeviceCommand::Close { node } => write!(f, "close the port of {node}"),
+            DeviceCommand::Open { node, vlan } => write!(f, "open the port of {node} into vlan {vlan}"),
+            DeviceCommand::Boot { node, instance, epoch } => write!(f, "let {node} boot {instance} {epoch}"),
         }
     }
 }
 
-/// What a node has of a held instance.
+/// A resource of a held instance that a node can have.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum HeldResource {
     Mount(VolumeId),
     Address {
         ip: IpAddr,
@@ -220,12 +237,12 @@ pub enum Part {
     Units(InstanceId, Epoch),
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for HeldResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Part::Mount(volume) => write!(f, "a mount of {volume}"),
-            Part::Address { ip, .. } => write!(f, "address {ip}"),
-            Part::Units(instance, epoch) => write!(f, "the units of {instance} {epoch}"),
+            HeldResource::Mount(volume) => write!(f, "a mount of {volume}"),
+            HeldResource::Address { ip, .. } => write!(f, "address {ip}"),
+            HeldResource::Units(instance, epoch) => write!(f, "the units of {instance} {epoch}"),
         }
     }
 }
@@ -265,7 +282,7 @@ pub enum Fact {
     /// A node has a part from now on, or no longer. All parts go with its power.
     Has {
         node: NodeId,
-        part: Part,
+        part: HeldResource,
         has: bool,
     },
     /// A holder has carried out the release with this token.
@@ -281,13 +298,13 @@ pub enum Fact {
     /// A command left a member.
     Sent {
         member: MemberId,
-        deed: Deed,
+        command: DeviceCommand,
         /// Under which token, where the device takes one.
         token: Option<LogIndex>,
     },
     /// A command took effect.
     Struck {
-        deed: Deed,
+        command: DeviceCommand,
     },
     /// A BMC told a member how its node's power is.
     Looked {
@@ -316,11 +333,11 @@ pub enum Fact {
     },
     Asked {
         request: u64,
-        what: Request,
+        what: ClientRequest,
     },
     Answered {
         request: u64,
-        answer: Answer,
+        answer: ClientResponse,
     },
     /// What a member that believes to lead tells operators.
     Viewed {
@@ -355,7 +372,7 @@ pub enum Fact {
     /// Some member has begun to tell operators this about `member`.
     Warned {
         member: MemberId,
-        of: Warning,
+        of: CopyWarning,
     },
     /// Somebody made trouble, or ended it.
     Trouble {
@@ -378,7 +395,7 @@ impl Fact {
             | Fact::Looked { node, .. }
             | Fact::Holds { node, .. }
             | Fact::AgentGone { node } => Some(node),
-            Fact::Sent { deed, .. } | Fact::Struck { deed } => deed.node_mut(),
+            Fact::Sent { command, .. } | Fact::Struck { command } => command.node_mut(),
             Fact::Started { .. }
             | Fact::Died { .. }
             | Fact::Applied { .. }
@@ -396,7 +413,7 @@ impl Fact {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Warning {
+pub enum CopyWarning {
     OldCopy,
     Clone,
     /// Confirmed changes were lost.
@@ -404,14 +421,14 @@ pub enum Warning {
 }
 
 #[derive(Clone, Debug)]
-pub enum Request {
+pub enum ClientRequest {
     Propose(Arc<Proposal>),
     /// Read the newest state.
     Read,
 }
 
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum ClientResponse {
     /// Its entry is in the log, there.
     Committed(LogIndex),
     /// The state as of this entry.
@@ -446,9 +463,11 @@ impl fmt::Display for Fact {
             Fact::Has { node, part, has: false } => write!(f, "world  {node} no longer has {part}"),
             Fact::Released { node, token } => write!(f, "world  {node} has carried out release {token}"),
             Fact::GaveUp { node, instance } => write!(f, "world  {node} gives up restarting {instance}"),
-            Fact::Sent { member, deed, token: Some(token) } => write!(f, "{member} do  {deed} ({token})"),
-            Fact::Sent { member, deed, token: None } => write!(f, "{member} do  {deed}"),
-            Fact::Struck { deed } => write!(f, "world  {deed}: takes effect"),
+            Fact::Sent { member, command, token: Some(token) } => {
+                write!(f, "{member} do  {command} ({token})")
+            }
+            Fact::Sent { member, command, token: None } => write!(f, "{member} do  {command}"),
+            Fact::Struck { command } => write!(f, "world  {command}: takes effect"),
             Fact::Looked { member, node, on } => write!(f, "{member} sees {node} {}", on_off(on)),
             Fact::Started { member, life } => write!(f, "{member} starts (life {life})"),
             Fact::Died { member, how } => write!(f, "{member} dies: {how}"),
@@ -457,10 +476,10 @@ impl fmt::Display for Fact {
                 write!(f, "{member} log {index} by {} at {}: {command:?}", proposal.by, proposal.at.0)
             }
             Fact::Installed { member, state } => write!(f, "{member} has the state of {}", state.applied),
-            Fact::Asked { request, what: Request::Propose(proposal) } => {
+            Fact::Asked { request, what: ClientRequest::Propose(proposal) } => {
                 write!(f, "client asks #{request}: {:?}", proposal.command)
             }
-            Fact::Asked { request, what: Request::Read } => write!(f, "client asks #{request}: read"),
+            Fact::Asked { request, what: ClientRequest::Read } => write!(f, "client asks #{request}: read"),
             Fact::Answered { request, answer } => write!(f, "client is told #{request}: {answer:?}"),
             Fact::Viewed { view } => {
                 write!(f, "{} leads", view.member)?;

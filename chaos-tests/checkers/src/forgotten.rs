@@ -1,15 +1,15 @@
-//! **Nothing that was confirmed is lost in silence, although disks are rolled back and cloned**; and no member is called an old
-//! copy or a clone that is none. (`docs/recovery.md`.)
+//! **No acknowledged write is lost silently, even when disks are rolled back or cloned**; and no member is wrongly reported as an old
+//! copy or a clone. (`docs/recovery.md`.)
 //!
 //! While one member can prove each old copy to be one before it votes, nothing may be lost, and all other checkers apply. Otherwise
 //! the log may fork. The fork must then be reported, unless no disk and no running agent shows a sign of it; such runs are counted
 //! as `LIMIT`. After a fork the other checkers go on with the history that has the newest entry; `excuses` lists what they
 //! cannot expect then.
 
-use super::disks::Disks;
-use super::{Checker, Entries, Fact, Scene, Warning};
+use super::disks::DiskTracker;
+use super::{CheckContext, Checker, CopyWarning, Entries, Fact};
 use policies::{
-    Cause, ClusterState, Command, Decision, LogIndex, MemberId, NodeState, Owner, Proposal, Step,
+    Cause, ClusterState, Command, Decision, LogIndex, MemberId, NodeState, OperationOwner, Proposal, Step,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -19,8 +19,8 @@ use std::sync::Arc;
 const KNOWN_AFTER: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
-pub struct Forgotten {
-    disks: Disks,
+pub struct ForgottenChecker {
+    disks: DiskTracker,
     /// The history before any fork.
     entries: Entries,
     /// When each of them was first applied.
@@ -47,27 +47,27 @@ struct Fork {
     has_two_owners: bool,
 }
 
-/// What a fact means for the state that the checkers look at.
+/// How a fact affects the checkers' reference state.
 #[derive(Debug, PartialEq)]
-pub(super) enum History {
+pub(super) enum HistoryEffect {
     Same,
     Ignored,
     /// It is a new entry that follows this state.
     Other(Box<ClusterState>),
 }
 
-impl Checker for Forgotten {
+impl Checker for ForgottenChecker {
     fn name(&self) -> &'static str {
         "forgotten"
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
-        self.disks.take(scene.now, fact);
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
+        self.disks.take(context.now, fact);
         match fact {
             Fact::PutBack { member, host, .. } => {
                 self.can_lose |= self.disks.can_lose();
-                if member == host && scene.state.running().next().is_some() {
-                    scene.sometimes("a member is rolled back in mid-failover");
+                if member == host && context.state.running().next().is_some() {
+                    context.sometimes("a member is rolled back in mid-failover");
                 }
             }
             Fact::Died { member, .. } => {
@@ -78,43 +78,43 @@ impl Checker for Forgotten {
                 }
             }
             Fact::Installed { member, state } => {
-                self.lives.entry(*member).or_insert_with(|| (scene.now, ClusterState::default())).1 =
+                self.lives.entry(*member).or_insert_with(|| (context.now, ClusterState::default())).1 =
                     ClusterState::clone(state);
             }
             Fact::Applied { member, index, proposal } => {
-                return self.applied(scene, *member, *index, proposal);
+                return self.applied(context, *member, *index, proposal);
             }
-            Fact::Warned { member, of } => return self.warned(scene, *member, *of),
-            Fact::Sent { member, deed, .. } if self.disks.are_all_files() => {
-                return Err(format!("{member} sent `{deed}`, although all members came back from files"));
+            Fact::Warned { member, of } => return self.warned(context, *member, *of),
+            Fact::Sent { member, command, .. } if self.disks.are_all_files() => {
+                return Err(format!("{member} sent `{command}`, although all members came back from files"));
             }
             // A decision alone does no harm, and a leader may have proposed it before the rollback.
-            Fact::Sent { member, deed, .. }
+            Fact::Sent { member, command, .. }
                 if self.is_forked() && !self.is_reported && self.are_most_witnessed() =>
             {
-                return Err(format!("{member} sent `{deed}`, although agents can expose most members"));
+                return Err(format!("{member} sent `{command}`, although agents can expose most members"));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn end(&mut self, scene: &Scene) -> Result<(), String> {
+    fn end(&mut self, context: &CheckContext) -> Result<(), String> {
         let (old, all) = (self.disks.rolled_back().len(), self.disks.members());
         match old {
             0 => return Ok(()),
-            1 => scene.sometimes("one member is rolled back"),
-            _ if old < all => scene.sometimes("several members are rolled back"),
-            _ if self.disks.are_all_files() => scene.sometimes("all members come back from files"),
-            _ => scene.sometimes("all members are rolled back"),
+            1 => context.sometimes("one member is rolled back"),
+            _ if old < all => context.sometimes("several members are rolled back"),
+            _ if self.disks.are_all_files() => context.sometimes("all members come back from files"),
+            _ => context.sometimes("all members are rolled back"),
         }
         if self.disks.witnessed(0) > 0 {
-            scene.sometimes("a node holds a mark that is lost");
+            context.sometimes("a node holds a mark that is lost");
         }
         if let Some(sign) = self.unreported() {
             return Err(format!("confirmed changes are lost, and nothing says so, although {sign}"));
         }
-        scene.sometimes(match (&self.fork, self.is_reported) {
+        context.sometimes(match (&self.fork, self.is_reported) {
             (None, false) => "a rollback loses nothing",
             (None, true) => "a rollback loses nothing, but is reported as if it might have",
             (Some(_), true) => "a loss is reported",
@@ -123,16 +123,16 @@ impl Checker for Forgotten {
             }
         });
         if self.has_lost_a_failover() {
-            scene.sometimes("a failover is forgotten");
+            context.sometimes("a failover is forgotten");
         }
         if self.fork.as_ref().is_some_and(|fork| fork.has_two_owners) {
-            scene.sometimes("LIMIT: a failover is forgotten unnoticed, and its instance gets two owners");
+            context.sometimes("LIMIT: a failover is forgotten unnoticed, and its instance gets two owners");
         }
         Ok(())
     }
 }
 
-impl Forgotten {
+impl ForgottenChecker {
     pub fn is_forked(&self) -> bool {
         self.fork.is_some()
     }
@@ -158,7 +158,10 @@ impl Forgotten {
         let mut lost =
             self.fork.iter().flat_map(|fork| self.entries.range((Excluded(fork.after), Unbounded)));
         lost.any(|(_, it)| {
-            matches!(it.command, Command::Lead { step: Step::Operate { owner: Owner::Failover(_), .. }, .. })
+            matches!(
+                it.command,
+                Command::Lead { step: Step::Operate { owner: OperationOwner::Failover(_), .. }, .. }
+            )
         })
     }
 
@@ -168,26 +171,26 @@ impl Forgotten {
     }
 
     /// Comes before the fact is applied to `followed`.
-    pub(super) fn follow(&mut self, followed: &ClusterState, fact: &Fact) -> History {
+    pub(super) fn follow(&mut self, followed: &ClusterState, fact: &Fact) -> HistoryEffect {
         let (member, index, proposal) = match fact {
             Fact::Applied { member, index, proposal } => (member, *index, proposal),
-            Fact::Installed { .. } if self.is_forked() => return History::Ignored,
-            _ => return History::Same,
+            Fact::Installed { .. } if self.is_forked() => return HistoryEffect::Ignored,
+            _ => return HistoryEffect::Same,
         };
-        let Some((_, state)) = self.lives.get(member) else { return History::Same };
+        let Some((_, state)) = self.lives.get(member) else { return HistoryEffect::Same };
         if !self.is_forked() && !self.forks(state.applied, index, proposal) {
-            return History::Same;
+            return HistoryEffect::Same;
         }
         let entry = (index, Arc::clone(proposal));
         if self.entries.get(&index) == Some(proposal) || self.later.contains(&entry) {
-            return History::Ignored;
+            return HistoryEffect::Ignored;
         }
         self.later.push(entry);
         if state == followed {
-            return History::Same;
+            return HistoryEffect::Same;
         }
         self.old_leaders.extend(followed.leadership.map(|it| it.member).filter(|it| it != member));
-        History::Other(Box::new(state.clone()))
+        HistoryEffect::Other(Box::new(state.clone()))
     }
 
     /// True if the first history does not have this entry next after that one.
@@ -221,7 +224,7 @@ impl Forgotten {
 
     fn applied(
         &mut self,
-        scene: &Scene,
+        context: &CheckContext,
         host: MemberId,
         index: LogIndex,
         proposal: &Arc<Proposal>,
@@ -229,18 +232,18 @@ impl Forgotten {
         let Some((_, state)) = self.lives.get_mut(&host) else { return Ok(()) };
         let after = state.applied;
         let is_taken = state.apply(index, proposal).is_ok();
-        self.is_reported |= is_taken && matches!(proposal.command, Command::Distrust { .. });
+        self.is_reported |= is_taken && matches!(proposal.command, Command::MarkUnverified { .. });
         if self.fork.is_some() {
             return match &proposal.command {
                 Command::Lead { step: Step::Begin(decision), .. } if is_taken => {
-                    self.begun(scene, host, decision)
+                    self.begun(context, host, decision)
                 }
                 _ => Ok(()),
             };
         }
         if !self.forks(after, index, proposal) {
             self.entries.insert(index, Arc::clone(proposal));
-            self.applied_at.entry(index).or_insert(scene.now);
+            self.applied_at.entry(index).or_insert(context.now);
             return Ok(());
         }
         let knows = |(other, (_, state)): (&MemberId, &(u64, ClusterState))| {
@@ -248,7 +251,7 @@ impl Forgotten {
         };
         let knowing = self.lives.iter().filter_map(knows).collect();
         let since =
-            self.applied_at.range((Excluded(after), Unbounded)).next().map_or(scene.now, |(_, at)| *at);
+            self.applied_at.range((Excluded(after), Unbounded)).next().map_or(context.now, |(_, at)| *at);
         self.fork = Some(Fork { after, since, knowing, has_two_owners: false });
         match self.can_lose {
             true => Ok(()),
@@ -259,20 +262,20 @@ impl Forgotten {
     }
 
     /// No failover may begin for a node that no member has heard since it started, while a spare runs its instance.
-    fn begun(&self, scene: &Scene, host: MemberId, decision: &Decision) -> Result<(), String> {
+    fn begun(&self, context: &CheckContext, host: MemberId, decision: &Decision) -> Result<(), String> {
         let Some((_, state)) = self.lives.get(&host).filter(|_| decision.cause != Cause::Ordered) else {
             return Ok(());
         };
-        let heard = scene.truth.heard.get(&decision.from);
+        let heard = context.truth.heard.get(&decision.from);
         let has_heard = |(member, (started, _)): (&MemberId, &(u64, ClusterState))| {
             heard.and_then(|heard| heard.get(member)).is_some_and(|(_, last)| last >= started)
         };
         let instance = decision.instance.as_ref().and_then(|name| state.instances.get(name));
         let volumes = instance.into_iter().flat_map(|record| &record.instance.volumes);
-        let mut writers = volumes.flat_map(|volume| scene.truth.live_writers(&volume.volume));
+        let mut writers = volumes.flat_map(|volume| context.truth.live_writers(&volume.volume));
         let running = writers.find(|node| {
             state.nodes.get(node).is_some_and(|record| record.state == NodeState::Spare)
-                && scene.truth.hears_for(node, host, scene.now) > Some(KNOWN_AFTER + scene.on_its_way)
+                && context.truth.hears_for(node, host, context.now) > Some(KNOWN_AFTER + context.on_its_way)
         });
         match running.filter(|_| !self.lives.iter().any(has_heard)) {
             Some(spare) => {
@@ -282,17 +285,17 @@ impl Forgotten {
         }
     }
 
-    fn warned(&mut self, scene: &Scene, member: MemberId, of: Warning) -> Result<(), String> {
+    fn warned(&mut self, context: &CheckContext, member: MemberId, of: CopyWarning) -> Result<(), String> {
         let is_true = match of {
-            Warning::OldCopy => self.disks.rolled_back().contains(&member),
-            Warning::Clone => self.disks.is_cloned(member),
-            Warning::Loss => self.can_lose,
+            CopyWarning::OldCopy => self.disks.rolled_back().contains(&member),
+            CopyWarning::Clone => self.disks.is_cloned(member),
+            CopyWarning::Loss => self.can_lose,
         };
         match of {
             _ if !is_true => return Err(format!("operators are warned of {member} ({of:?}) without cause")),
-            Warning::OldCopy => scene.sometimes("an old copy is found"),
-            Warning::Clone => scene.sometimes("a clone is refused"),
-            Warning::Loss => self.is_reported = true,
+            CopyWarning::OldCopy => context.sometimes("an old copy is found"),
+            CopyWarning::Clone => context.sometimes("a clone is refused"),
+            CopyWarning::Loss => self.is_reported = true,
         }
         Ok(())
     }

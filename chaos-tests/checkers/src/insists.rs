@@ -1,10 +1,10 @@
-//! **A leader that is refused thinks again.** The log does not refuse the same thing to one leadership again and again:
-//! whoever insists does nothing else, fills the log, and says no reason. (Liveness seeds 94 and 416.)
+//! **A leader does not keep repeating a refused proposal.** The log does not refuse the same proposal of one leadership again and
+//! again: such a leader does nothing else, fills the log, and gives no reason. (Liveness seeds 94 and 416.)
 //!
 //! Only what was proposed after a refusal can ignore it. Proposals that piled up in a log without a quorum are refused
 //! together, and count once. (Liveness seed 9202671.)
 
-use super::{Checker, Fact, Scene};
+use super::{CheckContext, Checker, Fact};
 use policies::{Command, LeaderEpoch};
 use std::collections::BTreeMap;
 
@@ -12,29 +12,31 @@ use std::collections::BTreeMap;
 const REFUSALS_MAX: u32 = 30;
 
 #[derive(Debug, Default)]
-pub(super) struct Insists {
+pub(super) struct InsistsChecker {
     leader: LeaderEpoch,
     /// For each reason how often it counted, and when last, in µs.
     refused: BTreeMap<String, (u32, u64)>,
 }
 
-impl Checker for Insists {
+impl Checker for InsistsChecker {
     fn name(&self) -> &'static str {
         "insists"
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
-        let (Fact::Applied { proposal, .. }, Some(Err(why))) = (fact, &scene.applied) else { return Ok(()) };
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
+        let (Fact::Applied { proposal, .. }, Some(Err(why))) = (fact, &context.applied) else {
+            return Ok(());
+        };
         let Command::Lead { leader, .. } = &proposal.command else { return Ok(()) };
         if *leader != self.leader {
             (self.leader, self.refused) = (*leader, BTreeMap::new());
         }
         let why = why.to_string();
         let (times, last) = self.refused.entry(why.clone()).or_default();
-        if scene.now.saturating_sub(scene.on_its_way) <= *last {
+        if context.now.saturating_sub(context.on_its_way) <= *last {
             return Ok(());
         }
-        (*times, *last) = (*times + 1, scene.now);
+        (*times, *last) = (*times + 1, context.now);
         match *times > REFUSALS_MAX {
             true => Err(format!("{leader} was refused {times} times, and proposes it again: {why}")),
             false => Ok(()),
@@ -45,21 +47,21 @@ impl Checker for Insists {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Court;
+    use crate::CheckerSet;
     use policies::{LogIndex, MemberId, Proposal, Step, Wall};
 
     /// Whether it objects to 40 refusals from 100 s on; `times` gives each its delay and its time on the way, in ms.
     fn objects(times: impl Fn(u64) -> (u64, u64)) -> bool {
-        let mut court = Court::new(vec![Box::<Insists>::default()]);
+        let mut checkers = CheckerSet::new(vec![Box::<InsistsChecker>::default()]);
         for number in 1..=40 {
-            let command = Command::Lead { leader: LeaderEpoch(155), step: Step::Lapse { node: None } };
+            let command = Command::Lead { leader: LeaderEpoch(155), step: Step::Expire { node: None } };
             let proposal = Proposal { at: Wall(number), by: "member/m1".to_owned(), command }.into();
             let (delay, on_its_way) = times(number);
-            court.scene.on_its_way = on_its_way * 1000;
+            checkers.scene.on_its_way = on_its_way * 1000;
             let fact = Fact::Applied { member: MemberId(1), index: LogIndex(number), proposal };
-            court.hear((100_000 + delay) * 1000, &fact);
+            checkers.hear((100_000 + delay) * 1000, &fact);
         }
-        !court.violations.is_empty()
+        !checkers.violations.is_empty()
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! **A dead server is never healthy for ever.** A node with an instance that no member hears is judged, or the leader gives a
-//! reason why not. And the reason ends: within a bounded time once nothing new goes wrong and the members hear most nodes that
-//! carry instances. (The mission; ADR 0007.)
+//! **A dead server does not count as healthy for ever.** If no member receives heartbeats from a node with an instance, the node is
+//! judged, or the leader gives a reason why not. That reason ends within a bounded time once no new fault occurs and the members
+//! receive heartbeats from most nodes that carry instances. (The mission; ADR 0007.)
 
-use super::{Checker, Fact, Scene};
+use super::{CheckContext, Checker, Fact};
 use policies::{LeaderEpoch, LogIndex, MemberId, NodeId, NodeRecord, NodeState, Verdict, Waiting};
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const UNEXPLAINED_MAX: u32 = 10;
 const REASON_MAX: u64 = 50_000_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Judged {
+pub(super) struct JudgedChecker {
     /// The leadership and the end of the log at the last view.
     last: (Option<LeaderEpoch>, LogIndex),
     /// The last moment of trouble or deafness.
@@ -23,17 +23,17 @@ pub(super) struct Judged {
     owed: BTreeMap<NodeId, (u64, u32)>,
 }
 
-impl Checker for Judged {
+impl Checker for JudgedChecker {
     fn name(&self) -> &'static str {
         "judged"
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
         if let Fact::Trouble { .. } | Fact::Started { .. } = fact {
-            self.calm_since = scene.now;
+            self.calm_since = context.now;
         }
         let Fact::Viewed { view } = fact else { return Ok(()) };
-        let (state, up) = (&scene.state, &scene.truth.up);
+        let (state, up) = (&context.state, &context.truth.up);
         if view.leads != state.leadership.map(|leadership| leadership.epoch) {
             return Ok(());
         }
@@ -44,26 +44,28 @@ impl Checker for Judged {
                 && state.plan_of_node(&record.node.name).is_none()
         };
         let serving: Vec<&NodeRecord> = state.nodes.values().filter(serves).collect();
-        let missed = |member| serving.iter().filter(|record| misses(scene, member, record)).count();
+        let missed = |member| serving.iter().filter(|record| misses(context, member, record)).count();
         if up.iter().any(|member| missed(*member) * 2 > serving.len()) {
-            self.calm_since = scene.now;
+            self.calm_since = context.now;
         }
         let before = std::mem::take(&mut self.owed);
         for record in serving {
-            if record.verdict == Verdict::Gray || !up.iter().all(|member| misses(scene, *member, record)) {
+            if record.verdict == Verdict::Degraded
+                || !up.iter().all(|member| misses(context, *member, record))
+            {
                 continue;
             }
             let (name, verdict) = (&record.node.name, &record.verdict);
             let mut reasons = view.nodes.get(name).into_iter().flat_map(|node| &node.waiting);
             // A probe takes a fraction of a second, so it explains nothing for long.
-            let reason = reasons.find(|why| **why != Waiting::AskingKernel);
-            let (since, views) = before.get(name).copied().unwrap_or((scene.now, 0));
+            let reason = reasons.find(|why| **why != Waiting::Probing);
+            let (since, views) = before.get(name).copied().unwrap_or((context.now, 0));
             let unexplained = reason.is_none() && leader == view.leads;
             let views = if unexplained { views + u32::from(applied < state.applied) } else { 0 };
             if views > UNEXPLAINED_MAX {
                 return Err(format!("no member hears {name}; it stays {verdict}, and nothing says why"));
             }
-            if let Some(why) = reason.filter(|_| scene.now - since.max(self.calm_since) > REASON_MAX) {
+            if let Some(why) = reason.filter(|_| context.now - since.max(self.calm_since) > REASON_MAX) {
                 return Err(format!(
                     "no member hears {name}; it stays {verdict} for a reason without end: {why}"
                 ));
@@ -74,7 +76,7 @@ impl Checker for Judged {
     }
 }
 
-fn misses(scene: &Scene, member: MemberId, record: &NodeRecord) -> bool {
-    let heard = scene.truth.heard.get(&record.node.name).and_then(|heard| heard.get(&member));
-    heard.is_none_or(|(_, last)| scene.now - last > SILENT_AFTER)
+fn misses(context: &CheckContext, member: MemberId, record: &NodeRecord) -> bool {
+    let heard = context.truth.heard.get(&record.node.name).and_then(|heard| heard.get(&member));
+    heard.is_none_or(|(_, last)| context.now - last > SILENT_AFTER)
 }

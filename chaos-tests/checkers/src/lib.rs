@@ -1,4 +1,4 @@
-//! What must hold, whatever happens: one property a file, each with its statement and where it comes from.
+//! The invariant checkers: one property per file, each with its statement and its source.
 //!
 //! Why it exists: simulated and real runs are judged by the same code, fact by fact, as it happens.
 //! What it never does: know how the facts were made, or ask the program whether it thinks that it is right.
@@ -37,27 +37,27 @@ mod started;
 mod truth;
 mod writer;
 
-pub use desired::Desired;
-pub use fact::{Answer, Deed, Fact, Part, Request, Warning};
-pub use forgotten::Forgotten;
-pub use mirror::Mirror;
-pub use quorum::Quorum;
-pub use truth::Truth;
+pub use desired::DesiredChecker;
+pub use fact::{ClientRequest, ClientResponse, CopyWarning, DeviceCommand, Fact, HeldResource};
+pub use forgotten::ForgottenChecker;
+pub use mirror::MirrorChecker;
+pub use quorum::QuorumChecker;
+pub use truth::GroundTruth;
 
-use forgotten::History;
-use policies::{ClusterState, Command, Errand, LogIndex, MemberId, NodeId, Order, Phase, Proposal};
+use forgotten::HistoryEffect;
+use policies::{ClusterState, Command, LogIndex, MemberId, NodeId, NodeOperation, Order, Phase, Proposal};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// What a checker may look at besides the fact itself.
+/// The state that a checker can read in addition to the fact.
 #[derive(Debug, Default)]
-pub struct Scene {
+pub struct CheckContext {
     /// When the fact happened, in µs.
     pub now: u64,
     /// What is really so, the fact included.
-    pub truth: Truth,
+    pub truth: GroundTruth,
     /// The committed state, the fact included.
     pub state: ClusterState,
     /// The fact is an entry that is applied for the first time anywhere, and this is what came of it.
@@ -69,9 +69,9 @@ pub struct Scene {
     sometimes: RefCell<BTreeMap<&'static str, u64>>,
 }
 
-impl Scene {
-    fn powers_on_in_quarantine(&self, deed: &Deed) -> bool {
-        let Deed::PowerOn { node } = deed else { return false };
+impl CheckContext {
+    fn powers_on_in_quarantine(&self, command: &DeviceCommand) -> bool {
+        let DeviceCommand::PowerOn { node } = command else { return false };
         self.state
             .nodes
             .get(node)
@@ -79,26 +79,28 @@ impl Scene {
     }
 
     /// The operations outside failovers that this command may belong to.
-    fn errands(&self, deed: &Deed) -> impl Iterator<Item = &Errand> {
-        let errands = self.state.nodes.values().flat_map(|it| &it.errands);
-        errands.filter(move |it| !it.intent.is_final && deed.is_of(&it.intent))
+    fn node_operations(&self, command: &DeviceCommand) -> impl Iterator<Item = &NodeOperation> {
+        let operations = self.state.nodes.values().flat_map(|it| &it.operations);
+        operations.filter(move |it| !it.intent.is_final && command.is_of(&it.intent))
     }
 
     /// True if the cluster has recorded that it powers the node on: after a power cut, for its member, or for a drill.
-    fn powers_on_by_itself(&self, deed: &Deed) -> bool {
-        matches!(deed, Deed::PowerOn { .. })
-            && self.errands(deed).any(|it| it.order.by == Order::CLUSTER && it.intent.end.is_none())
+    fn powers_on_by_itself(&self, command: &DeviceCommand) -> bool {
+        matches!(command, DeviceCommand::PowerOn { .. })
+            && self
+                .node_operations(command)
+                .any(|it| it.order.by == Order::CLUSTER && it.intent.end.is_none())
     }
 
     /// True if somebody has ordered this very command, and it has not ended.
-    fn is_ordered(&self, deed: &Deed) -> bool {
-        self.errands(deed).any(|it| it.order.by != Order::CLUSTER && it.intent.end.is_none())
+    fn is_ordered(&self, command: &DeviceCommand) -> bool {
+        self.node_operations(command).any(|it| it.order.by != Order::CLUSTER && it.intent.end.is_none())
     }
 
     /// True if the step was under way when its failover was aborted, which does not stop it.
-    fn is_of_aborted(&self, deed: &Deed) -> bool {
+    fn is_of_aborted(&self, command: &DeviceCommand) -> bool {
         let aborted = self.state.plans.values().filter(|plan| plan.phase == Phase::Aborted);
-        aborted.flat_map(|plan| &plan.intents).any(|it| it.end.is_none() && !it.is_final && deed.is_of(it))
+        aborted.flat_map(|plan| &plan.intents).any(|it| it.end.is_none() && !it.is_final && command.is_of(it))
     }
 
     /// The old and the new name, if the entry has renamed a node.
@@ -221,12 +223,12 @@ pub trait Checker: fmt::Debug + Send {
     ///
     /// # Errors
     /// How the property is broken.
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String>;
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String>;
     /// Looks once more when all is over.
     ///
     /// # Errors
     /// How the property is broken.
-    fn end(&mut self, _scene: &Scene) -> Result<(), String> {
+    fn end(&mut self, _scene: &CheckContext) -> Result<(), String> {
         Ok(())
     }
     /// The log has forked, and the state is now that of another history.
@@ -235,34 +237,34 @@ pub trait Checker: fmt::Debug + Send {
 
 pub fn all() -> Vec<Box<dyn Checker>> {
     vec![
-        Box::<writer::Writer>::default(),
-        Box::<identity::Identity>::default(),
-        Box::<attach::Attach>::default(),
-        Box::<intent::Intent>::default(),
-        Box::<deposed::Deposed>::default(),
-        Box::<plans::Plans>::default(),
-        Box::<brakes::BrakesHold>::default(),
-        Box::<healthy::Healthy>::default(),
-        Box::<bystander::Bystander>::default(),
-        Box::<quarantine::Quarantine>::default(),
-        Box::<drained::Drained>::default(),
-        Box::<log::Log>::default(),
-        Box::<acknowledged::Acknowledged>::default(),
-        Box::<linear::Linear>::default(),
-        Box::<explained::Explained>::default(),
-        Box::<judged::Judged>::default(),
-        Box::<insists::Insists>::default(),
-        Box::<record::Record>::default(),
+        Box::<writer::WriterChecker>::default(),
+        Box::<identity::IdentityChecker>::default(),
+        Box::<attach::AttachChecker>::default(),
+        Box::<intent::IntentChecker>::default(),
+        Box::<deposed::DeposedChecker>::default(),
+        Box::<plans::PlansChecker>::default(),
+        Box::<brakes::BrakesChecker>::default(),
+        Box::<healthy::HealthyChecker>::default(),
+        Box::<bystander::BystanderChecker>::default(),
+        Box::<quarantine::QuarantineChecker>::default(),
+        Box::<drained::DrainedChecker>::default(),
+        Box::<log::LogChecker>::default(),
+        Box::<acknowledged::AcknowledgedChecker>::default(),
+        Box::<linear::LinearChecker>::default(),
+        Box::<explained::ExplainedChecker>::default(),
+        Box::<judged::JudgedChecker>::default(),
+        Box::<insists::InsistsChecker>::default(),
+        Box::<record::RecordChecker>::default(),
     ]
 }
 
 /// Those that need to know what holders have, and apply if all instances are held.
 pub fn of_services() -> Vec<Box<dyn Checker>> {
     vec![
-        Box::<holders::Holders>::default(),
-        Box::<released::Released>::default(),
-        Box::<started::Started>::default(),
-        Box::<failed::Failed>::default(),
+        Box::<holders::HoldersChecker>::default(),
+        Box::<released::ReleasedChecker>::default(),
+        Box::<started::StartedChecker>::default(),
+        Box::<failed::FailedServiceChecker>::default(),
     ]
 }
 
@@ -280,20 +282,20 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Keeps the reference state, and shows each fact to every checker.
+/// Maintains the reference state and passes each fact to every checker.
 #[derive(Debug, Default)]
-pub struct Court {
-    pub scene: Scene,
+pub struct CheckerSet {
+    pub scene: CheckContext,
     checkers: Vec<Box<dyn Checker>>,
     /// Where disks may be rolled back. It says when the others' premise, one history, is gone.
-    pub forgotten: Option<Forgotten>,
+    pub forgotten: Option<ForgottenChecker>,
     /// What was found; the first is the cause, the others may be its consequences.
     pub violations: Vec<Violation>,
 }
 
-impl Court {
+impl CheckerSet {
     pub fn new(checkers: Vec<Box<dyn Checker>>) -> Self {
-        Court { checkers, ..Court::default() }
+        CheckerSet { checkers, ..CheckerSet::default() }
     }
 
     pub fn hear(&mut self, now: u64, fact: &Fact) {
@@ -301,8 +303,8 @@ impl Court {
         self.scene.truth.take(now, fact);
         self.scene.applied = None;
         let history = self.forgotten.as_mut().map(|it| it.follow(&self.scene.state, fact));
-        let is_followed = history != Some(History::Ignored);
-        if let Some(History::Other(state)) = history {
+        let is_followed = history != Some(HistoryEffect::Ignored);
+        if let Some(HistoryEffect::Other(state)) = history {
             self.scene.state = *state;
             self.checkers.iter_mut().for_each(|checker| checker.forget_history());
         }
@@ -322,14 +324,14 @@ impl Court {
             self.scene.sometimes("a node is renamed");
             self.scene.truth.rename(old, new);
         }
-        self.ask(now, Some(fact), |checker, scene| checker.see(scene, fact));
+        self.ask(now, Some(fact), |checker, context| checker.see(context, fact));
     }
 
     fn ask(
         &mut self,
         at: u64,
         fact: Option<&Fact>,
-        ask: impl Fn(&mut dyn Checker, &Scene) -> Result<(), String>,
+        ask: impl Fn(&mut dyn Checker, &CheckContext) -> Result<(), String>,
     ) {
         if let Some(forgotten) = &mut self.forgotten
             && let Err(what) = ask(forgotten, &self.scene)
@@ -351,13 +353,13 @@ impl Court {
     }
 
     /// A command is on its way to a device, or is no longer.
-    pub fn under_way(&mut self, deed: &Deed, change: i64) {
-        self.scene.truth.under_way(deed, change);
+    pub fn under_way(&mut self, command: &DeviceCommand, change: i64) {
+        self.scene.truth.under_way(command, change);
     }
 
     pub fn end(&mut self, now: u64) {
         self.scene.now = now;
-        self.ask(now, None, |checker, scene| checker.end(scene));
+        self.ask(now, None, |checker, context| checker.end(context));
     }
 
     /// Something that no checker looks for, such as a panic.

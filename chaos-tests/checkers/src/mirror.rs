@@ -1,16 +1,16 @@
-//! **A local disk loses nothing without leave.** No write is acknowledged by the local disk alone while the log counts its copy
-//! as whole, or once the instance has moved. No leave is given while a failover is decided. An instance starts from all that it
+//! **A local disk loses no write without permission.** No write is acknowledged by the local disk alone while the log counts its copy
+//! as whole, or once the instance has moved. No permission is granted while a failover is decided. An instance starts from all that it
 //! has acknowledged, or from the older state that its failover names. (`docs/local-disks.md`.)
 
-use super::{Checker, Fact, Scene};
+use super::{CheckContext, Checker, Fact};
 use policies::{Command, CopyStage, Epoch, InstanceId, Rollback, Step};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
-pub struct Mirror(BTreeMap<InstanceId, Known>);
+pub struct MirrorChecker(BTreeMap<InstanceId, TrackedMirror>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct TrackedMirror {
     stage: Option<CopyStage>,
     /// The number of the last acknowledged write.
     written: u64,
@@ -20,16 +20,16 @@ struct Known {
     promised: Option<(Epoch, u64)>,
 }
 
-impl Checker for Mirror {
+impl Checker for MirrorChecker {
     fn name(&self) -> &'static str {
         "mirror"
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::Wrote { node, instance, number, is_alone } => {
                 self.0.entry(instance.clone()).or_default().written = *number;
-                let Some(record) = scene.state.instances.get(instance).filter(|_| *is_alone) else {
+                let Some(record) = context.state.instances.get(instance).filter(|_| *is_alone) else {
                     return Ok(());
                 };
                 if record.node != *node {
@@ -55,7 +55,7 @@ impl Checker for Mirror {
                     ));
                 };
                 if epoch.0 > 1 {
-                    scene.sometimes(match promised {
+                    context.sometimes(match promised {
                         Some(_) => "a spare starts from an older state",
                         None => "a spare starts from a whole copy",
                     });
@@ -63,28 +63,28 @@ impl Checker for Mirror {
                 known.written = number;
                 Ok(())
             }
-            _ => scene.entry(fact).map_or(Ok(()), |(_, proposal)| self.applied(scene, &proposal.command)),
+            _ => context.entry(fact).map_or(Ok(()), |(_, proposal)| self.applied(context, &proposal.command)),
         }
     }
 }
 
-impl Mirror {
-    fn applied(&mut self, scene: &Scene, command: &Command) -> Result<(), String> {
-        for (name, record) in &scene.state.instances {
+impl MirrorChecker {
+    fn applied(&mut self, context: &CheckContext, command: &Command) -> Result<(), String> {
+        for (name, record) in &context.state.instances {
             let known = self.0.entry(name.clone()).or_default();
             let stage = record.copy.as_ref().map(|copy| copy.stage);
             if std::mem::replace(&mut known.stage, stage) == Some(CopyStage::Whole)
                 && stage != Some(CopyStage::Whole)
             {
-                if let Some(plan) = scene.state.plan_of_node(&record.node) {
+                if let Some(plan) = context.state.plan_of_node(&record.node) {
                     return Err(format!("{} got leave to go on alone during {}", record.node, plan.id));
                 }
-                scene.sometimes("a node gets leave to go on alone");
+                context.sometimes("a node gets leave to go on alone");
                 known.copied = known.written;
             }
             if let Command::Lead { step: Step::Place { plan, .. }, .. } = command
                 && let Some(plan) =
-                    scene.state.plans.get(plan).filter(|it| it.decision.instance.as_ref() == Some(name))
+                    context.state.plans.get(plan).filter(|it| it.decision.instance.as_ref() == Some(name))
                 && let Some(rollback) = &plan.decision.rollback
             {
                 let (least, what) = match rollback {
@@ -94,7 +94,7 @@ impl Mirror {
                     }
                     Rollback::Disk(_) => (known.copied, "a node fails while its copy is behind"),
                 };
-                scene.sometimes(what);
+                context.sometimes(what);
                 let least = known.promised.map_or(least, |(_, before)| before.min(least));
                 known.promised = Some((Epoch(plan.epoch.0 - 1), least));
             }

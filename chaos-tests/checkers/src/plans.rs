@@ -1,11 +1,11 @@
 //! **One running plan for each node, instance and spare, and no plan goes back.** (R4, R6, R7.)
 
-use super::{Checker, Fact, Scene};
+use super::{CheckContext, Checker, Fact};
 use policies::{Command, Phase, PlanId, Step};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
-pub(super) struct Plans {
+pub(super) struct PlansChecker {
     phases: BTreeMap<PlanId, Phase>,
 }
 
@@ -26,7 +26,7 @@ fn leads_to(from: Phase, to: Phase) -> bool {
     }
 }
 
-impl Checker for Plans {
+impl Checker for PlansChecker {
     fn name(&self) -> &'static str {
         "plans"
     }
@@ -35,16 +35,16 @@ impl Checker for Plans {
         self.phases.clear();
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
-        let Some((_, proposal)) = scene.entry(fact) else { return Ok(()) };
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
+        let Some((_, proposal)) = context.entry(fact) else { return Ok(()) };
         match proposal.command.unforced() {
-            Command::Abort { .. } => scene.sometimes("a failover is aborted"),
-            Command::ConfirmStep { .. } => scene.sometimes("a step is confirmed"),
-            Command::Lead { step: Step::Expire { .. }, .. } => scene.sometimes("an order expires"),
+            Command::Abort { .. } => context.sometimes("a failover is aborted"),
+            Command::ConfirmStep { .. } => context.sometimes("a step is confirmed"),
+            Command::Lead { step: Step::ExpireOrder { .. }, .. } => context.sometimes("an order expires"),
             _ => {}
         }
         let (mut nodes, mut instances) = (BTreeSet::new(), BTreeSet::new());
-        for plan in scene.state.running() {
+        for plan in context.state.running() {
             for node in BTreeSet::from_iter(std::iter::once(&plan.decision.from).chain(&plan.decision.spare))
             {
                 if !nodes.insert(node) {
@@ -55,7 +55,7 @@ impl Checker for Plans {
                 return Err(format!("{:?} is moved by two plans", plan.decision.instance));
             }
         }
-        for plan in scene.state.plans.values() {
+        for plan in context.state.plans.values() {
             match self.phases.insert(plan.id, plan.phase) {
                 Some(before) if before != plan.phase && !leads_to(before, plan.phase) => {
                     return Err(format!("{} went from {before} to {}", plan.id, plan.phase));

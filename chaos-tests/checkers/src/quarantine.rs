@@ -3,18 +3,18 @@
 //! an operator's order: a node whose instance is restored in place is not quarantined, and one whose old disk is offered gets power.
 //! A node that has released its instance was not fenced, and is a spare at once. An abort does not stop a step that is under way.
 
-use super::{Checker, Deed, Fact, Scene, rename_member};
-use policies::{Accepted, Command, InstanceId, NodeId, NodeState, Step};
+use super::{CheckContext, Checker, DeviceCommand, Fact, rename_member};
+use policies::{Command, InstanceId, NodeId, NodeState, ProofMethod, Step};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
-pub(super) struct Quarantine {
+pub(super) struct QuarantineChecker {
     out: BTreeSet<NodeId>,
     offered: BTreeSet<NodeId>,
     in_place: BTreeSet<InstanceId>,
 }
 
-impl Checker for Quarantine {
+impl Checker for QuarantineChecker {
     fn name(&self) -> &'static str {
         "quarantine"
     }
@@ -23,25 +23,25 @@ impl Checker for Quarantine {
         self.out.clear();
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
-        if let Fact::Sent { deed, .. } = fact {
-            let record = deed.node().and_then(|node| scene.state.nodes.get(node));
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
+        if let Fact::Sent { command, .. } = fact {
+            let record = command.node().and_then(|node| context.state.nodes.get(node));
             return match record.map(|record| &record.state) {
-                Some(NodeState::Quarantined { .. }) if matches!(deed, Deed::PowerOn { node } if self.offered.contains(node)) =>
+                Some(NodeState::Quarantined { .. }) if matches!(command, DeviceCommand::PowerOn { node } if self.offered.contains(node)) =>
                 {
-                    scene.sometimes("an old disk is offered");
+                    context.sometimes("an old disk is offered");
                     Ok(())
                 }
                 Some(state @ (NodeState::Quarantined { .. } | NodeState::Cleaning { .. }))
-                    if deed.gives() && !scene.is_of_aborted(deed) =>
+                    if command.gives() && !context.is_of_aborted(command) =>
                 {
-                    Err(format!("`{deed}` was sent although it is {state}"))
+                    Err(format!("`{command}` was sent although it is {state}"))
                 }
                 _ => Ok(()),
             };
         }
-        let Some((_, proposal)) = scene.entry(fact) else { return Ok(()) };
-        if let Some((old, new)) = scene.renamed(fact) {
+        let Some((_, proposal)) = context.entry(fact) else { return Ok(()) };
+        if let Some((old, new)) = context.renamed(fact) {
             rename_member(&mut self.out, old, new);
             rename_member(&mut self.offered, old, new);
         }
@@ -54,14 +54,14 @@ impl Checker for Quarantine {
             _ => {}
         }
         if let Command::Lead { step: Step::Place { plan, .. }, .. } = &proposal.command
-            && let Some(plan) = scene.state.plans.get(plan)
+            && let Some(plan) = context.state.plans.get(plan)
         {
             let from = &plan.decision.from;
-            let state = scene.state.nodes.get(from).map(|record| &record.state);
+            let state = context.state.nodes.get(from).map(|record| &record.state);
             let is_ordered = plan.decision.instance.as_ref().is_some_and(|it| self.in_place.remove(it));
-            let is_released = plan.proof.as_ref().is_some_and(|it| *it.accepted() == Accepted::Released);
+            let is_released = plan.proof.as_ref().is_some_and(|it| *it.accepted() == ProofMethod::Released);
             if is_ordered && plan.decision.is_in_place() {
-                scene.sometimes("an instance is restored in place");
+                context.sometimes("an instance is restored in place");
             } else if is_released {
                 if state != Some(&NodeState::Spare) {
                     return Err(format!("{from} was vacated by {}, and is {state:?}", plan.id));
@@ -70,7 +70,7 @@ impl Checker for Quarantine {
                 return Err(format!("{from} was fenced by {}, and is {state:?}", plan.id));
             }
         }
-        for (node, record) in &scene.state.nodes {
+        for (node, record) in &context.state.nodes {
             match &record.state {
                 NodeState::Quarantined { .. } => drop(self.out.insert(node.clone())),
                 NodeState::Cleaning { .. } => drop(self.out.remove(node)),

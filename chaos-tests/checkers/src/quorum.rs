@@ -2,7 +2,7 @@
 //! is another member, and a majority remains without those that the cluster has stopped and those that are long down.
 //! (`docs/members-inside.md`.)
 
-use super::{Checker, Deed, Fact, Scene};
+use super::{CheckContext, Checker, DeviceCommand, Fact};
 use policies::{Command, MemberId, Step, Waiting};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const KNOWN_AFTER: u64 = 6_100_000;
 
 #[derive(Debug, Default)]
-pub struct Quorum {
+pub struct QuorumChecker {
     /// Since when each member is down.
     down: BTreeMap<MemberId, u64>,
     /// Running members against whose node a command has left, until their next start.
@@ -19,48 +19,50 @@ pub struct Quorum {
 }
 
 /// A member on a node's own system does not depend on the volumes and ports of an instance.
-fn stops_member(scene: &Scene, deed: &Deed) -> bool {
-    let record = deed.node().and_then(|node| scene.state.nodes.get(node));
-    let is_isolation = matches!(deed, Deed::Revoke { .. } | Deed::Close { .. });
-    !(deed.gives() || is_isolation && record.is_some_and(|it| it.node.member.is_some()))
+fn stops_member(context: &CheckContext, command: &DeviceCommand) -> bool {
+    let record = command.node().and_then(|node| context.state.nodes.get(node));
+    let is_isolation = matches!(command, DeviceCommand::Revoke { .. } | DeviceCommand::Close { .. });
+    !(command.gives() || is_isolation && record.is_some_and(|it| it.node.member.is_some()))
 }
 
-impl Checker for Quorum {
+impl Checker for QuorumChecker {
     fn name(&self) -> &'static str {
         "quorum"
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
-        if let Some((_, proposal)) = scene.entry(fact)
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
+        if let Some((_, proposal)) = context.entry(fact)
             && let Command::Lead { step: Step::Withhold { why: Waiting::QuorumNeeds { .. }, .. }, .. } =
                 &proposal.command
         {
-            scene.sometimes("a fence waits for the quorum");
+            context.sometimes("a fence waits for the quorum");
         }
         match fact {
-            Fact::Died { member, .. } => drop(self.down.insert(*member, scene.now)),
+            Fact::Died { member, .. } => drop(self.down.insert(*member, context.now)),
             Fact::Started { member, .. } => {
                 self.down.remove(member);
                 self.struck.remove(member);
             }
-            Fact::Sent { member: sender, deed, .. } if stops_member(scene, deed) => {
-                let member = deed.node().and_then(|node| scene.state.member_on(node));
-                let Some(member) = member.filter(|member| scene.truth.up.contains(member)) else {
+            Fact::Sent { member: sender, command, .. } if stops_member(context, command) => {
+                let member = command.node().and_then(|node| context.state.member_on(node));
+                let Some(member) = member.filter(|member| context.truth.up.contains(member)) else {
                     return Ok(());
                 };
                 if member == *sender {
-                    return Err(format!("{sender} sent `{deed}`, and runs there itself"));
+                    return Err(format!("{sender} sent `{command}`, and runs there itself"));
                 }
                 let is_gone = |(other, since): &(&MemberId, &u64)| {
-                    self.struck.contains(other) || scene.now - **since > KNOWN_AFTER
+                    self.struck.contains(other) || context.now - **since > KNOWN_AFTER
                 };
                 let (gone, all) =
-                    (self.down.iter().filter(is_gone).count(), scene.state.member_nodes().len());
+                    (self.down.iter().filter(is_gone).count(), context.state.member_nodes().len());
                 if (all - gone - 1) * 2 <= all {
-                    return Err(format!("`{deed}` stops {member}, while {gone} of {all} members are down"));
+                    return Err(format!(
+                        "`{command}` stops {member}, while {gone} of {all} members are down"
+                    ));
                 }
                 if self.struck.insert(member) {
-                    scene.sometimes("a running member is stopped");
+                    context.sometimes("a running member is stopped");
                 }
             }
             _ => {}

@@ -1,7 +1,7 @@
-//! Whether a reason that a leader gives was true a moment ago, for the checker `explained`. Fences are dated by the world's
-//! clock, and silence by the heartbeats that have really arrived.
+//! Checks that a reason given by a leader was recently true, for the checker `explained`. Fences are timed by the global clock, and
+//! silence by the heartbeats that actually arrived.
 
-use super::Scene;
+use super::CheckContext;
 use policies::{Brakes, LeaderEpoch, Node, NodeId, NodeRecord, NodeState, Phase, PlanId, Verdict, Waiting};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,47 +14,47 @@ const WINDOW: u64 = 612_000_000;
 const KEPT_FOR: u64 = 90_000_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Reasons {
+pub(super) struct ReasonValidator {
     /// Each with the time at which it began, oldest first.
-    situations: VecDeque<(u64, Situation)>,
+    situations: VecDeque<(u64, BrakeSituation)>,
     /// When each failover took its first step or was cancelled.
     fenced: BTreeMap<PlanId, u64>,
     leader: (Option<LeaderEpoch>, u64),
 }
 
 #[derive(Debug, PartialEq)]
-struct Situation {
+struct BrakeSituation {
     is_armed: bool,
     maintained: Vec<NodeId>,
     limits: Vec<Brakes>,
     in_flight: usize,
-    nodes: Vec<(Arc<Node>, Counts)>,
+    nodes: Vec<(Arc<Node>, HoldCounting)>,
 }
 
 /// Whether a node counts towards a hold.
 #[derive(Debug, PartialEq)]
-enum Counts {
+enum HoldCounting {
     Always,
     IfSilent,
     IfRecent(PlanId),
 }
 
-impl Counts {
-    fn of(record: &NodeRecord) -> Option<Counts> {
+impl HoldCounting {
+    fn of(record: &NodeRecord) -> Option<HoldCounting> {
         match (&record.state, &record.verdict) {
             _ if record.maintenance.is_some() => None,
-            (NodeState::Quarantined { plan, .. }, _) => Some(Counts::IfRecent(*plan)),
+            (NodeState::Quarantined { plan, .. }, _) => Some(HoldCounting::IfRecent(*plan)),
             (NodeState::Cleaning { .. }, _) | (NodeState::Spare, Verdict::Unknown) => None,
-            (NodeState::Fencing { .. }, _) | (_, Verdict::Failed(_)) => Some(Counts::Always),
-            (NodeState::Spare | NodeState::Active { .. }, _) => Some(Counts::IfSilent),
+            (NodeState::Fencing { .. }, _) | (_, Verdict::Failed(_)) => Some(HoldCounting::Always),
+            (NodeState::Spare | NodeState::Active { .. }, _) => Some(HoldCounting::IfSilent),
             (NodeState::Reserved { .. }, _) => None,
         }
     }
 }
 
-impl Reasons {
-    pub(super) fn record(&mut self, scene: &Scene) {
-        let (state, now) = (&scene.state, scene.now);
+impl ReasonValidator {
+    pub(super) fn record(&mut self, context: &CheckContext) {
+        let (state, now) = (&context.state, context.now);
         for plan in state.plans.values().filter(|plan| plan.phase != Phase::Reserved) {
             self.fenced.entry(plan.id).or_insert(now);
         }
@@ -67,7 +67,7 @@ impl Reasons {
         };
         let running = state.nodes.values().filter(|it| !is_paused(it));
         let maintained = state.nodes.values().filter(|it| it.maintenance.is_some());
-        let situation = Situation {
+        let situation = BrakeSituation {
             is_armed: state.armed.armed,
             maintained: maintained.map(|it| it.node.name.clone()).collect(),
             limits: state.policies.values().map(|it| it.policy.brakes.clone()).collect(),
@@ -75,7 +75,7 @@ impl Reasons {
                 .running()
                 .filter(|it| matches!(it.phase, Phase::Reserved | Phase::Fencing))
                 .count(),
-            nodes: running.filter_map(|it| Some((Arc::clone(&it.node), Counts::of(it)?))).collect(),
+            nodes: running.filter_map(|it| Some((Arc::clone(&it.node), HoldCounting::of(it)?))).collect(),
         };
         if self.situations.back().is_none_or(|(_, last)| *last != situation) {
             self.situations.push_back((now, situation));
@@ -85,9 +85,9 @@ impl Reasons {
         }
     }
 
-    pub(super) fn check(&self, scene: &Scene, why: &Waiting) -> Result<(), String> {
-        let lag = KNOWN_AFTER + scene.on_its_way;
-        let was = |is: &dyn Fn(&Situation) -> bool| self.within(scene, lag).any(is);
+    pub(super) fn check(&self, context: &CheckContext, why: &Waiting) -> Result<(), String> {
+        let lag = KNOWN_AFTER + context.on_its_way;
+        let was = |is: &dyn Fn(&BrakeSituation) -> bool| self.within(context, lag).any(is);
         let is_limit =
             |max: &u32, of: fn(&Brakes) -> u32| was(&|it| it.limits.iter().any(|it| of(it) == *max));
         let is_true = match why {
@@ -99,10 +99,10 @@ impl Reasons {
                     && was(&|it| it.in_flight >= *now as usize)
             }
             Waiting::FencesPer10Min { now, max } => {
-                scene.sometimes("the limit of fences is given as a reason");
+                context.sometimes("the limit of fences is given as a reason");
                 now >= max
                     && is_limit(max, |it| it.fences_per_10min_max)
-                    && self.begun(scene, lag) >= *now as usize
+                    && self.begun(context, lag) >= *now as usize
             }
             Waiting::Hold { place, failed, max, .. } => {
                 let is_there =
@@ -110,20 +110,20 @@ impl Reasons {
                 let is_cluster = place == "the cluster";
                 let limit: fn(&Brakes) -> u32 =
                     if is_cluster { |it| it.hold_above_failed } else { |it| it.hold_above_failed_per_domain };
-                let count = |it: &Situation| {
-                    self.failed(scene, it, lag).filter(|it| is_cluster || is_there(it)).count()
+                let count = |it: &BrakeSituation| {
+                    self.failed(context, it, lag).filter(|it| is_cluster || is_there(it)).count()
                 };
                 failed > max && is_limit(max, limit) && was(&|it| count(it) >= *failed as usize)
             }
             // A new leader waits again.
             Waiting::HoldSettles { after } => {
                 let lag = lag + after.0 * 1020;
-                let held = |it: &Situation| {
+                let held = |it: &BrakeSituation| {
                     let limits =
                         it.limits.iter().map(|it| it.hold_above_failed.min(it.hold_above_failed_per_domain));
-                    limits.min().is_some_and(|max| self.failed(scene, it, lag).count() > max as usize)
+                    limits.min().is_some_and(|max| self.failed(context, it, lag).count() > max as usize)
                 };
-                scene.now < self.leader.1 + lag || self.within(scene, lag).any(held)
+                context.now < self.leader.1 + lag || self.within(context, lag).any(held)
             }
             _ => true,
         };
@@ -131,36 +131,37 @@ impl Reasons {
     }
 
     /// The situations of the last `lag` µs.
-    fn within(&self, scene: &Scene, lag: u64) -> impl Iterator<Item = &Situation> {
-        let first = self.situations.iter().rposition(|(since, _)| since + lag < scene.now);
+    fn within(&self, context: &CheckContext, lag: u64) -> impl Iterator<Item = &BrakeSituation> {
+        let first = self.situations.iter().rposition(|(since, _)| since + lag < context.now);
         self.situations.iter().skip(first.unwrap_or(0)).map(|(_, it)| it)
     }
 
-    fn is_recent(&self, scene: &Scene, plan: PlanId, window: u64) -> bool {
-        self.fenced.get(&plan).is_none_or(|at| scene.now < at + window)
+    fn is_recent(&self, context: &CheckContext, plan: PlanId, window: u64) -> bool {
+        self.fenced.get(&plan).is_none_or(|at| context.now < at + window)
     }
 
     /// The nodes that may have counted towards the limit of ten minutes.
-    fn begun(&self, scene: &Scene, lag: u64) -> usize {
+    fn begun(&self, context: &CheckContext, lag: u64) -> usize {
         let window = |phase| if phase == Phase::Cancelled { lag } else { WINDOW + lag };
-        let plans = scene.state.plans.values().filter(|it| self.is_recent(scene, it.id, window(it.phase)));
+        let plans =
+            context.state.plans.values().filter(|it| self.is_recent(context, it.id, window(it.phase)));
         std::collections::BTreeSet::from_iter(plans.map(|it| &it.decision.from)).len()
     }
 
     /// The nodes that may have counted as failed.
     fn failed<'a>(
         &'a self,
-        scene: &'a Scene,
-        situation: &'a Situation,
+        context: &'a CheckContext,
+        situation: &'a BrakeSituation,
         lag: u64,
     ) -> impl Iterator<Item = &'a Node> {
-        let leader = scene.state.leadership.map(|it| it.member);
-        let counts = move |(node, counts): &&(Arc<Node>, Counts)| match counts {
-            Counts::Always => true,
-            Counts::IfSilent => {
-                leader.and_then(|it| scene.truth.hears_for(&node.name, it, scene.now)) < Some(lag)
+        let leader = context.state.leadership.map(|it| it.member);
+        let counts = move |(node, counts): &&(Arc<Node>, HoldCounting)| match counts {
+            HoldCounting::Always => true,
+            HoldCounting::IfSilent => {
+                leader.and_then(|it| context.truth.hears_for(&node.name, it, context.now)) < Some(lag)
             }
-            Counts::IfRecent(plan) => self.is_recent(scene, *plan, WINDOW + lag),
+            HoldCounting::IfRecent(plan) => self.is_recent(context, *plan, WINDOW + lag),
         };
         situation.nodes.iter().filter(counts).map(|(node, _)| &**node)
     }

@@ -2,31 +2,31 @@
 //! failover that was not ordered names its evidence; one whose instance was placed keeps its proof, and the proof rests
 //! on intents that ended as done.
 
-use super::{Checker, Fact, Scene};
-use policies::{Cause, LastTakeover, Phase, Plan, Start};
+use super::{CheckContext, Checker, Fact};
+use policies::{Cause, LastTakeover, Phase, Plan, StartMethod};
 
 #[derive(Debug, Default)]
-pub(super) struct Record;
+pub(super) struct RecordChecker;
 
-impl Checker for Record {
+impl Checker for RecordChecker {
     fn name(&self) -> &'static str {
         "record"
     }
 
-    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
-        let Some((index, _)) = scene.entry(fact) else { return Ok(()) };
-        let mut began = scene.state.plans.values().filter(|plan| plan.id.0 == index.0);
+    fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
+        let Some((index, _)) = context.entry(fact) else { return Ok(()) };
+        let mut began = context.state.plans.values().filter(|plan| plan.id.0 == index.0);
         began.try_for_each(begins)?;
-        scene.state.running().try_for_each(goes_on)?;
+        context.state.running().try_for_each(goes_on)?;
         for plan in
-            scene.state.plans.values().filter(|plan| matches!(plan.phase, Phase::Done | Phase::Failed))
+            context.state.plans.values().filter(|plan| matches!(plan.phase, Phase::Done | Phase::Failed))
         {
             goes_on(plan)?;
             if plan.phase == Phase::Done && plan.decision.instance.is_some() {
-                scene.sometimes("a failover is done");
+                context.sometimes("a failover is done");
             }
-            if LastTakeover::of(plan).is_some_and(|takeover| takeover.start == Start::Kexec) {
-                scene.sometimes("a hot spare starts the instance");
+            if LastTakeover::of(plan).is_some_and(|takeover| takeover.start == StartMethod::Kexec) {
+                context.sometimes("a hot spare starts the instance");
             }
         }
         Ok(())
@@ -38,7 +38,7 @@ fn begins(plan: &Plan) -> Result<(), String> {
     let seen = decision.evidence.members.len() + usize::from(decision.evidence.power.is_some());
     match decision.cause {
         _ if decision.gates.is_empty() => Err(format!("{} names no gate", plan.id)),
-        Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong if seen == 0 => {
+        Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong if seen == 0 => {
             Err(format!("{} rests on no evidence", plan.id))
         }
         _ => Ok(()),

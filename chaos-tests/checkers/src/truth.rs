@@ -1,9 +1,9 @@
-//! What is really so, told by nobody's belief.
+//! The ground truth, independent of what any member believes.
 //!
 //! Why it exists: several properties compare the program with it.
 //! What it never does: forget what is under way.
 
-use super::fact::{Deed, Fact, Part};
+use super::fact::{DeviceCommand, Fact, HeldResource};
 use super::{rename_key, rename_member};
 use policies::{BootId, Epoch, Heartbeat, MemberId, Millis, NodeId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,16 +17,16 @@ const JUST_NOW: u64 = 350_000;
 /// A last write that is younger is no trouble: half the least `write_stale_after` of the simulator's policies.
 const WRITE_FRESH: Millis = Millis(1_000);
 
-/// The world's own state.
+/// The actual state of nodes and devices.
 #[derive(Debug, Default)]
-pub struct Truth {
+pub struct GroundTruth {
     pub powered: BTreeSet<NodeId>,
     /// Whose writes arrive, by volume.
     pub writers: BTreeMap<VolumeId, BTreeSet<NodeId>>,
     pub networks: BTreeMap<NodeId, u16>,
-    pub parts: BTreeSet<(NodeId, Part)>,
+    pub parts: BTreeSet<(NodeId, HeldResource)>,
     /// Commands on their way to devices, with their numbers.
-    pub commands: BTreeMap<Deed, i64>,
+    pub commands: BTreeMap<DeviceCommand, i64>,
     /// Since when each member has received heartbeats of each node without a gap, and the last one, in µs.
     pub heard: BTreeMap<NodeId, BTreeMap<MemberId, (u64, u64)>>,
     /// Since when the heartbeats of each node have shown no trouble, in µs, and in which boot and epoch.
@@ -34,7 +34,7 @@ pub struct Truth {
     pub up: BTreeSet<MemberId>,
 }
 
-impl Truth {
+impl GroundTruth {
     pub fn take(&mut self, _now: u64, fact: &Fact) {
         match fact {
             Fact::Power { node, on: true } => drop(self.powered.insert(node.clone())),
@@ -93,7 +93,7 @@ impl Truth {
 
     /// A node has sent a heartbeat.
     pub fn said(&mut self, now: u64, node: &NodeId, said: &Heartbeat) {
-        let is_sound = said.last_gasp.is_none() && said.write_age.is_none_or(|age| age < WRITE_FRESH);
+        let is_sound = said.down_report.is_none() && said.write_age.is_none_or(|age| age < WRITE_FRESH);
         let goes_on = self.sound.get(node).is_some_and(|it| (it.1, it.2) == (said.boot, said.epoch));
         if !is_sound || !goes_on {
             self.sound.insert(node.clone(), (now, said.boot, said.epoch));
@@ -112,31 +112,33 @@ impl Truth {
         rename_key(&mut self.networks, old, new);
         rename_key(&mut self.heard, old, new);
         rename_key(&mut self.sound, old, new);
-        for (mut deed, count) in std::mem::take(&mut self.commands) {
-            deed.node_mut().into_iter().filter(|node| *node == old).for_each(|node| node.clone_from(new));
-            self.under_way(&deed, count);
+        for (mut command, count) in std::mem::take(&mut self.commands) {
+            command.node_mut().into_iter().filter(|node| *node == old).for_each(|node| node.clone_from(new));
+            self.under_way(&command, count);
         }
     }
 
     /// A command is on its way (+1) or no longer (-1).
-    pub fn under_way(&mut self, deed: &Deed, change: i64) {
-        let count = self.commands.entry(deed.clone()).or_default();
+    pub fn under_way(&mut self, command: &DeviceCommand, change: i64) {
+        let count = self.commands.entry(command.clone()).or_default();
         *count += change;
         if *count == 0 {
-            self.commands.remove(deed);
+            self.commands.remove(command);
         }
     }
 
-    pub fn has(&self, node: &NodeId, part: Part) -> bool {
+    pub fn has(&self, node: &NodeId, part: HeldResource) -> bool {
         self.parts.contains(&(node.clone(), part))
     }
 
     /// True if nothing keeps the node from the volume or network. A volume that has no sessions at all is shared.
-    pub fn reaches(&self, node: &NodeId, part: &Part) -> bool {
+    pub fn reaches(&self, node: &NodeId, part: &HeldResource) -> bool {
         match part {
-            Part::Mount(volume) => self.writers.get(volume).is_none_or(|nodes| nodes.contains(node)),
-            Part::Address { vlan, .. } => vlan.is_none_or(|vlan| self.networks.get(node) == Some(&vlan)),
-            Part::Units(..) => true,
+            HeldResource::Mount(volume) => self.writers.get(volume).is_none_or(|nodes| nodes.contains(node)),
+            HeldResource::Address { vlan, .. } => {
+                vlan.is_none_or(|vlan| self.networks.get(node) == Some(&vlan))
+            }
+            HeldResource::Units(..) => true,
         }
     }
 

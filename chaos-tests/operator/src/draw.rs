@@ -1,24 +1,24 @@
-//! Draws an order. Most fit the state, so that they are accepted; some are given blindly.
+//! Generates a random order. Most orders fit the state and are accepted; some ignore the state.
 
 use crate::{Dice, Kind, name};
 use policies::access::{AccessChange, Credential, Role};
-use policies::webhook::{Format, SealedEndpoint, WebhookChange};
+use policies::webhook::{SealedEndpoint, WebhookChange, WebhookFormat};
 use policies::*;
 use std::sync::Arc;
 
-/// The documents of a site as it really is. A node is known by its first fence device, whatever its name has become.
+/// The documents of the actual site. A node is identified by its first fence device, even after a rename.
 #[derive(Clone, Debug, Default)]
-pub struct Inventory {
+pub struct SiteInventory {
     pub documents: Documents,
 }
 
 #[derive(Clone, Debug)]
-pub struct Drawn {
+pub struct GeneratedOrder {
     pub by: String,
     pub command: Command,
 }
 
-impl Inventory {
+impl SiteInventory {
     /// The node's true description, under the name that it has in this state.
     pub fn node_in(&self, state: &ClusterState, node: &Node) -> Node {
         let is_same = |it: &&NodeRecord| {
@@ -37,12 +37,12 @@ impl Inventory {
 }
 
 /// An order of any kind, by an admin, an operator or an owner.
-pub fn draw(state: &ClusterState, site: &Inventory, dice: &mut Dice, now: Wall) -> Drawn {
+pub fn draw(state: &ClusterState, site: &SiteInventory, dice: &mut Dice, now: Wall) -> GeneratedOrder {
     let total: u64 = Kind::ALL.iter().map(|kind| kind.weight()).sum();
     let mut left = dice.between(0, total - 1);
     let is_it = |kind: &&Kind| left.checked_sub(kind.weight()).inspect(|rest| left = *rest).is_none();
     let kind = Kind::ALL.iter().find(is_it).copied().unwrap_or(Kind::Note);
-    let command = Drawer { state, site, dice, now }.order(kind).unwrap_or_else(note);
+    let command = OrderGenerator { state, site, dice, now }.order(kind).unwrap_or_else(note);
     let instance = aim(state, &command);
     let owner = instance.as_ref().and_then(|it| state.instances.get(it)?.instance.tenant.as_ref());
     let by = match owner.filter(|_| kind.is_for_owners() && dice.chance(500)) {
@@ -50,7 +50,7 @@ pub fn draw(state: &ClusterState, site: &Inventory, dice: &mut Dice, now: Wall) 
         None if kind != Kind::Access && dice.chance(500) => "user/olga".to_owned(),
         None => "admin".to_owned(),
     };
-    Drawn { by, command }
+    GeneratedOrder { by, command }
 }
 
 /// For the log of a seed.
@@ -63,8 +63,8 @@ pub(crate) fn in_short(command: &Command) -> String {
         Vec::from_iter(nodes.chain(instances)).join(", ")
     };
     match command.unforced() {
-        Command::Describe(documents) => format!("Describe {}", of(documents)),
-        Command::Piece { documents, last, .. } => format!("Piece (last: {last}) {}", of(documents)),
+        Command::ApplyInventory(documents) => format!("Describe {}", of(documents)),
+        Command::Chunk { documents, last, .. } => format!("Piece (last: {last}) {}", of(documents)),
         Command::SetPolicy { name, .. } => format!("SetPolicy {name}"),
         Command::Rename { node, to, .. } => format!("Rename {node} to {}", to.name),
         other => format!("{other:?}"),
@@ -106,8 +106,8 @@ pub(crate) fn aim(state: &ClusterState, command: &Command) -> Option<InstanceId>
         Command::ConfirmStep { plan, .. } | Command::Abort { plan, .. } | Command::Cancel { plan, .. } => {
             of_plan(state.plans.get(plan)?)
         }
-        Command::Describe(documents) => described(documents),
-        Command::Piece { documents, .. } => described(documents),
+        Command::ApplyInventory(documents) => described(documents),
+        Command::Chunk { documents, .. } => described(documents),
         _ => on(named_node(command)?),
     }
 }
@@ -122,7 +122,7 @@ pub(crate) fn named_node(command: &Command) -> Option<&NodeId> {
         | Command::Fence { node, .. }
         | Command::ConfirmOff { node, .. }
         | Command::Release { node, .. }
-        | Command::ByHand { node, .. }
+        | Command::ManualPower { node, .. }
         | Command::OfferDisk { node, .. }
         | Command::Disk { node, .. }
         | Command::Drill { node, .. }
@@ -135,14 +135,14 @@ pub(crate) fn named_node(command: &Command) -> Option<&NodeId> {
     }
 }
 
-struct Drawer<'a> {
+struct OrderGenerator<'a> {
     state: &'a ClusterState,
-    site: &'a Inventory,
+    site: &'a SiteInventory,
     dice: &'a mut Dice,
     now: Wall,
 }
 
-impl<'a> Drawer<'a> {
+impl<'a> OrderGenerator<'a> {
     /// `None` if there is nothing that it could name.
     fn order(&mut self, kind: Kind) -> Option<Command> {
         let (state, reason) = (self.state, reason());
@@ -151,8 +151,8 @@ impl<'a> Drawer<'a> {
         let is_free = |it: &NodeRecord| it.state == NodeState::Spare;
         Some(match kind {
             Kind::Note => note(),
-            Kind::Describe => Command::Describe(Box::new(self.documents()?)),
-            Kind::Piece => Command::Piece {
+            Kind::Describe => Command::ApplyInventory(Box::new(self.documents()?)),
+            Kind::Piece => Command::Chunk {
                 after: None,
                 documents: Arc::new(self.documents()?),
                 last: self.dice.chance(500),
@@ -235,10 +235,10 @@ impl<'a> Drawer<'a> {
                 Command::Approve { instance: self.instance(waits)?, reason }
             }
             Kind::Release => Command::Release { node: self.node(is_fenced)?, reason },
-            Kind::PowerOn => self.by_hand(Hand::PowerOn)?,
-            Kind::PowerOff => self.by_hand(Hand::PowerOff)?,
-            Kind::ShutDown => self.by_hand(Hand::ShutDown)?,
-            Kind::Interrupt => self.by_hand(Hand::Interrupt)?,
+            Kind::PowerOn => self.manual_power(PowerAction::PowerOn)?,
+            Kind::PowerOff => self.manual_power(PowerAction::PowerOff)?,
+            Kind::ShutDown => self.manual_power(PowerAction::ShutDown)?,
+            Kind::Interrupt => self.manual_power(PowerAction::Interrupt)?,
             Kind::Backup => Command::Backup { instance: self.instance(|_| true)?, reason },
             Kind::Restore => {
                 let instance = self.instance(|it| !it.backups.is_empty())?;
@@ -254,8 +254,8 @@ impl<'a> Drawer<'a> {
             }
             Kind::Disk => {
                 let node = self.node(is_active)?;
-                let (epoch, version) = match state.disk_answer(&node) {
-                    DiskAnswer::Runs(orders) => (orders.epoch, orders.version),
+                let (epoch, version) = match state.disk_response(&node) {
+                    DiskResponse::Runs(orders) => (orders.epoch, orders.version),
                     _ => (Epoch(0), LogIndex(0)),
                 };
                 let mirror = self.dice.pick([Mirror::Ready, Mirror::InSync, Mirror::Stalled])?;
@@ -281,11 +281,11 @@ impl<'a> Drawer<'a> {
             }
             Kind::Webhook if self.dice.chance(500) => Command::Webhook(WebhookChange::Remove),
             Kind::Webhook => Command::Webhook(WebhookChange::Set(SealedEndpoint {
-                format: Format::Json,
+                format: WebhookFormat::Json,
                 url: Sealed("sealed:url".to_owned()),
                 token: None,
             })),
-            Kind::Distrust => Command::Distrust { reason },
+            Kind::Distrust => Command::MarkUnverified { reason },
             Kind::Adopt => Command::Adopt {
                 instance: self.instance(|_| true)?,
                 node: self.node(is_free)?,
@@ -328,8 +328,8 @@ impl<'a> Drawer<'a> {
         self.dice.chance(400).then(|| Wall(self.now.0 + 1000 * self.dice.between(1, 7200)))
     }
 
-    fn by_hand(&mut self, hand: Hand) -> Option<Command> {
-        Some(Command::ByHand { node: self.node(|_| true)?, hand, reason: reason() })
+    fn manual_power(&mut self, action: PowerAction) -> Option<Command> {
+        Some(Command::ManualPower { node: self.node(|_| true)?, action, reason: reason() })
     }
 
     /// One node or instance of the inventory: what is missing, or as it is, or changed.

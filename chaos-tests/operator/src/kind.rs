@@ -1,6 +1,6 @@
 //! The kinds of orders. A new [`Command`] does not compile until it has one here, and then until `draw.rs` draws it.
 
-use policies::{Command, Hand, Object};
+use policies::{Command, Object, PowerAction};
 
 macro_rules! kinds {
     ($($kind:ident $weight:literal,)*) => {
@@ -31,8 +31,8 @@ impl Kind {
     pub fn of(command: &Command) -> Option<Kind> {
         Some(match command {
             Command::Note { .. } => Kind::Note,
-            Command::Describe(_) => Kind::Describe,
-            Command::Piece { .. } => Kind::Piece,
+            Command::ApplyInventory(_) => Kind::Describe,
+            Command::Chunk { .. } => Kind::Piece,
             Command::SetPolicy { .. } => Kind::SetPolicy,
             Command::DeletePolicy { .. } => Kind::DeletePolicy,
             Command::Delete { what: Object::Node(_), .. } => Kind::DeleteNode,
@@ -59,10 +59,10 @@ impl Kind {
             Command::Cancel { .. } => Kind::Cancel,
             Command::Approve { .. } => Kind::Approve,
             Command::Release { .. } => Kind::Release,
-            Command::ByHand { hand: Hand::PowerOn, .. } => Kind::PowerOn,
-            Command::ByHand { hand: Hand::PowerOff, .. } => Kind::PowerOff,
-            Command::ByHand { hand: Hand::ShutDown, .. } => Kind::ShutDown,
-            Command::ByHand { hand: Hand::Interrupt, .. } => Kind::Interrupt,
+            Command::ManualPower { action: PowerAction::PowerOn, .. } => Kind::PowerOn,
+            Command::ManualPower { action: PowerAction::PowerOff, .. } => Kind::PowerOff,
+            Command::ManualPower { action: PowerAction::ShutDown, .. } => Kind::ShutDown,
+            Command::ManualPower { action: PowerAction::Interrupt, .. } => Kind::Interrupt,
             Command::Backup { .. } => Kind::Backup,
             Command::Restore { .. } => Kind::Restore,
             Command::OfferDisk { .. } => Kind::OfferDisk,
@@ -71,7 +71,7 @@ impl Kind {
             Command::Drill { .. } => Kind::Drill,
             Command::Withdraw { .. } => Kind::Withdraw,
             Command::Webhook(_) => Kind::Webhook,
-            Command::Distrust { .. } => Kind::Distrust,
+            Command::MarkUnverified { .. } => Kind::Distrust,
             Command::Adopt { .. } => Kind::Adopt,
             Command::Retire { .. } => Kind::Retire,
             Command::Access(_) => Kind::Access,

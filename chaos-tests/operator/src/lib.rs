@@ -1,4 +1,4 @@
-//! A seeded operator who gives every kind of order at every moment, to the pure engine of one member.
+//! A seeded operator that sends every kind of order, at random moments, to the pure engine of one member.
 //!
 //! Features that work alone fail where they meet, in ways that nobody has written down. `docs/TESTING.md` says what is checked.
 
@@ -13,10 +13,10 @@ mod world;
 
 pub use checks::Violation;
 pub use dice::Dice;
-pub use draw::{Drawn, Inventory, draw};
+pub use draw::{GeneratedOrder, SiteInventory, draw};
 pub use kind::Kind;
-pub use pairs::Pairs;
-pub use play::{Played, Totals, play};
+pub use pairs::OrderPairs;
+pub use play::{SeedResult, Totals, play};
 
 /// A name that this crate has made up.
 fn name<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> T {

@@ -9,7 +9,7 @@ const KINDS: usize = Kind::ALL.len();
 
 /// The last accepted orders that concerned an instance.
 #[derive(Clone, Debug, Default)]
-struct Last {
+struct LastOrders {
     named: Option<Kind>,
     /// A later drill or deletion of a spare. No node that has an instance accepts those.
     for_spare: Option<Kind>,
@@ -19,20 +19,20 @@ struct Last {
 
 /// An order about the cluster counts for all instances, and so does the drill or deletion of a spare, which any of them may need.
 #[derive(Clone, Debug)]
-pub struct Pairs {
-    last: [Last; INSTANCES.len()],
+pub struct OrderPairs {
+    last: [LastOrders; INSTANCES.len()],
     /// How often an order was given after one that was accepted: by first and second kind.
     met: Vec<u64>,
     accepted: [u64; KINDS],
 }
 
-impl Default for Pairs {
-    fn default() -> Pairs {
-        Pairs { last: Default::default(), met: vec![0; KINDS * KINDS], accepted: [0; KINDS] }
+impl Default for OrderPairs {
+    fn default() -> OrderPairs {
+        OrderPairs { last: Default::default(), met: vec![0; KINDS * KINDS], accepted: [0; KINDS] }
     }
 }
 
-impl Pairs {
+impl OrderPairs {
     pub const ALL: usize = KINDS * KINDS;
 
     pub(crate) fn count(&mut self, kind: Kind, command: &Command, before: &ClusterState, is_accepted: bool) {
@@ -54,13 +54,13 @@ impl Pairs {
             } else if is_named && (is_accepted || kind.needs_local_disk()) {
                 let deleted = instance.as_ref().filter(|_| kind == Kind::DeleteInstance);
                 let deleted_from = deleted.and_then(|it| before.instances.get(it)).map(|it| it.node.clone());
-                *last = Last { named: Some(kind), for_spare: None, deleted_from };
+                *last = LastOrders { named: Some(kind), for_spare: None, deleted_from };
             }
         }
         self.accepted.get_mut(kind as usize).into_iter().for_each(|count| *count += u64::from(is_accepted));
     }
 
-    pub(crate) fn add(&mut self, other: &Pairs) {
+    pub(crate) fn add(&mut self, other: &OrderPairs) {
         let counts = self.met.iter_mut().chain(&mut self.accepted);
         counts.zip(other.met.iter().chain(&other.accepted)).for_each(|(count, more)| *count += more);
     }

@@ -1,9 +1,9 @@
-//! Plays one seed: orders, faults and waits in turn.
+//! Runs one seed: orders, faults and waits in turn.
 
 use crate::checks::{Violation, advice, promise, way_out};
 use crate::draw::reason;
 use crate::world::{MINUTE, SECOND, World};
-use crate::{Dice, Pairs, draw};
+use crate::{Dice, OrderPairs, draw};
 use policies::Command;
 
 /// Orders in one seed. Fewer: no long histories. More: the state grows, and each order costs more.
@@ -19,7 +19,7 @@ pub struct Totals {
     /// How many the checkers have tried.
     pub promises: u64,
     pub advices: u64,
-    pub pairs: Pairs,
+    pub pairs: OrderPairs,
 }
 
 impl Totals {
@@ -35,18 +35,18 @@ impl Totals {
 }
 
 #[derive(Debug)]
-pub struct Played {
+pub struct SeedResult {
     pub totals: Totals,
     pub violation: Option<Violation>,
     /// Empty unless it was asked for.
     pub log: Vec<String>,
 }
 
-pub fn play(seed: u64, logs: bool) -> Played {
+pub fn play(seed: u64, logs: bool) -> SeedResult {
     let (mut world, mut dice) = (World::new(seed, logs), Dice::of(seed, "operator"));
     let mut totals = Totals { seeds: 1, ..Totals::default() };
     let faults = *dice.one_of(&[50, 200, 400]);
-    world.orders.pairs = Some(Pairs::default());
+    world.orders.pairs = Some(OrderPairs::default());
     while totals.orders < ORDERS && world.violation.is_none() {
         if dice.chance(faults) {
             world.draw_fault();
@@ -69,7 +69,7 @@ pub fn play(seed: u64, logs: bool) -> Played {
     way_out::check(&mut world);
     totals.pairs = world.orders.pairs.unwrap_or_default();
     (totals.time, totals.failovers) = (world.now, world.state.plans.len() as u64);
-    Played { totals, violation: world.violation, log: world.log.unwrap_or_default() }
+    SeedResult { totals, violation: world.violation, log: world.log.unwrap_or_default() }
 }
 
 /// Sometimes only until the leader has decided on a failover, so that the next order crosses it.

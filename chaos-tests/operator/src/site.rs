@@ -1,6 +1,6 @@
 //! The sites that a seed chooses from: three instances on six nodes, which differ in what can prove a fence.
 
-use crate::{Dice, Inventory, name};
+use crate::{Dice, SiteInventory, name};
 use policies::*;
 
 pub(crate) const NODES: usize = 6;
@@ -11,7 +11,7 @@ pub(crate) const SCRATCH: &str = "scratch";
 pub(crate) const HOT_SPARE: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Site {
+pub(crate) enum SiteKind {
     /// Storage and switch prove that a node is cut off.
     Provable,
     /// The storage accepts a revoke, and leaves the node its access.
@@ -22,20 +22,21 @@ pub(crate) enum Site {
     Held,
 }
 
-impl Site {
-    pub(crate) const ALL: [Site; 4] = [Site::Provable, Site::Unprovable, Site::PowerAlone, Site::Held];
+impl SiteKind {
+    pub(crate) const ALL: [SiteKind; 4] =
+        [SiteKind::Provable, SiteKind::Unprovable, SiteKind::PowerAlone, SiteKind::Held];
 
     /// True if volumes and networks are attached to nodes.
     pub(crate) fn attaches(self) -> bool {
-        matches!(self, Site::Provable | Site::Unprovable)
+        matches!(self, SiteKind::Provable | SiteKind::Unprovable)
     }
 
-    pub(crate) fn inventory(self, dice: &mut Dice) -> Inventory {
+    pub(crate) fn inventory(self, dice: &mut Dice) -> SiteInventory {
         let rack =
             |name| format!("[[provider]]\nname = '{name}'\nkind = 'rack'\nurl = 'http://h'\ntoken = 't'\n");
         let mut text = rack("rack") + &rack("unused");
         text += "[[provider]]\nname = 'array'\nkind = 'iscsi'\nurl = 'http://h'\ntoken = 't'\n";
-        if self == Site::Held {
+        if self == SiteKind::Held {
             text += "[[provider]]\nname = 'nas'\nkind = 'shared'\n";
             text.extend(INSTANCES.map(|it| format!("volumes.{it}.url = 'nfs://192.0.2.1/{it}'\n")));
         } else {
@@ -49,11 +50,11 @@ impl Site {
         let mut policy = dice.one_of(&Vec::from_iter(Policy::presets())).1.clone();
         policy.acting = Acting::default();
         policy.backups.kept = 3;
-        policy.fencing.power_alone = self == Site::PowerAlone;
+        policy.fencing.power_alone = self == SiteKind::PowerAlone;
         for it in ["site", "unused"] {
             documents.policies.push(PolicyDocument { name: name(it), policy: policy.clone() });
         }
-        Inventory { documents }
+        SiteInventory { documents }
     }
 
     fn node(self, number: usize) -> String {
@@ -65,7 +66,7 @@ impl Site {
         if self.attaches() {
             text += &format!("ports = [{{ provider = 'rack', port = 'p{number}' }}]\n");
         }
-        if number == HOT_SPARE && self != Site::Held {
+        if number == HOT_SPARE && self != SiteKind::Held {
             text += "standby = { provider = 'pxe', image = 'idle' }\n";
         }
         text
@@ -79,12 +80,12 @@ impl Site {
             String::new()
         };
         let rest = match self {
-            Site::Provable | Site::Unprovable => format!(
+            SiteKind::Provable | SiteKind::Unprovable => format!(
                 "{boot}volumes = [{{ provider = 'array', volume = '{name}' }}{scratch}]\nnetworks = [{{ vlan = {} }}]\n",
                 vlan_of(name)
             ),
-            Site::PowerAlone => boot,
-            Site::Held => format!(
+            SiteKind::PowerAlone => boot,
+            SiteKind::Held => format!(
                 "volumes = [{{ provider = 'nas', volume = '{name}' }}]\nmounts = [{{ volume = '{name}', path = '/srv/{name}' }}]\n\
                  addresses = [{{ address = '192.0.2.5{number}/24' }}]\nunits = ['{name}.service']\n"
             ),

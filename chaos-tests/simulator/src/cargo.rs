@@ -1,4 +1,4 @@
-//! Cargo, run by a program that cargo runs.
+//! Runs cargo from a program that was itself started by cargo.
 //!
 //! Why it exists: what cargo tells a program about its package would make build scripts think that they are that package's, and
 //! everything behind them would be built anew. What it never does: say what to build.

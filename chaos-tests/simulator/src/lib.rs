@@ -1,4 +1,4 @@
-//! The whole product in simulated worlds, and bugs planted to see that they are found there.
+//! Simulation of the whole product, and planted bugs that show that the simulation finds them.
 //!
 //! A crate of its own because it is built optimised, and the testbeds of `chaos-tests` are not.
 

@@ -6,7 +6,7 @@
 //! each switched on by its name in [`SWITCH`]; with none switched on the copy plays every seed as the product does.
 
 use crate::cargo::cargo;
-use crate::sim::campaign::{Player, Run, Verdict, play_each};
+use crate::sim::campaign::{RunResult, RunSpec, SeedRunner, play_each};
 use crate::sim::script::Mode;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,9 +43,9 @@ pub(crate) fn planted(name: &str) -> bool {
 /// How it is made part of the crate.
 const MODULE_LINE: &str = "\nmod planted;\npub(crate) use planted::planted;\n";
 
-/// Why nothing could be said about a bug.
+/// Why a planted bug could not be tested.
 #[derive(Debug, thiserror::Error)]
-pub enum Broken {
+pub enum PlantError {
     /// A file or a process.
     #[error("{doing}")]
     Io { doing: String, source: io::Error },
@@ -86,14 +86,14 @@ pub struct Bug {
     /// The one of those that found it last. It is played first, which only saves time.
     pub seed: Option<u64>,
     #[serde(default)]
-    mode: Judged,
+    mode: Detector,
     edit: Vec<Edit>,
 }
 
-/// Who is to find a bug: the simulator in a [`Mode`], or the seeded operator.
+/// What must find a bug: the simulator in a [`Mode`], or the seeded operator.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Judged {
+enum Detector {
     #[default]
     Safety,
     Liveness,
@@ -105,17 +105,17 @@ enum Judged {
     Operator,
 }
 
-impl Judged {
+impl Detector {
     fn of_simulator(self) -> Option<Mode> {
         Some(match self {
-            Judged::Safety => Mode::Safety,
-            Judged::Liveness => Mode::Liveness,
-            Judged::Copies => Mode::Copies,
-            Judged::Inside => Mode::Inside,
-            Judged::Disks => Mode::Disks,
-            Judged::Services => Mode::Services,
-            Judged::Orders => Mode::Orders,
-            Judged::Operator => return None,
+            Detector::Safety => Mode::Safety,
+            Detector::Liveness => Mode::Liveness,
+            Detector::Copies => Mode::Copies,
+            Detector::Inside => Mode::Inside,
+            Detector::Disks => Mode::Disks,
+            Detector::Services => Mode::Services,
+            Detector::Orders => Mode::Orders,
+            Detector::Operator => return None,
         })
     }
 }
@@ -150,7 +150,7 @@ struct Edit {
 }
 
 #[derive(Clone, Debug)]
-pub struct Finding {
+pub struct BugFinding {
     pub seed: u64,
     /// The checker that noticed first.
     pub checker: String,
@@ -158,19 +158,19 @@ pub struct Finding {
 }
 
 #[derive(Debug)]
-pub struct Outcome {
-    pub found: Option<Finding>,
+pub struct BugOutcome {
+    pub found: Option<BugFinding>,
     /// Seeds that failed in another way than the bug's file allows, the first of each checker.
     pub other: BTreeMap<String, u64>,
     pub took: Duration,
 }
 
-fn doing(what: impl Into<String>) -> impl FnOnce(io::Error) -> Broken {
+fn doing(what: impl Into<String>) -> impl FnOnce(io::Error) -> PlantError {
     let doing = what.into();
-    move |source| Broken::Io { doing, source }
+    move |source| PlantError::Io { doing, source }
 }
 
-fn read(path: &Path) -> Result<String, Broken> {
+fn read(path: &Path) -> Result<String, PlantError> {
     std::fs::read_to_string(path).map_err(doing(format!("read {}", path.display())))
 }
 
@@ -178,7 +178,7 @@ fn read(path: &Path) -> Result<String, Broken> {
 ///
 /// # Errors
 /// One cannot be read, or none has that name.
-pub fn bugs(workspace: &Path, names: &[String]) -> Result<Vec<Bug>, Broken> {
+pub fn bugs(workspace: &Path, names: &[String]) -> Result<Vec<Bug>, PlantError> {
     let dir = workspace.join(FOLDER);
     let failed = || format!("list {}", dir.display());
     let mut bugs = vec![];
@@ -190,18 +190,18 @@ pub fn bugs(workspace: &Path, names: &[String]) -> Result<Vec<Bug>, Broken> {
     }
     bugs.sort_by(|a: &Bug, b| a.name.cmp(&b.name));
     if let Some(unknown) = names.iter().find(|name| !bugs.iter().any(|bug| bug.name == **name)) {
-        return Err(Broken::Unknown(unknown.clone()));
+        return Err(PlantError::Unknown(unknown.clone()));
     }
     bugs.retain(|bug| names.is_empty() || names.contains(&bug.name));
     Ok(bugs)
 }
 
-fn bug(path: &Path) -> Result<Bug, Broken> {
+fn bug(path: &Path) -> Result<Bug, PlantError> {
     let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let bug: Bug = toml::from_str(&read(path)?)
-        .map_err(|source| Broken::Document { file: path.display().to_string(), source })?;
+        .map_err(|source| PlantError::Document { file: path.display().to_string(), source })?;
     if bug.seeds_max > SEEDS_MAX {
-        return Err(Broken::TooLong(name));
+        return Err(PlantError::TooLong(name));
     }
     Ok(Bug { name, ..bug })
 }
@@ -210,7 +210,7 @@ fn bug(path: &Path) -> Result<Bug, Broken> {
 ///
 /// # Errors
 /// The file cannot be read or written.
-pub fn remember(workspace: &Path, bug: &Bug, seed: u64) -> Result<(), Broken> {
+pub fn remember(workspace: &Path, bug: &Bug, seed: u64) -> Result<(), PlantError> {
     let path = workspace.join(FOLDER).join(format!("{}.toml", bug.name));
     let line = |seed| format!("\nseed = {seed}");
     let old = bug.seed.map(line).unwrap_or_default();
@@ -222,7 +222,7 @@ pub fn remember(workspace: &Path, bug: &Bug, seed: u64) -> Result<(), Broken> {
 ///
 /// # Errors
 /// An edit does not fit, or the copy does not build.
-pub fn build(workspace: &Path, bugs: &[Bug], wanted: &[Bug]) -> Result<PathBuf, Broken> {
+pub fn build(workspace: &Path, bugs: &[Bug], wanted: &[Bug]) -> Result<PathBuf, PlantError> {
     let tree = workspace.join(PLACE).join("tree");
     let mut edited = edit(workspace, bugs)?;
     let crates: BTreeSet<String> =
@@ -241,7 +241,7 @@ pub fn build(workspace: &Path, bugs: &[Bug], wanted: &[Bug]) -> Result<PathBuf, 
 }
 
 /// The edited files, by their names, as they are with all bugs.
-fn edit(workspace: &Path, bugs: &[Bug]) -> Result<BTreeMap<String, String>, Broken> {
+fn edit(workspace: &Path, bugs: &[Bug]) -> Result<BTreeMap<String, String>, PlantError> {
     let mut by_file: BTreeMap<&str, Vec<(&Bug, &Edit)>> = BTreeMap::new();
     for bug in bugs {
         for edit in &bug.edit {
@@ -257,7 +257,7 @@ fn edit(workspace: &Path, bugs: &[Bug]) -> Result<BTreeMap<String, String>, Brok
 }
 
 /// Every edit is looked for in the text as the product has it, so that no bug depends on another.
-fn edit_file(text: &str, edits: &[(&Bug, &Edit)]) -> Result<String, Broken> {
+fn edit_file(text: &str, edits: &[(&Bug, &Edit)]) -> Result<String, PlantError> {
     let mut places: Vec<(Range<usize>, &Bug, &Edit)> = vec![];
     for (bug, edit) in edits {
         let place = place(text, bug, edit)?;
@@ -277,11 +277,11 @@ fn edit_file(text: &str, edits: &[(&Bug, &Edit)]) -> Result<String, Broken> {
     Ok(result)
 }
 
-fn misfit(bug: &Bug, edit: &Edit, why: impl Into<String>) -> Broken {
-    Broken::Edit { bug: bug.name.clone(), file: edit.file.clone(), why: why.into() }
+fn misfit(bug: &Bug, edit: &Edit, why: impl Into<String>) -> PlantError {
+    PlantError::Edit { bug: bug.name.clone(), file: edit.file.clone(), why: why.into() }
 }
 
-fn place(text: &str, bug: &Bug, edit: &Edit) -> Result<Range<usize>, Broken> {
+fn place(text: &str, bug: &Bug, edit: &Edit) -> Result<Range<usize>, PlantError> {
     let asks = format!("planted(\"{}\")", bug.name);
     if !bug.edit.iter().any(|edit| edit.replace.contains(&asks)) {
         return Err(misfit(bug, edit, format!("no edit of this bug asks {asks}")));
@@ -298,7 +298,7 @@ fn place(text: &str, bug: &Bug, edit: &Edit) -> Result<Range<usize>, Broken> {
 
 /// Copies what git keeps of the workspace, with these files edited. What is the same is not touched, so that cargo builds
 /// only what has changed.
-fn copy(workspace: &Path, tree: &Path, edited: &BTreeMap<String, String>) -> Result<(), Broken> {
+fn copy(workspace: &Path, tree: &Path, edited: &BTreeMap<String, String>) -> Result<(), PlantError> {
     let mut git = Command::new("git");
     git.arg("-C").arg(workspace).args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
     let output = git.output().map_err(doing("ask git for the files of the workspace"))?;
@@ -314,7 +314,7 @@ fn copy(workspace: &Path, tree: &Path, edited: &BTreeMap<String, String>) -> Res
     edited.iter().try_for_each(|(name, text)| put(&tree.join(name), text.as_bytes()))
 }
 
-fn put(path: &Path, bytes: &[u8]) -> Result<(), Broken> {
+fn put(path: &Path, bytes: &[u8]) -> Result<(), PlantError> {
     if std::fs::read(path).is_ok_and(|found| found == bytes) {
         return Ok(());
     }
@@ -327,7 +327,7 @@ fn put(path: &Path, bytes: &[u8]) -> Result<(), Broken> {
 
 /// A target directory of its own: cargo names a workspace's crates by their place within it, so it would take the mutants for
 /// the product. Built as this program was, with the same selection of packages, so that the dependencies can be lent.
-fn compile(workspace: &Path, tree: &Path, programs: &BTreeSet<Program>) -> Result<PathBuf, Broken> {
+fn compile(workspace: &Path, tree: &Path, programs: &BTreeSet<Program>) -> Result<PathBuf, PlantError> {
     let this = std::env::current_exe().map_err(doing("find this program"))?;
     let folder = this.parent().and_then(Path::file_name).unwrap_or(OsStr::new("debug"));
     let profile = if folder == "debug" { OsStr::new("dev") } else { folder };
@@ -349,7 +349,7 @@ fn compile(workspace: &Path, tree: &Path, programs: &BTreeSet<Program>) -> Resul
     let output = cargo.output().map_err(doing("start cargo"))?;
     match output.status.success() {
         true => Ok(target.join(folder)),
-        false => Err(Broken::Build(String::from_utf8_lossy(&output.stderr).into_owned())),
+        false => Err(PlantError::Build(String::from_utf8_lossy(&output.stderr).into_owned())),
     }
 }
 
@@ -365,7 +365,7 @@ struct Package {
 }
 
 /// The names of our own packages.
-fn own_packages(tree: &Path) -> Result<BTreeSet<String>, Broken> {
+fn own_packages(tree: &Path) -> Result<BTreeSet<String>, PlantError> {
     let asking = || doing("ask cargo for our own packages");
     let mut metadata = cargo();
     metadata.current_dir(tree).args(["metadata", "--no-deps", "--format-version", "1", "--locked"]);
@@ -377,7 +377,7 @@ fn own_packages(tree: &Path) -> Result<BTreeSet<String>, Broken> {
 
 /// Gives the copy what the product's dependencies were built into, at its first build. What cargo knows of our own crates is
 /// left out, so that it builds those.
-fn lend(tree: &Path, built: &Path, to: &Path) -> Result<(), Broken> {
+fn lend(tree: &Path, built: &Path, to: &Path) -> Result<(), PlantError> {
     if to.exists() || !built.exists() {
         return Ok(());
     }
@@ -406,12 +406,12 @@ fn lend(tree: &Path, built: &Path, to: &Path) -> Result<(), Broken> {
 ///
 /// # Errors
 /// It does not.
-pub fn is_the_product(programs: &Path, jobs: usize) -> Result<(), Broken> {
+pub fn is_the_product(programs: &Path, jobs: usize) -> Result<(), PlantError> {
     let program = programs.join(Program::Chaos.name());
-    let copy = Player { program, environment: vec![(SWITCH.to_owned(), String::new())] };
-    let runs: Vec<Run> = (1..=SAME_SEEDS).map(|seed| Run::whole(seed, Mode::Safety)).collect();
+    let copy = SeedRunner { program, environment: vec![(SWITCH.to_owned(), String::new())] };
+    let runs: Vec<RunSpec> = (1..=SAME_SEEDS).map(|seed| RunSpec::whole(seed, Mode::Safety)).collect();
     let product = Mutex::new(BTreeMap::new());
-    play_each(&runs, jobs, Run::elsewhere, |run, verdict| {
+    play_each(&runs, jobs, RunSpec::elsewhere, |run, verdict| {
         product.lock().is_ok_and(|mut product| product.insert(run.seed, digest(verdict)).is_none())
     });
     let product = product.into_inner().unwrap_or_default();
@@ -434,13 +434,13 @@ pub fn is_the_product(programs: &Path, jobs: usize) -> Result<(), Broken> {
         },
     );
     match difference.into_inner().ok().flatten() {
-        Some((seed, what)) => Err(Broken::NotTheProduct { seed, what }),
+        Some((seed, what)) => Err(PlantError::NotTheProduct { seed, what }),
         None => Ok(()),
     }
 }
 
 /// The history's digest; or how the run failed.
-fn digest(verdict: io::Result<Verdict>) -> Result<String, String> {
+fn digest(verdict: io::Result<RunResult>) -> Result<String, String> {
     match verdict {
         Err(error) => Err(error.to_string()),
         Ok(verdict) => match verdict.violations.first() {
@@ -451,11 +451,11 @@ fn digest(verdict: io::Result<Verdict>) -> Result<String, String> {
 }
 
 /// Plays seeds with the bug switched on until one shows it.
-pub fn hunt(programs: &Path, bug: &Bug, jobs: usize) -> Outcome {
+pub fn hunt(programs: &Path, bug: &Bug, jobs: usize) -> BugOutcome {
     let began = Instant::now();
     let mut seeds = Vec::from_iter(1..=bug.seeds_max);
     seeds.sort_by_key(|seed| Some(*seed) != bug.seed);
-    let (found, other) = (Mutex::new(None::<Finding>), Mutex::new(BTreeMap::new()));
+    let (found, other) = (Mutex::new(None::<BugFinding>), Mutex::new(BTreeMap::new()));
     play_each(
         &seeds,
         jobs,
@@ -475,7 +475,7 @@ pub fn hunt(programs: &Path, bug: &Bug, jobs: usize) -> Outcome {
             !expected
         },
     );
-    Outcome {
+    BugOutcome {
         found: found.into_inner().ok().flatten(),
         other: other.into_inner().unwrap_or_default(),
         took: began.elapsed(),
@@ -483,36 +483,36 @@ pub fn hunt(programs: &Path, bug: &Bug, jobs: usize) -> Outcome {
 }
 
 /// One seed of the program that is to find the bug. `switched_on`: the bug's name, or nothing.
-fn play(programs: &Path, bug: &Bug, switched_on: &str, seed: u64) -> Option<Finding> {
+fn play(programs: &Path, bug: &Bug, switched_on: &str, seed: u64) -> Option<BugFinding> {
     let program = programs.join(bug.program().name());
     let Some(mode) = bug.mode.of_simulator() else {
         let mut operator = Command::new(program);
         operator.args(["run", "--seeds", &format!("{seed}..{seed}")]).env(SWITCH, switched_on);
         return match operator.output() {
             Ok(output) if output.status.success() => None,
-            Ok(output) => Some(told(seed, &output)),
+            Ok(output) => Some(parse_finding(seed, &output)),
             Err(error) => broken(seed, Err(error)),
         };
     };
-    let player = Player { program, environment: vec![(SWITCH.to_owned(), switched_on.to_owned())] };
-    broken(seed, Run::whole(seed, mode).played_by(&player))
+    let player = SeedRunner { program, environment: vec![(SWITCH.to_owned(), switched_on.to_owned())] };
+    broken(seed, RunSpec::whole(seed, mode).played_by(&player))
 }
 
 /// The operator prints a finding as `seed N: CHECKER: text`.
-fn told(seed: u64, output: &Output) -> Finding {
+fn parse_finding(seed: u64, output: &Output) -> BugFinding {
     let (text, head) = (String::from_utf8_lossy(&output.stdout), format!("seed {seed}: "));
     let (checker, what) = match text.lines().find_map(|line| line.strip_prefix(&head)?.split_once(": ")) {
         Some((checker, what)) => (checker, what.into()),
         None => (CRASH, String::from_utf8_lossy(&output.stderr)),
     };
-    Finding { seed, checker: checker.to_owned(), what: what.into_owned() }
+    BugFinding { seed, checker: checker.to_owned(), what: what.into_owned() }
 }
 
-fn broken(seed: u64, verdict: io::Result<Verdict>) -> Option<Finding> {
+fn broken(seed: u64, verdict: io::Result<RunResult>) -> Option<BugFinding> {
     match verdict {
-        Err(error) => Some(Finding { seed, checker: CRASH.to_owned(), what: error.to_string() }),
+        Err(error) => Some(BugFinding { seed, checker: CRASH.to_owned(), what: error.to_string() }),
         Ok(verdict) => {
-            verdict.violations.into_iter().next().map(|(_, checker, what)| Finding { seed, checker, what })
+            verdict.violations.into_iter().next().map(|(_, checker, what)| BugFinding { seed, checker, what })
         }
     }
 }

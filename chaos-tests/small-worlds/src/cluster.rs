@@ -3,7 +3,7 @@
 //! Why it exists: the engines under test must begin with real, validated documents. What it never does: move anything.
 
 use super::holder::Holder;
-use super::rules::{Rules, Shortcut};
+use super::rules::{Shortcut, WorldSpec};
 use policies::*;
 
 /// How long a step of time is, and what it is longer than. The limits of the policy lie so far apart that only the
@@ -71,7 +71,7 @@ pub(crate) fn network_number(vlan: u16) -> usize {
 }
 
 /// The committed state before the first election: everything described, every instance ordered to move that shall.
-pub(crate) fn described(rules: &Rules) -> ClusterState {
+pub(crate) fn described(rules: &WorldSpec) -> ClusterState {
     let mut state = ClusterState::default();
     // The presets would only make the states longer to print.
     state.policies.clear();
@@ -84,7 +84,7 @@ pub(crate) fn described(rules: &Rules) -> ClusterState {
         false => Command::Evacuate { instance: instance(number), reason: "o".to_owned() },
     });
     let commands =
-        [Command::Describe(Box::new(documents)), Command::Arm { reason: "o".to_owned() }].into_iter();
+        [Command::ApplyInventory(Box::new(documents)), Command::Arm { reason: "o".to_owned() }].into_iter();
     let reports = (0..rules.nodes()).filter(|_| rules.held).map(|place| {
         let status = Box::new(Holder::new(place).status());
         let step = Step::Holder { node: node(place), seen: LogIndex(0), status };
@@ -97,7 +97,7 @@ pub(crate) fn described(rules: &Rules) -> ClusterState {
     state
 }
 
-fn document(rules: &Rules) -> String {
+fn document(rules: &WorldSpec) -> String {
     let provider = match rules.held {
         true => "kind = \"shared\"\nvolumes.v1.url = \"nfs://r/v1\"",
         false => "kind = \"rack\"\nurl = \"http://r\"\ntoken = \"t\"",
@@ -130,7 +130,7 @@ fn document(rules: &Rules) -> String {
     text + &policy(rules)
 }
 
-fn policy(rules: &Rules) -> String {
+fn policy(rules: &WorldSpec) -> String {
     // A policy that promises more of the devices than they keep: nothing drains.
     let (power, provider) =
         if rules.drains() { (EFFECT_MAX, EFFECT_MAX) } else { (Millis::secs(1), Millis(0)) };

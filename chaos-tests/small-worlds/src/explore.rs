@@ -1,12 +1,12 @@
-//! Explores a small world to its end with stateright, and asks whether its goal stays within reach.
+//! Explores a small world exhaustively with stateright, and checks that its goal stays reachable.
 //!
 //! Why it exists: stateright looks for broken laws; that a state of rest can be reached from every state is asked here,
 //! over the same transitions, backwards (stateright's `eventually` is blind on cycles).
 //! What it never does: stop early and call it exhausted.
 
-use super::laws::{Law, is_at_rest, is_served};
-use super::moves::{Move, make, possible};
-use super::rules::Rules;
+use super::laws::{Invariant, is_at_rest, is_served};
+use super::moves::{ModelEvent, make, possible};
+use super::rules::WorldSpec;
 use super::world::World;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use std::collections::HashMap;
@@ -18,22 +18,22 @@ const STEPS_MAX: usize = 400_000;
 
 /// A world to explore, and the transitions that were found.
 struct Exploration {
-    rules: Rules,
+    rules: WorldSpec,
     /// The only law to ask, for a world that is expected to break it.
-    only: Option<Law>,
-    steps: Mutex<Vec<Step>>,
+    only: Option<Invariant>,
+    steps: Mutex<Vec<Transition>>,
 }
 
-/// From which state to which, by fingerprint; and whether the second is a state of rest.
-struct Step {
+/// The source and target state, by fingerprint, and whether the target is quiescent.
+struct Transition {
     from: u64,
     to: u64,
     rests: bool,
 }
 
-/// What was found.
+/// The result of an exploration.
 #[derive(Debug)]
-pub struct Findings {
+pub struct ExplorationReport {
     pub states: usize,
     pub transitions: usize,
     pub took: Duration,
@@ -49,47 +49,57 @@ pub struct Findings {
 const SERVED: &str = "served";
 
 impl Exploration {
-    fn asked(&self) -> impl Iterator<Item = Law> {
-        Law::ALL.into_iter().filter(|law| self.only.is_none_or(|only| only == *law))
+    fn asked(&self) -> impl Iterator<Item = Invariant> {
+        Invariant::ALL.into_iter().filter(|law| self.only.is_none_or(|only| only == *law))
     }
 }
 
 impl Model for Exploration {
     type State = World;
-    type Action = Move;
+    type Action = ModelEvent;
 
     fn init_states(&self) -> Vec<World> {
         vec![World::new(&self.rules)]
     }
 
-    fn actions(&self, world: &World, moves: &mut Vec<Move>) {
+    fn actions(&self, world: &World, moves: &mut Vec<ModelEvent>) {
         // What follows a broken law is of no interest.
         if self.asked().all(|law| law.holds(world)) {
             moves.extend(possible(world, &self.rules));
         }
     }
 
-    fn next_state(&self, world: &World, made: Move) -> Option<World> {
+    fn next_state(&self, world: &World, made: ModelEvent) -> Option<World> {
         let next = make(world.clone(), &self.rules, made);
         if next == *world {
             return None;
         }
-        let step = Step { from: world.print(), to: next.print(), rests: is_at_rest(&next) };
+        let step = Transition { from: world.print(), to: next.print(), rests: is_at_rest(&next) };
         self.steps.lock().unwrap().push(step);
         Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         let laws = [
-            Property::<Self>::always(Law::OneOwner.name(), |_, world| Law::OneOwner.holds(world)),
-            Property::<Self>::always(Law::OneAddress.name(), |_, world| Law::OneAddress.holds(world)),
-            Property::<Self>::always(Law::ProofFirst.name(), |_, world| Law::ProofFirst.holds(world)),
-            Property::<Self>::always(Law::OneInstance.name(), |_, world| Law::OneInstance.holds(world)),
-            Property::<Self>::always(Law::OwnerSpared.name(), |_, world| Law::OwnerSpared.holds(world)),
-            Property::<Self>::always(Law::OnePlan.name(), |_, world| Law::OnePlan.holds(world)),
-            Property::<Self>::always(Law::QuorumStays.name(), |_, world| Law::QuorumStays.holds(world)),
-            Property::<Self>::always(Law::ReleasedStaysOn.name(), |_, world| {
-                Law::ReleasedStaysOn.holds(world)
+            Property::<Self>::always(Invariant::OneOwner.name(), |_, world| Invariant::OneOwner.holds(world)),
+            Property::<Self>::always(Invariant::OneAddress.name(), |_, world| {
+                Invariant::OneAddress.holds(world)
+            }),
+            Property::<Self>::always(Invariant::ProofFirst.name(), |_, world| {
+                Invariant::ProofFirst.holds(world)
+            }),
+            Property::<Self>::always(Invariant::OneInstance.name(), |_, world| {
+                Invariant::OneInstance.holds(world)
+            }),
+            Property::<Self>::always(Invariant::OwnerSpared.name(), |_, world| {
+                Invariant::OwnerSpared.holds(world)
+            }),
+            Property::<Self>::always(Invariant::OnePlan.name(), |_, world| Invariant::OnePlan.holds(world)),
+            Property::<Self>::always(Invariant::QuorumStays.name(), |_, world| {
+                Invariant::QuorumStays.holds(world)
+            }),
+            Property::<Self>::always(Invariant::ReleasedStaysOn.name(), |_, world| {
+                Invariant::ReleasedStaysOn.holds(world)
             }),
         ];
         let served = Property::<Self>::sometimes(SERVED, |_, world| is_served(world));
@@ -99,13 +109,13 @@ impl Model for Exploration {
 }
 
 /// Explores everything, or until a law is broken; of `only` one law, if it is given.
-pub fn explore(rules: &Rules, only: Option<Law>) -> Findings {
+pub fn explore(rules: &WorldSpec, only: Option<Invariant>) -> ExplorationReport {
     let began = Instant::now();
     let exploration = Exploration { rules: *rules, only, steps: Mutex::default() };
     // One thread goes strictly by depth, so that the way to a broken law is the shortest.
     let checker = exploration.checker().threads(1).target_state_count(STEPS_MAX);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-    let mut findings = Findings {
+    let mut findings = ExplorationReport {
         states: checker.unique_state_count(),
         transitions: checker.state_count(),
         took: Duration::ZERO,
@@ -131,7 +141,7 @@ pub fn explore(rules: &Rules, only: Option<Law>) -> Findings {
 }
 
 /// States from which no state of rest can be reached.
-fn trapped(steps: &[Step]) -> Vec<u64> {
+fn trapped(steps: &[Transition]) -> Vec<u64> {
     let mut before: HashMap<u64, Vec<u64>> = HashMap::new();
     let mut reached: HashMap<u64, bool> = HashMap::new();
     let mut next: Vec<u64> = vec![];

@@ -1,16 +1,16 @@
-//! The ground truth of a small world: which node has power, which node each device lets in.
+//! The ground truth of a small world: which nodes have power, and which nodes each device admits.
 //!
 //! Why it exists: the engines believe, the laws ask what is. What it never does: look at an engine.
 
 use super::cluster::{network_number, number, volume_number};
-use super::rules::{Rules, Shortcut};
-use policies::{Action, Outcome, Seen};
+use super::rules::{Shortcut, WorldSpec};
+use policies::{Action, Confirmation, Outcome};
 
 /// A set of nodes: bit `i` is node `i`.
 type Nodes = u8;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Ground {
+pub(crate) struct DeviceTruth {
     /// Nodes with power.
     pub(crate) on: Nodes,
     /// Nodes whose BMC says "off" and lies.
@@ -25,12 +25,12 @@ pub(crate) struct Ground {
     pub(crate) open: Vec<Nodes>,
 }
 
-impl Ground {
-    pub(crate) fn new(rules: &Rules) -> Self {
+impl DeviceTruth {
+    pub(crate) fn new(rules: &WorldSpec) -> Self {
         let own: Vec<Nodes> = (0..rules.instances).map(|node| 1 << node).collect();
         let on = (1 << if rules.held { rules.nodes() } else { rules.instances }) - 1;
         let open = if rules.ports { own.clone() } else { vec![] };
-        Ground { on, lied: 0, was_off: !on, access: own.clone(), held: own, open }
+        DeviceTruth { on, lied: 0, was_off: !on, access: own.clone(), held: own, open }
     }
 
     pub(crate) fn is_on(&self, node: usize) -> bool {
@@ -42,7 +42,7 @@ impl Ground {
         self.is_on(node) && self.lied & 1 << node == 0
     }
 
-    pub(crate) fn obey(&mut self, action: &Action, rules: &Rules) {
+    pub(crate) fn obey(&mut self, action: &Action, rules: &WorldSpec) {
         let bit: Nodes = 1 << number(action.node());
         match action {
             Action::ShutDown { .. } | Action::PowerOff { .. } => {
@@ -102,17 +102,17 @@ impl Ground {
     }
 
     /// What reading back shows, if it shows that the action is done.
-    pub(crate) fn shows(&self, action: &Action, rules: &Rules) -> Option<Outcome> {
+    pub(crate) fn shows(&self, action: &Action, rules: &WorldSpec) -> Option<Outcome> {
         let node = number(action.node());
         let bit: Nodes = 1 << node;
-        let read = Seen::ReadBack("r".to_owned());
-        let cut_off = Seen::OffTwice { already: false, took: policies::Millis(0) };
+        let read = Confirmation::ReadBack("r".to_owned());
+        let cut_off = Confirmation::OffTwice { already: false, took: policies::Millis(0) };
         let naive = rules.takes(Shortcut::AckIsProof) || rules.takes(Shortcut::Reset);
         let (shown, seen) = match action {
-            Action::Diagnose { .. } => (true, Seen::Diagnosed([].into())),
-            Action::Interrupt { .. } => (true, Seen::Accepted),
+            Action::Diagnose { .. } => (true, Confirmation::Diagnosed([].into())),
+            Action::Interrupt { .. } => (true, Confirmation::Accepted),
             Action::ShutDown { .. } | Action::PowerOff { .. } => (naive || !self.reads_on(node), cut_off),
-            Action::PowerOn { .. } => (self.reads_on(node), Seen::On),
+            Action::PowerOn { .. } => (self.reads_on(node), Confirmation::On),
             Action::Revoke { volume, .. } => {
                 let gone = self.access[volume_number(volume)] & bit == 0;
                 (naive || gone || !rules.revokes(), read)

@@ -6,16 +6,16 @@ use super::cluster::{instance, node};
 use super::world::World;
 use policies::*;
 
-/// What matters of a [`HolderOrder`].
+/// The relevant part of a [`HolderOrder`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
+enum ModelOrder {
     Hold(Epoch),
     Release(Option<LogIndex>),
     Wait,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum HolderPhase {
     Empty { released: Option<LogIndex> },
     Running(Epoch),
     Stopping(Epoch),
@@ -23,8 +23,8 @@ enum Stage {
 
 /// What a holder would report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Snapshot {
-    stage: Stage,
+pub(crate) struct HolderSnapshot {
+    stage: HolderPhase,
     /// Counts the changes of `stage`, which is all that the order of reports must tell.
     sequence: u64,
     /// The first entry of the leadership that has answered it last.
@@ -33,10 +33,10 @@ pub(crate) struct Snapshot {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Holder {
-    order: Order,
-    now: Snapshot,
+    order: ModelOrder,
+    now: HolderSnapshot,
     /// A copy of a report that is still on its way.
-    pub(crate) delayed: Option<Snapshot>,
+    pub(crate) delayed: Option<HolderSnapshot>,
     /// Its node hangs, with whatever it has mounted.
     pub(crate) hangs: bool,
 }
@@ -45,23 +45,28 @@ impl Holder {
     /// The first node runs the instance, and the others are warm spares.
     pub(crate) fn new(place: usize) -> Holder {
         let (order, stage) = match place {
-            0 => (Order::Hold(Epoch(1)), Stage::Running(Epoch(1))),
-            _ => (Order::Release(None), Stage::Empty { released: None }),
+            0 => (ModelOrder::Hold(Epoch(1)), HolderPhase::Running(Epoch(1))),
+            _ => (ModelOrder::Release(None), HolderPhase::Empty { released: None }),
         };
-        Holder { order, now: Snapshot { stage, sequence: 0, seen: LogIndex(0) }, delayed: None, hangs: false }
+        Holder {
+            order,
+            now: HolderSnapshot { stage, sequence: 0, seen: LogIndex(0) },
+            delayed: None,
+            hangs: false,
+        }
     }
 
     pub(crate) fn status(&self) -> HolderStatus {
         self.now.status()
     }
 
-    fn enter(&mut self, stage: Stage) {
+    fn enter(&mut self, stage: HolderPhase) {
         self.now.sequence += u64::from(self.now.stage != stage);
         self.now.stage = stage;
     }
 }
 
-impl Snapshot {
+impl HolderSnapshot {
     fn status(self) -> HolderStatus {
         let holding = |epoch, state| Holding {
             instance: instance(0),
@@ -74,11 +79,13 @@ impl Snapshot {
             warnings: vec![],
         };
         let (holding, released) = match self.stage {
-            Stage::Empty { released } => (None, released),
-            Stage::Running(epoch) => (Some(holding(epoch, ServiceState::Running)), None),
-            Stage::Stopping(epoch) => (Some(holding(epoch, ServiceState::Stopping { trouble: None })), None),
+            HolderPhase::Empty { released } => (None, released),
+            HolderPhase::Running(epoch) => (Some(holding(epoch, ServiceState::Running)), None),
+            HolderPhase::Stopping(epoch) => {
+                (Some(holding(epoch, ServiceState::Stopping { trouble: None })), None)
+            }
         };
-        HolderStatus { holding, released, prepared: [(instance(0), Prepared::default())].into() }
+        HolderStatus { holding, released, prepared: [(instance(0), SpareReadiness::default())].into() }
     }
 }
 
@@ -94,9 +101,9 @@ impl World {
         let (engine, holder) = (&self.members[member].engine, &mut self.holders[place]);
         holder.now.seen = LogIndex(engine.leads().unwrap().0);
         holder.order = match engine.state().holder_order(&node(place), &holder.status()) {
-            HolderOrder::Hold(assignment) => Order::Hold(assignment.epoch),
-            order @ HolderOrder::Release { .. } => Order::Release(order.token()),
-            HolderOrder::Wait { .. } => Order::Wait,
+            HolderOrder::Hold(assignment) => ModelOrder::Hold(assignment.epoch),
+            order @ HolderOrder::Release { .. } => ModelOrder::Release(order.token()),
+            HolderOrder::Wait { .. } => ModelOrder::Wait,
         };
     }
 
@@ -104,15 +111,21 @@ impl World {
     pub(crate) fn follow_order(&mut self, place: usize) {
         let holder = &mut self.holders[place];
         let next = match (holder.now.stage, holder.order) {
-            (Stage::Empty { .. }, Order::Hold(epoch)) => Stage::Running(epoch),
-            (Stage::Empty { .. } | Stage::Stopping(_), Order::Release(released)) => Stage::Empty { released },
-            (Stage::Empty { .. } | Stage::Stopping(_), _) => Stage::Empty { released: None },
-            (Stage::Running(epoch), Order::Hold(wanted)) if epoch == wanted => return,
-            (Stage::Running(_), Order::Wait) => return,
-            (Stage::Running(epoch), Order::Hold(_) | Order::Release(_)) => Stage::Stopping(epoch),
+            (HolderPhase::Empty { .. }, ModelOrder::Hold(epoch)) => HolderPhase::Running(epoch),
+            (HolderPhase::Empty { .. } | HolderPhase::Stopping(_), ModelOrder::Release(released)) => {
+                HolderPhase::Empty { released }
+            }
+            (HolderPhase::Empty { .. } | HolderPhase::Stopping(_), _) => {
+                HolderPhase::Empty { released: None }
+            }
+            (HolderPhase::Running(epoch), ModelOrder::Hold(wanted)) if epoch == wanted => return,
+            (HolderPhase::Running(_), ModelOrder::Wait) => return,
+            (HolderPhase::Running(epoch), ModelOrder::Hold(_) | ModelOrder::Release(_)) => {
+                HolderPhase::Stopping(epoch)
+            }
         };
         holder.enter(next);
-        self.ground.set_mounted(place, !matches!(next, Stage::Empty { .. }));
+        self.ground.set_mounted(place, !matches!(next, HolderPhase::Empty { .. }));
     }
 
     /// The present report arrives, or the delayed one.

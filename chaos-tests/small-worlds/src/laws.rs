@@ -1,4 +1,4 @@
-//! What must hold in every state of a small world.
+//! The invariants of a small world.
 //!
 //! Why it exists: a law is asked of the ground truth or of the committed state, never of what an engine believes.
 //! What it never does: forgive. A shortcut's world is expected to break exactly the law that is named for it.
@@ -8,9 +8,9 @@ use super::world::World;
 use policies::*;
 use std::collections::BTreeSet;
 
-/// A sentence that must always be true.
+/// A property that must hold in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Law {
+pub enum Invariant {
     /// Never two powered nodes with access to one volume.
     OneOwner,
     /// Never two powered nodes with a port open into one network.
@@ -29,45 +29,45 @@ pub enum Law {
     ReleasedStaysOn,
 }
 
-impl Law {
-    pub(crate) const ALL: [Law; 8] = [
-        Law::OneOwner,
-        Law::OneAddress,
-        Law::ProofFirst,
-        Law::OneInstance,
-        Law::OwnerSpared,
-        Law::OnePlan,
-        Law::QuorumStays,
-        Law::ReleasedStaysOn,
+impl Invariant {
+    pub(crate) const ALL: [Invariant; 8] = [
+        Invariant::OneOwner,
+        Invariant::OneAddress,
+        Invariant::ProofFirst,
+        Invariant::OneInstance,
+        Invariant::OwnerSpared,
+        Invariant::OnePlan,
+        Invariant::QuorumStays,
+        Invariant::ReleasedStaysOn,
     ];
 
     pub fn name(self) -> &'static str {
         match self {
-            Law::OneOwner => "one owner",
-            Law::OneAddress => "one address",
-            Law::ProofFirst => "proof first",
-            Law::OneInstance => "one instance",
-            Law::OwnerSpared => "owner spared",
-            Law::OnePlan => "one plan",
-            Law::QuorumStays => "quorum stays",
-            Law::ReleasedStaysOn => "released stays on",
+            Invariant::OneOwner => "one owner",
+            Invariant::OneAddress => "one address",
+            Invariant::ProofFirst => "proof first",
+            Invariant::OneInstance => "one instance",
+            Invariant::OwnerSpared => "owner spared",
+            Invariant::OnePlan => "one plan",
+            Invariant::QuorumStays => "quorum stays",
+            Invariant::ReleasedStaysOn => "released stays on",
         }
     }
 
     pub(crate) fn holds(self, world: &World) -> bool {
         let ground = &world.ground;
         match self {
-            Law::OneOwner => ground.access.iter().all(|nodes| (nodes & ground.on).count_ones() <= 1),
-            Law::OneAddress => ground.open.iter().all(|nodes| (nodes & ground.on).count_ones() <= 1),
-            Law::ProofFirst => !world.harm.early && given_after_proof(world.truth()),
-            Law::OneInstance => (0..8).all(|node| {
+            Invariant::OneOwner => ground.access.iter().all(|nodes| (nodes & ground.on).count_ones() <= 1),
+            Invariant::OneAddress => ground.open.iter().all(|nodes| (nodes & ground.on).count_ones() <= 1),
+            Invariant::ProofFirst => !world.harm.early && given_after_proof(world.truth()),
+            Invariant::OneInstance => (0..8).all(|node| {
                 let served = ground.access.iter().filter(|nodes| **nodes & 1 << node != 0);
                 served.count() <= 1
             }),
-            Law::OwnerSpared => !world.harm.struck,
-            Law::OnePlan => plans_share_nothing(world.truth()),
-            Law::QuorumStays => world.running_members().count() * 2 > world.rules().voters(),
-            Law::ReleasedStaysOn => world.truth().plans.values().all(|plan| {
+            Invariant::OwnerSpared => !world.harm.struck,
+            Invariant::OnePlan => plans_share_nothing(world.truth()),
+            Invariant::QuorumStays => world.running_members().count() * 2 > world.rules().voters(),
+            Invariant::ReleasedStaysOn => world.truth().plans.values().all(|plan| {
                 !plan.service_stop().is_some_and(Intent::is_done) || ground.is_on(number(&plan.decision.from))
             }),
         }

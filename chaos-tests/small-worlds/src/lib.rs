@@ -1,4 +1,4 @@
-//! Small worlds: every order of events that two real engines can meet, explored to the end.
+//! Small worlds: exhaustive exploration of all event orders for two real engines.
 //!
 //! Why it exists: scenarios show what happens in one order, the simulator in many; here it is all of them, for worlds
 //! small enough. The engines are the production ones (`policies::Engine` with its log, planner, drains, proposals);
@@ -30,6 +30,6 @@ mod rules;
 mod world;
 pub mod worlds;
 
-pub use explore::{Findings, explore};
-pub use laws::Law;
-pub use rules::Rules;
+pub use explore::{ExplorationReport, explore};
+pub use laws::Invariant;
+pub use rules::WorldSpec;

@@ -12,9 +12,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write as _;
 use std::sync::Arc;
 
-/// An entry of the log, with a name that is the same in every history that leads to the same thing.
+/// A log entry, with a name that is the same in all equivalent histories.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct NamedEntry {
     pub(crate) index: LogIndex,
     pub(crate) name: u64,
     /// Its ticket, for a proposer that was deposed before it could be answered.
@@ -71,7 +71,7 @@ impl Member {
         if let Step::Begin(decision) | Step::Replace { decision, .. } = step {
             return hash_of(&("plan", state.plans.len(), decision.from.as_str()));
         }
-        let (Step::Operate { owner: policies::Owner::Failover(plan), action }
+        let (Step::Operate { owner: policies::OperationOwner::Failover(plan), action }
         | Step::Intend { plan, action }) = step
         else {
             return NAMELESS;
@@ -81,7 +81,7 @@ impl Member {
         hash_of(&("intent", self.names.get(&plan.0), action.to_string(), tries))
     }
 
-    pub(crate) fn knows(&mut self, entry: &Entry) {
+    pub(crate) fn knows(&mut self, entry: &NamedEntry) {
         Arc::make_mut(&mut self.names).insert(entry.index.0, entry.name);
     }
 
@@ -114,15 +114,15 @@ pub(crate) fn canonical(value: &impl std::fmt::Debug, names: &BTreeMap<u64, u64>
     let mut at = 0;
     while let Some(rest) = text.get(at..).filter(|rest| !rest.is_empty()) {
         at += match word(rest) {
-            Some((Word::Time(time), length)) => {
+            Some((NumberKind::Time(time), length)) => {
                 out.push(if time > now.0 { b'+' } else { Span::of_age(now.since(Mono(time))) });
                 length
             }
-            Some((Word::Index(index), length)) => {
+            Some((NumberKind::Index(index), length)) => {
                 out.extend(names.get(&index).copied().unwrap_or(index).to_le_bytes());
                 length
             }
-            Some((Word::Counter, length)) => length,
+            Some((NumberKind::Counter, length)) => length,
             None => {
                 let word = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
                 let gap = rest[word..].iter().take_while(|byte| !byte.is_ascii_alphanumeric()).count();
@@ -134,7 +134,7 @@ pub(crate) fn canonical(value: &impl std::fmt::Debug, names: &BTreeMap<u64, u64>
     hash_of(&out)
 }
 
-enum Word {
+enum NumberKind {
     /// A moment on a member's clock.
     Time(u64),
     /// An index of the log, in any of its roles.
@@ -144,47 +144,47 @@ enum Word {
 }
 
 /// The word that begins here, if it is one of these, and its length.
-fn word(text: &[u8]) -> Option<(Word, usize)> {
+fn word(text: &[u8]) -> Option<(NumberKind, usize)> {
     match text[0] {
         b'M' => {
             let digits = text.strip_prefix(b"Mono(")?;
             let (time, length) = leading_number(digits)?;
-            Some((Word::Time(time), "Mono(".len() + length))
+            Some((NumberKind::Time(time), "Mono(".len() + length))
         }
         b'm' => {
             let digits = text.strip_prefix(b"moment: ")?;
             let (time, length) = leading_number(digits)?;
-            Some((Word::Time(time), "moment: ".len() + length))
+            Some((NumberKind::Time(time), "moment: ".len() + length))
         }
         b'i' | b'f' | b'L' => {
             let (index, length) = leading_number(&text[1..])?;
             let ends = text.get(1 + length).is_none_or(|next| !next.is_ascii_alphanumeric());
-            ends.then_some((Word::Index(index), 1 + length))
+            ends.then_some((NumberKind::Index(index), 1 + length))
         }
         // The state's own position says nothing that its content does not say.
         b'a' => {
             let digits = text.strip_prefix(b"applied: i")?;
-            Some((Word::Counter, "applied: i".len() + leading_number(digits)?.1))
+            Some((NumberKind::Counter, "applied: i".len() + leading_number(digits)?.1))
         }
         // Of whole reports.
         b'n' => {
             let digits = text.strip_prefix(b"number: ")?;
-            Some((Word::Counter, "number: ".len() + leading_number(digits)?.1))
+            Some((NumberKind::Counter, "number: ".len() + leading_number(digits)?.1))
         }
         // The last ticket, and the open ones.
         b'l' => {
             let digits = text.strip_prefix(b"last: ")?;
-            Some((Word::Counter, "last: ".len() + leading_number(digits)?.1))
+            Some((NumberKind::Counter, "last: ".len() + leading_number(digits)?.1))
         }
         // How long power was tried: makes a proof only where isolation alone may be one, which no small world allows.
         b't' => {
             let length = text.strip_prefix(b"tried: ")?;
             let length = length.iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
-            Some((Word::Counter, "tried: ".len() + length))
+            Some((NumberKind::Counter, "tried: ".len() + length))
         }
         b'0'..=b'9' => {
             let (_, length) = leading_number(text)?;
-            text[length..].starts_with(b": Open {").then_some((Word::Counter, length))
+            text[length..].starts_with(b": OpenProposal {").then_some((NumberKind::Counter, length))
         }
         _ => None,
     }

@@ -1,4 +1,4 @@
-//! What may happen next in a small world, and under which assumptions.
+//! The events that are enabled in a state of a small world, and the assumptions behind them.
 //!
 //! Why it exists: the physical assumptions of the design (R5) stand here, each at the event that it forbids:
 //! time that lets a command count as gone passes only once it is gone; a deposed leader's commands are refused.
@@ -6,13 +6,13 @@
 
 use super::cluster::{Span, instance, node, number, volume_number};
 use super::naive;
-use super::rules::{Rules, Shortcut};
-use super::world::{Job, Letter, World};
+use super::rules::{Shortcut, WorldSpec};
+use super::world::{InFlightCommand, Job, World};
 use policies::*;
 
 /// One event.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Move {
+pub(crate) enum ModelEvent {
     /// The log takes the leader's oldest proposal.
     Commit,
     /// The other member is elected; so many of the old leader's proposals are in the log.
@@ -24,11 +24,11 @@ pub(crate) enum Move {
     /// A deposed leader is told.
     Learn,
     /// A command arrives.
-    Deliver(Letter),
+    Deliver(InFlightCommand),
     /// A command arrives, and a copy of it is still on its way.
-    DeliverCopy(Letter),
+    DeliverCopy(InFlightCommand),
     /// A power-off arrives; the BMC says "off" and does nothing.
-    Lie(Letter),
+    Lie(InFlightCommand),
     /// An executor reads back what it wished for.
     Finish(Job),
     /// An executor does not see what it wished for.
@@ -62,14 +62,14 @@ pub(crate) enum Move {
 }
 
 /// Everything that may happen now.
-pub(crate) fn possible(world: &World, rules: &Rules) -> Vec<Move> {
+pub(crate) fn possible(world: &World, rules: &WorldSpec) -> Vec<ModelEvent> {
     let mut moves = vec![];
     elections(world, &mut moves);
     operators(world, rules, &mut moves);
     // The log is faster than any device: with an order of the two in which a device comes first, the same states are
     // reached by letting it come before the proposal.
     if !world.pending.is_empty() {
-        moves.push(Move::Commit);
+        moves.push(ModelEvent::Commit);
         // But a release may be on its way into the log when its time is over.
         let is_release =
             |step: &Step| matches!(step, Step::Holder { status, .. } if status.released.is_some());
@@ -81,7 +81,7 @@ pub(crate) fn possible(world: &World, rules: &Rules) -> Vec<Move> {
         return moves;
     }
     if !world.alone.is_empty() {
-        moves.push(Move::Commit);
+        moves.push(ModelEvent::Commit);
     }
     devices(world, rules, &mut moves);
     executors(world, rules, &mut moves);
@@ -90,27 +90,27 @@ pub(crate) fn possible(world: &World, rules: &Rules) -> Vec<Move> {
     moves
 }
 
-fn elections(world: &World, moves: &mut Vec<Move>) {
+fn elections(world: &World, moves: &mut Vec<ModelEvent>) {
     let other_knows = world.aware[1 - world.leader];
     let proposed = world.pending.len() + world.alone.len();
     if world.budget.elections > 0 {
-        moves.extend((0..=proposed).map(|kept| Move::Elect { kept }));
+        moves.extend((0..=proposed).map(|kept| ModelEvent::Elect { kept }));
     }
     if world.budget.restarts > 0 && other_knows {
-        moves.extend((0..=proposed).map(|kept| Move::Restart { kept }));
+        moves.extend((0..=proposed).map(|kept| ModelEvent::Restart { kept }));
     }
     if !other_knows {
-        moves.push(Move::Learn);
+        moves.push(ModelEvent::Learn);
         if !world.unread.is_empty() {
-            moves.push(Move::Read);
+            moves.push(ModelEvent::Read);
         }
     }
 }
 
-fn operators(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
+fn operators(world: &World, rules: &WorldSpec, moves: &mut Vec<ModelEvent>) {
     let state = world.truth();
     if world.budget.cancels > 0 {
-        moves.extend(state.running().map(|plan| Move::Cancel(plan.id)));
+        moves.extend(state.running().map(|plan| ModelEvent::Cancel(plan.id)));
     }
     if !world.pending.is_empty() {
         return;
@@ -122,40 +122,42 @@ fn operators(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
             let is = matches!(state.nodes[&name].state, NodeState::Quarantined { .. });
             is && rests(&name) && state.instances.values().all(|record| record.node != name)
         };
-        moves.extend((0..rules.nodes()).filter(quarantined).map(Move::Release));
+        moves.extend((0..rules.nodes()).filter(quarantined).map(ModelEvent::Release));
     }
     if world.budget.orders > 0 {
         let settled = |place: &usize| {
             let record = &state.instances[&instance(*place)];
             record.evacuate.is_none() && state.plan_of_instance(&record.instance.name).is_none()
         };
-        moves.extend((0..rules.instances).filter(settled).map(Move::Order));
+        moves.extend((0..rules.instances).filter(settled).map(ModelEvent::Order));
     }
     if world.budget.cordons > 0 {
         let open = |place: &usize| !state.nodes[&node(*place)].cordoned;
-        moves.extend((rules.instances..rules.nodes()).filter(open).map(Move::Cordon));
+        moves.extend((rules.instances..rules.nodes()).filter(open).map(ModelEvent::Cordon));
     }
     if world.budget.changes > 0 && rules.takes(Shortcut::SpareChangedFreely) {
         let moving = state.running().filter(|plan| matches!(plan.phase, Phase::Moving | Phase::Starting));
         for plan in moving {
             let spare = |place: &usize| state.nodes[&node(*place)].state == NodeState::Spare;
-            moves.extend((0..rules.nodes()).filter(spare).map(|place| Move::ChangeSpare(plan.id, place)));
+            moves.extend(
+                (0..rules.nodes()).filter(spare).map(|place| ModelEvent::ChangeSpare(plan.id, place)),
+            );
         }
     }
 }
 
-fn devices(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
+fn devices(world: &World, rules: &WorldSpec, moves: &mut Vec<ModelEvent>) {
     for letter in &world.bag {
-        moves.push(Move::Deliver(letter.clone()));
+        moves.push(ModelEvent::Deliver(letter.clone()));
         if world.budget.copies > 0 {
-            moves.push(Move::DeliverCopy(letter.clone()));
+            moves.push(ModelEvent::DeliverCopy(letter.clone()));
         }
         if world.budget.lies > 0 && matches!(letter.action, Action::PowerOff { .. }) {
-            moves.push(Move::Lie(letter.clone()));
+            moves.push(ModelEvent::Lie(letter.clone()));
         }
     }
     if world.budget.boots > 0 {
-        moves.extend((0..rules.nodes()).filter(|place| !world.ground.is_on(*place)).map(Move::Boot));
+        moves.extend((0..rules.nodes()).filter(|place| !world.ground.is_on(*place)).map(ModelEvent::Boot));
     }
     let state = world.truth();
     for plan in state.running().filter(|plan| plan.phase == Phase::Starting) {
@@ -164,49 +166,49 @@ fn devices(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
         let place = number(spare);
         let has = |volume: &Volume| world.ground.access[volume_number(&volume.volume)] & 1 << place != 0;
         if world.ground.is_on(place) && volumes.iter().all(has) {
-            moves.push(Move::Beat(place));
+            moves.push(ModelEvent::Beat(place));
         }
     }
 }
 
-fn holders(world: &World, moves: &mut Vec<Move>) {
+fn holders(world: &World, moves: &mut Vec<ModelEvent>) {
     for (place, holder) in world.holders.iter().enumerate() {
         if holder.delayed.is_some() {
-            moves.push(Move::Report { place, is_delayed: true });
+            moves.push(ModelEvent::Report { place, is_delayed: true });
         }
         if holder.hangs || !world.ground.is_on(place) {
             continue;
         }
-        moves.extend(world.answering().map(|member| Move::Poll { place, member }));
-        moves.extend([Move::Follow(place), Move::Report { place, is_delayed: false }]);
+        moves.extend(world.answering().map(|member| ModelEvent::Poll { place, member }));
+        moves.extend([ModelEvent::Follow(place), ModelEvent::Report { place, is_delayed: false }]);
         if world.budget.delays > 0 && place == 0 {
-            moves.push(Move::Delay(place));
+            moves.push(ModelEvent::Delay(place));
         }
     }
     let is_stopping = world.truth().running().any(|plan| plan.phase == Phase::Stopping);
     if world.budget.failures > 0 && is_stopping && world.answering().any(|member| member == world.leader) {
-        moves.extend([true, false].map(|hangs| Move::Fail { hangs }));
+        moves.extend([true, false].map(|hangs| ModelEvent::Fail { hangs }));
     }
 }
 
-fn executors(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
+fn executors(world: &World, rules: &WorldSpec, moves: &mut Vec<ModelEvent>) {
     for job in &world.jobs {
         let on_its_way = world.bag.iter().any(|letter| letter.action == job.action);
         if world.ground.shows(&job.action, rules).is_some() {
-            moves.push(Move::Finish(job.clone()));
+            moves.push(ModelEvent::Finish(job.clone()));
         } else if !on_its_way || world.budget.timeouts > 0 {
-            moves.push(Move::GiveUp(job.clone()));
+            moves.push(ModelEvent::GiveUp(job.clone()));
         }
     }
 }
 
-fn time(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
+fn time(world: &World, rules: &WorldSpec, moves: &mut Vec<ModelEvent>) {
     let waits = |wanted: fn(&Waiting) -> bool| {
         world.members[world.leader].engine.waiting().values().flatten().any(wanted)
     };
     let short = !rules.drains() && waits(|why| matches!(why, Waiting::Draining { .. }));
     if short || waits(|why| matches!(why, Waiting::Retrying { .. })) {
-        moves.push(Move::Pass(Span::Retry));
+        moves.push(ModelEvent::Pass(Span::Retry));
     }
     if !world.jobs.is_empty() {
         return;
@@ -216,67 +218,67 @@ fn time(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
         return;
     }
     // Every executor has ended, and this is longer than any command may be late.
-    moves.push(Move::Pass(Span::Drain));
+    moves.push(ModelEvent::Pass(Span::Drain));
     let moving = |plan: &Plan| matches!(plan.phase, Phase::Moving | Phase::Starting);
     let gives_up = world.budget.changes > 0 && !rules.takes(Shortcut::SpareChangedFreely);
     if gives_up && world.truth().running().any(moving) {
-        moves.push(Move::Pass(Span::Start));
+        moves.push(ModelEvent::Pass(Span::Start));
     }
 }
 
 /// What follows.
-pub(crate) fn make(mut world: World, rules: &Rules, made: Move) -> World {
+pub(crate) fn make(mut world: World, rules: &WorldSpec, made: ModelEvent) -> World {
     match made {
-        Move::Commit => world.commit_next(),
-        Move::Elect { kept } => world.elect(kept),
-        Move::Restart { kept } => world.restart(kept),
-        Move::Read => world.read(),
-        Move::Learn => world.learn(),
-        Move::Deliver(letter) => world.deliver(&letter, false),
-        Move::DeliverCopy(letter) => world.deliver(&letter, true),
-        Move::Lie(letter) => world.lie(&letter),
-        Move::Finish(job) => {
+        ModelEvent::Commit => world.commit_next(),
+        ModelEvent::Elect { kept } => world.elect(kept),
+        ModelEvent::Restart { kept } => world.restart(kept),
+        ModelEvent::Read => world.read(),
+        ModelEvent::Learn => world.learn(),
+        ModelEvent::Deliver(letter) => world.deliver(&letter, false),
+        ModelEvent::DeliverCopy(letter) => world.deliver(&letter, true),
+        ModelEvent::Lie(letter) => world.lie(&letter),
+        ModelEvent::Finish(job) => {
             if let Some(outcome) = world.ground.shows(&job.action, rules) {
                 world.end(&job, outcome);
             }
         }
-        Move::GiveUp(job) => {
+        ModelEvent::GiveUp(job) => {
             if world.bag.iter().any(|letter| letter.action == job.action) {
                 world.budget.timeouts -= 1;
             }
-            world.end(&job, Outcome::Unknown(Doubt::NoAnswer { waited: Millis(0) }));
+            world.end(&job, Outcome::Unknown(UnknownReason::NoAnswer { waited: Millis(0) }));
         }
-        Move::Beat(place) => world.beat(place),
-        Move::Boot(place) => {
+        ModelEvent::Beat(place) => world.beat(place),
+        ModelEvent::Boot(place) => {
             world.budget.boots -= 1;
             world.ground.boot(place);
         }
-        Move::Cancel(plan) => cancel(&mut world, rules, plan),
-        Move::Release(place) => {
+        ModelEvent::Cancel(plan) => cancel(&mut world, rules, plan),
+        ModelEvent::Release(place) => {
             world.budget.releases -= 1;
             world.commit(Command::Release { node: node(place), reason: "o".to_owned() });
         }
-        Move::Order(place) => {
+        ModelEvent::Order(place) => {
             world.budget.orders -= 1;
             world.commit(Command::Evacuate { instance: instance(place), reason: "o".to_owned() });
         }
-        Move::Cordon(place) => {
+        ModelEvent::Cordon(place) => {
             world.budget.cordons -= 1;
             world.commit(Command::Cordon { node: node(place), on: true });
         }
-        Move::ChangeSpare(plan, place) => naive::change_spare(&mut world, plan, &node(place)),
-        Move::Poll { place, member } => world.poll(place, member),
-        Move::Follow(place) => world.follow_order(place),
-        Move::Report { place, is_delayed } => world.report_holder(place, is_delayed),
-        Move::Delay(place) => world.delay_report(place),
-        Move::Fail { hangs } => world.fail_old_node(hangs),
-        Move::Pass(span) => world.pass(span),
+        ModelEvent::ChangeSpare(plan, place) => naive::change_spare(&mut world, plan, &node(place)),
+        ModelEvent::Poll { place, member } => world.poll(place, member),
+        ModelEvent::Follow(place) => world.follow_order(place),
+        ModelEvent::Report { place, is_delayed } => world.report_holder(place, is_delayed),
+        ModelEvent::Delay(place) => world.delay_report(place),
+        ModelEvent::Fail { hangs } => world.fail_old_node(hangs),
+        ModelEvent::Pass(span) => world.pass(span),
     }
     world.seal()
 }
 
 /// The real core refuses this after the point of no return; then the world is as it was.
-fn cancel(world: &mut World, rules: &Rules, plan: PlanId) {
+fn cancel(world: &mut World, rules: &WorldSpec, plan: PlanId) {
     let before = world.truth().plans[&plan].phase;
     if rules.takes(Shortcut::CancelAnyTime) {
         naive::cancel(world, plan);

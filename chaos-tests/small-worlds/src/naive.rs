@@ -1,4 +1,4 @@
-//! Shortcuts that rewrite what an engine is told: a snapshot that says what a naive design would have decided.
+//! Shortcuts that rewrite an engine's input: a snapshot contains what a naive design would have decided.
 //!
 //! Why it exists: the core refuses such decisions, so they come from outside it. What it never does: run in a world
 //! without a shortcut.
@@ -92,7 +92,7 @@ pub(crate) fn assume_release(world: &World, mut command: Command) -> Command {
         && let Command::Lead { step: Step::Resolve { token, outcome }, .. } = &mut command
         && world.truth().running().filter_map(Plan::service_stop).any(|stop| stop.token == *token)
     {
-        *outcome = Outcome::Done(Seen::ReadBack("r".to_owned()));
+        *outcome = Outcome::Done(Confirmation::ReadBack("r".to_owned()));
     }
     command
 }

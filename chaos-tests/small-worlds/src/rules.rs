@@ -1,4 +1,4 @@
-//! What a small world is made of and what may happen in it: sizes, budgets, and the one shortcut that it takes, if any.
+//! The parameters of a small world: sizes, fault budgets, and the one shortcut that it takes, if any.
 
 /// How often each kind of trouble may strike. Every number multiplies the states of a world.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -62,9 +62,9 @@ pub(crate) enum Shortcut {
     SilenceIsRelease,
 }
 
-/// A small world.
+/// The parameters of a small world.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub struct WorldSpec {
     pub name: &'static str,
     /// Instances, each on a node of its own.
     pub(crate) instances: usize,
@@ -82,7 +82,7 @@ pub struct Rules {
     pub(crate) shortcut: Option<Shortcut>,
 }
 
-impl Rules {
+impl WorldSpec {
     pub(crate) fn nodes(&self) -> usize {
         self.instances + self.spares
     }

@@ -4,12 +4,12 @@
 //! What it never does: choose. Which events may happen is said in `moves.rs`, which must not in `laws.rs`.
 
 use super::cluster::{Span, described, member_inside, node, number, volume_number};
-use super::ground::Ground;
+use super::ground::DeviceTruth;
 use super::holder::Holder;
-use super::member::{Entry, Member, canonical, hash_of};
+use super::member::{Member, NamedEntry, canonical, hash_of};
 use super::naive;
-use super::rules::{Budget, Rules, Shortcut};
-use policies::watch::Change;
+use super::rules::{Budget, Shortcut, WorldSpec};
+use policies::watch::WatchChange;
 use policies::*;
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -20,22 +20,22 @@ use std::sync::Arc;
 pub(crate) struct Job {
     pub(crate) member: usize,
     pub(crate) token: LogIndex,
-    /// The token's name: see [`Entry`].
+    /// The token's name: see [`NamedEntry`].
     name: u64,
     pub(crate) action: Action,
 }
 
 /// A command on its way to a device.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Letter {
+pub(crate) struct InFlightCommand {
     pub(crate) action: Action,
     /// Who sent it; told apart only where a deposed leader may send.
     pub(crate) sender: Option<usize>,
 }
 
-/// Harm that is done at one moment and would not be seen afterwards.
+/// A violation that occurs at one moment and is not visible in later states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Harm {
+pub(crate) struct TransientViolation {
     /// A volume was attached before its old node had been off.
     pub(crate) early: bool,
     /// A command of the past cut the rightful owner off.
@@ -52,19 +52,19 @@ pub(crate) struct World {
     /// False for a deposed leader that does not know.
     pub(crate) aware: [bool; 2],
     /// Committed entries that the member that is not aware has not applied.
-    pub(crate) unread: Vec<Entry>,
+    pub(crate) unread: Vec<NamedEntry>,
     /// What the leader has proposed and the log has not taken yet.
     pub(crate) pending: VecDeque<(u64, Command)>,
     /// What the leader has applied and no other member knows ([`Shortcut::ActsBeforeCommit`]).
-    pub(crate) alone: VecDeque<Entry>,
+    pub(crate) alone: VecDeque<NamedEntry>,
     pub(crate) jobs: Vec<Job>,
-    pub(crate) bag: BTreeSet<Letter>,
-    pub(crate) ground: Ground,
+    pub(crate) bag: BTreeSet<InFlightCommand>,
+    pub(crate) ground: DeviceTruth,
     /// One for each node, if the instance is held.
     pub(crate) holders: Vec<Holder>,
     pub(crate) budget: Budget,
-    pub(crate) harm: Harm,
-    rules: Rules,
+    pub(crate) harm: TransientViolation,
+    rules: WorldSpec,
     /// Members whose report the engines have had since time last passed.
     reported: BTreeSet<u64>,
     now: u64,
@@ -74,7 +74,7 @@ pub(crate) struct World {
 
 impl World {
     /// Everything is described, the orders are given, member 0 is elected.
-    pub(crate) fn new(rules: &Rules) -> Self {
+    pub(crate) fn new(rules: &WorldSpec) -> Self {
         let state = described(rules);
         let index = state.applied.0;
         let members = [1, 2].map(|id| Arc::new(Member::new(MemberId(id), BootId(10 * id))));
@@ -88,10 +88,10 @@ impl World {
             alone: VecDeque::new(),
             jobs: vec![],
             bag: BTreeSet::new(),
-            ground: Ground::new(rules),
+            ground: DeviceTruth::new(rules),
             holders: (0..rules.nodes()).filter(|_| rules.held).map(Holder::new).collect(),
             budget: rules.budget,
-            harm: Harm::default(),
+            harm: TransientViolation::default(),
             rules: *rules,
             reported: BTreeSet::new(),
             now: 1,
@@ -109,7 +109,7 @@ impl World {
         self.members[self.leader].engine.state()
     }
 
-    pub(crate) fn rules(&self) -> &Rules {
+    pub(crate) fn rules(&self) -> &WorldSpec {
         &self.rules
     }
 
@@ -128,7 +128,7 @@ impl World {
         self.feed(member, Input::Installed(Box::new(state)));
         // Warm spares are heard.
         for place in self.rules.instances..self.holders.len() {
-            let change = Change::Heard { boot: BootId(1), epoch: Epoch(0) };
+            let change = WatchChange::Alive { boot: BootId(1), epoch: Epoch(0) };
             self.feed(member, Input::Changed { node: node(place), change });
         }
         let leader = Some(MemberId(self.leader as u64 + 1));
@@ -165,14 +165,14 @@ impl World {
             Output::Propose { ticket, command } if member == self.leader => self.propose(ticket, command),
             Output::Execute { effect, .. } => self.execute(member, &effect),
             // A deposed leader's proposal is lost.
-            Output::Propose { ticket, .. } => self.feed(member, Input::Answered { ticket, index: None }),
+            Output::Propose { ticket, .. } => self.feed(member, Input::ProposalDone { ticket, index: None }),
             // About watching, which this world leaves out.
             Output::ReadPower { .. }
             | Output::ProbeHttp { .. }
             | Output::ReadOutlets { .. }
             | Output::CheckFence { .. }
             | Output::Check { .. }
-            | Output::Ask { .. }
+            | Output::Probe { .. }
             | Output::HandOver(_)
             | Output::Resign
             | Output::Incapable(_)
@@ -188,7 +188,7 @@ impl World {
             let entry = self.entry(self.leader, command);
             self.alone.push_back(entry.clone());
             self.apply(self.leader, &entry);
-            self.feed(self.leader, Input::Answered { ticket, index: Some(entry.index) });
+            self.feed(self.leader, Input::ProposalDone { ticket, index: Some(entry.index) });
         } else {
             self.pending.push_back((ticket, command));
         }
@@ -215,20 +215,20 @@ impl World {
         self.jobs.push(Job { member, token, name, action: action.clone() });
         self.jobs.sort_by_key(|job| (job.member, job.name));
         // Two equal commands on their way are one that may arrive twice, which has a budget of its own.
-        self.bag.insert(Letter { action, sender: no_lease.then_some(member) });
+        self.bag.insert(InFlightCommand { action, sender: no_lease.then_some(member) });
     }
 
     // ---- the log -----------------------------------------------------------------------------------------------
 
     /// The next entry, as the state of `member` names it.
-    fn entry(&mut self, member: usize, command: Command) -> Entry {
+    fn entry(&mut self, member: usize, command: Command) -> NamedEntry {
         self.index += 1;
         let name = self.members[member].name(&command);
         let proposal = Proposal { at: Wall(0), by: "m".to_owned(), command };
-        Entry { index: LogIndex(self.index), name, ticket: None, proposal }
+        NamedEntry { index: LogIndex(self.index), name, ticket: None, proposal }
     }
 
-    fn apply(&mut self, member: usize, entry: &Entry) {
+    fn apply(&mut self, member: usize, entry: &NamedEntry) {
         if self.is_idle(member) {
             return;
         }
@@ -254,7 +254,7 @@ impl World {
     pub(crate) fn commit_next(&mut self) {
         if let Some((ticket, command)) = self.pending.pop_front() {
             let index = self.commit(command);
-            self.feed(self.leader, Input::Answered { ticket, index: Some(index) });
+            self.feed(self.leader, Input::ProposalDone { ticket, index: Some(index) });
         } else if let Some(entry) = self.alone.pop_front() {
             self.apply(1 - self.leader, &entry);
         }
@@ -314,14 +314,14 @@ impl World {
         new: usize,
         proposed: VecDeque<(u64, Command)>,
         kept: usize,
-    ) -> Vec<Entry> {
+    ) -> Vec<NamedEntry> {
         let mut entries = vec![];
         for (place, (ticket, command)) in proposed.into_iter().enumerate() {
             if place >= kept {
-                self.feed(old, Input::Answered { ticket, index: None });
+                self.feed(old, Input::ProposalDone { ticket, index: None });
                 continue;
             }
-            let entry = Entry { ticket: Some(ticket), ..self.entry(new, command) };
+            let entry = NamedEntry { ticket: Some(ticket), ..self.entry(new, command) };
             self.apply(new, &entry);
             entries.push(entry);
         }
@@ -355,17 +355,17 @@ impl World {
         }
     }
 
-    fn catch_up(&mut self, member: usize, entry: &Entry) {
+    fn catch_up(&mut self, member: usize, entry: &NamedEntry) {
         self.apply(member, entry);
         if let Some(ticket) = entry.ticket {
-            self.feed(member, Input::Answered { ticket, index: Some(entry.index) });
+            self.feed(member, Input::ProposalDone { ticket, index: Some(entry.index) });
         }
     }
 
     // ---- devices -----------------------------------------------------------------------------------------------
 
     /// A command reaches its device. `copy`: and stays on its way.
-    pub(crate) fn deliver(&mut self, letter: &Letter, copy: bool) {
+    pub(crate) fn deliver(&mut self, letter: &InFlightCommand, copy: bool) {
         if copy {
             self.budget.copies -= 1;
         } else {
@@ -376,13 +376,13 @@ impl World {
         self.ground.obey(&letter.action, &self.rules);
     }
 
-    pub(crate) fn lie(&mut self, letter: &Letter) {
+    pub(crate) fn lie(&mut self, letter: &InFlightCommand) {
         self.budget.lies -= 1;
         self.open(letter);
         self.ground.lie(number(letter.action.node()));
     }
 
-    fn open(&mut self, letter: &Letter) {
+    fn open(&mut self, letter: &InFlightCommand) {
         self.bag.remove(letter);
     }
 
@@ -427,7 +427,7 @@ impl World {
 
     /// A node that is on beats; every member hears it.
     pub(crate) fn beat(&mut self, place: usize) {
-        let change = Change::Heard { boot: BootId(1), epoch: Epoch(0) };
+        let change = WatchChange::Alive { boot: BootId(1), epoch: Epoch(0) };
         for member in 0..2 {
             self.feed(member, Input::Changed { node: node(place), change });
         }
@@ -451,7 +451,7 @@ impl World {
                 let ours = Stamp { boot: self.members[to].boot, moment: self.now };
                 let report = Report {
                     heard: [(MemberId(to as u64 + 1), ours)].into(),
-                    doubt: Some(SelfDoubt::NotAllBack { silent: 0, watched: 0 }),
+                    abstention: Some(Abstention::NotAllBack { silent: 0, watched: 0 }),
                     ..Report::empty(from, "d", Stamp { boot: BootId(0), moment: self.now })
                 };
                 self.feed(to, Input::Report(report));
@@ -501,7 +501,7 @@ impl World {
         let names = &self.members[self.leader].names;
         let commands: Vec<&Command> = self.pending.iter().map(|(_, command)| command).collect();
         // What follows a take-over is read all at once; then it is what the leader's state says.
-        let is_own = |entry: &&Entry| !matches!(entry.proposal.command, Command::TookOver { .. });
+        let is_own = |entry: &&NamedEntry| !matches!(entry.proposal.command, Command::TookOver { .. });
         let unread = self.unread.iter().take_while(is_own).chain(&self.alone);
         let unread: Vec<(u64, &Command)> = unread.map(|e| (e.name, &e.proposal.command)).collect();
         let queues = if commands.is_empty() && unread.is_empty() {

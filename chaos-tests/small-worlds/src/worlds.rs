@@ -1,10 +1,10 @@
-//! The worlds that are explored: each small enough to be exhausted, together every trouble that the design knows.
+//! The worlds that are explored. Each is small enough to exhaust; together they cover every fault that the design considers.
 //!
 //! Why it exists: one list says what is claimed and at which size. What it never does: explore.
 
-use super::laws::Law;
+use super::laws::Invariant;
 use super::rules::Shortcut::*;
-use super::rules::{Budget, Rules};
+use super::rules::{Budget, WorldSpec};
 
 const NONE: Budget = Budget {
     elections: 0,
@@ -23,8 +23,8 @@ const NONE: Budget = Budget {
 };
 
 /// One instance on one node, and so many spares.
-const fn world(name: &'static str, spares: usize, budget: Budget) -> Rules {
-    Rules {
+const fn world(name: &'static str, spares: usize, budget: Budget) -> WorldSpec {
+    WorldSpec {
         name,
         instances: 1,
         spares,
@@ -38,17 +38,17 @@ const fn world(name: &'static str, spares: usize, budget: Budget) -> Rules {
 }
 
 /// Two instances with a member each, of which the quorum needs one.
-const fn inside(name: &'static str, spares: usize, budget: Budget) -> Rules {
-    Rules { instances: 2, inside: true, ..world(name, spares, budget) }
+const fn inside(name: &'static str, spares: usize, budget: Budget) -> WorldSpec {
+    WorldSpec { instances: 2, inside: true, ..world(name, spares, budget) }
 }
 
 /// A planned move to a warm spare. In each such world a holder may answer late, after the deadline, or never.
-const fn held(name: &'static str, budget: Budget) -> Rules {
-    Rules { held: true, ..world(name, 1, budget) }
+const fn held(name: &'static str, budget: Budget) -> WorldSpec {
+    WorldSpec { held: true, ..world(name, 1, budget) }
 }
 
 /// Worlds in which no law may break.
-pub fn safe() -> Vec<Rules> {
+pub fn safe() -> Vec<WorldSpec> {
     vec![
         world(
             "a lie, a self-boot, a late copy, a timeout",
@@ -106,7 +106,7 @@ pub fn safe() -> Vec<Rules> {
             Budget { releases: 1, orders: 1, elections: 2, ..NONE },
         ),
         world("a cordon of the spare, another leader", 2, Budget { cordons: 1, elections: 1, ..NONE }),
-        Rules {
+        WorldSpec {
             ports: true,
             ..world(
                 "a port: a self-boot, a lie, a late copy",
@@ -114,14 +114,14 @@ pub fn safe() -> Vec<Rules> {
                 Budget { boots: 1, lies: 1, copies: 1, ..NONE },
             )
         },
-        Rules { ports: true, ..world("a port: another leader", 1, Budget { elections: 1, ..NONE }) },
-        Rules { instances: 2, ..world("two instances, one spare", 1, Budget { ..NONE }) },
-        Rules {
+        WorldSpec { ports: true, ..world("a port: another leader", 1, Budget { elections: 1, ..NONE }) },
+        WorldSpec { instances: 2, ..world("two instances, one spare", 1, Budget { ..NONE }) },
+        WorldSpec {
             instances: 2,
             ..world("two instances, one spare, another leader", 1, Budget { elections: 1, ..NONE })
         },
-        Rules { instances: 2, ..world("two instances, two spares", 2, NONE) },
-        Rules {
+        WorldSpec { instances: 2, ..world("two instances, two spares", 2, NONE) },
+        WorldSpec {
             instances: 2,
             ..world("two instances, two spares, another leader", 2, Budget { elections: 1, ..NONE })
         },
@@ -141,7 +141,7 @@ pub fn safe() -> Vec<Rules> {
             2,
             Budget { elections: 1, cancels: 1, copies: 1, timeouts: 1, ..NONE },
         ),
-        Rules {
+        WorldSpec {
             exclusive: true,
             ..world(
                 "exclusive storage: leader, lie, self-boot, spare change",
@@ -153,89 +153,101 @@ pub fn safe() -> Vec<Rules> {
 }
 
 /// Worlds of naive designs, and the law that each must be seen to break.
-pub fn naive() -> Vec<(Rules, Law)> {
-    let takes = |shortcut, rules: Rules| Rules { shortcut: Some(shortcut), ..rules };
+pub fn naive() -> Vec<(WorldSpec, Invariant)> {
+    let takes = |shortcut, rules: WorldSpec| WorldSpec { shortcut: Some(shortcut), ..rules };
     vec![
         (
             takes(
                 ActsBeforeCommit,
                 world("no committed intent", 2, Budget { elections: 1, cordons: 1, ..NONE }),
             ),
-            Law::OneOwner,
+            Invariant::OneOwner,
         ),
-        (takes(MembersUndeclared, inside("members inside, and nobody knows", 2, NONE)), Law::QuorumStays),
-        (takes(SilenceIsRelease, held("a holder's silence counts as its release", NONE)), Law::OneOwner),
+        (
+            takes(MembersUndeclared, inside("members inside, and nobody knows", 2, NONE)),
+            Invariant::QuorumStays,
+        ),
+        (
+            takes(SilenceIsRelease, held("a holder's silence counts as its release", NONE)),
+            Invariant::OneOwner,
+        ),
         (
             takes(NoLease, held("no lease for a holder's orders", Budget { elections: 1, ..NONE })),
-            Law::OneOwner,
+            Invariant::OneOwner,
         ),
-        (takes(AckIsProof, world("accepted counts as off", 1, NONE)), Law::ProofFirst),
-        (takes(Reset, world("reset in place of off", 1, NONE)), Law::OneOwner),
+        (takes(AckIsProof, world("accepted counts as off", 1, NONE)), Invariant::ProofFirst),
+        (takes(Reset, world("reset in place of off", 1, NONE)), Invariant::OneOwner),
         (
             takes(NoRevocation, world("no revocation, a self-boot", 1, Budget { boots: 1, ..NONE })),
-            Law::OneOwner,
+            Invariant::OneOwner,
         ),
-        (takes(NoRevocation, world("no revocation, a lie", 1, Budget { lies: 1, ..NONE })), Law::OneOwner),
+        (
+            takes(NoRevocation, world("no revocation, a lie", 1, Budget { lies: 1, ..NONE })),
+            Invariant::OneOwner,
+        ),
         (
             takes(
                 NoRevocation,
-                Rules {
+                WorldSpec {
                     ports: true,
                     ..world("no port is closed, a self-boot", 1, Budget { boots: 1, ..NONE })
                 },
             ),
-            Law::OneAddress,
+            Invariant::OneAddress,
         ),
         (
             takes(
                 NoCompareAndSet,
-                Rules { instances: 2, ..world("a spare reserved without looking", 1, NONE) },
+                WorldSpec { instances: 2, ..world("a spare reserved without looking", 1, NONE) },
             ),
-            Law::OnePlan,
+            Invariant::OnePlan,
         ),
         (
-            takes(NoCompareAndSet, Rules { instances: 2, ..world("the same, until it serves two", 1, NONE) }),
-            Law::OneInstance,
+            takes(
+                NoCompareAndSet,
+                WorldSpec { instances: 2, ..world("the same, until it serves two", 1, NONE) },
+            ),
+            Invariant::OneInstance,
         ),
         (
             takes(
                 SpareChangedFreely,
                 world("another spare without a fence", 2, Budget { changes: 1, ..NONE }),
             ),
-            Law::OneOwner,
+            Invariant::OneOwner,
         ),
         (
             takes(CancelAnyTime, world("cancel after the fence", 1, Budget { cancels: 1, ..NONE })),
-            Law::OwnerSpared,
+            Invariant::OwnerSpared,
         ),
         (
             takes(NoQuarantine, world("no quarantine, no drain", 1, Budget { orders: 1, copies: 1, ..NONE })),
-            Law::OwnerSpared,
+            Invariant::OwnerSpared,
         ),
         (
             takes(NoLease, world("no lease", 1, Budget { elections: 1, releases: 1, orders: 1, ..NONE })),
-            Law::OwnerSpared,
+            Invariant::OwnerSpared,
         ),
         (
             takes(
                 NoLease,
                 world("no lease, a spare change", 2, Budget { elections: 1, changes: 1, boots: 1, ..NONE }),
             ),
-            Law::OneOwner,
+            Invariant::OneOwner,
         ),
         (
             takes(
                 NoDrain,
                 world("no drain, a spare change", 2, Budget { changes: 1, boots: 1, copies: 1, ..NONE }),
             ),
-            Law::OneOwner,
+            Invariant::OneOwner,
         ),
         (
             takes(
                 NoDrain,
                 world("no drain, the way back", 1, Budget { releases: 1, orders: 1, copies: 1, ..NONE }),
             ),
-            Law::OwnerSpared,
+            Invariant::OwnerSpared,
         ),
         (
             takes(
@@ -246,7 +258,7 @@ pub fn naive() -> Vec<(Rules, Law)> {
                     Budget { elections: 2, releases: 1, orders: 1, ..NONE },
                 ),
             ),
-            Law::OwnerSpared,
+            Invariant::OwnerSpared,
         ),
     ]
 }

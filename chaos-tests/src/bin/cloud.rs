@@ -6,7 +6,7 @@
 use anyhow::Result;
 use chaos_tests::cloud::{self, Site, Trial};
 use chaos_tests::command::{self, say};
-use chaos_tests::demo::{Bmcs, Home};
+use chaos_tests::demo::{Bmcs, WorkDir};
 use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -43,7 +43,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(cli: &Cli) -> Result<()> {
-    let home = Home::prepare(cli.dir.as_deref(), "cloud", Bmcs::Own)?;
+    let home = WorkDir::prepare(cli.dir.as_deref(), "cloud", Bmcs::Own)?;
     command::until_stopped(matches!(cli.verb, Verb::Up), async {
         let mut site = Site::build(&home, &|what| say(&format!("  {what}"))).await?;
         let done = match &cli.verb {
@@ -60,7 +60,7 @@ async fn run(cli: &Cli) -> Result<()> {
 }
 
 /// Says how to use it, and waits to be stopped.
-async fn stay(site: &Site, home: &Home) -> Result<()> {
+async fn stay(site: &Site, home: &WorkDir) -> Result<()> {
     let hactl = home.program("hactl");
     let hactl = format!("env HACTL_CONFIG={} {}", site.context().display(), hactl.display());
     say(&format!(

@@ -7,7 +7,7 @@
 #![recursion_limit = "256"]
 
 use anyhow::{Context, Result};
-use chaos_tests::demo::{self, Bmcs, Home, Kind};
+use chaos_tests::demo::{self, Bmcs, FailureKind, WorkDir};
 use clap::Parser;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -35,7 +35,7 @@ struct Cli {
     once: bool,
     /// Only this kind of failure; may be given several times
     #[arg(long, requires = "once")]
-    kind: Vec<Kind>,
+    kind: Vec<FailureKind>,
     /// Measure this many failovers
     #[arg(long, value_name = "RUNS", conflicts_with_all = ["once", "bench_fence"], value_parser = clap::value_parser!(u16).range(1..))]
     bench: Option<u16>,
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: &Cli) -> Result<()> {
-    let mut home = Home::prepare(cli.dir.as_deref(), "demo", cli.bmc)?;
+    let mut home = WorkDir::prepare(cli.dir.as_deref(), "demo", cli.bmc)?;
     if let Some(programs) = &cli.programs {
         home.measure(programs)?;
     }
@@ -82,7 +82,7 @@ fn run(cli: &Cli) -> Result<()> {
                 _ = hangup.recv() => {}
             }
         };
-        let kinds = if cli.kind.is_empty() { Kind::ALL.to_vec() } else { cli.kind.clone() };
+        let kinds = if cli.kind.is_empty() { FailureKind::ALL.to_vec() } else { cli.kind.clone() };
         let work = async {
             if let Some(nodes) = cli.bench_scale {
                 return demo::bench_scale(&home, usize::from(nodes)).await;

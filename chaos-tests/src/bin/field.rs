@@ -8,8 +8,8 @@
 
 use anyhow::{Context, Result};
 use chaos_tests::command;
-use chaos_tests::demo::{Bmcs, Home};
-use chaos_tests::field::{Field, Scenario};
+use chaos_tests::demo::{Bmcs, WorkDir};
+use chaos_tests::field::{Scenario, ScenarioRunner};
 use clap::{Parser, Subcommand};
 use policies::Millis;
 use std::io::Write;
@@ -66,8 +66,8 @@ fn run(cli: &Cli) -> Result<()> {
     }
     // Before the runtime, whose threads have to be where this one is; and before the directory is emptied, in which a
     // killed run may have left mounts.
-    let field = Field::open()?;
-    let home = Home::prepare(cli.dir.as_deref(), "field", Bmcs::Own)?;
+    let field = ScenarioRunner::open()?;
+    let home = WorkDir::prepare(cli.dir.as_deref(), "field", Bmcs::Own)?;
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt()).context("catch SIGINT")?;

@@ -1,13 +1,13 @@
-//! `lab`: servers that nobody of us wrote, and the real programs around them.
+//! `lab`: the real programs against third-party servers.
 //!
 //! Why it exists: `make lab`, `make lab-demo`, `make lab-test` and `make lab-down` call it. What it never does: hold logic; it
 //! reads its command line and calls `chaos_tests::lab`.
 
 use anyhow::{Context, Result};
 use chaos_tests::command::{self, say};
-use chaos_tests::demo::{Bmcs, Home};
+use chaos_tests::demo::{Bmcs, WorkDir};
 use chaos_tests::lab::disks::{self, Install, LocalDisks};
-use chaos_tests::lab::guest::Guest;
+use chaos_tests::lab::guest::GuestImage;
 use chaos_tests::lab::{self, Lab, Namespace, Trial};
 use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -99,9 +99,9 @@ fn run(cli: &Cli) -> Result<()> {
         return Ok(());
     }
     let namespace = Namespace::create()?;
-    let home = Home::prepare(cli.dir.as_deref(), "lab", Bmcs::IpmiSim)?;
+    let home = WorkDir::prepare(cli.dir.as_deref(), "lab", Bmcs::IpmiSim)?;
     say("  Debian's packages");
-    Guest::build(&home.dir().with_file_name("guest"))?;
+    GuestImage::build(&home.dir().with_file_name("guest"))?;
     match &cli.verb {
         Verb::Disks { install, .. } => install.fetch(home.dir())?,
         Verb::Soak { disks: true, .. } | Verb::BenchDisks { .. } => Install::Debian.fetch(home.dir())?,
@@ -111,14 +111,14 @@ fn run(cli: &Cli) -> Result<()> {
     namespace.enter()?;
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     runtime.block_on(command::until_stopped(matches!(cli.verb, Verb::Up), async {
-        let tell = |what: &str| say(&format!("  {what}"));
+        let print = |what: &str| say(&format!("  {what}"));
         let protected = async |install: Install, with_peer, first_agent| {
             let disks = LocalDisks { install, mib: install.disk_mib(), with_peer };
-            let lab = Lab::build_with_disks(&home, disks, first_agent, &tell).await?;
-            lab.protect(&tell).await.map(|()| lab)
+            let lab = Lab::build_with_disks(&home, disks, first_agent, &print).await?;
+            lab.protect(&print).await.map(|()| lab)
         };
         let mut lab = match &cli.verb {
-            Verb::Inside { .. } => Lab::build_inside(&home, &tell).await?,
+            Verb::Inside { .. } => Lab::build_inside(&home, &print).await?,
             Verb::Disks { trials, install, first_agent } => {
                 let with_peer = chosen(trials, *install).contains(&disks::Trial::BesideVolume);
                 protected(*install, with_peer, first_agent.as_deref()).await?
@@ -126,14 +126,14 @@ fn run(cli: &Cli) -> Result<()> {
             Verb::Soak { disks: true, .. } => protected(Install::Debian, false, None).await?,
             Verb::BenchDisks { disk_mib, .. } => {
                 let disks = LocalDisks { install: Install::Debian, mib: *disk_mib, with_peer: true };
-                Lab::build_with_disks(&home, disks, None, &tell).await?
+                Lab::build_with_disks(&home, disks, None, &print).await?
             }
             Verb::Up
             | Verb::Demo
             | Verb::Test { .. }
             | Verb::Bench { .. }
             | Verb::Soak { .. }
-            | Verb::Down => Lab::build(&home, &tell).await?,
+            | Verb::Down => Lab::build(&home, &print).await?,
         };
         let done = match &cli.verb {
             Verb::Up => stay(&lab, &home).await,
@@ -161,7 +161,7 @@ fn chosen(trials: &[disks::Trial], install: Install) -> &[disks::Trial] {
 }
 
 /// Says how to use it, and waits to be stopped.
-async fn stay(lab: &Lab, home: &Home) -> Result<()> {
+async fn stay(lab: &Lab, home: &WorkDir) -> Result<()> {
     let (hactl, rack, dir) = (home.program("hactl"), home.program("rack"), home.dir().join("rack"));
     let enter =
         format!("ip netns exec ha-lab env HACTL_CONFIG={} {}", lab.context().display(), hactl.display());

@@ -8,8 +8,8 @@ use chaos_tests::netns;
 use chaos_tests::rack::client::Client;
 use chaos_tests::rack::workload::Workload;
 use chaos_tests::rack::{
-    Binaries, BmcKind, Description, Fault, MoodChange, Path as Cable, Rack, RackSpec, api::ChassisCommand,
-    fault::DeviceMood,
+    BehaviorChange, Binaries, BmcKind, Description, Fault, Path as Cable, Rack, RackSpec,
+    api::ChassisCommand, fault::DeviceFaultMode,
 };
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use nix::sys::prctl::set_pdeathsig;
@@ -42,7 +42,7 @@ enum Verb {
     /// Only BMCs, in a directory of their own: for measuring many fences at once
     Bmcs(Bmcs),
     /// Let something happen to a running rack, or look at it
-    Do(Do),
+    Do(DoArgs),
     /// Answer ipmi_sim's chassis program
     #[command(hide = true)]
     Chassis(Chassis),
@@ -125,16 +125,16 @@ struct Bmcs {
 }
 
 #[derive(Debug, Args)]
-struct Do {
+struct DoArgs {
     /// Directory of the rack
     #[arg(long)]
     dir: PathBuf,
     #[command(subcommand)]
-    what: What,
+    what: RackAction,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum RackAction {
     /// Press the power button
     PowerOn { node: NodeId },
     /// Hold the power button
@@ -161,15 +161,15 @@ enum What {
         node: NodeId,
         /// a, b, all, or storage
         #[arg(long, default_value = "all")]
-        path: Which,
+        path: CableArg,
     },
     /// Plug everything in, give the supply back, make the BMC behave
     Heal { node: NodeId },
     /// ok, dead, slow[=200ms], off-delay[=1s], lying, ignore-off, ignore-soft, refuse, sessions[=1],
     /// firmware=plain|openbmc|openbmc-loaded|supermicro-x9|weak
-    BmcMood { node: NodeId, mood: MoodChange },
+    BmcMood { node: NodeId, mood: BehaviorChange },
     /// How array, switch and boot service answer
-    DeviceMood { mood: Devices },
+    DeviceMood { mood: DeviceModeArg },
     /// The rack as it is now, as JSON
     Status,
     /// What the array has seen, as JSON
@@ -177,7 +177,7 @@ enum What {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Which {
+enum CableArg {
     A,
     B,
     All,
@@ -185,7 +185,7 @@ enum Which {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Devices {
+enum DeviceModeArg {
     Ok,
     Hang,
     Lie,
@@ -312,7 +312,7 @@ fn allow_many_sockets() -> Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).context("raise the limit of open files")
 }
 
-impl Do {
+impl DoArgs {
     fn run(&self) -> Result<()> {
         let client = Client::new(&Description::read(&self.dir)?)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -321,22 +321,24 @@ impl Do {
 
     async fn send(&self, client: &Client) -> Result<()> {
         let (node, fault) = match &self.what {
-            What::PowerOn { node } => (node, Fault::PowerOn),
-            What::PowerOff { node } => (node, Fault::PowerOff),
-            What::Hang { node } => (node, Fault::Hang),
-            What::Panic { node, gasp } => (node, Fault::Panic { gasp: *gasp }),
-            What::Freeze { node } => (node, Fault::Freeze),
-            What::Thaw { node } => (node, Fault::Thaw),
-            What::StopAgent { node } => (node, Fault::StopAgent),
-            What::PowerLoss { node } => (node, Fault::PowerLoss),
-            What::CutNic { node, path } => (node, Fault::CutNic { path: (*path).into() }),
-            What::Heal { node } => (node, Fault::Heal),
-            What::BmcMood { node, mood } => (node, Fault::BmcMood { mood: *mood }),
-            What::DeviceMood { mood } => return Ok(client.device_mood((*mood).into()).await?),
-            What::Status => {
+            RackAction::PowerOn { node } => (node, Fault::PowerOn),
+            RackAction::PowerOff { node } => (node, Fault::PowerOff),
+            RackAction::Hang { node } => (node, Fault::Hang),
+            RackAction::Panic { node, gasp } => (node, Fault::Panic { gasp: *gasp }),
+            RackAction::Freeze { node } => (node, Fault::Freeze),
+            RackAction::Thaw { node } => (node, Fault::Thaw),
+            RackAction::StopAgent { node } => (node, Fault::StopAgent),
+            RackAction::PowerLoss { node } => (node, Fault::PowerLoss),
+            RackAction::CutNic { node, path } => (node, Fault::CutNic { path: (*path).into() }),
+            RackAction::Heal { node } => (node, Fault::Heal),
+            RackAction::BmcMood { node, mood } => (node, Fault::BmcBehavior { change: *mood }),
+            RackAction::DeviceMood { mood } => {
+                return Ok(client.set_device_fault_mode((*mood).into()).await?);
+            }
+            RackAction::Status => {
                 return say(&serde_json::to_string_pretty(&client.status().await?)?);
             }
-            What::Report => {
+            RackAction::Report => {
                 return say(&serde_json::to_string_pretty(&client.report().await?)?);
             }
         };
@@ -344,25 +346,25 @@ impl Do {
     }
 }
 
-impl From<Which> for Cable {
-    fn from(which: Which) -> Cable {
+impl From<CableArg> for Cable {
+    fn from(which: CableArg) -> Cable {
         match which {
-            Which::A => Cable::A,
-            Which::B => Cable::B,
-            Which::All => Cable::All,
-            Which::Storage => Cable::Storage,
+            CableArg::A => Cable::A,
+            CableArg::B => Cable::B,
+            CableArg::All => Cable::All,
+            CableArg::Storage => Cable::Storage,
         }
     }
 }
 
-impl From<Devices> for DeviceMood {
-    fn from(mood: Devices) -> DeviceMood {
-        match mood {
-            Devices::Ok => DeviceMood::Ok,
-            Devices::Hang => DeviceMood::Hang,
-            Devices::Lie => DeviceMood::Lie,
-            Devices::Refuse => DeviceMood::Refuse,
-            Devices::KeepSessions => DeviceMood::KeepSessions,
+impl From<DeviceModeArg> for DeviceFaultMode {
+    fn from(behavior: DeviceModeArg) -> DeviceFaultMode {
+        match behavior {
+            DeviceModeArg::Ok => DeviceFaultMode::Ok,
+            DeviceModeArg::Hang => DeviceFaultMode::Hang,
+            DeviceModeArg::Lie => DeviceFaultMode::Lie,
+            DeviceModeArg::Refuse => DeviceFaultMode::Refuse,
+            DeviceModeArg::KeepSessions => DeviceFaultMode::KeepSessions,
         }
     }
 }

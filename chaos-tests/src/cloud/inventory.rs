@@ -1,9 +1,9 @@
-//! What the cloud's members are told: an inventory as an operator would write it.
+//! The inventory for the cloud's members, as an operator would write it.
 //!
 //! What it never does: read or write a file.
 
 use super::testbed::{PASSWORD, Testbed};
-use super::{Belongings, Described, Pool};
+use super::{InstanceResources, Pool, TestbedNode};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -13,8 +13,8 @@ pub(super) const CLOUD: &str = "cloud";
 /// The cloud, its nodes, and an instance on the first node of each pool.
 pub(super) fn inventory(
     bed: &Testbed,
-    nodes: &[Described],
-    belongings: &BTreeMap<Pool, Belongings>,
+    nodes: &[TestbedNode],
+    belongings: &BTreeMap<Pool, InstanceResources>,
 ) -> String {
     let keystone = bed.access().keystone;
     let images = format!("http://{}/images", bed.address(380));
@@ -39,8 +39,8 @@ pub(super) fn inventory(
     text
 }
 
-fn described(bed: &Testbed, node: &Described) -> String {
-    let Described { name, pool, uuid, nic, agent_key, .. } = node;
+fn described(bed: &Testbed, node: &TestbedNode) -> String {
+    let TestbedNode { name, pool, uuid, nic, agent_key, .. } = node;
     let mut text = format!(
         "\n[[node]]\nname = \"{name}\"\nlabels = {{ pool = \"{}\" }}\ninitiator = \"{}\"\n\
          ports = [{{ provider = \"{CLOUD}\", port = \"{nic}\" }}]\nagent_key = \"{agent_key}\"\n\
@@ -63,8 +63,8 @@ fn described(bed: &Testbed, node: &Described) -> String {
     text
 }
 
-fn instance(pool: Pool, node: &Described, belongings: &Belongings) -> String {
-    let (name, Belongings { port, volume }) = (pool.instance(), belongings);
+fn instance(pool: Pool, node: &TestbedNode, belongings: &InstanceResources) -> String {
+    let (name, InstanceResources { port, volume }) = (pool.instance(), belongings);
     let volumes = match pool.has_volume() {
         true => format!("volumes = [{{ provider = \"{CLOUD}\", volume = \"{volume}\" }}]\n"),
         false => String::new(),

@@ -5,14 +5,14 @@
 
 use super::site::Site;
 use super::testbed::unexpected;
-use super::{Described, Pool};
-use crate::demo::DemoError;
+use super::{Pool, TestbedNode};
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use crate::demo::process::answer;
-use crate::demo::wait::Look;
-use ha_agent::disk::talk::Leader;
+use crate::demo::wait::WaitStatus;
+use ha_agent::disk::talk::LeaderClient;
 use policies::{
-    BootRole, Booting, Bytes, CopyStage, DiskAnswer, DiskOrders, DiskReport, Documents, Instance,
+    BootAssignment, BootRole, Bytes, CopyStage, DiskOrders, DiskReport, DiskResponse, Documents, Instance,
     InstanceRecord, Mirror, causes,
 };
 use std::path::Path;
@@ -21,14 +21,14 @@ use supervisor::api::answers::InstanceDetail;
 const POOL: Pool = Pool::Redfish;
 const POLICY: &str = "disks";
 
-pub(super) async fn run(site: &Site, dir: &Path) -> Result<String, DemoError> {
+pub(super) async fn run(site: &Site, dir: &Path) -> Result<String, HarnessError> {
     let (name, cluster) = (POOL.instance(), &site.members.cluster);
     let usual = Instance::clone(&record(site).await?.instance);
     // The limits of `quick` suit this computer.
     let (quick, file) = (cluster.hactl(["policy", "get", "quick"]).await?, dir.join("policy.toml"));
     std::fs::write(&file, quick).map_err(system(format!("write {}", file.display())))?;
     cluster.hactl(["policy", "set", POLICY, "-f", &file.to_string_lossy(), "--reason", "a trial"]).await?;
-    let policy = Some(POLICY.parse().map_err(DemoError::Name)?);
+    let policy = Some(POLICY.parse().map_err(HarnessError::Name)?);
     describe(site, dir, Instance { boot: None, policy, ..usual.clone() }).await?;
     cluster
         .hactl(["policy", "set", POLICY, "disks.loss_max=0s", "backups.kept=2", "--reason", "a trial"])
@@ -57,16 +57,16 @@ pub(super) async fn run(site: &Site, dir: &Path) -> Result<String, DemoError> {
     Ok(format!("{name} from {} to {}, and from {backup} on {}", first.name, second.name, third.name))
 }
 
-async fn record(site: &Site) -> Result<InstanceRecord, DemoError> {
+async fn record(site: &Site) -> Result<InstanceRecord, HarnessError> {
     let path = format!("/v1/instances/{}", POOL.instance());
     Ok(site.members.cluster.get::<InstanceDetail>("ask for the instance", &path).await?.record)
 }
 
-async fn home(site: &Site) -> Result<&Described, DemoError> {
+async fn home(site: &Site) -> Result<&TestbedNode, HarnessError> {
     site.described(&record(site).await?.node)
 }
 
-async fn describe(site: &Site, dir: &Path, instance: Instance) -> Result<(), DemoError> {
+async fn describe(site: &Site, dir: &Path, instance: Instance) -> Result<(), HarnessError> {
     let instance = Instance { node: record(site).await?.node, ..instance };
     let documents = Documents { instances: vec![instance], ..Documents::default() };
     let text = toml::to_string(&documents).map_err(|error| unexpected(error.to_string()))?;
@@ -75,15 +75,15 @@ async fn describe(site: &Site, dir: &Path, instance: Instance) -> Result<(), Dem
 
 async fn as_guard<T: Send + 'static>(
     site: &Site,
-    node: &Described,
-    ask: impl FnOnce(&mut Leader) -> std::io::Result<T> + Send + 'static,
-) -> Result<T, DemoError> {
+    node: &TestbedNode,
+    ask: impl FnOnce(&mut LeaderClient) -> std::io::Result<T> + Send + 'static,
+) -> Result<T, HarnessError> {
     let services =
         site.boot_services.iter().map(|at| format!("http://{at}").parse().ok()).collect::<Option<_>>();
     let (services, key) = services
         .zip(node.agent_key.parse().ok())
         .ok_or_else(|| unexpected("a bad address or key".to_owned()))?;
-    let mut leader = Leader::new(services, node.name.clone(), key);
+    let mut leader = LeaderClient::new(services, node.name.clone(), key);
     let asked = tokio::task::spawn_blocking(move || ask(&mut leader)).await;
     asked.map_err(|error| unexpected(causes(&error)))?.map_err(system(format!("ask as {}", node.name)))
 }
@@ -91,12 +91,12 @@ async fn as_guard<T: Send + 'static>(
 /// Reports this until the orders are as expected.
 async fn report(
     site: &Site,
-    node: &Described,
+    node: &TestbedNode,
     mirror: Mirror,
     is_so: impl Fn(&DiskOrders) -> bool,
-) -> Result<(), DemoError> {
-    let tell = move |leader: &mut Leader| match leader.ask(None)? {
-        DiskAnswer::Runs(DiskOrders { epoch, version, .. }) => leader.ask(Some(&DiskReport {
+) -> Result<(), HarnessError> {
+    let send_report = move |leader: &mut LeaderClient| match leader.request_orders(None)? {
+        DiskResponse::Runs(DiskOrders { epoch, version, .. }) => leader.request_orders(Some(&DiskReport {
             epoch,
             version,
             size: Bytes(400 << 20),
@@ -104,24 +104,24 @@ async fn report(
             trouble: None,
             checks: None,
         })),
-        other @ (DiskAnswer::Waits(_) | DiskAnswer::Halts(_) | DiskAnswer::Offers(_)) => Ok(other),
+        other @ (DiskResponse::Waits(_) | DiskResponse::Halts(_) | DiskResponse::Offers(_)) => Ok(other),
     };
     let look = async || {
-        Ok(match as_guard(site, node, tell).await {
-            Ok(DiskAnswer::Runs(orders)) if is_so(&orders) => Look::There(()),
-            other => Look::NotYet(format!("{other:?}")),
+        Ok(match as_guard(site, node, send_report).await {
+            Ok(DiskResponse::Runs(orders)) if is_so(&orders) => WaitStatus::There(()),
+            other => WaitStatus::NotYet(format!("{other:?}")),
         })
     };
     site.members.look(&format!("the answer to {mirror:?}"), look).await
 }
 
-async fn log_in(node: &Described, address: &str) -> Result<String, DemoError> {
+async fn log_in(node: &TestbedNode, address: &str) -> Result<String, HarnessError> {
     answer(Path::new("iscsi-inq"), ["-i", &node.initiator(), address], &[]).await
 }
 
 /// Logs in where the leader says, and gives that address.
-async fn reach(site: &Site, node: &Described) -> Result<String, DemoError> {
-    let address = as_guard(site, node, Leader::login).await?.address;
+async fn reach(site: &Site, node: &TestbedNode) -> Result<String, HarnessError> {
+    let address = as_guard(site, node, LeaderClient::login).await?.address;
     log_in(node, &address).await.map(|_| address)
 }
 
@@ -130,19 +130,19 @@ async fn takes_over<'a>(
     site: &'a Site,
     before: &InstanceRecord,
     address: &str,
-) -> Result<&'a Described, DemoError> {
+) -> Result<&'a TestbedNode, HarnessError> {
     site.moved(POOL, before.epoch).await?;
     let (old, new) = (site.described(&before.node)?, home(site).await?);
     let mut wrong = site.away_from(POOL, new).await?;
     reach(site, new).await?;
-    if log_in(old, address).await.is_ok() || as_guard(site, old, Leader::login).await.is_ok() {
+    if log_in(old, address).await.is_ok() || as_guard(site, old, LeaderClient::login).await.is_ok() {
         wrong.push(format!("{} can still reach the copy", old.name));
     }
     let leader = site.members.leader().await?;
     let service = (1..).zip(&site.boot_services).find(|(number, _)| *number == leader.0);
     let (_, service) = service.ok_or_else(|| unexpected(format!("{leader} has no boot service")))?;
     let role = site.bed.fetch(&format!("http://{service}/boot/node/{}", new.name)).await?;
-    if !matches!(serde_json::from_slice(&role), Ok(BootRole::Boots(Booting { disk: true, .. }))) {
+    if !matches!(serde_json::from_slice(&role), Ok(BootRole::Boots(BootAssignment { disk: true, .. }))) {
         wrong.push(format!("{} is told {}", new.name, String::from_utf8_lossy(&role)));
     }
     if wrong.is_empty() { Ok(new) } else { Err(unexpected(wrong.join("; "))) }

@@ -1,15 +1,15 @@
-//! What runs on the cloud's nodes: a server that its BMC switches, and that knows what it is from what Ironic has given it.
+//! The server on each cloud node: its BMC switches it, and it takes its identity from the data that Ironic gave it.
 //!
 //! Why it exists: the testbed's BMCs switch nothing. Here, a node that is on reads its configuration drive or its iPXE script,
 //! looks whether it can reach its volume, and sends heartbeats by the real agent, until it is off. What it never does: ask the
 //! members, or what anybody believes.
 
 use super::testbed::{Testbed, unexpected};
-use super::{Belongings, Described, Pool};
+use super::{InstanceResources, Pool, TestbedNode};
 use crate::clock::now;
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
-use crate::demo::process::{Around, Process, Starter, answer};
+use crate::demo::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
 use crate::field::control;
 use nix::sys::signal::Signal;
 use policies::{Epoch, NodeId, Wall, causes};
@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A system that ran on a node, from its start to the end of the node's power.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Life {
+pub(super) struct BootRecord {
     pub(super) node: NodeId,
     pub(super) instance: String,
     pub(super) epoch: Epoch,
@@ -35,49 +35,49 @@ pub(super) struct Life {
     pub(super) until: Option<Wall>,
 }
 
-/// What a node runs, as it was given.
+/// The role that was assigned to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Role {
+struct AssignedRole {
     instance: String,
     epoch: Epoch,
 }
 
 /// The servers. Dropping it ends all.
 pub(super) struct Machines {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<MachineHistory>>,
     _tasks: JoinSet<()>,
 }
 
 #[derive(Default)]
-struct Seen {
-    lives: Vec<Life>,
+struct MachineHistory {
+    lives: Vec<BootRecord>,
     /// The agents that run.
     pids: BTreeMap<NodeId, u32>,
 }
 
 struct Machine {
-    node: Described,
+    node: TestbedNode,
     bed: Testbed,
-    belongings: Belongings,
-    starter: Starter,
+    belongings: InstanceResources,
+    starter: ProcessSpawner,
     agent: PathBuf,
     dir: PathBuf,
     members: Vec<String>,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<MachineHistory>>,
 }
 
 impl Machines {
     /// Lets each node be what its BMC says from now on.
     pub(super) fn start(
-        nodes: &[Described],
-        belongings: &BTreeMap<Pool, Belongings>,
+        nodes: &[TestbedNode],
+        belongings: &BTreeMap<Pool, InstanceResources>,
         bed: &Testbed,
-        starter: &Starter,
+        starter: &ProcessSpawner,
         agent: &Path,
         dir: &Path,
         members: &[String],
     ) -> Machines {
-        let (seen, mut tasks) = (Arc::<Mutex<Seen>>::default(), JoinSet::new());
+        let (seen, mut tasks) = (Arc::<Mutex<MachineHistory>>::default(), JoinSet::new());
         for node in nodes {
             let Some(belongings) = belongings.get(&node.pool).cloned() else { continue };
             let (node, bed, starter, agent) = (node.clone(), bed.clone(), starter.clone(), agent.to_owned());
@@ -87,17 +87,17 @@ impl Machines {
         Machines { seen, _tasks: tasks }
     }
 
-    pub(super) fn hang(&self, node: &NodeId) -> Result<(), DemoError> {
+    pub(super) fn hang(&self, node: &NodeId) -> Result<(), HarnessError> {
         self.signal(node, Signal::SIGSTOP)
     }
 
-    fn signal(&self, node: &NodeId, signal: Signal) -> Result<(), DemoError> {
+    fn signal(&self, node: &NodeId, signal: Signal) -> Result<(), HarnessError> {
         let pid = locked(&self.seen).pids.get(node).copied();
         control::signal(pid.ok_or_else(|| unexpected(format!("nothing runs on {node}")))?, signal)
     }
 
     /// All that ran, oldest first.
-    pub(super) fn lives(&self) -> Vec<Life> {
+    pub(super) fn lives(&self) -> Vec<BootRecord> {
         locked(&self.seen).lives.clone()
     }
 }
@@ -126,8 +126,8 @@ impl Machine {
     }
 
     /// Starts what it was given; `None` if that is nothing, or cannot start: it will try again, as firmware does.
-    async fn boot(&self) -> Result<Option<Process>, DemoError> {
-        let Some(Role { instance, epoch }) = self.role().await? else { return Ok(None) };
+    async fn boot(&self) -> Result<Option<Process>, HarnessError> {
+        let Some(AssignedRole { instance, epoch }) = self.role().await? else { return Ok(None) };
         if self.node.pool.has_volume()
             && !self.bed.reaches(&self.node.initiator(), &self.belongings.volume).await
         {
@@ -138,10 +138,11 @@ impl Machine {
         std::fs::write(&file, self.config(epoch)).map_err(system(format!("write {}", file.display())))?;
         let args = ["run".as_ref(), "--config".as_ref(), file.as_os_str()];
         let (title, log) = (format!("agent of {name}"), self.dir.join(format!("{name}-{epoch}.log")));
-        let agent = self.starter.start(&title, &self.agent, args, &Around::default(), log).await?;
+        let agent =
+            self.starter.start(&title, &self.agent, args, &ProcessEnvironment::default(), log).await?;
         let mut seen = locked(&self.seen);
         seen.pids.extend(agent.pid().map(|pid| (name.clone(), pid)));
-        seen.lives.push(Life { node: name, instance, epoch, from: now(), until: None });
+        seen.lives.push(BootRecord { node: name, instance, epoch, from: now(), until: None });
         Ok(Some(agent))
     }
 
@@ -155,7 +156,7 @@ impl Machine {
     }
 
     /// What Ironic has given it: on the configuration drive, or in the words for the kernel.
-    async fn role(&self) -> Result<Option<Role>, DemoError> {
+    async fn role(&self) -> Result<Option<AssignedRole>, HarnessError> {
         match self.node.pool {
             Pool::Redfish => {
                 let Some(url) = self.bed.drive(&self.node).await? else { return Ok(None) };
@@ -171,7 +172,7 @@ impl Machine {
     }
 
     fn config(&self, epoch: Epoch) -> String {
-        let Described { name, agent_key, .. } = &self.node;
+        let TestbedNode { name, agent_key, .. } = &self.node;
         // All servers share this computer's kernel, and its boot id.
         let boot_id = crate::rack::hex(&rand::random::<[u8; 8]>());
         let mut text = format!(
@@ -188,22 +189,25 @@ impl Machine {
 }
 
 /// The role in `meta_data.json` (docs/openstack.md).
-fn on_drive(meta_data: &str) -> Option<Role> {
+fn on_drive(meta_data: &str) -> Option<AssignedRole> {
     let meta_data: Value = serde_json::from_str(meta_data).ok()?;
     let role = meta_data.get("ha")?;
     let instance = role.get("instance")?.as_str()?.to_owned();
-    Some(Role { instance, epoch: Epoch(role.get("epoch")?.as_u64()?) })
+    Some(AssignedRole { instance, epoch: Epoch(role.get("epoch")?.as_u64()?) })
 }
 
 /// The role in an iPXE script, among the words for the kernel of the deployed system.
-fn for_kernel(script: &str) -> Option<Role> {
+fn for_kernel(script: &str) -> Option<AssignedRole> {
     let (_, section) = script.split_once("\n:boot_ramdisk")?;
     let kernel = section.lines().find(|line| line.starts_with("kernel "))?;
     let word = |key: &str| kernel.split_whitespace().find_map(|word| word.strip_prefix(key));
-    Some(Role { instance: word("ha.instance=")?.to_owned(), epoch: Epoch(word("ha.epoch=")?.parse().ok()?) })
+    Some(AssignedRole {
+        instance: word("ha.instance=")?.to_owned(),
+        epoch: Epoch(word("ha.epoch=")?.parse().ok()?),
+    })
 }
 
-fn locked(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+fn locked(seen: &Mutex<MachineHistory>) -> MutexGuard<'_, MachineHistory> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -213,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_server_reads_what_it_is_from_its_drive_or_its_script() {
-        let role = Role { instance: "db".to_owned(), epoch: Epoch(3) };
+        let role = AssignedRole { instance: "db".to_owned(), epoch: Epoch(3) };
         let drive = r#"{"name": "db", "ha": {"instance": "db", "epoch": 3, "node": "rf2"}}"#;
         assert_eq!(on_drive(drive), Some(role.clone()));
         assert_eq!(on_drive("{}"), None);

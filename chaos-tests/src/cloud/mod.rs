@@ -1,4 +1,4 @@
-//! The cloud: failovers of nodes that are OpenStack's, by real members against real services.
+//! The cloud rig: failovers of OpenStack nodes, with real members and real services.
 //!
 //! What this is: the testbed of `chaos-tests/openstack` (Keystone, Ironic, Neutron, Cinder, their BMCs and an iSCSI target),
 //! three members, and a server on each node. Why it exists: what each call does is tried by itself elsewhere; here a node dies
@@ -24,7 +24,7 @@ pub use trial::{Trial, test};
 
 /// A node of the testbed.
 #[derive(Clone, Debug)]
-struct Described {
+struct TestbedNode {
     name: policies::NodeId,
     pool: Pool,
     /// The number of its BMC among those of its kind.
@@ -35,16 +35,16 @@ struct Described {
     agent_key: String,
 }
 
-impl Described {
+impl TestbedNode {
     /// The name by which its iSCSI target knows it.
     fn initiator(&self) -> String {
         format!("iqn.2026-01.test:{}", self.name)
     }
 }
 
-/// What runs on a pool's nodes, and keeps its port and volume wherever that is.
+/// The port and volume of a pool's instance, which follow it from node to node.
 #[derive(Clone, Debug)]
-struct Belongings {
+struct InstanceResources {
     port: openstack::PortId,
     volume: openstack::VolumeId,
 }

@@ -1,4 +1,4 @@
-//! How long each part of a failover took, what of it was ours, and how many calls it made.
+//! The duration of each phase of a failover, the product's share of it, and the number of calls.
 //!
 //! Why it exists: both are promises. All times are the cluster's committed stamps. What it never does: guess; a line of a log that
 //! names no effect of the failover is not counted.

@@ -1,24 +1,24 @@
-//! What can go wrong with a node of a cloud, or with the cloud itself, one by one, and what must come of it.
+//! Trials with faults of a cloud node or of the cloud itself, each with its expected result.
 //!
 //! Why it exists: `cloud test`. What it never does: look into the product; it asks the services, the BMCs, the storage and the API.
 //!
 //! After each the instance is in a newer epoch on another node of its pool, which alone has its port and volume; the old node can
 //! reach neither, is off if its power could be proven, and Ironic keeps it in maintenance.
 
-use super::machine::Life;
+use super::machine::BootRecord;
 use super::phases::Phases;
 use super::site::Site;
 use super::testbed::{Cleaning, unexpected};
-use super::{Described, Pool};
+use super::{Pool, TestbedNode};
 use crate::clock::now;
-use crate::demo::DemoError;
-use crate::demo::tally::Tally;
-use crate::demo::wait::Look;
+use crate::demo::HarnessError;
+use crate::demo::tally::TrialResults;
+use crate::demo::wait::WaitStatus;
 use crate::field::control;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use openstack::{FixedIp, ProvisionState};
-use policies::{Accepted, Epoch, NodeId, NodeState, Plan, PlanId, Wall, causes};
+use policies::{Epoch, NodeId, NodeState, Plan, PlanId, ProofMethod, Wall, causes};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
@@ -87,20 +87,20 @@ impl fmt::Display for Trial {
 /// Runs these at a site that is up, a line for each; between them everything is made whole.
 ///
 /// # Errors
-/// [`DemoError::DidNotHold`] if one of them did not hold; the site itself stops the rest.
+/// [`HarnessError::DidNotHold`] if one of them did not hold; the site itself stops the rest.
 pub async fn test(
     site: &mut Site,
     trials: &[Trial],
     dir: &Path,
-    tell: &dyn Fn(&str),
-) -> Result<(), DemoError> {
-    let mut tally = Tally::new(tell);
+    print: &dyn Fn(&str),
+) -> Result<(), HarnessError> {
+    let mut results = TrialResults::new(print);
     for trial in trials {
-        tally.run(trial, trial.run(site, dir)).await;
+        results.run(trial, trial.run(site, dir)).await;
         site.repair().await?;
         site.check()?;
     }
-    tally.end(dir)
+    results.end(dir)
 }
 
 impl Trial {
@@ -134,13 +134,13 @@ impl Trial {
         }
     }
 
-    async fn run(self, site: &mut Site, dir: &Path) -> Result<String, DemoError> {
+    async fn run(self, site: &mut Site, dir: &Path) -> Result<String, HarnessError> {
         if self == Trial::LocalDisk {
             return super::local_disk::run(site, dir).await;
         }
-        let moving = Moving::begin(site, self.pool()).await?;
+        let moving = PendingMove::begin(site, self.pool()).await?;
         if self == Trial::TwoAtOnce {
-            let other = Moving::begin(site, Pool::Pxe).await?;
+            let other = PendingMove::begin(site, Pool::Pxe).await?;
             site.machines.hang(&moving.from)?;
             site.machines.hang(&other.from)?;
             return Ok(format!("{}; {}", moving.end(site).await?, other.end(site).await?));
@@ -164,7 +164,7 @@ impl Trial {
     }
 
     /// What befalls the node, and whoever has to deal with it.
-    async fn strike(self, site: &mut Site, node: &NodeId) -> Result<(), DemoError> {
+    async fn strike(self, site: &mut Site, node: &NodeId) -> Result<(), HarnessError> {
         match self {
             Trial::Hang
             | Trial::HangVolume
@@ -198,17 +198,17 @@ impl Trial {
     }
 }
 
-async fn bmc(site: &Site, node: &NodeId, what: &str) -> Result<(), DemoError> {
+async fn bmc(site: &Site, node: &NodeId, what: &str) -> Result<(), HarnessError> {
     site.bed.bmc(site.described(node)?, what).await?;
     site.machines.hang(node)
 }
 
 /// Kills a service whenever a step begins, and starts it again.
-async fn dies(site: &Site, node: &NodeId, service: &str) -> Result<(), DemoError> {
+async fn dies(site: &Site, node: &NodeId, service: &str) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.machines.hang(node)?;
     for step in STEPS {
-        site.members.told(events, step).await?;
+        site.members.wait_for_event(events, step).await?;
         site.bed.service(service, "kill").await?;
         site.bed.service(service, "start").await?;
     }
@@ -216,12 +216,12 @@ async fn dies(site: &Site, node: &NodeId, service: &str) -> Result<(), DemoError
 }
 
 /// Lets a service stand still until the failover waits for it, and has seen that it does.
-async fn away(site: &Site, node: &NodeId, service: &str, step: &str) -> Result<(), DemoError> {
+async fn away(site: &Site, node: &NodeId, service: &str, step: &str) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.bed.service(service, "freeze").await?;
     let struck = async {
         site.machines.hang(node)?;
-        site.members.told(events, step).await
+        site.members.wait_for_event(events, step).await
     };
     let struck = struck.await;
     site.bed.service(service, "thaw").await?;
@@ -229,17 +229,17 @@ async fn away(site: &Site, node: &NodeId, service: &str, step: &str) -> Result<(
 }
 
 /// Kills the leader when an event says this, and starts it again.
-async fn leader_dies(site: &mut Site, node: &NodeId, moment: &str) -> Result<(), DemoError> {
+async fn leader_dies(site: &mut Site, node: &NodeId, moment: &str) -> Result<(), HarnessError> {
     let (leader, events) = (site.members.leader().await?, site.members.events());
     site.machines.hang(node)?;
     site.members.leader_dies(leader, events, moment).await
 }
 
 /// What a leader had begun when it was deposed comes late, after another one has ended the failover, and changes nothing any more.
-async fn leader_deposed(site: &Site, moving: Moving) -> Result<String, DemoError> {
+async fn leader_deposed(site: &Site, moving: PendingMove) -> Result<String, HarnessError> {
     let (leader, events) = (site.members.leader().await?, site.members.events());
     site.machines.hang(&moving.from)?;
-    site.members.told(events, ": attach ").await?;
+    site.members.wait_for_event(events, ": attach ").await?;
     let pid = site.members.cluster.pid(leader);
     let pid = pid.ok_or_else(|| unexpected(format!("{leader} does not run")))?;
     control::signal(pid, Signal::SIGSTOP)?;
@@ -251,35 +251,35 @@ async fn leader_deposed(site: &Site, moving: Moving) -> Result<String, DemoError
 }
 
 /// Keystone takes back what it has given while the failover is under way.
-async fn token_revoked(site: &Site, node: &NodeId) -> Result<(), DemoError> {
+async fn token_revoked(site: &Site, node: &NodeId) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.machines.hang(node)?;
-    site.members.told(events, ": power off ").await?;
+    site.members.wait_for_event(events, ": power off ").await?;
     site.bed.revoke_tokens().await
 }
 
 /// The spare is given up, and another one takes over.
-async fn spare_fails(site: &Site, node: &NodeId) -> Result<(), DemoError> {
+async fn spare_fails(site: &Site, node: &NodeId) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.machines.hang(node)?;
-    site.members.told(events, ": set ").await?;
+    site.members.wait_for_event(events, ": set ").await?;
     let lines = site.members.failovers().await?;
     let spare = lines.iter().filter(|line| !line.phase.is_over()).find_map(|line| line.spare.clone());
     let spare = spare.ok_or_else(|| unexpected("no failover is under way".to_owned()))?;
     site.bed.bmc(site.described(&spare)?, "freeze").await?;
-    site.members.told(events, &format!("gives up on {spare}:")).await
+    site.members.wait_for_event(events, &format!("gives up on {spare}:")).await
 }
 
 /// Somebody switches a fenced node on: the cluster switches it off again, and has it in maintenance again.
-async fn on_again(site: &Site, node: &NodeId) -> Result<(), DemoError> {
+async fn on_again(site: &Site, node: &NodeId) -> Result<(), HarnessError> {
     let (described, events) = (site.described(node)?, site.members.events());
     site.bed.switch_on(described).await?;
-    site.members.told(events, &format!("{node} is quarantined but powered on")).await?;
+    site.members.wait_for_event(events, &format!("{node} is quarantined but powered on")).await?;
     site.bed.fenced(described).await
 }
 
 /// A node that its cloud could not clean is nobody's spare; that is told with the reason, and mended by releasing it once more.
-async fn cleaning_fails(site: &Site, node: &NodeId) -> Result<(), DemoError> {
+async fn cleaning_fails(site: &Site, node: &NodeId) -> Result<(), HarnessError> {
     let described = site.described(node)?;
     let release = ["node", "release", node.as_str(), "--reason", "repaired", "--wait"];
     let cleaned = site.bed.cleaned(described).await?;
@@ -287,11 +287,12 @@ async fn cleaning_fails(site: &Site, node: &NodeId) -> Result<(), DemoError> {
     let released = site.members.cluster.hactl(release).await;
     site.bed.set_cleaning(node, Cleaning::Cleans).await?;
     let why = released.err().map(|error| causes(&error)).unwrap_or_default();
-    let told = site.members.cluster.hactl(["node", "show", node.as_str()]).await?;
+    let shown = site.members.cluster.hactl(["node", "show", node.as_str()]).await?;
     let state = site.bed.node(&described.uuid).await?.provision_state;
-    let is_told = [&why, &told].iter().all(|text| text.contains("failed step") && text.contains("send_raw"));
-    if !is_told || state != ProvisionState::CleanFailed {
-        return Err(unexpected(format!("Ironic failed to clean {node} ({state:?}): {why}; {told}")));
+    let is_reported =
+        [&why, &shown].iter().all(|text| text.contains("failed step") && text.contains("send_raw"));
+    if !is_reported || state != ProvisionState::CleanFailed {
+        return Err(unexpected(format!("Ironic failed to clean {node} ({state:?}): {why}; {shown}")));
     }
     site.members.cluster.hactl(release).await?;
     match site.bed.cleaned(described).await? > cleaned {
@@ -301,7 +302,7 @@ async fn cleaning_fails(site: &Site, node: &NodeId) -> Result<(), DemoError> {
 }
 
 /// The spare that would be next is somebody else's by Ironic's own book: another one is taken.
-async fn spare_claimed(site: &Site, moving: Moving) -> Result<String, DemoError> {
+async fn spare_claimed(site: &Site, moving: PendingMove) -> Result<String, HarnessError> {
     let lines = site.members.nodes().await?;
     let (pool, prefix) = (moving.pool, moving.pool.prefix());
     let next =
@@ -316,11 +317,15 @@ async fn spare_claimed(site: &Site, moving: Moving) -> Result<String, DemoError>
         site.members
             .look(&format!("{next} to be known as claimed"), async || {
                 let said = cluster.hactl(["node", "show", next.as_str()]).await?;
-                Ok(if said.contains("it is claimed") { Look::There(()) } else { Look::NotYet(said) })
+                Ok(if said.contains("it is claimed") {
+                    WaitStatus::There(())
+                } else {
+                    WaitStatus::NotYet(said)
+                })
             })
             .await?;
         site.machines.hang(&moving.from)?;
-        Moving { began: now(), ..moving }.end(site).await
+        PendingMove { began: now(), ..moving }.end(site).await
     };
     let moved = moved.await;
     site.bed.unclaim(&claim).await?;
@@ -331,8 +336,8 @@ async fn spare_claimed(site: &Site, moving: Moving) -> Result<String, DemoError>
     }
 }
 
-/// One instance on its way to another node: how it was before, and all that must hold after.
-struct Moving {
+/// An instance that is being moved: its earlier state, and the checks that must pass afterwards.
+struct PendingMove {
     pool: Pool,
     from: NodeId,
     epoch: Epoch,
@@ -342,16 +347,16 @@ struct Moving {
     began: Wall,
 }
 
-impl Moving {
-    async fn begin(site: &Site, pool: Pool) -> Result<Moving, DemoError> {
+impl PendingMove {
+    async fn begin(site: &Site, pool: Pool) -> Result<PendingMove, HarnessError> {
         let (from, epoch) = site.members.placed(pool.instance()).await?;
         let addresses = site.bed.port(&site.belongings(pool)?.port).await?.fixed_ips;
         let known = site.members.failovers().await?.iter().map(|line| line.id).collect();
-        Ok(Moving { pool, from, epoch, addresses, known, began: now() })
+        Ok(PendingMove { pool, from, epoch, addresses, known, began: now() })
     }
 
     /// Waits until it is elsewhere, and looks at everything.
-    async fn end(self, site: &Site) -> Result<String, DemoError> {
+    async fn end(self, site: &Site) -> Result<String, HarnessError> {
         site.moved(self.pool, self.epoch).await?;
         let (to, epoch) = site.members.placed(self.pool.instance()).await?;
         let plan = site.members.newest_failover(self.pool.instance()).await?;
@@ -377,7 +382,12 @@ impl Moving {
     }
 
     /// What is wrong with what the instance has.
-    async fn wrong(&self, site: &Site, old: &Described, new: &Described) -> Result<Vec<String>, DemoError> {
+    async fn wrong(
+        &self,
+        site: &Site,
+        old: &TestbedNode,
+        new: &TestbedNode,
+    ) -> Result<Vec<String>, HarnessError> {
         let (mut wrong, belongings) = (site.away_from(self.pool, new).await?, site.belongings(self.pool)?);
         let port = site.bed.port(&belongings.port).await?;
         if port.fixed_ips != self.addresses {
@@ -390,7 +400,12 @@ impl Moving {
     }
 
     /// What is wrong with how the old node was left.
-    async fn wrong_at(&self, site: &Site, old: &Described, plan: &Plan) -> Result<Vec<String>, DemoError> {
+    async fn wrong_at(
+        &self,
+        site: &Site,
+        old: &TestbedNode,
+        plan: &Plan,
+    ) -> Result<Vec<String>, HarnessError> {
         let mut wrong = vec![];
         let node = site.bed.node(&old.uuid).await?;
         // Of a node whose BMC is dead, Ironic may have noticed that before.
@@ -406,20 +421,20 @@ impl Moving {
 
 fn is_power_proven(plan: &Plan) -> bool {
     match plan.proof.as_ref().map(|proof| proof.accepted()) {
-        Some(Accepted::PowerAndIsolation | Accepted::PowerAlone) => true,
+        Some(ProofMethod::PowerAndIsolation | ProofMethod::PowerAlone) => true,
         Some(
-            Accepted::IsolationAlone { .. }
-            | Accepted::OperatorAndIsolation { .. }
-            | Accepted::Released
-            | Accepted::Aborted { .. },
+            ProofMethod::IsolationAlone { .. }
+            | ProofMethod::OperatorAndIsolation { .. }
+            | ProofMethod::Released
+            | ProofMethod::Aborted { .. },
         )
         | None => false,
     }
 }
 
 /// Whether the instance ran on two nodes at once although the power of the first was proven to be off.
-fn twice(lives: &[Life], pool: Pool, old: &NodeId, plan: &Plan) -> Option<String> {
-    let its = |life: &&Life| life.instance == pool.instance();
+fn twice(lives: &[BootRecord], pool: Pool, old: &NodeId, plan: &Plan) -> Option<String> {
+    let its = |life: &&BootRecord| life.instance == pool.instance();
     let before = lives.iter().filter(its).rev().find(|life| life.node == *old)?;
     let after = lives.iter().filter(its).find(|life| life.epoch > before.epoch)?;
     let is_over = before.until.is_some_and(|until| until <= after.from);

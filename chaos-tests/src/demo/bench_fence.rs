@@ -4,14 +4,14 @@
 //! Why it exists: a rack that loses its cooling has to be fenced in the time that one node takes.
 //! What it never does: count the time that the BMCs themselves need to switch off.
 
-use super::process::{Around, Process, Starter};
+use super::process::{Process, ProcessEnvironment, ProcessSpawner};
 use super::table::{milliseconds, say, spread, table};
-use super::wait::{Look, until};
-use super::{DemoError, Home};
+use super::wait::{WaitStatus, until};
+use super::{HarnessError, WorkDir};
 use crate::rack::client::Client as RackClient;
-use crate::rack::{Description, Fault, MoodChange};
+use crate::rack::{BehaviorChange, Description, Fault};
 use fencing::{Bmc, PowerDriver};
-use policies::{Identity, Millis, NodeId, Outcome, Permit, Power, Refusal, Seen, causes};
+use policies::{Confirmation, Identity, Millis, NodeId, Outcome, Permit, Power, Refusal, causes};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -25,10 +25,10 @@ const DELAYS: [Millis; 2] = [Millis(0), Millis(500)];
 /// Longest time for anything here.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Leave to send: this is no cluster, nobody else acts.
-struct Always;
+/// Always permits sending: there is no cluster, so nobody else acts.
+struct AlwaysPermit;
 
-impl Permit for Always {
+impl Permit for AlwaysPermit {
     fn check(&self) -> Result<(), Refusal> {
         Ok(())
     }
@@ -48,18 +48,19 @@ struct Target {
 /// Fences 1 and then 100 nodes at once, `runs` times each.
 ///
 /// # Errors
-/// [`DemoError`], also if any fence is not proven.
-pub async fn bench_fence(home: &Home, runs: usize) -> Result<(), DemoError> {
-    let starter = Starter::new(home.program("rack"))?;
+/// [`HarnessError`], also if any fence is not proven.
+pub async fn bench_fence(home: &WorkDir, runs: usize) -> Result<(), HarnessError> {
+    let starter = ProcessSpawner::new(home.program("rack"))?;
     let (dir, log) = (home.dir().join("bmcs"), home.dir().join("bmcs.log"));
     let (text, count) = (dir.to_string_lossy(), BMCS.to_string());
     let args = ["bmcs", "--dir", &text, "--count", &count];
-    let mut bmcs = starter.start("the BMCs", &home.program("rack"), args, &Around::default(), log).await?;
+    let mut bmcs =
+        starter.start("the BMCs", &home.program("rack"), args, &ProcessEnvironment::default(), log).await?;
     let rack = connect(&dir, &mut bmcs).await?;
-    let targets = targets(&Description::read(&dir).map_err(DemoError::Description)?)?;
+    let targets = targets(&Description::read(&dir).map_err(HarnessError::Description)?)?;
     let mut rows = Vec::new();
     for delay in DELAYS {
-        change_mood(&rack, &targets, MoodChange::OffDelay(delay)).await?;
+        change_behavior(&rack, &targets, BehaviorChange::OffDelay(delay)).await?;
         for count in COUNTS {
             let chosen = targets.get(..count).unwrap_or(&targets);
             let mut over = Vec::new();
@@ -83,53 +84,57 @@ pub async fn bench_fence(home: &Home, runs: usize) -> Result<(), DemoError> {
 }
 
 /// Waits for the BMCs' process.
-async fn connect(dir: &std::path::Path, bmcs: &mut Process) -> Result<RackClient, DemoError> {
+async fn connect(dir: &std::path::Path, bmcs: &mut Process) -> Result<RackClient, HarnessError> {
     let log = bmcs.log().to_owned();
     until("the BMCs to answer", LIMIT, &log, async || {
         bmcs.check()?;
         let Ok(description) = Description::read(dir) else {
-            return Ok(Look::NotYet("no description".to_owned()));
+            return Ok(WaitStatus::NotYet("no description".to_owned()));
         };
         let client = RackClient::new(&description)
-            .map_err(|source| DemoError::Rack { doing: "set up the BMC clients", source })?;
+            .map_err(|source| HarnessError::Rack { doing: "set up the BMC clients", source })?;
         Ok(match client.status().await {
-            Ok(_) => Look::There(client),
-            Err(error) => Look::NotYet(causes(&error)),
+            Ok(_) => WaitStatus::There(client),
+            Err(error) => WaitStatus::NotYet(causes(&error)),
         })
     })
     .await
 }
 
-fn targets(description: &Description) -> Result<Vec<Target>, DemoError> {
+fn targets(description: &Description) -> Result<Vec<Target>, HarnessError> {
     let port = fencing::ipmi::Port::new();
-    let documents = description.inventory().map_err(DemoError::Description)?;
+    let documents = description.inventory().map_err(HarnessError::Description)?;
     let targets = documents.nodes.into_iter().zip(&description.machines).map(|(node, machine)| {
-        let none = || DemoError::Unexpected(format!("{} has no BMC in the inventory", node.name));
+        let none = || HarnessError::Unexpected(format!("{} has no BMC in the inventory", node.name));
         let device = node.fencing.first().ok_or_else(none)?;
         let driver = Bmc::from(device, machine.password.0.as_bytes(), &port).map_err(|refusal| {
-            DemoError::Unexpected(format!("cannot use the BMC of {}: {refusal}", node.name))
+            HarnessError::Unexpected(format!("cannot use the BMC of {}: {refusal}", node.name))
         })?;
         Ok(Target { node: node.name, identity: node.identity, driver: Arc::new(driver) })
     });
     targets.collect()
 }
 
-async fn change_mood(rack: &RackClient, targets: &[Target], mood: MoodChange) -> Result<(), DemoError> {
+async fn change_behavior(
+    rack: &RackClient,
+    targets: &[Target],
+    change: BehaviorChange,
+) -> Result<(), HarnessError> {
     for target in targets {
-        let changed = rack.fault(&target.node, Fault::BmcMood { mood }).await;
-        changed.map_err(|source| DemoError::Rack { doing: "change a BMC's behaviour", source })?;
+        let changed = rack.fault(&target.node, Fault::BmcBehavior { change }).await;
+        changed.map_err(|source| HarnessError::Rack { doing: "change a BMC's behaviour", source })?;
     }
     Ok(())
 }
 
 /// Switches on and sees on; this also warms the sessions.
-async fn switch_on(targets: &[Target], log: &std::path::Path) -> Result<(), DemoError> {
+async fn switch_on(targets: &[Target], log: &std::path::Path) -> Result<(), HarnessError> {
     for target in targets {
         let deadline = Instant::now() + LIMIT;
-        match fencing::power_on(&*target.driver, &target.identity, &Always, deadline).await {
+        match fencing::power_on(&*target.driver, &target.identity, &AlwaysPermit, deadline).await {
             Outcome::Done(_) => {}
             other @ (Outcome::Refused(_) | Outcome::Unknown(_)) => {
-                return Err(DemoError::Unexpected(format!("cannot power on {}: {other:?}", target.node)));
+                return Err(HarnessError::Unexpected(format!("cannot power on {}: {other:?}", target.node)));
             }
         }
     }
@@ -137,29 +142,30 @@ async fn switch_on(targets: &[Target], log: &std::path::Path) -> Result<(), Demo
         for target in targets {
             let look = target.driver.look(Instant::now() + LIMIT).await;
             if !matches!(&look, Ok(look) if look.power == Power::On) {
-                return Ok(Look::NotYet(format!("{}: {look:?}", target.node)));
+                return Ok(WaitStatus::NotYet(format!("{}: {look:?}", target.node)));
             }
         }
-        Ok(Look::There(()))
+        Ok(WaitStatus::There(()))
     })
     .await
 }
 
 /// Fences all at once; returns the time until the last was proven off.
-async fn fence_all(targets: &[Target]) -> Result<Duration, DemoError> {
+async fn fence_all(targets: &[Target]) -> Result<Duration, HarnessError> {
     let began = Instant::now();
     let mut fences = JoinSet::new();
     for target in targets.iter().cloned() {
         fences.spawn(async move {
-            let outcome = fencing::fence(&*target.driver, &target.identity, &Always, began + LIMIT).await;
+            let outcome =
+                fencing::fence(&*target.driver, &target.identity, &AlwaysPermit, began + LIMIT).await;
             (target.node, outcome)
         });
     }
     while let Some(ended) = fences.join_next().await {
         let (node, outcome) =
-            ended.map_err(|error| DemoError::Unexpected(format!("cannot fence: {error}")))?;
-        if !matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })) {
-            return Err(DemoError::Unexpected(format!("cannot fence {node}: {outcome:?}")));
+            ended.map_err(|error| HarnessError::Unexpected(format!("cannot fence: {error}")))?;
+        if !matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })) {
+            return Err(HarnessError::Unexpected(format!("cannot fence {node}: {outcome:?}")));
         }
     }
     Ok(began.elapsed())

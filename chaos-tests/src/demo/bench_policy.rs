@@ -4,14 +4,14 @@
 //! to each member, for that is how the answer is found.
 //! What it never does: count the time of the order itself; it begins at the answer that says "committed".
 
-use super::stage::Stage;
+use super::stage::DemoRig;
 use super::table::{milliseconds, say, spread, table};
-use super::{DemoError, Home};
+use super::{HarnessError, WorkDir};
 use policies::LogIndex;
 use reqwest::Method;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use supervisor::api::Policing;
+use supervisor::api::SetPolicyRequest;
 use supervisor::api::answers::Committed;
 use supervisor::client::{Client, ClientError};
 use tokio::task::JoinSet;
@@ -22,11 +22,11 @@ const VALUES: [&str; 2] = ["6s", "7s"];
 /// Changes a policy `runs` times on a cluster of three.
 ///
 /// # Errors
-/// [`DemoError`], also if a member does not answer.
-pub async fn bench_policy(home: &Home, runs: usize) -> Result<(), DemoError> {
-    let stage = Stage::build(home, home.room("policy")?, |_| Ok(())).await?;
-    let measured = measure(&stage, runs).await;
-    stage.end().await?;
+/// [`HarnessError`], also if a member does not answer.
+pub async fn bench_policy(home: &WorkDir, runs: usize) -> Result<(), HarnessError> {
+    let rig = DemoRig::build(home, home.room("policy")?, |_| Ok(())).await?;
+    let measured = measure(&rig, runs).await;
+    rig.end().await?;
     let (floor, in_force) = measured?;
     let row = |what: &str, times: &[Duration]| {
         let spread =
@@ -42,26 +42,26 @@ pub async fn bench_policy(home: &Home, runs: usize) -> Result<(), DemoError> {
     say(&table(&["MILLISECONDS", "RUNS", "MEDIAN", "MIN", "MAX"], &rows))
 }
 
-async fn measure(stage: &Stage, runs: usize) -> Result<(Vec<Duration>, Vec<Duration>), DemoError> {
-    let clients = stage.cluster.clients()?;
+async fn measure(rig: &DemoRig, runs: usize) -> Result<(Vec<Duration>, Vec<Duration>), HarnessError> {
+    let clients = rig.cluster.clients()?;
     let any =
-        clients.first().ok_or_else(|| DemoError::Unexpected("the cluster has no members".to_owned()))?;
+        clients.first().ok_or_else(|| HarnessError::Unexpected("the cluster has no members".to_owned()))?;
     let (mut floor, mut in_force) = (vec![], vec![]);
     for value in VALUES.iter().cycle().take(runs) {
         floor.push(all_reach(&clients, LogIndex(0)).await?);
         let changes = vec![("detection.gray_after".to_owned(), (*value).to_owned())];
-        let policing = Policing { changes, policy: None, check: None, reason: "measured".to_owned() };
+        let policing = SetPolicyRequest { changes, policy: None, check: None, reason: "measured".to_owned() };
         let committed: Committed = any
             .order(Method::PUT, "/v1/policies/quick", &policing)
             .await
-            .map_err(|source| DemoError::Cluster { doing: "change a policy", source })?;
+            .map_err(|source| HarnessError::Cluster { doing: "change a policy", source })?;
         in_force.push(all_reach(&clients, committed.index).await?);
     }
     Ok((floor, in_force))
 }
 
 /// The time until every member says that it has applied this entry.
-async fn all_reach(clients: &[Arc<Client>], index: LogIndex) -> Result<Duration, DemoError> {
+async fn all_reach(clients: &[Arc<Client>], index: LogIndex) -> Result<Duration, HarnessError> {
     let began = Instant::now();
     let mut members = JoinSet::new();
     for client in clients {
@@ -77,8 +77,8 @@ async fn all_reach(clients: &[Arc<Client>], index: LogIndex) -> Result<Duration,
     }
     while let Some(reached) = members.join_next().await {
         let reached =
-            reached.map_err(|error| DemoError::Unexpected(format!("cannot query a member: {error}")))?;
-        reached.map_err(|source| DemoError::Cluster { doing: "query a member's log index", source })?;
+            reached.map_err(|error| HarnessError::Unexpected(format!("cannot query a member: {error}")))?;
+        reached.map_err(|source| HarnessError::Cluster { doing: "query a member's log index", source })?;
     }
     Ok(began.elapsed())
 }

@@ -1,24 +1,24 @@
-//! What many nodes cost three real members: time to describe and to judge them, CPU and memory.
+//! The cost of many nodes for three real members: time to apply and to judge them, CPU and memory.
 //!
 //! Why it exists: the same load can be put on two builds, to compare them.
 //! What it never does: arm the cluster; it measures up to the verdict.
 
 use super::cluster::Cluster;
-use super::crowd::Crowd;
+use super::crowd::EmulatedFleet;
 use super::error::system;
-use super::ground::Ground;
-use super::process::{Starter, end_all};
+use super::ground::RigEnvironment;
+use super::process::{ProcessSpawner, end_all};
 use super::stage::keep;
 use super::table::{say, seconds, spread};
-use super::wait::{Look, until_every};
-use super::{DemoError, Home};
+use super::wait::{WaitStatus, until_every};
+use super::{HarnessError, WorkDir};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use policies::{MemberId, Verdict, Wall, causes};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use supervisor::api::answers::{Events, NodeDetail, NodeLine};
+use supervisor::api::answers::{EventList, NodeDetail, NodeLine};
 use supervisor::client::Client;
 
 /// Longest wait for verdicts or power readings.
@@ -41,29 +41,30 @@ struct Member {
 struct Bench {
     cluster: Cluster,
     members: Vec<Member>,
-    crowd: Crowd,
+    crowd: EmulatedFleet,
 }
 
 /// Measures a cluster with this many nodes, and prints each figure as soon as it is known.
 ///
 /// # Errors
-/// [`DemoError`] of the first step that fails or times out.
-pub async fn bench_scale(home: &Home, nodes: usize) -> Result<(), DemoError> {
-    let Ground { mut seats, before_run, .. } = Ground::loopback()?;
+/// [`HarnessError`] of the first step that fails or times out.
+pub async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), HarnessError> {
+    let RigEnvironment { mut seats, before_run, .. } = RigEnvironment::loopback()?;
     // The demo's debug logging would distort the figures.
     seats.values_mut().for_each(|seat| seat.around.environment.clear());
     let heartbeats = seats.values().map(|seat| seat.heartbeat).collect();
     let (program, dir) = (home.program("ha-supervisord"), home.dir());
     say(&format!("{nodes} nodes, disarmed, {}; logs in {}", program.display(), dir.display()))?;
-    let cluster = Cluster::start(home, dir, &Starter::new(home.program("rack"))?, seats, before_run).await?;
+    let cluster =
+        Cluster::start(home, dir, &ProcessSpawner::new(home.program("rack"))?, seats, before_run).await?;
     let mut members = vec![];
     let clients = cluster.clients()?.into_iter().flat_map(|client| client.each(QUERY_MAX)).map(Arc::new);
     for (id, client) in cluster.logs().into_keys().zip(clients) {
-        let pid = cluster.pid(id).ok_or_else(|| DemoError::Unexpected(format!("{id} has exited")))?;
+        let pid = cluster.pid(id).ok_or_else(|| HarnessError::Unexpected(format!("{id} has exited")))?;
         row(&format!("pid, {id}"), &pid.to_string())?;
         members.push(Member { id, pid, client });
     }
-    let mut bench = Bench { cluster, members, crowd: Crowd::start(nodes, heartbeats).await? };
+    let mut bench = Bench { cluster, members, crowd: EmulatedFleet::start(nodes, heartbeats).await? };
     let began = crate::clock::now();
     let measured = bench.measure(dir).await;
     // These figures also help to explain a failure.
@@ -73,7 +74,7 @@ pub async fn bench_scale(home: &Home, nodes: usize) -> Result<(), DemoError> {
 }
 
 impl Bench {
-    async fn measure(&mut self, dir: &Path) -> Result<(), DemoError> {
+    async fn measure(&mut self, dir: &Path) -> Result<(), HarnessError> {
         let (file, nodes, active) = (dir.join("inventory.toml"), self.crowd.nodes, self.crowd.active);
         keep(&file, &self.crowd.inventory)?;
         let power_only = ["fencing.power_alone=true", "fencing.isolation_alone=never"];
@@ -114,26 +115,26 @@ impl Bench {
         wanted: usize,
         applied: Instant,
         matches: fn(&NodeLine) -> bool,
-    ) -> Result<(), DemoError> {
+    ) -> Result<(), HarnessError> {
         let log = self.cluster.newest_log(MemberId(1));
         until_every(Duration::from_secs(1), &format!("{wanted} {what}"), WAIT_MAX, &log, async || {
             self.check()?;
             Ok(match self.count_now(matches).await {
-                Ok(found) if found == wanted => Look::There(()),
-                Ok(found) => Look::NotYet(found.to_string()),
-                Err(error) => Look::NotYet(causes(&error)),
+                Ok(found) if found == wanted => WaitStatus::There(()),
+                Ok(found) => WaitStatus::NotYet(found.to_string()),
+                Err(error) => WaitStatus::NotYet(causes(&error)),
             })
         })
         .await?;
         self.step(what, &format!("all {wanted}, within {:.1} s after apply", applied.elapsed().as_secs_f64()))
     }
 
-    async fn count_now(&self, matches: impl Fn(&NodeLine) -> bool) -> Result<usize, DemoError> {
+    async fn count_now(&self, matches: impl Fn(&NodeLine) -> bool) -> Result<usize, HarnessError> {
         let nodes: Vec<NodeLine> = query("nodes", self.cluster.get("list nodes", "/v1/nodes")).await?;
         Ok(nodes.into_iter().filter(matches).count())
     }
 
-    async fn rest(&mut self) -> Result<(), DemoError> {
+    async fn rest(&mut self) -> Result<(), HarnessError> {
         let leader = self.leader().await?.id;
         let role = |id| format!("{id} ({})", if id == leader { "leader" } else { "follower" });
         let mut processes: Vec<_> = self.members.iter().map(|member| (role(member.id), member.pid)).collect();
@@ -152,7 +153,7 @@ impl Bench {
     }
 
     /// The time from a node's last heartbeat until the leader's committed state says that it has failed.
-    async fn verdict(&mut self, node: usize) -> Result<Duration, DemoError> {
+    async fn verdict(&mut self, node: usize) -> Result<Duration, HarnessError> {
         let healthy = |verdict: &Verdict| *verdict == Verdict::Healthy;
         self.wait_for(node, "healthy", healthy).await?;
         let last_heartbeat = self.crowd.set_silent(node, true)?;
@@ -163,7 +164,12 @@ impl Bench {
         Ok(took)
     }
 
-    async fn wait_for(&mut self, node: usize, word: &str, is: fn(&Verdict) -> bool) -> Result<(), DemoError> {
+    async fn wait_for(
+        &mut self,
+        node: usize,
+        word: &str,
+        is: fn(&Verdict) -> bool,
+    ) -> Result<(), HarnessError> {
         let leader = self.leader().await?;
         let (client, log) = (Arc::clone(&leader.client), self.cluster.newest_log(leader.id));
         // A local read of one record needs no round of Raft.
@@ -171,12 +177,16 @@ impl Bench {
         until_every(Duration::from_millis(10), &what, WAIT_MAX, &log, async || {
             self.check()?;
             let NodeDetail { record, .. } = query(&path, client.get(&path)).await?;
-            Ok(if is(&record.verdict) { Look::There(()) } else { Look::NotYet(record.verdict.to_string()) })
+            Ok(if is(&record.verdict) {
+                WaitStatus::There(())
+            } else {
+                WaitStatus::NotYet(record.verdict.to_string())
+            })
         })
         .await
     }
 
-    async fn totals(&mut self, since: Wall) -> Result<(), DemoError> {
+    async fn totals(&mut self, since: Wall) -> Result<(), HarnessError> {
         self.report_lag()?;
         self.check()?;
         for Member { id, pid, .. } in &self.members {
@@ -186,7 +196,7 @@ impl Bench {
         for Member { id, client, .. } in &self.members {
             // The only events about a member are its takeovers.
             let path = format!("/v1/events?about=member/{id}&since={}&limit=1000", since.0);
-            takeovers += query(&path, client.get::<Events>(&path)).await?.events.len();
+            takeovers += query(&path, client.get::<EventList>(&path)).await?.events.len();
         }
         row("leader changes", &takeovers.to_string())?;
         for Member { id, client, .. } in &self.members {
@@ -198,25 +208,25 @@ impl Bench {
         Ok(())
     }
 
-    async fn leader(&self) -> Result<&Member, DemoError> {
+    async fn leader(&self) -> Result<&Member, HarnessError> {
         let log = self.cluster.newest_log(MemberId(1));
         until_every(Duration::from_millis(100), "a leader", QUERY_MAX, &log, async || {
             let id = query("members", self.cluster.leader()).await?;
             let leader = self.members.iter().find(|member| Some(member.id) == id);
-            Ok(leader.map_or_else(|| Look::NotYet("no leader".to_owned()), Look::There))
+            Ok(leader.map_or_else(|| WaitStatus::NotYet("no leader".to_owned()), WaitStatus::There))
         })
         .await
     }
 
-    fn check(&mut self) -> Result<(), DemoError> {
+    fn check(&mut self) -> Result<(), HarnessError> {
         self.cluster.check().and_then(|()| self.crowd.check())
     }
 
-    fn step(&self, what: &str, result: &str) -> Result<(), DemoError> {
+    fn step(&self, what: &str, result: &str) -> Result<(), HarnessError> {
         row(what, result).and_then(|()| self.report_lag())
     }
 
-    fn report_lag(&self) -> Result<(), DemoError> {
+    fn report_lag(&self) -> Result<(), HarnessError> {
         match self.crowd.take_lag() {
             lag if lag <= LAG_MAX => Ok(()),
             lag => say(&format!("  warning: the load generator fell {lag:.0?} behind; rerun with less load")),
@@ -224,33 +234,33 @@ impl Bench {
     }
 }
 
-fn row(what: &str, result: &str) -> Result<(), DemoError> {
+fn row(what: &str, result: &str) -> Result<(), HarnessError> {
     say(&format!("{what:<32}{result}"))
 }
 
 async fn query<T, E: std::error::Error + 'static>(
     what: &str,
     request: impl Future<Output = Result<T, E>>,
-) -> Result<T, DemoError> {
+) -> Result<T, HarnessError> {
     let why = match tokio::time::timeout(QUERY_MAX, request).await {
         Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => causes(&error),
         Err(_) => format!("no response in {QUERY_MAX:?}"),
     };
-    Err(DemoError::Unexpected(format!("cannot query {what}: {why}; see the members' logs")))
+    Err(HarnessError::Unexpected(format!("cannot query {what}: {why}; see the members' logs")))
 }
 
 /// User and system time of all threads.
-fn cpu_time(pid: u32) -> Result<Duration, DemoError> {
+fn cpu_time(pid: u32) -> Result<Duration, HarnessError> {
     let time = ClockId::pid_cpu_clock_id(Pid::from_raw(pid.cast_signed())).and_then(ClockId::now);
     time.map(Duration::from).map_err(|errno| system(format!("read the CPU time of pid {pid}"))(errno.into()))
 }
 
 /// Peak resident set size in bytes.
-fn peak_memory(pid: u32) -> Result<u64, DemoError> {
+fn peak_memory(pid: u32) -> Result<u64, HarnessError> {
     let path = format!("/proc/{pid}/status");
     let status = std::fs::read_to_string(&path).map_err(system(format!("read {path}")))?;
     let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
     let kib = kib.and_then(|kib| kib.parse::<u64>().ok());
-    kib.map(|kib| kib * 1024).ok_or_else(|| DemoError::Unexpected(format!("{path} has no VmHWM")))
+    kib.map(|kib| kib * 1024).ok_or_else(|| HarnessError::Unexpected(format!("{path} has no VmHWM")))
 }

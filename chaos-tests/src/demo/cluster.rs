@@ -1,13 +1,13 @@
-//! The demo's cluster: three members, made and spoken to as a user would.
+//! The demo's cluster: three members, set up and operated as a user would.
 //!
 //! Why it exists: what the demo shows is what the real programs do; it takes no short cut into them.
 //! What it never does: decide or repair anything.
 
 use super::error::system;
-use super::ground::{BeforeRun, MEMBERS, Seat};
-use super::process::{Process, Starter, answer};
-use super::wait::{LOOK_EVERY, Look, until};
-use super::{DemoError, Home};
+use super::ground::{BeforeRun, MEMBERS, MemberPlacement};
+use super::process::{Process, ProcessSpawner, answer};
+use super::wait::{LOOK_EVERY, WaitStatus, until};
+use super::{HarnessError, WorkDir};
 use policies::{MemberId, causes};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use supervisor::api::CONSOLE_HOW;
-use supervisor::api::answers::Members;
+use supervisor::api::answers::MemberList;
 use supervisor::client::{Client, ClientError};
 use supervisor::config::Home as MemberHome;
 use supervisor::init::Context;
 
 /// For members that are processes of this computer. A new leader is there within 1.5 s.
-const NATIVE: Pace = Pace {
+const NATIVE: PollTiming = PollTiming {
     look_every: LOOK_EVERY,
     patience: Duration::from_secs(5),
     patience_with_one: Duration::from_secs(1),
@@ -29,9 +29,9 @@ const NATIVE: Pace = Pace {
 /// From the start of a member to its first answer, on a busy computer.
 const START_MAX: Duration = Duration::from_secs(20);
 
-/// How much can be asked of the members.
+/// The polling interval and timeouts for requests to the members.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct PollTiming {
     /// Pause between two looks at them.
     pub(crate) look_every: Duration,
     /// How long a question looks for a member that can answer it.
@@ -41,13 +41,13 @@ pub(crate) struct Pace {
 }
 
 pub(crate) struct Cluster {
-    pub(super) pace: Pace,
+    pub(super) pace: PollTiming,
     dir: PathBuf,
     supervisord: PathBuf,
     hactl: PathBuf,
     context: PathBuf,
-    starter: Starter,
-    seats: BTreeMap<MemberId, Seat>,
+    starter: ProcessSpawner,
+    seats: BTreeMap<MemberId, MemberPlacement>,
     members: BTreeMap<MemberId, Process>,
     /// How often each member was started.
     lives: BTreeMap<MemberId, u32>,
@@ -57,12 +57,12 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Makes a cluster in `dir` and waits until all its members vote.
     pub(crate) async fn start(
-        home: &Home,
+        home: &WorkDir,
         dir: &Path,
-        starter: &Starter,
-        seats: BTreeMap<MemberId, Seat>,
+        starter: &ProcessSpawner,
+        seats: BTreeMap<MemberId, MemberPlacement>,
         before_run: BeforeRun,
-    ) -> Result<Cluster, DemoError> {
+    ) -> Result<Cluster, HarnessError> {
         make_directories(&home.program("ha-supervisord"), dir, &seats).await?;
         before_run(dir)?;
         let mut cluster = Cluster::at(home, dir, starter, seats, NATIVE)?;
@@ -75,12 +75,12 @@ impl Cluster {
 
     /// The cluster whose operator's files are in `dir/m1`. Starts no member.
     pub(crate) fn at(
-        home: &Home,
+        home: &WorkDir,
         dir: &Path,
-        starter: &Starter,
-        seats: BTreeMap<MemberId, Seat>,
-        pace: Pace,
-    ) -> Result<Cluster, DemoError> {
+        starter: &ProcessSpawner,
+        seats: BTreeMap<MemberId, MemberPlacement>,
+        pace: PollTiming,
+    ) -> Result<Cluster, HarnessError> {
         let (supervisord, hactl) = (home.program("ha-supervisord"), home.program("hactl"));
         let context = MemberHome::new(dir.join("m1")).hactl();
         let client = open(&context, pace.patience)?;
@@ -90,9 +90,9 @@ impl Cluster {
     }
 
     /// Starts the process of a member that does not run.
-    pub(crate) async fn run(&mut self, id: MemberId) -> Result<(), DemoError> {
+    pub(crate) async fn run(&mut self, id: MemberId) -> Result<(), HarnessError> {
         let Some(seat) = self.seats.get(&id) else {
-            return Err(DemoError::Unexpected(format!("cannot start {id}: it has no ports assigned")));
+            return Err(HarnessError::Unexpected(format!("cannot start {id}: it has no ports assigned")));
         };
         *self.lives.entry(id).or_default() += 1;
         let (name, log, dir) = (format!("member {id}"), self.newest_log(id), self.dir.join(id.to_string()));
@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// Waits for the first member to lead and adds the others.
-    async fn gather(&mut self) -> Result<(), DemoError> {
+    async fn gather(&mut self) -> Result<(), HarnessError> {
         let log = self.log(MemberId(1));
         until("member 1 to lead", START_MAX, &log, async || self.has_leader().await).await?;
         for (id, addresses) in self.seats.iter().filter(|(id, _)| id.0 != 1) {
@@ -116,28 +116,28 @@ impl Cluster {
             self.check()?;
             Ok(match self.members_seen().await {
                 Ok(seen) if seen.members.iter().filter(|member| member.voter).count() == MEMBERS => {
-                    Look::There(())
+                    WaitStatus::There(())
                 }
-                Ok(seen) => Look::NotYet(format!("{} members", seen.members.len())),
-                Err(error) => Look::NotYet(causes(&error)),
+                Ok(seen) => WaitStatus::NotYet(format!("{} members", seen.members.len())),
+                Err(error) => WaitStatus::NotYet(causes(&error)),
             })
         })
         .await
     }
 
-    async fn has_leader(&mut self) -> Result<Look<()>, DemoError> {
+    async fn has_leader(&mut self) -> Result<WaitStatus<()>, HarnessError> {
         self.check()?;
         Ok(match self.leader().await {
-            Ok(Some(_)) => Look::There(()),
-            Ok(None) => Look::NotYet("no leader".to_owned()),
-            Err(error) => Look::NotYet(causes(&error)),
+            Ok(Some(_)) => WaitStatus::There(()),
+            Ok(None) => WaitStatus::NotYet("no leader".to_owned()),
+            Err(error) => WaitStatus::NotYet(causes(&error)),
         })
     }
 
     pub(crate) async fn hactl<'a>(
         &self,
         args: impl IntoIterator<Item = &'a str>,
-    ) -> Result<String, DemoError> {
+    ) -> Result<String, HarnessError> {
         let context = self.context.to_string_lossy();
         answer(&self.hactl, args, &[("HACTL_CONFIG", &context)]).await
     }
@@ -146,32 +146,32 @@ impl Cluster {
         &self,
         doing: &'static str,
         path: &str,
-    ) -> Result<A, DemoError> {
-        self.client.get(path).await.map_err(|source| DemoError::Cluster { doing, source })
+    ) -> Result<A, HarnessError> {
+        self.client.get(path).await.map_err(|source| HarnessError::Cluster { doing, source })
     }
 
     /// Since when a node's console is listened to, or why it is not, in the leader's words.
-    pub(crate) async fn console(&self, node: &str) -> Result<String, DemoError> {
-        let failed = |source| DemoError::Cluster { doing: "query a console", source };
+    pub(crate) async fn console(&self, node: &str) -> Result<String, HarnessError> {
+        let failed = |source| HarnessError::Cluster { doing: "query a console", source };
         let answer = self.client.stream(&format!("/v1/nodes/{node}/console")).await.map_err(failed)?;
         let how = answer.headers().get(CONSOLE_HOW).and_then(|how| how.to_str().ok());
         Ok(how.unwrap_or_default().to_owned())
     }
 
-    async fn members_seen(&self) -> Result<Members, DemoError> {
+    async fn members_seen(&self) -> Result<MemberList, HarnessError> {
         self.get("list the members", "/v1/members").await
     }
 
     /// Who leads, as the first member that answers sees it.
-    pub(crate) async fn leader(&self) -> Result<Option<MemberId>, DemoError> {
+    pub(crate) async fn leader(&self) -> Result<Option<MemberId>, HarnessError> {
         let seen = self.members_seen().await?;
         Ok(seen.members.iter().find(|member| member.leader).map(|member| member.id))
     }
 
     /// A client for each member that asks this member only.
-    pub(crate) fn clients(&self) -> Result<Vec<Arc<Client>>, DemoError> {
+    pub(crate) fn clients(&self) -> Result<Vec<Arc<Client>>, HarnessError> {
         let home = MemberHome::new(self.dir.join("m1"));
-        let open_one = |(id, addresses): (&MemberId, &Seat)| {
+        let open_one = |(id, addresses): (&MemberId, &MemberPlacement)| {
             let context = Context {
                 endpoints: vec![format!("https://{}", addresses.api)],
                 ca: home.ca_cert(),
@@ -181,7 +181,7 @@ impl Cluster {
             };
             let path = self.dir.join(format!("only-{id}.toml"));
             let text = toml::to_string(&context).map_err(|error| {
-                DemoError::Unexpected(format!("cannot write {}: {error}", path.display()))
+                HarnessError::Unexpected(format!("cannot write {}: {error}", path.display()))
             })?;
             std::fs::write(&path, text).map_err(system(format!("write {}", path.display())))?;
             open(&path, self.pace.patience_with_one).map(Arc::new)
@@ -190,15 +190,15 @@ impl Cluster {
     }
 
     /// Kills a member as a power failure would.
-    pub(crate) async fn kill(&mut self, id: MemberId) -> Result<(), DemoError> {
+    pub(crate) async fn kill(&mut self, id: MemberId) -> Result<(), HarnessError> {
         match self.members.remove(&id) {
             Some(mut member) => member.kill().await,
-            None => Err(DemoError::Unexpected(format!("cannot kill {id}: it is not running"))),
+            None => Err(HarnessError::Unexpected(format!("cannot kill {id}: it is not running"))),
         }
     }
 
     /// Makes sure that all members still run.
-    pub(crate) fn check(&mut self) -> Result<(), DemoError> {
+    pub(crate) fn check(&mut self) -> Result<(), HarnessError> {
         self.members.values_mut().try_for_each(Process::check)
     }
 
@@ -207,7 +207,7 @@ impl Cluster {
         let mut ended = Vec::new();
         self.members.retain(|id, member| match member.check() {
             Ok(()) => true,
-            Err(DemoError::Ended { status, .. }) => {
+            Err(HarnessError::Ended { status, .. }) => {
                 ended.push((*id, status));
                 false
             }
@@ -270,8 +270,8 @@ impl Cluster {
 async fn make_directories(
     supervisord: &Path,
     dir: &Path,
-    addresses: &BTreeMap<MemberId, Seat>,
-) -> Result<(), DemoError> {
+    addresses: &BTreeMap<MemberId, MemberPlacement>,
+) -> Result<(), HarnessError> {
     let text = |path: PathBuf| path.to_string_lossy().into_owned();
     let first = text(dir.join("m1"));
     for (id, addresses) in addresses {
@@ -293,7 +293,7 @@ async fn make_directories(
     Ok(())
 }
 
-fn open(context: &Path, patience: Duration) -> Result<Client, DemoError> {
+fn open(context: &Path, patience: Duration) -> Result<Client, HarnessError> {
     let doing = "set up the cluster client";
-    Client::open(context, patience).map_err(|source: ClientError| DemoError::Cluster { doing, source })
+    Client::open(context, patience).map_err(|source: ClientError| HarnessError::Cluster { doing, source })
 }

@@ -4,8 +4,8 @@
 //! What it never does: change a server's power, or answer a probe.
 
 use super::error::system;
-use super::{DemoError, ports};
-use crate::rack::bmc::{Account, Bmc, Surroundings};
+use super::{HarnessError, ports};
+use crate::rack::bmc::{Account, Bmc, BmcContext};
 use crate::rack::{fault::SESSIONS_MAX, hex, kernel::fall_silent, locked};
 use fencing::ipmi::{codec::DATAGRAM_MAX, crypto};
 use ha_agent::key::Key;
@@ -31,7 +31,7 @@ const SEGMENTS_MAX: usize = 64;
 const FIRST_BMC: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 
 /// Nodes `node-0`, `node-1`, ...; the last tenth are spares that are off. Dropping it stops them.
-pub(super) struct Crowd {
+pub(super) struct EmulatedFleet {
     pub(super) nodes: usize,
     pub(super) active: usize,
     /// Input for `hactl apply`.
@@ -55,14 +55,14 @@ struct Agent {
     last_sent: Instant,
 }
 
-impl Crowd {
-    pub(super) async fn start(nodes: usize, members: Vec<SocketAddr>) -> Result<Crowd, DemoError> {
+impl EmulatedFleet {
+    pub(super) async fn start(nodes: usize, members: Vec<SocketAddr>) -> Result<EmulatedFleet, HarnessError> {
         let port = ports::draw(1)?.first().map_or(0, SocketAddr::port);
         let doing = format!("start {nodes} emulated servers (each needs an open file; see ulimit -Hn)");
-        Crowd::start_at(nodes, port, members).await.map_err(system(doing))
+        EmulatedFleet::start_at(nodes, port, members).await.map_err(system(doing))
     }
 
-    async fn start_at(nodes: usize, port: u16, members: Vec<SocketAddr>) -> io::Result<Crowd> {
+    async fn start_at(nodes: usize, port: u16, members: Vec<SocketAddr>) -> io::Result<EmulatedFleet> {
         let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
@@ -92,13 +92,13 @@ impl Crowd {
         let agents = Arc::new(Mutex::new(agents));
         let weak = Arc::downgrade(&agents);
         tasks.spawn_blocking(move || send_heartbeats(&weak, &members));
-        Ok(Crowd { nodes, active, inventory, agents, tasks, _probe: listener })
+        Ok(EmulatedFleet { nodes, active, inventory, agents, tasks, _probe: listener })
     }
 
     /// Stops or resumes an active node's heartbeats, and returns when it sent the last one.
-    pub(super) fn set_silent(&self, node: usize, silent: bool) -> Result<Instant, DemoError> {
+    pub(super) fn set_silent(&self, node: usize, silent: bool) -> Result<Instant, HarnessError> {
         let mut agents = locked(&self.agents);
-        let missing = || DemoError::Unexpected(format!("node-{node} is not active"));
+        let missing = || HarnessError::Unexpected(format!("node-{node} is not active"));
         let agent = agents.all.get_mut(node).ok_or_else(missing)?;
         agent.silent = silent;
         Ok(agent.last_sent)
@@ -110,7 +110,7 @@ impl Crowd {
     }
 
     /// Fails if the heartbeats or a BMC have stopped.
-    pub(super) fn check(&mut self) -> Result<(), DemoError> {
+    pub(super) fn check(&mut self) -> Result<(), HarnessError> {
         let Some(ended) = self.tasks.try_join_next() else { return Ok(()) };
         ended.map_err(io::Error::other).flatten().map_err(system("run the load generator"))
     }
@@ -120,7 +120,7 @@ async fn serve_bmc(socket: UdpSocket, mut bmc: Bmc, power: Power) -> io::Result<
     let (started, mut buffer) = (Instant::now(), [0; DATAGRAM_MAX + 1]);
     loop {
         let (length, from) = socket.recv_from(&mut buffer).await?;
-        let around = Surroundings {
+        let around = BmcContext {
             now: started.elapsed(),
             seconds: u32::try_from(crate::clock::now().0 / 1000).unwrap_or(u32::MAX),
             power,
@@ -141,7 +141,7 @@ fn send_heartbeats(agents: &Weak<Mutex<Agents>>, members: &[SocketAddr]) -> io::
     setsockopt(&socket, sockopt::UdpGsoSegment, &i32::try_from(BEAT_BYTES).map_err(io::Error::other)?)?;
     let to: Vec<_> = members.iter().map(|member| Some(SockaddrStorage::from(*member))).collect();
     let mut headers = MultiHeaders::preallocate(to.len(), None);
-    let said = Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: None, last_gasp: None };
+    let said = Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: None, down_report: None };
     let (slots, mut due, mut batch) = (SLOTS as usize, Instant::now(), Vec::new());
     for (sequence, slot) in (1..).zip((0..slots).cycle()) {
         due += PERIOD / SLOTS;
@@ -155,7 +155,10 @@ fn send_heartbeats(agents: &Weak<Mutex<Agents>>, members: &[SocketAddr]) -> io::
         batch.clear();
         for agent in agents.all.get_mut(share).into_iter().flatten().filter(|agent| !agent.silent) {
             agent.last_sent = now;
-            batch.push(encode(&Beat { node: agent.tag, path: 0, sequence, asks: false, said }, &agent.key));
+            batch.push(encode(
+                &Beat { node: agent.tag, path: 0, sequence, wants_reply: false, heartbeat: said },
+                &agent.key,
+            ));
         }
         drop(agents);
         for part in batch.chunks(SEGMENTS_MAX) {
@@ -180,8 +183,8 @@ mod tests {
     async fn a_batch_arrives_as_one_authentic_datagram_for_each_active_node() {
         let member = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         // More nodes than slots, so that some batches must be split.
-        let crowd = Crowd::start(300, vec![member.local_addr().unwrap()]).await.unwrap();
-        let documents: policies::Documents = toml::from_str(&crowd.inventory).unwrap();
+        let fleet = EmulatedFleet::start(300, vec![member.local_addr().unwrap()]).await.unwrap();
+        let documents: policies::Documents = toml::from_str(&fleet.inventory).unwrap();
         assert_eq!((documents.nodes.len(), documents.instances.len()), (300, 270));
         let active = documents.nodes.into_iter().take(270);
         let mut unheard: BTreeMap<NodeTag, Key> = active

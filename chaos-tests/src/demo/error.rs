@@ -1,4 +1,4 @@
-//! Why the demo could not go on, in words that tell a newcomer what to do.
+//! Errors of the test harness, with messages that tell a newcomer what to do.
 //!
 //! What it never does: hide what a program said; the tail of its log is part of the error.
 
@@ -17,7 +17,7 @@ const TAIL_LINES_MAX: usize = 15;
 const TAIL_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug, thiserror::Error)]
-pub enum DemoError {
+pub enum HarnessError {
     #[error("cannot {doing}")]
     System { doing: String, source: io::Error },
     #[error("{} not found; build everything first: cargo build --release --bins --workspace", .0.display())]
@@ -63,9 +63,9 @@ pub enum DemoError {
 }
 
 /// Says what we were doing when the system refused.
-pub(crate) fn system(doing: impl Into<String>) -> impl FnOnce(io::Error) -> DemoError {
+pub(crate) fn system(doing: impl Into<String>) -> impl FnOnce(io::Error) -> HarnessError {
     let doing = doing.into();
-    move |source| DemoError::System { doing, source }
+    move |source| HarnessError::System { doing, source }
 }
 
 /// The last lines of a log, indented.

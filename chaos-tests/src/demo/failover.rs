@@ -1,16 +1,18 @@
-//! One failover: the fault, and everything that is to be seen until it is over.
+//! Runs one failover: injects the fault and observes until the failover ends.
 //!
 //! Why it exists: show, once and bench do the same thing and differ in what they tell of it.
 //! What it never does: help the cluster along.
 
-use super::DemoError;
-use super::findings::{Failover, Findings, Killed, Machine, Placed, Victim, Writes, handover};
+use super::HarnessError;
+use super::findings::{
+    Failover, FailoverReport, FaultTarget, FinalPlacement, KilledMember, Machine, Writes, handover,
+};
 use super::history::suspicions;
-use super::kind::Kind;
-use super::moments::Point;
-use super::narrator::Narrator;
-use super::stage::{Stage, keep};
-use super::wait::{Look, until};
+use super::kind::FailureKind;
+use super::moments::WallTime;
+use super::narrator::ProgressReporter;
+use super::stage::{DemoRig, keep};
+use super::wait::{WaitStatus, until};
 use crate::rack::array::Handover;
 use crate::rack::{Description, Fault, Report};
 use policies::{Action, Event, Verdict, causes};
@@ -28,123 +30,133 @@ pub(super) const WRITES_AFTER_MIN: u64 = 50;
 
 /// Lets the first node with an instance fail and waits until the failover is over. If it fails because a process has
 /// ended, that is the error.
-pub(super) async fn run(stage: &mut Stage, kind: Kind, aloud: bool) -> Result<Findings, DemoError> {
-    match strike_and_watch(stage, kind, aloud).await {
+pub(super) async fn run(
+    rig: &mut DemoRig,
+    kind: FailureKind,
+    aloud: bool,
+) -> Result<FailoverReport, HarnessError> {
+    match strike_and_watch(rig, kind, aloud).await {
         Ok(findings) => Ok(findings),
-        Err(error) => Err(stage.check().err().unwrap_or(error)),
+        Err(error) => Err(rig.check().err().unwrap_or(error)),
     }
 }
 
-async fn strike_and_watch(stage: &mut Stage, kind: Kind, aloud: bool) -> Result<Findings, DemoError> {
-    let victim = Victim::of(&stage.description)?;
-    if let Some(mood) = kind.mood() {
-        let ill = stage.rack().fault(&victim.node, Fault::BmcMood { mood }).await;
-        ill.map_err(|source| DemoError::Rack { doing: "change a BMC's behaviour", source })?;
+async fn strike_and_watch(
+    rig: &mut DemoRig,
+    kind: FailureKind,
+    aloud: bool,
+) -> Result<FailoverReport, HarnessError> {
+    let victim = FaultTarget::of(&rig.description)?;
+    if let Some(change) = kind.bmc_behavior() {
+        let ill = rig.rack().fault(&victim.node, Fault::BmcBehavior { change }).await;
+        ill.map_err(|source| HarnessError::Rack { doing: "change a BMC's behaviour", source })?;
     }
-    let events = stage.history.subscribe();
-    let told_before = events.borrow().len();
-    let leader = stage.cluster.leader().await?;
-    let fault_ns = strike(stage, kind, &victim).await?;
-    let fault_at = Point::of_rack(stage.report().await?.started, fault_ns);
+    let events = rig.history.subscribe();
+    let events_before = events.borrow().len();
+    let leader = rig.cluster.leader().await?;
+    let fault_ns = strike(rig, kind, &victim).await?;
+    let fault_at = WallTime::of_rack(rig.report().await?.started, fault_ns);
     let narrator = aloud.then(|| {
-        let logs = stage.cluster.logs();
-        Narrator::begin(victim.node.clone(), fault_at, logs, (events.clone(), told_before))
+        let logs = rig.cluster.logs();
+        ProgressReporter::begin(victim.node.clone(), fault_at, logs, (events.clone(), events_before))
     });
     if let Some(narrator) = &narrator {
-        narrator.tell(fault_at, format!("{} {}", victim.node, kind.fault()));
+        narrator.report(fault_at, format!("{} {}", victim.node, kind.fault()));
     }
     let mut killed = None;
     if kind.kills_leader() {
-        await_fence_intent(&victim, events, told_before).await?;
-        let none = || DemoError::Unexpected("there was no leader to kill".to_owned());
+        await_fence_intent(&victim, events, events_before).await?;
+        let none = || HarnessError::Unexpected("there was no leader to kill".to_owned());
         let member = leader.ok_or_else(none)?;
-        stage.cluster.kill(member).await?;
-        killed = Some(Killed { member, at: Point::now() });
+        rig.cluster.kill(member).await?;
+        killed = Some(KilledMember { member, at: WallTime::now() });
     }
-    let ended = await_end(stage, &victim, fault_ns, narrator.as_ref()).await;
+    let ended = await_end(rig, &victim, fault_ns, narrator.as_ref()).await;
     if let Some(narrator) = narrator {
         narrator.end().await?;
     }
     ended?;
-    let findings = gather(stage, kind, victim, fault_ns, killed).await?;
+    let findings = gather(rig, kind, victim, fault_ns, killed).await?;
     let text = serde_json::to_string_pretty(&findings)
-        .map_err(|error| DemoError::Unexpected(format!("cannot write the findings: {error}")))?;
-    keep(&stage.dir().join("findings.json"), &text)?;
+        .map_err(|error| HarnessError::Unexpected(format!("cannot write the findings: {error}")))?;
+    keep(&rig.dir().join("findings.json"), &text)?;
     Ok(findings)
 }
 
 /// Lets the fault happen; returns when it did, in nanoseconds since the rack's start.
-async fn strike(stage: &Stage, kind: Kind, victim: &Victim) -> Result<u64, DemoError> {
+async fn strike(rig: &DemoRig, kind: FailureKind, victim: &FaultTarget) -> Result<u64, HarnessError> {
     let fault = kind.fault();
     let text = format!("{} {fault}", victim.node);
-    let struck = stage.rack().fault(&victim.node, fault).await;
-    struck.map_err(|source| DemoError::Rack { doing: "inject a fault", source })?;
-    let report = stage.report().await?;
+    let struck = rig.rack().fault(&victim.node, fault).await;
+    struck.map_err(|source| HarnessError::Rack { doing: "inject a fault", source })?;
+    let report = rig.report().await?;
     let event = report.events.iter().rev().find(|event| event.text == text);
     event
         .map(|event| event.at)
-        .ok_or_else(|| DemoError::Unexpected(format!("the rack's report does not say {text:?}")))
+        .ok_or_else(|| HarnessError::Unexpected(format!("the rack's report does not say {text:?}")))
 }
 
 /// Waits until the cluster has committed that it will switch the node off.
 async fn await_fence_intent(
-    victim: &Victim,
+    victim: &FaultTarget,
     mut events: watch::Receiver<Vec<Event>>,
-    told_before: usize,
-) -> Result<(), DemoError> {
+    events_before: usize,
+) -> Result<(), HarnessError> {
     let intent = Action::PowerOff { node: victim.node.clone(), level: 0 }.to_string();
     let committed =
-        events.wait_for(|events| events.iter().skip(told_before).any(|event| event.text.contains(&intent)));
+        events.wait_for(|events| events.iter().skip(events_before).any(|event| event.text.contains(&intent)));
     match timeout(FAILOVER_MAX, committed).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(DemoError::Unexpected("the cluster's event stream ended".to_owned())),
-        Err(_) => Err(DemoError::Unexpected(format!("waited {FAILOVER_MAX:?} for the intent to {intent}"))),
+        Ok(Err(_)) => Err(HarnessError::Unexpected("the cluster's event stream ended".to_owned())),
+        Err(_) => {
+            Err(HarnessError::Unexpected(format!("waited {FAILOVER_MAX:?} for the intent to {intent}")))
+        }
     }
 }
 
 /// Waits until the new node writes, the failover is over, and the new node has gone on writing.
 async fn await_end(
-    stage: &mut Stage,
-    victim: &Victim,
+    rig: &mut DemoRig,
+    victim: &FaultTarget,
     fault_ns: u64,
-    narrator: Option<&Narrator>,
-) -> Result<(), DemoError> {
-    let log = leader_log(stage).await;
+    narrator: Option<&ProgressReporter>,
+) -> Result<(), HarnessError> {
+    let log = leader_log(rig).await;
     let what = format!("{} to write again, from a spare", victim.instance);
     let (at, text) = until(&what, FAILOVER_MAX, &log, async || {
-        stage.check()?;
-        let report = stage.report().await?;
+        rig.check()?;
+        let report = rig.report().await?;
         match handover(&report, &victim.volume, fault_ns) {
             Some(seen) => {
-                let at = Point::of_rack(report.started, seen.first_at);
-                Ok(Look::There((at, first_write(&stage.description, &report, seen))))
+                let at = WallTime::of_rack(report.started, seen.first_at);
+                Ok(WaitStatus::There((at, first_write(&rig.description, &report, seen))))
             }
-            None => Ok(Look::NotYet(progress(stage).await)),
+            None => Ok(WaitStatus::NotYet(progress(rig).await)),
         }
     })
     .await?;
     if let Some(narrator) = narrator {
-        narrator.tell(at, text);
+        narrator.report(at, text);
     }
     until("the failover to finish", FAILOVER_MAX, &log, async || {
-        stage.check()?;
-        let lines: Vec<FailoverLine> = match stage.cluster.get("list the failovers", "/v1/failovers").await {
+        rig.check()?;
+        let lines: Vec<FailoverLine> = match rig.cluster.get("list the failovers", "/v1/failovers").await {
             Ok(lines) => lines,
-            Err(error) => return Ok(Look::NotYet(causes(&error))),
+            Err(error) => return Ok(WaitStatus::NotYet(causes(&error))),
         };
         match lines.iter().all(|line| line.phase.is_over()) && !lines.is_empty() {
-            true => Ok(Look::There(())),
-            false => Ok(Look::NotYet(describe(&lines))),
+            true => Ok(WaitStatus::There(())),
+            false => Ok(WaitStatus::NotYet(describe(&lines))),
         }
     })
     .await?;
     until("the new node to keep writing", FAILOVER_MAX, &log, async || {
-        let report = stage.report().await?;
+        let report = rig.report().await?;
         let volume = report.volumes.iter().find(|volume| volume.volume == victim.volume);
         let written = volume.and_then(|volume| volume.runs.last()).map_or(0, |run| run.last + 1 - run.first);
         match written >= WRITES_AFTER_MIN {
-            true => Ok(Look::There(())),
-            false => Ok(Look::NotYet(format!("{written} writes"))),
+            true => Ok(WaitStatus::There(())),
+            false => Ok(WaitStatus::NotYet(format!("{written} writes"))),
         }
     })
     .await
@@ -166,16 +178,16 @@ fn first_write(description: &Description, report: &Report, seen: &Handover) -> S
 }
 
 /// The log of the member that knows most about a failover that does not go on.
-async fn leader_log(stage: &Stage) -> PathBuf {
-    let leader = stage.cluster.leader().await.ok().flatten();
-    let logs = stage.cluster.logs();
+async fn leader_log(rig: &DemoRig) -> PathBuf {
+    let leader = rig.cluster.leader().await.ok().flatten();
+    let logs = rig.cluster.logs();
     let log = leader.and_then(|leader| logs.get(&leader)).or_else(|| logs.values().next());
     log.cloned().unwrap_or_default()
 }
 
 /// How far the cluster is, for an error.
-async fn progress(stage: &Stage) -> String {
-    match stage.cluster.get::<Vec<FailoverLine>>("list the failovers", "/v1/failovers").await {
+async fn progress(rig: &DemoRig) -> String {
+    match rig.cluster.get::<Vec<FailoverLine>>("list the failovers", "/v1/failovers").await {
         Ok(lines) => describe(&lines),
         Err(error) => causes(&error),
     }
@@ -194,13 +206,13 @@ fn describe(lines: &[FailoverLine]) -> String {
 }
 
 async fn gather(
-    stage: &Stage,
-    kind: Kind,
-    victim: Victim,
+    rig: &DemoRig,
+    kind: FailureKind,
+    victim: FaultTarget,
     fault_ns: u64,
-    killed: Option<Killed>,
-) -> Result<Findings, DemoError> {
-    let cluster = &stage.cluster;
+    killed: Option<KilledMember>,
+) -> Result<FailoverReport, HarnessError> {
+    let cluster = &rig.cluster;
     let node: NodeDetail = cluster.get("query the node", &format!("/v1/nodes/{}", victim.node)).await?;
     let path = format!("/v1/instances/{}", victim.instance);
     let instance: InstanceDetail = cluster.get("query the instance", &path).await?;
@@ -211,23 +223,24 @@ async fn gather(
         let detail: FailoverDetail = cluster.get("query a failover", &path).await?;
         failovers.push(Failover::from(&detail.plan));
     }
-    let (report, status) = (stage.report().await?, stage.status().await?);
+    let (report, status) = (rig.report().await?, rig.status().await?);
     let machine = status.machines.get(&victim.node);
-    let machine = machine.ok_or_else(|| DemoError::Unexpected(format!("the rack has no {}", victim.node)))?;
+    let machine =
+        machine.ok_or_else(|| HarnessError::Unexpected(format!("the rack has no {}", victim.node)))?;
     let (record, placed) = (node.record, instance.record);
-    let fault_at = Point::of_rack(report.started, fault_ns);
-    let machines = stage.description.machines.iter();
-    Ok(Findings {
+    let fault_at = WallTime::of_rack(report.started, fault_ns);
+    let machines = rig.description.machines.iter();
+    Ok(FailoverReport {
         kind,
         suspected: suspicions(&cluster.logs(), &victim.node, fault_at),
-        judged: matches!(record.verdict, Verdict::Failed(_)).then_some(Point::of(record.judged)),
+        judged: matches!(record.verdict, Verdict::Failed(_)).then_some(WallTime::of(record.judged)),
         initiators: machines.map(|machine| (machine.name.clone(), machine.initiator.clone())).collect(),
         victim,
         started: report.started,
         fault_ns,
         killed,
         failovers,
-        placed: Placed { node: placed.node, epoch: placed.epoch },
+        placed: FinalPlacement { node: placed.node, epoch: placed.epoch },
         machine: Machine { life: machine.life, reported: machine.reported },
         writes: Writes {
             lost: report.lost_writes,

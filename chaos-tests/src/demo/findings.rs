@@ -1,59 +1,60 @@
-//! Everything that is known of one failover when it is over.
+//! The data collected about one finished failover.
 //!
 //! What this is: what the array, the rack and the cluster say, as one value that is also written to `findings.json`
 //! beside the logs.
 //! Why it exists: the verdict and the times are functions of it, so that they can be tested without a failover.
 //! What it never does: judge.
 
-use super::DemoError;
-use super::kind::Kind;
-use super::moments::Point;
+use super::HarnessError;
+use super::kind::FailureKind;
+use super::moments::WallTime;
 use crate::rack::array::{Handover, VolumeReport};
-use crate::rack::{Description, Life, Report};
+use crate::rack::{Description, MachineState, Report};
 use policies::{
-    Accepted, Action, Epoch, FenceProof, InstanceId, Intent, LeaderEpoch, MemberId, NodeId, Phase, Plan,
-    PlanId, Power, VolumeId, Wall,
+    Action, Epoch, FenceProof, InstanceId, Intent, LeaderEpoch, MemberId, NodeId, Phase, Plan, PlanId, Power,
+    ProofMethod, VolumeId, Wall,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Who is struck and what he carries.
+/// The node that gets the fault, with its instance and volume.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Victim {
+pub(super) struct FaultTarget {
     pub(super) node: NodeId,
     pub(super) instance: InstanceId,
     pub(super) volume: VolumeId,
 }
 
-impl Victim {
+impl FaultTarget {
     /// The node of the rack's first instance.
-    pub(super) fn of(description: &Description) -> Result<Victim, DemoError> {
+    pub(super) fn of(description: &Description) -> Result<FaultTarget, HarnessError> {
         let first = description.instances.first();
-        let instance = first.ok_or_else(|| DemoError::Unexpected("the rack has no instances".to_owned()))?;
+        let instance =
+            first.ok_or_else(|| HarnessError::Unexpected("the rack has no instances".to_owned()))?;
         let (node, volume) = (instance.node.clone(), instance.volume.clone());
-        Ok(Victim { node, instance: instance.name.clone(), volume })
+        Ok(FaultTarget { node, instance: instance.name.clone(), volume })
     }
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Killed {
+pub(super) struct KilledMember {
     pub(super) member: MemberId,
     /// When it was certainly dead.
-    pub(super) at: Point,
+    pub(super) at: WallTime,
 }
 
 /// What the cluster committed about one failover.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Failover {
     pub(super) id: PlanId,
-    pub(super) decided: Point,
+    pub(super) decided: WallTime,
     pub(super) instance: Option<InstanceId>,
     pub(super) from: NodeId,
     pub(super) spare: Option<NodeId>,
     pub(super) epoch: Epoch,
     pub(super) phase: Phase,
     /// What the proof rests on, and when it was committed.
-    pub(super) proof: Option<(Accepted, Point)>,
+    pub(super) proof: Option<(ProofMethod, WallTime)>,
     pub(super) proof_text: String,
     pub(super) steps: Vec<StepTaken>,
 }
@@ -63,19 +64,19 @@ pub(super) struct StepTaken {
     pub(super) action: Action,
     /// Whose intent it was.
     pub(super) leader: LeaderEpoch,
-    pub(super) intended: Point,
-    pub(super) ended: Option<Point>,
+    pub(super) intended: WallTime,
+    pub(super) ended: Option<WallTime>,
     pub(super) done: bool,
 }
 
 impl From<&Plan> for Failover {
     fn from(plan: &Plan) -> Self {
         let proven =
-            plan.entered.iter().find(|(phase, _)| *phase == Phase::Moving).map(|(_, at)| Point::of(*at));
+            plan.entered.iter().find(|(phase, _)| *phase == Phase::Moving).map(|(_, at)| WallTime::of(*at));
         let accepted = plan.proof.as_ref().map(FenceProof::accepted).cloned();
         Failover {
             id: plan.id,
-            decided: Point::of(plan.at),
+            decided: WallTime::of(plan.at),
             instance: plan.decision.instance.clone(),
             from: plan.decision.from.clone(),
             spare: plan.decision.spare.clone(),
@@ -93,8 +94,8 @@ impl From<&Intent> for StepTaken {
         StepTaken {
             action: intent.action.clone(),
             leader: intent.leader,
-            intended: Point::of(intent.at),
-            ended: intent.end.as_ref().map(|(_, at)| Point::of(*at)),
+            intended: WallTime::of(intent.at),
+            ended: intent.end.as_ref().map(|(_, at)| WallTime::of(*at)),
             done: intent.is_done(),
         }
     }
@@ -102,7 +103,7 @@ impl From<&Intent> for StepTaken {
 
 /// Where the cluster has the instance now.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Placed {
+pub(super) struct FinalPlacement {
     pub(super) node: NodeId,
     pub(super) epoch: Epoch,
 }
@@ -110,7 +111,7 @@ pub(super) struct Placed {
 /// What the struck machine really does, and what its BMC says.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Machine {
-    pub(super) life: Life,
+    pub(super) life: MachineState,
     pub(super) reported: Power,
 }
 
@@ -125,9 +126,9 @@ pub(super) struct Writes {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Findings {
-    pub(super) kind: Kind,
-    pub(super) victim: Victim,
+pub(super) struct FailoverReport {
+    pub(super) kind: FailureKind,
+    pub(super) victim: FaultTarget,
     /// Wall clock at the rack's start, from which its times count.
     pub(super) started: Wall,
     /// When the rack let the fault happen, in nanoseconds since its start.
@@ -135,24 +136,24 @@ pub(super) struct Findings {
     /// The names by which the array knows the nodes.
     pub(super) initiators: BTreeMap<NodeId, String>,
     /// When each member heard the node no more.
-    pub(super) suspected: BTreeMap<MemberId, Point>,
+    pub(super) suspected: BTreeMap<MemberId, WallTime>,
     /// When the cluster last judged the node failed.
-    pub(super) judged: Option<Point>,
-    pub(super) killed: Option<Killed>,
+    pub(super) judged: Option<WallTime>,
+    pub(super) killed: Option<KilledMember>,
     /// All failovers of the cluster, oldest first.
     pub(super) failovers: Vec<Failover>,
-    pub(super) placed: Placed,
+    pub(super) placed: FinalPlacement,
     pub(super) machine: Machine,
     pub(super) writes: Writes,
 }
 
-impl Findings {
+impl FailoverReport {
     /// A time of the rack on the wall clock.
-    pub(super) fn point(&self, ns: u64) -> Point {
-        Point::of_rack(self.started, ns)
+    pub(super) fn point(&self, ns: u64) -> WallTime {
+        WallTime::of_rack(self.started, ns)
     }
 
-    pub(super) fn fault_at(&self) -> Point {
+    pub(super) fn fault_at(&self) -> WallTime {
         self.point(self.fault_ns)
     }
 
@@ -179,7 +180,7 @@ fn first_handover(volume: &VolumeReport, after: u64) -> Option<&Handover> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::rack::array::Run;
+    use crate::rack::array::WriteRun;
 
     const SECOND: u64 = 1_000_000_000;
 
@@ -188,7 +189,7 @@ pub(super) mod tests {
     }
 
     fn step(action: Action, intended: u64, ended: u64) -> StepTaken {
-        let at = |ms| Point::of(Wall(1_000_000 + ms));
+        let at = |ms| WallTime::of(Wall(1_000_000 + ms));
         StepTaken {
             action,
             leader: LeaderEpoch(2),
@@ -200,7 +201,7 @@ pub(super) mod tests {
 
     fn volume(number: u64) -> VolumeReport {
         let initiator = format!("iqn:node-{number}");
-        let run = Run { initiator, grant: 1, first: 1, last: 100, first_at: 0, last_at: 3 * SECOND };
+        let run = WriteRun { initiator, grant: 1, first: 1, last: 100, first_at: 0, last_at: 3 * SECOND };
         VolumeReport {
             volume: name(&format!("vol-{number}")),
             writes: 100,
@@ -213,15 +214,15 @@ pub(super) mod tests {
     }
 
     /// A hang one second after the rack's start that went as it should: judged after 0.7 s, back after 1 s.
-    pub(in crate::demo) fn hang() -> Findings {
+    pub(in crate::demo) fn hang() -> FailoverReport {
         let (node, spare): (NodeId, NodeId) = (name("node-1"), name("node-5"));
-        let at = |ms: u64| Point::of(Wall(1_000_000 + ms));
+        let at = |ms: u64| WallTime::of(Wall(1_000_000 + ms));
         let mut written = volume(1);
         let (from, to) = (written.runs[0].initiator.clone(), "iqn:node-5".to_owned());
         written.runs[0].last_at = SECOND - 5;
         let (last_at, first_at) = (SECOND - 5, 2 * SECOND);
         let last = 200;
-        written.runs.push(Run {
+        written.runs.push(WriteRun {
             initiator: to.clone(),
             grant: 2,
             first: 101,
@@ -238,15 +239,15 @@ pub(super) mod tests {
             spare: Some(spare.clone()),
             epoch: Epoch(2),
             phase: Phase::Done,
-            proof: Some((Accepted::PowerAndIsolation, at(1750))),
+            proof: Some((ProofMethod::PowerAndIsolation, at(1750))),
             proof_text: "power seen off twice".to_owned(),
             steps: vec![
                 step(Action::PowerOff { node: node.clone(), level: 0 }, 1705, 1730),
                 step(Action::PowerOn { node: spare.clone() }, 1760, 1780),
             ],
         };
-        Findings {
-            kind: Kind::Hang,
+        FailoverReport {
+            kind: FailureKind::Hang,
             started: Wall(1_000_000),
             fault_ns: SECOND,
             initiators: [1, 2, 5].map(|n| (name(&format!("node-{n}")), format!("iqn:node-{n}"))).into(),
@@ -254,10 +255,10 @@ pub(super) mod tests {
             judged: Some(at(1700)),
             killed: None,
             failovers: vec![failover],
-            placed: Placed { node: spare, epoch: Epoch(2) },
-            machine: Machine { life: Life::Off, reported: Power::Off },
+            placed: FinalPlacement { node: spare, epoch: Epoch(2) },
+            machine: Machine { life: MachineState::Off, reported: Power::Off },
             writes: Writes { lost: 0, overlapping: 0, volumes: vec![written, volume(2)] },
-            victim: Victim { node, instance: name("web-1"), volume: name("vol-1") },
+            victim: FaultTarget { node, instance: name("web-1"), volume: name("vol-1") },
         }
     }
 }

@@ -1,11 +1,11 @@
-//! What a stage is built on: where the members and the rack stand, and what is around them.
+//! The environment of a rig: addresses and process environments of the members and the rack.
 //!
 //! Why it exists: the demo builds on loopback, the field (`crate::field`) in network namespaces with failing disks; the
 //! scene is the same.
 //! What it never does: it makes nothing; addresses and namespaces are there before.
 
-use super::process::Around;
-use super::{DemoError, ports};
+use super::process::ProcessEnvironment;
+use super::{HarnessError, ports};
 use policies::MemberId;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,20 +16,20 @@ pub(crate) const MEMBERS: usize = 3;
 /// Log levels of the members: `supervisor::runtime` at `debug` says when a node is heard no more, `openstack` what a cloud was asked.
 const LOG_FILTER: (&str, &str) = ("HA_LOG", "info,supervisor::runtime=debug,openstack=debug");
 
-/// Where one member listens, and what is around it.
+/// One member's addresses and process environment.
 #[derive(Clone, Debug)]
-pub(crate) struct Seat {
+pub(crate) struct MemberPlacement {
     pub(crate) member: SocketAddr,
     pub(crate) api: SocketAddr,
     pub(crate) heartbeat: SocketAddr,
-    pub(crate) around: Around,
+    pub(crate) around: ProcessEnvironment,
 }
 
-impl Seat {
-    pub(crate) fn new(member: SocketAddr, api: SocketAddr, heartbeat: SocketAddr) -> Seat {
+impl MemberPlacement {
+    pub(crate) fn new(member: SocketAddr, api: SocketAddr, heartbeat: SocketAddr) -> MemberPlacement {
         let (name, value) = LOG_FILTER;
         let environment = vec![(name.to_owned(), value.to_owned())];
-        Seat { member, api, heartbeat, around: Around { environment, net: None } }
+        MemberPlacement { member, api, heartbeat, around: ProcessEnvironment { environment, net: None } }
     }
 
     /// As `init` and `invite` take them.
@@ -47,7 +47,7 @@ impl Seat {
 }
 
 /// Is called when the members' directories, in the given one, are made and before any member runs.
-pub(crate) type BeforeRun = Box<dyn FnOnce(&Path) -> Result<(), DemoError>>;
+pub(crate) type BeforeRun = Box<dyn FnOnce(&Path) -> Result<(), HarnessError>>;
 
 /// Gives the members their boot services, the first at the first of these addresses.
 pub(crate) fn serve_boot(addresses: Vec<SocketAddr>) -> BeforeRun {
@@ -63,30 +63,30 @@ pub(crate) fn serve_boot(addresses: Vec<SocketAddr>) -> BeforeRun {
     })
 }
 
-/// Everything that a stage is built on.
-pub(crate) struct Ground {
-    pub(crate) seats: BTreeMap<MemberId, Seat>,
+/// The environment that a rig is built in.
+pub(crate) struct RigEnvironment {
+    pub(crate) seats: BTreeMap<MemberId, MemberPlacement>,
     /// Where array, switch, BMCs and nodes are.
     pub(crate) rack: IpAddr,
-    pub(crate) rack_around: Around,
+    pub(crate) rack_around: ProcessEnvironment,
     pub(crate) policy: String,
     pub(crate) before_run: BeforeRun,
 }
 
-impl Ground {
+impl RigEnvironment {
     /// Loopback, with the policy `quick`.
-    pub(crate) fn loopback() -> Result<Ground, DemoError> {
+    pub(crate) fn loopback() -> Result<RigEnvironment, HarnessError> {
         let mut free = ports::draw(3 * MEMBERS)?.into_iter();
         let mut next =
-            || free.next().ok_or_else(|| DemoError::Unexpected("there are too few free ports".to_owned()));
+            || free.next().ok_or_else(|| HarnessError::Unexpected("there are too few free ports".to_owned()));
         let mut seats = BTreeMap::new();
         for id in (1..).take(MEMBERS) {
-            seats.insert(MemberId(id), Seat::new(next()?, next()?, next()?));
+            seats.insert(MemberId(id), MemberPlacement::new(next()?, next()?, next()?));
         }
-        Ok(Ground {
+        Ok(RigEnvironment {
             seats,
             rack: Ipv4Addr::LOCALHOST.into(),
-            rack_around: Around::default(),
+            rack_around: ProcessEnvironment::default(),
             policy: "quick".to_owned(),
             before_run: Box::new(|_| Ok(())),
         })

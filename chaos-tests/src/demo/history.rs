@@ -1,11 +1,11 @@
-//! What the cluster says that it does, as it happens.
+//! Follows the cluster's events as they happen.
 //!
 //! What this is: the event streams of all members merged into one list, and the moments at which members heard a node
 //! no more, from their logs.
 //! Why it exists: whoever leads says it first, and the leader may be killed; so all are followed.
 //! What it never does: interpret the sentences; times and causes come from the committed records.
 
-use super::moments::Point;
+use super::moments::WallTime;
 use jiff::Timestamp;
 use policies::{Event, MemberId, NodeId};
 use std::collections::BTreeMap;
@@ -87,8 +87,8 @@ fn add(heard: &watch::Sender<Vec<Event>>, event: Event) {
 pub(super) fn suspicions(
     logs: &BTreeMap<MemberId, PathBuf>,
     node: &NodeId,
-    since: Point,
-) -> BTreeMap<MemberId, Point> {
+    since: WallTime,
+) -> BTreeMap<MemberId, WallTime> {
     let first = |(member, log): (&MemberId, &PathBuf)| {
         // A member whose log cannot be read has no say here.
         let text = std::fs::read_to_string(log).unwrap_or_default();
@@ -99,11 +99,11 @@ pub(super) fn suspicions(
 }
 
 /// Reads the line by which a member says that it heard this node no more.
-fn silent(line: &str, node: &NodeId) -> Option<Point> {
+fn silent(line: &str, node: &NodeId) -> Option<WallTime> {
     let said = format!(": heard node={node} change=Silent ");
     let (stamp, _) = line.split_once(' ').filter(|(_, rest)| rest.contains(&said))?;
     let at: Timestamp = stamp.parse().ok()?;
-    u64::try_from(at.as_microsecond()).ok().map(Point)
+    u64::try_from(at.as_microsecond()).ok().map(WallTime)
 }
 
 #[cfg(test)]
@@ -146,8 +146,8 @@ mod tests {
         ];
         std::fs::write(&log, text.concat()).unwrap();
         let at: Timestamp = "2026-01-02T03:04:04Z".parse().unwrap();
-        let since = Point(u64::try_from(at.as_microsecond()).unwrap());
+        let since = WallTime(u64::try_from(at.as_microsecond()).unwrap());
         let found = suspicions(&BTreeMap::from([(MemberId(1), log)]), &node, since);
-        assert_eq!(found, BTreeMap::from([(MemberId(1), Point(since.0 + 3_500_000))]));
+        assert_eq!(found, BTreeMap::from([(MemberId(1), WallTime(since.0 + 3_500_000))]));
     }
 }

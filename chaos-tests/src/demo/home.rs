@@ -1,9 +1,9 @@
-//! Where the demo lives: its directory, the programs beside it, whose BMCs it uses.
+//! The demo's working directory, its programs, and its choice of BMCs.
 //!
 //! Why it exists: each run begins with nothing, and two runs never share a directory.
 //! What it never does: remove a directory that no demo made.
 
-use super::DemoError;
+use super::HarnessError;
 use super::error::system;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -36,9 +36,9 @@ impl Bmcs {
     }
 }
 
-/// An empty directory that is ours, and everything that is needed to fill it.
+/// An empty directory that the harness owns, and everything that is needed to fill it.
 #[derive(Debug)]
-pub struct Home {
+pub struct WorkDir {
     dir: PathBuf,
     programs: PathBuf,
     /// Where [`MEASURED`] are.
@@ -48,38 +48,38 @@ pub struct Home {
     _lock: Flock<File>,
 }
 
-impl Home {
+impl WorkDir {
     /// Looks for the programs beside this one and empties the directory: the given one, or that of the `usual` name in cargo's
     /// target directory.
     ///
     /// # Errors
-    /// [`DemoError`] if a program is missing, or the directory holds something else or is in use.
-    pub fn prepare(dir: Option<&Path>, usual: &str, bmcs: Bmcs) -> Result<Home, DemoError> {
+    /// [`HarnessError`] if a program is missing, or the directory holds something else or is in use.
+    pub fn prepare(dir: Option<&Path>, usual: &str, bmcs: Bmcs) -> Result<WorkDir, HarnessError> {
         let this = std::env::current_exe().map_err(system("find this program"))?;
         let programs = this.parent().unwrap_or(Path::new(".")).to_owned();
         for program in PROGRAMS {
             let path = programs.join(program);
             if !path.exists() {
-                return Err(DemoError::NotBuilt(path));
+                return Err(HarnessError::NotBuilt(path));
             }
         }
         if bmcs == Bmcs::IpmiSim && !is_on_path("ipmi_sim") {
-            return Err(DemoError::NoIpmiSim);
+            return Err(HarnessError::NoIpmiSim);
         }
         let dir = dir.map_or_else(|| programs.parent().unwrap_or(&programs).join(usual), Path::to_owned);
         let dir = std::path::absolute(&dir).map_err(system(format!("find {}", dir.display())))?;
         let lock = claim(&dir)?;
-        Ok(Home { dir, measured: programs.clone(), programs, bmcs, _lock: lock })
+        Ok(WorkDir { dir, measured: programs.clone(), programs, bmcs, _lock: lock })
     }
 
     /// Takes `ha-supervisord` and `hactl` from this directory.
     ///
     /// # Errors
-    /// [`DemoError::NotBuilt`] if one is missing.
-    pub fn measure(&mut self, programs: &Path) -> Result<(), DemoError> {
+    /// [`HarnessError::NotBuilt`] if one is missing.
+    pub fn measure(&mut self, programs: &Path) -> Result<(), HarnessError> {
         self.measured = programs.to_owned();
         let missing = MEASURED.iter().map(|name| self.program(name)).find(|path| !path.exists());
-        missing.map_or(Ok(()), |path| Err(DemoError::NotBuilt(path)))
+        missing.map_or(Ok(()), |path| Err(HarnessError::NotBuilt(path)))
     }
 
     pub fn dir(&self) -> &Path {
@@ -99,7 +99,7 @@ impl Home {
     }
 
     /// A new directory below ours.
-    pub(crate) fn room(&self, name: &str) -> Result<PathBuf, DemoError> {
+    pub(crate) fn room(&self, name: &str) -> Result<PathBuf, HarnessError> {
         let room = self.dir.join(name);
         fs::create_dir(&room).map_err(system(format!("make directory {}", room.display())))?;
         Ok(room)
@@ -112,8 +112,8 @@ fn is_on_path(program: &str) -> bool {
 }
 
 /// Makes the directory, or empties the one that an earlier demo left.
-fn claim(dir: &Path) -> Result<Flock<File>, DemoError> {
-    let refused = |why| DemoError::Directory { dir: dir.to_owned(), why };
+fn claim(dir: &Path) -> Result<Flock<File>, HarnessError> {
+    let refused = |why| HarnessError::Directory { dir: dir.to_owned(), why };
     let failed = |doing: &str| system(format!("{doing} {}", dir.display()));
     fs::create_dir_all(dir).map_err(failed("make directory"))?;
     let mark = dir.join(MARK);

@@ -3,7 +3,7 @@
 //! Why it exists: each kind is a promise: what happens to the node, and what must hold afterwards in spite of it.
 //! What it never does: it carries nothing out and judges nothing.
 
-use crate::rack::{Fault, MoodChange, Path};
+use crate::rack::{BehaviorChange, Fault, Path};
 use policies::Millis;
 
 /// How long a BMC takes to switch off where a kind needs time in the middle of a fence: 0.5 s, as quick as real boards
@@ -12,7 +12,7 @@ pub(super) const OFF_DELAY: Millis = Millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum FailureKind {
     /// The node freezes: it is powered on, but does not respond.
     Hang,
     /// The node and its BMC lose power, so the power state cannot be read.
@@ -25,73 +25,82 @@ pub enum Kind {
     LyingBmc,
 }
 
-impl Kind {
+impl FailureKind {
     /// All, in the order in which they are shown.
-    pub const ALL: [Kind; 5] =
-        [Kind::Hang, Kind::PowerLoss, Kind::Partition, Kind::LeaderDeath, Kind::LyingBmc];
+    pub const ALL: [FailureKind; 5] = [
+        FailureKind::Hang,
+        FailureKind::PowerLoss,
+        FailureKind::Partition,
+        FailureKind::LeaderDeath,
+        FailureKind::LyingBmc,
+    ];
 
     /// A short name for tables.
     pub(super) fn title(self) -> &'static str {
         match self {
-            Kind::Hang => "hang",
-            Kind::PowerLoss => "power loss with the BMC",
-            Kind::Partition => "partition of a node",
-            Kind::LeaderDeath => "leader killed meanwhile",
-            Kind::LyingBmc => "lying BMC",
+            FailureKind::Hang => "hang",
+            FailureKind::PowerLoss => "power loss with the BMC",
+            FailureKind::Partition => "partition of a node",
+            FailureKind::LeaderDeath => "leader killed meanwhile",
+            FailureKind::LyingBmc => "lying BMC",
         }
     }
 
-    /// What happens, for somebody who sees it for the first time.
-    pub(super) fn story(self) -> &'static str {
+    /// Describes the failure for a first-time viewer.
+    pub(super) fn description(self) -> &'static str {
         match self {
-            Kind::Hang => "a node freezes: it is powered on, but does not respond",
-            Kind::PowerLoss => "a node and its BMC lose power, so the power state cannot be read",
-            Kind::Partition => "both networks of a node are cut, but it keeps writing",
-            Kind::LeaderDeath => "a node hangs, and the leader is killed once it has decided to fence it",
-            Kind::LyingBmc => "a node is cut off, and its BMC reports \"off\" while it keeps writing",
+            FailureKind::Hang => "a node freezes: it is powered on, but does not respond",
+            FailureKind::PowerLoss => "a node and its BMC lose power, so the power state cannot be read",
+            FailureKind::Partition => "both networks of a node are cut, but it keeps writing",
+            FailureKind::LeaderDeath => {
+                "a node hangs, and the leader is killed once it has decided to fence it"
+            }
+            FailureKind::LyingBmc => "a node is cut off, and its BMC reports \"off\" while it keeps writing",
         }
     }
 
     /// A name for a directory, as on the command line.
     pub(super) fn word(self) -> &'static str {
         match self {
-            Kind::Hang => "hang",
-            Kind::PowerLoss => "power-loss",
-            Kind::Partition => "partition",
-            Kind::LeaderDeath => "leader-death",
-            Kind::LyingBmc => "lying-bmc",
+            FailureKind::Hang => "hang",
+            FailureKind::PowerLoss => "power-loss",
+            FailureKind::Partition => "partition",
+            FailureKind::LeaderDeath => "leader-death",
+            FailureKind::LyingBmc => "lying-bmc",
         }
     }
 
-    /// How the node's BMC behaves from before the fault on, if not well.
-    pub(super) fn mood(self) -> Option<MoodChange> {
+    /// The BMC misbehaviour that is set before the fault, if any.
+    pub(super) fn bmc_behavior(self) -> Option<BehaviorChange> {
         match self {
-            Kind::Hang | Kind::PowerLoss | Kind::Partition => None,
-            Kind::LeaderDeath => Some(MoodChange::OffDelay(OFF_DELAY)),
-            Kind::LyingBmc => Some(MoodChange::Lying),
+            FailureKind::Hang | FailureKind::PowerLoss | FailureKind::Partition => None,
+            FailureKind::LeaderDeath => Some(BehaviorChange::OffDelay(OFF_DELAY)),
+            FailureKind::LyingBmc => Some(BehaviorChange::Lying),
         }
     }
 
     pub(super) fn fault(self) -> Fault {
         match self {
-            Kind::Hang | Kind::LeaderDeath => Fault::Hang,
-            Kind::PowerLoss => Fault::PowerLoss,
-            Kind::Partition | Kind::LyingBmc => Fault::CutNic { path: Path::All },
+            FailureKind::Hang | FailureKind::LeaderDeath => Fault::Hang,
+            FailureKind::PowerLoss => Fault::PowerLoss,
+            FailureKind::Partition | FailureKind::LyingBmc => Fault::CutNic { path: Path::All },
         }
     }
 
     pub(super) fn kills_leader(self) -> bool {
         match self {
-            Kind::Hang | Kind::PowerLoss | Kind::Partition | Kind::LyingBmc => false,
-            Kind::LeaderDeath => true,
+            FailureKind::Hang | FailureKind::PowerLoss | FailureKind::Partition | FailureKind::LyingBmc => {
+                false
+            }
+            FailureKind::LeaderDeath => true,
         }
     }
 
     /// Whether the old node goes on writing until somebody stops it.
     pub(super) fn writes_on(self) -> bool {
         match self {
-            Kind::Hang | Kind::PowerLoss | Kind::LeaderDeath => false,
-            Kind::Partition | Kind::LyingBmc => true,
+            FailureKind::Hang | FailureKind::PowerLoss | FailureKind::LeaderDeath => false,
+            FailureKind::Partition | FailureKind::LyingBmc => true,
         }
     }
 }

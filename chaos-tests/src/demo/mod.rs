@@ -1,4 +1,4 @@
-//! The demo: a cluster, a rack, a fault, and what became of it.
+//! The demo: a cluster, a rack, a fault, and the result.
 //!
 //! What this is: it runs the real programs as a user would, lets a node fail, tells what happens and why, and lets the
 //! storage array judge. Why it exists: a newcomer sees in one command what the program is for, and the same code
@@ -44,8 +44,8 @@ pub use bench::bench;
 pub use bench_fence::bench_fence;
 pub use bench_policy::bench_policy;
 pub use bench_scale::bench_scale;
-pub use error::DemoError;
-pub use home::{Bmcs, Home};
-pub use kind::Kind;
+pub use error::HarnessError;
+pub use home::{Bmcs, WorkDir};
+pub use kind::FailureKind;
 pub use once::once;
 pub use show::show;

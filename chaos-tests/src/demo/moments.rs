@@ -4,7 +4,7 @@
 //! are one clock; the array's times are nanoseconds since the rack's start, of which the wall clock is known.
 //! What it never does: measure by itself; whoever did or saw a thing stamped it.
 
-use super::findings::{Failover, Findings};
+use super::findings::{Failover, FailoverReport};
 use policies::{Action, Wall};
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,33 +12,33 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// A point on this computer's wall clock, in microseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
-pub(super) struct Point(pub(super) u64);
+pub(super) struct WallTime(pub(super) u64);
 
-impl Point {
+impl WallTime {
     /// The stamp of a log entry.
-    pub(super) fn of(wall: Wall) -> Point {
-        Point(wall.0.saturating_mul(1000))
+    pub(super) fn of(wall: Wall) -> WallTime {
+        WallTime(wall.0.saturating_mul(1000))
     }
 
     /// A time of the rack, in nanoseconds since its start.
-    pub(super) fn of_rack(started: Wall, at: u64) -> Point {
-        Point(Point::of(started).0.saturating_add(at / 1000))
+    pub(super) fn of_rack(started: Wall, at: u64) -> WallTime {
+        WallTime(WallTime::of(started).0.saturating_add(at / 1000))
     }
 
-    pub(super) fn now() -> Point {
+    pub(super) fn now() -> WallTime {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Point(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
+        WallTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
     }
 
     /// Zero if it was earlier: the stamps of log entries are whole milliseconds.
-    pub(super) fn since(self, earlier: Point) -> Duration {
+    pub(super) fn since(self, earlier: WallTime) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
 
 /// Times since the fault; `None`: it did not happen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Moments {
+pub(super) struct FailoverTimes {
     /// The first member heard the node no more.
     pub(super) suspected: Option<Duration>,
     /// The cluster committed that the node has failed.
@@ -57,12 +57,12 @@ pub(super) struct Moments {
     pub(super) power_off: Option<Duration>,
 }
 
-impl Moments {
-    pub(super) fn of(findings: &Findings) -> Moments {
+impl FailoverTimes {
+    pub(super) fn of(findings: &FailoverReport) -> FailoverTimes {
         let fault = findings.fault_at();
-        let since = |point: Point| point.since(fault);
+        let since = |point: WallTime| point.since(fault);
         let failover = findings.failovers.first();
-        Moments {
+        FailoverTimes {
             suspected: findings.suspected.values().min().copied().map(since),
             judged: judged(findings).map(since),
             proven: failover.and_then(|failover| failover.proof.as_ref()).map(|(_, at)| since(*at)),
@@ -79,13 +79,13 @@ impl Moments {
 
 /// When the verdict was committed. A later verdict, with a better cause, may have taken its place since; then the
 /// decision that rests on the first one is the nearest stamp that is left.
-fn judged(findings: &Findings) -> Option<Point> {
+fn judged(findings: &FailoverReport) -> Option<WallTime> {
     let decided = findings.failovers.first().map(|failover| failover.decided);
     findings.judged.into_iter().chain(decided).min()
 }
 
 /// The first thing that anybody but the killed leader did: it ended a step that was open, or began one.
-fn taken_up(failover: &Failover, killed: Point) -> Option<Point> {
+fn taken_up(failover: &Failover, killed: WallTime) -> Option<WallTime> {
     let first = failover.steps.first()?.leader;
     let began = failover.steps.iter().filter(|step| step.leader != first).map(|step| step.intended);
     let ended = failover.steps.iter().filter_map(|step| step.ended);
@@ -110,23 +110,23 @@ mod tests {
     #[test]
     fn times_count_from_the_fault() {
         let pause = Some(Duration::from_nanos(1_000_000_005));
-        let expected = Moments {
+        let expected = FailoverTimes {
             suspected: ms(490),
             judged: ms(700),
             proven: ms(750),
             back: ms(1000),
             pause,
             power_off: ms(25),
-            ..Moments::default()
+            ..FailoverTimes::default()
         };
-        assert_eq!(Moments::of(&hang()), expected);
+        assert_eq!(FailoverTimes::of(&hang()), expected);
     }
 
     #[test]
     fn a_later_verdict_does_not_hide_when_the_first_one_came() {
         let mut findings = hang();
-        findings.judged = findings.judged.map(|at| Point(at.0 + 9_000_000));
-        assert_eq!(Moments::of(&findings).judged, ms(701), "the decision");
+        findings.judged = findings.judged.map(|at| WallTime(at.0 + 9_000_000));
+        assert_eq!(FailoverTimes::of(&findings).judged, ms(701), "the decision");
     }
 
     #[test]
@@ -137,6 +137,6 @@ mod tests {
         failover.steps[0].ended = None;
         failover.steps[1].leader.0 += 1;
         assert_eq!(taken_up(&failover, killed), Some(failover.steps[1].intended));
-        assert_eq!(taken_up(&failover, Point(u64::MAX)), None);
+        assert_eq!(taken_up(&failover, WallTime(u64::MAX)), None);
     }
 }

@@ -1,12 +1,12 @@
-//! Tells a failover while it happens.
+//! Prints the progress of a failover while it happens.
 //!
 //! What this is: the cluster's history and the members' suspicions, merged by their stamps and printed.
 //! Why it exists: the reader sees what was decided when, and why, in the words of the committed records.
 //! What it never does: invent a line; each is an entry of the replicated log, a line of a member's log, or what the rack saw.
 
-use super::DemoError;
+use super::HarnessError;
 use super::history::suspicions;
-use super::moments::Point;
+use super::moments::WallTime;
 use super::table::{say, timeline};
 use policies::{Event, MemberId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,66 +21,69 @@ const HOLD: Duration = Duration::from_millis(150);
 /// How often it looks for new lines.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// A telling under way.
-pub(super) struct Narrator {
-    seen: mpsc::UnboundedSender<(Point, String)>,
-    task: JoinHandle<Result<(), DemoError>>,
+/// Handle of the task that prints the progress.
+pub(super) struct ProgressReporter {
+    seen: mpsc::UnboundedSender<(WallTime, String)>,
+    task: JoinHandle<Result<(), HarnessError>>,
 }
 
-impl Narrator {
+impl ProgressReporter {
     /// Begins to tell what happens to `node`. `events`: the history, and how much of it is older than the fault.
     pub(super) fn begin(
         node: NodeId,
-        fault_at: Point,
+        fault_at: WallTime,
         logs: BTreeMap<MemberId, PathBuf>,
-        (events, told): (watch::Receiver<Vec<Event>>, usize),
-    ) -> Narrator {
+        (events, printed): (watch::Receiver<Vec<Event>>, usize),
+    ) -> ProgressReporter {
         let (seen, inbox) = mpsc::unbounded_channel();
-        let telling = Telling {
+        let progress = ProgressTask {
             node,
             fault_at,
             logs,
             events,
-            told,
+            printed,
             suspecting: BTreeSet::new(),
             named: BTreeSet::new(),
             waiting: BTreeMap::new(),
             lines: 0,
         };
-        Narrator { seen, task: tokio::spawn(telling.run(inbox)) }
+        ProgressReporter { seen, task: tokio::spawn(progress.run(inbox)) }
     }
 
     /// Adds something that was seen outside the cluster.
-    pub(super) fn tell(&self, at: Point, text: String) {
+    pub(super) fn report(&self, at: WallTime, text: String) {
         // It fails only if the telling has ended already, and then `end` says why.
         self.seen.send((at, text)).ok();
     }
 
     /// Tells what is left and ends.
-    pub(super) async fn end(self) -> Result<(), DemoError> {
+    pub(super) async fn end(self) -> Result<(), HarnessError> {
         drop(self.seen);
         self.task
             .await
-            .map_err(|error| DemoError::Unexpected(format!("cannot print the timeline: {error}")))?
+            .map_err(|error| HarnessError::Unexpected(format!("cannot print the timeline: {error}")))?
     }
 }
 
-struct Telling {
+struct ProgressTask {
     node: NodeId,
-    fault_at: Point,
+    fault_at: WallTime,
     logs: BTreeMap<MemberId, PathBuf>,
     events: watch::Receiver<Vec<Event>>,
-    told: usize,
+    printed: usize,
     suspecting: BTreeSet<MemberId>,
     /// Failovers whose number was told.
     named: BTreeSet<String>,
     /// By time, and by order of arrival where times are the same.
-    waiting: BTreeMap<(Point, u64), String>,
+    waiting: BTreeMap<(WallTime, u64), String>,
     lines: u64,
 }
 
-impl Telling {
-    async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<(Point, String)>) -> Result<(), DemoError> {
+impl ProgressTask {
+    async fn run(
+        mut self,
+        mut inbox: mpsc::UnboundedReceiver<(WallTime, String)>,
+    ) -> Result<(), HarnessError> {
         let mut tick = interval(LOOK_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -90,22 +93,22 @@ impl Telling {
                     Some((at, text)) => self.add(at, text),
                     None => {
                         self.gather();
-                        return self.tell(Point(u64::MAX));
+                        return self.print_until(WallTime(u64::MAX));
                     }
                 }
             }
             self.gather();
-            let ripe = Point::now().0.saturating_sub(u64::try_from(HOLD.as_micros()).unwrap_or(0));
-            self.tell(Point(ripe))?;
+            let ripe = WallTime::now().0.saturating_sub(u64::try_from(HOLD.as_micros()).unwrap_or(0));
+            self.print_until(WallTime(ripe))?;
         }
     }
 
     fn gather(&mut self) {
-        let news: Vec<Event> = self.events.borrow_and_update().iter().skip(self.told).cloned().collect();
-        self.told += news.len();
+        let news: Vec<Event> = self.events.borrow_and_update().iter().skip(self.printed).cloned().collect();
+        self.printed += news.len();
         for event in news {
             let text = sentence(&event, &mut self.named);
-            self.add(Point::of(event.at), text);
+            self.add(WallTime::of(event.at), text);
         }
         for (member, at) in suspicions(&self.logs, &self.node, self.fault_at) {
             if self.suspecting.insert(member) {
@@ -118,12 +121,12 @@ impl Telling {
         }
     }
 
-    fn add(&mut self, at: Point, text: String) {
+    fn add(&mut self, at: WallTime, text: String) {
         self.lines += 1;
         self.waiting.insert((at, self.lines), text);
     }
 
-    fn tell(&mut self, until: Point) -> Result<(), DemoError> {
+    fn print_until(&mut self, until: WallTime) -> Result<(), HarnessError> {
         while let Some(entry) = self.waiting.first_entry()
             && entry.key().0 <= until
         {
@@ -157,7 +160,7 @@ mod tests {
     #[test]
     fn a_failover_is_named_once_and_an_intent_is_marked() {
         let mut named = BTreeSet::new();
-        let mut told = |index: u64, text: &str| {
+        let mut sentence_for = |index: u64, text: &str| {
             let about = vec!["failover/f20".to_owned(), "node/node-1".to_owned()];
             sentence(
                 &Event {
@@ -170,12 +173,15 @@ mod tests {
                 &mut named,
             )
         };
-        assert_eq!(told(20, "failover f20: web-1 moves"), "failover f20: web-1 moves");
-        assert_eq!(told(21, "failover f20: power off node-1 (i21)"), "intent: power off node-1 (i21)");
+        assert_eq!(sentence_for(20, "failover f20: web-1 moves"), "failover f20: web-1 moves");
         assert_eq!(
-            told(25, "failover f20: power off node-1 done (i21, 19ms)"),
+            sentence_for(21, "failover f20: power off node-1 (i21)"),
+            "intent: power off node-1 (i21)"
+        );
+        assert_eq!(
+            sentence_for(25, "failover f20: power off node-1 done (i21, 19ms)"),
             "power off node-1 done (i21, 19ms)"
         );
-        assert_eq!(told(44, "failover f20 is done"), "failover f20 is done");
+        assert_eq!(sentence_for(44, "failover f20 is done"), "failover f20 is done");
     }
 }

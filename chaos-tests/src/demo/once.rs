@@ -3,20 +3,20 @@
 //! Why it exists: `make demo ONCE=1` is the whole product's own test, as an operator would see it.
 //! What it never does: reuse a scene; a drain or a brake of one failover would change the next.
 
-use super::kind::Kind;
-use super::moments::Moments;
-use super::stage::Stage;
-use super::table::{Ink, ink, moment, say, table};
-use super::{DemoError, Home, failover, verdict};
-use crate::demo::findings::Findings;
+use super::kind::FailureKind;
+use super::moments::FailoverTimes;
+use super::stage::DemoRig;
+use super::table::{TextStyle, ink, moment, say, table};
+use super::{HarnessError, WorkDir, failover, verdict};
+use crate::demo::findings::FailoverReport;
 use policies::causes;
 use std::time::Instant;
 
 /// Runs each of these kinds once.
 ///
 /// # Errors
-/// [`DemoError::DidNotHold`] if any promise was broken; it has been said which.
-pub async fn once(home: &Home, kinds: &[Kind]) -> Result<(), DemoError> {
+/// [`HarnessError::DidNotHold`] if any promise was broken; it has been said which.
+pub async fn once(home: &WorkDir, kinds: &[FailureKind]) -> Result<(), HarnessError> {
     let began = Instant::now();
     say(
         "One failover of each kind, each on a fresh cluster of three members and a fresh rack of six nodes.\n",
@@ -25,17 +25,17 @@ pub async fn once(home: &Home, kinds: &[Kind]) -> Result<(), DemoError> {
     let mut failed = 0;
     for (number, kind) in (1..).zip(kinds) {
         let room = format!("{number}-{}", kind.word());
-        say(&format!("{}: {}", ink(Ink::Bold, kind.title()), kind.story()))?;
+        say(&format!("{}: {}", ink(TextStyle::Bold, kind.title()), kind.description()))?;
         let result = one(home, *kind, &room).await;
         let broken = match &result {
             Ok(findings) => verdict::broken(findings),
             Err(error) => vec![causes(error)],
         };
         if let (Ok(findings), true) = (&result, broken.is_empty()) {
-            say(&format!("  {}", ink(Ink::Good, &in_short(findings))))?;
+            say(&format!("  {}", ink(TextStyle::Good, &in_short(findings))))?;
         }
         for sentence in &broken {
-            say(&format!("  {} {sentence}", ink(Ink::Bad, "FAILED:")))?;
+            say(&format!("  {} {sentence}", ink(TextStyle::Bad, "FAILED:")))?;
         }
         if !broken.is_empty() {
             say(&format!("  logs: {}", home.dir().join(&room).display()))?;
@@ -54,39 +54,40 @@ pub async fn once(home: &Home, kinds: &[Kind]) -> Result<(), DemoError> {
     ))?;
     match failed {
         0 => Ok(()),
-        failed => Err(DemoError::DidNotHold { failed, of: kinds.len(), logs: home.dir().to_owned() }),
+        failed => Err(HarnessError::DidNotHold { failed, of: kinds.len(), logs: home.dir().to_owned() }),
     }
 }
 
-async fn one(home: &Home, kind: Kind, room: &str) -> Result<Findings, DemoError> {
-    let mut stage = Stage::build(home, home.room(room)?, |_| Ok(())).await?;
-    let findings = failover::run(&mut stage, kind, false).await;
-    stage.end().await?;
+async fn one(home: &WorkDir, kind: FailureKind, room: &str) -> Result<FailoverReport, HarnessError> {
+    let mut rig = DemoRig::build(home, home.room(room)?, |_| Ok(())).await?;
+    let findings = failover::run(&mut rig, kind, false).await;
+    rig.end().await?;
     findings
 }
 
 /// What became of it, in a line.
-fn in_short(findings: &Findings) -> String {
+fn in_short(findings: &FailoverReport) -> String {
     let proof = findings.failovers.first().map_or("none", |failover| failover.proof_text.as_str());
     format!(
         "{} resumes on {} after {}; proof: {}",
         findings.victim.instance,
         findings.placed.node,
-        moment(Moments::of(findings).back),
+        moment(FailoverTimes::of(findings).back),
         proof
     )
 }
 
-fn row(kind: Kind, findings: Option<&Findings>, holds: bool) -> Vec<String> {
-    let moments = findings.map(Moments::of).unwrap_or_default();
-    let count =
-        |count: fn(&Findings) -> u64| findings.map_or("-".to_owned(), |findings| count(findings).to_string());
+fn row(kind: FailureKind, findings: Option<&FailoverReport>, holds: bool) -> Vec<String> {
+    let times = findings.map(FailoverTimes::of).unwrap_or_default();
+    let count = |count: fn(&FailoverReport) -> u64| {
+        findings.map_or("-".to_owned(), |findings| count(findings).to_string())
+    };
     vec![
         kind.title().to_owned(),
-        moment(moments.judged),
-        moment(moments.proven),
-        moment(moments.back),
-        moment(moments.pause),
+        moment(times.judged),
+        moment(times.proven),
+        moment(times.back),
+        moment(times.pause),
         count(|findings| findings.writes.lost),
         count(|findings| findings.writes.overlapping),
         if holds { "passed" } else { "FAILED" }.to_owned(),

@@ -2,7 +2,7 @@
 //!
 //! What it never does: hold an address; whoever it is for binds it again.
 
-use super::DemoError;
+use super::HarnessError;
 use super::error::system;
 use socket2::{Domain, Socket, Type};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ const TRIES_MAX: usize = 10_000;
 ///
 /// # Errors
 /// If there are not as many.
-pub(crate) fn draw(count: usize) -> Result<Vec<SocketAddr>, DemoError> {
+pub(crate) fn draw(count: usize) -> Result<Vec<SocketAddr>, HarnessError> {
     let mut drawn = BTreeSet::new();
     for _ in 0..TRIES_MAX {
         if drawn.len() == count {

@@ -3,9 +3,9 @@
 //! Why it exists: whatever happens to the demo, nothing of it goes on running.
 //! What it never does: end a process that it did not start; it goes by the handle of the child, never by a name.
 
-use super::DemoError;
+use super::HarnessError;
 use super::error::{system, tail};
-use crate::rack::offspring::Offspring;
+use crate::rack::offspring::ChildSpawner;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::ffi::OsStr;
@@ -21,26 +21,29 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// testbed until it answers, and the computer is busy.
 const ANSWER_MAX: Duration = Duration::from_secs(240);
 
-/// What a program finds around it.
+/// The environment variables and network namespace of a program.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Around {
+pub(crate) struct ProcessEnvironment {
     /// Variables of its environment, on top of ours.
     pub(crate) environment: Vec<(String, String)>,
     /// The file of the network namespace that it is put into; `None`: ours.
     pub(crate) net: Option<PathBuf>,
 }
 
-/// How to start processes that cannot outlive the demo.
+/// Starts processes that cannot outlive the demo.
 #[derive(Clone, Debug)]
-pub(crate) struct Starter {
-    offspring: Offspring,
+pub(crate) struct ProcessSpawner {
+    offspring: ChildSpawner,
     /// The `rack` program, whose verb `child` becomes a program that the kernel ends with its parent.
     rack: PathBuf,
 }
 
-impl Starter {
-    pub(crate) fn new(rack: PathBuf) -> Result<Self, DemoError> {
-        Ok(Starter { offspring: Offspring::start().map_err(system("start the thread that forks"))?, rack })
+impl ProcessSpawner {
+    pub(crate) fn new(rack: PathBuf) -> Result<Self, HarnessError> {
+        Ok(ProcessSpawner {
+            offspring: ChildSpawner::start().map_err(system("start the thread that forks"))?,
+            rack,
+        })
     }
 
     /// Starts a program that runs on; its words go to `log`.
@@ -49,9 +52,9 @@ impl Starter {
         name: &str,
         program: &Path,
         args: impl IntoIterator<Item = A>,
-        around: &Around,
+        around: &ProcessEnvironment,
         log: PathBuf,
-    ) -> Result<Process, DemoError> {
+    ) -> Result<Process, HarnessError> {
         let doing = || format!("start {name}, which logs to {}", log.display());
         let said = File::create(&log).map_err(system(doing()))?;
         let also = said.try_clone().map_err(system(doing()))?;
@@ -76,7 +79,7 @@ pub(crate) struct Process {
     child: Child,
     log: PathBuf,
     /// The kernel ends the child when the thread that forked it ends; so the thread lives as long as its children.
-    _forked_by: Offspring,
+    _forked_by: ChildSpawner,
 }
 
 impl Process {
@@ -89,10 +92,10 @@ impl Process {
     }
 
     /// Makes sure that it still runs.
-    pub(crate) fn check(&mut self) -> Result<(), DemoError> {
+    pub(crate) fn check(&mut self) -> Result<(), HarnessError> {
         match self.child.try_wait().map_err(system(format!("check on {}", self.name)))? {
             None => Ok(()),
-            Some(status) => Err(DemoError::Ended {
+            Some(status) => Err(HarnessError::Ended {
                 name: self.name.clone(),
                 status: status.to_string(),
                 log: self.log.clone(),
@@ -102,7 +105,7 @@ impl Process {
     }
 
     /// Ends it at once, as a power failure would (SIGKILL).
-    pub(crate) async fn kill(&mut self) -> Result<(), DemoError> {
+    pub(crate) async fn kill(&mut self) -> Result<(), HarnessError> {
         self.child.kill().await.map_err(system(format!("kill {}", self.name)))
     }
 
@@ -115,7 +118,7 @@ impl Process {
     }
 
     /// Waits for its end until the deadline, then kills it.
-    pub(crate) async fn ended(mut self, deadline: Instant) -> Result<(), DemoError> {
+    pub(crate) async fn ended(mut self, deadline: Instant) -> Result<(), HarnessError> {
         match timeout_at(deadline, self.child.wait()).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(system(format!("wait for {} to exit", self.name))(error)),
@@ -125,7 +128,7 @@ impl Process {
 }
 
 /// Ends programs in order: all are asked, and killed if they take longer than this.
-pub(crate) async fn end_all(processes: Vec<Process>, within: Duration) -> Result<(), DemoError> {
+pub(crate) async fn end_all(processes: Vec<Process>, within: Duration) -> Result<(), HarnessError> {
     processes.iter().for_each(Process::ask_to_end);
     let deadline = Instant::now() + within;
     for process in processes {
@@ -137,12 +140,12 @@ pub(crate) async fn end_all(processes: Vec<Process>, within: Duration) -> Result
 /// Runs a program for its answer.
 ///
 /// # Errors
-/// [`DemoError::Program`] with everything that it said, if it fails or takes too long.
+/// [`HarnessError::Program`] with everything that it said, if it fails or takes too long.
 pub(crate) async fn answer<A: AsRef<OsStr>>(
     program: &Path,
     args: impl IntoIterator<Item = A>,
     environment: &[(&str, &str)],
-) -> Result<String, DemoError> {
+) -> Result<String, HarnessError> {
     let mut command = Command::new(program);
     command.args(args).envs(environment.iter().copied()).stdin(Stdio::null()).kill_on_drop(true);
     let typed = typed(&command);
@@ -150,20 +153,20 @@ pub(crate) async fn answer<A: AsRef<OsStr>>(
         Ok(output) => output.map_err(system(format!("run {typed}")))?,
         Err(_) => {
             let status = format!("timed out after {ANSWER_MAX:?}");
-            return Err(DemoError::Program { command: typed, status, output: String::new() });
+            return Err(HarnessError::Program { command: typed, status, output: String::new() });
         }
     };
     let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if !output.status.success() {
         let (status, output) = (output.status.to_string(), said.concat());
-        return Err(DemoError::Program { command: typed, status, output });
+        return Err(HarnessError::Program { command: typed, status, output });
     }
     let [answer, _] = said;
     Ok(answer)
 }
 
 /// Runs a program that must succeed.
-pub(crate) fn run(command: &mut std::process::Command, input: Option<&str>) -> Result<(), DemoError> {
+pub(crate) fn run(command: &mut std::process::Command, input: Option<&str>) -> Result<(), HarnessError> {
     let typed = format!("{command:?}").replace('"', "");
     let doing = || system(format!("run {typed}"));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -176,7 +179,7 @@ pub(crate) fn run(command: &mut std::process::Command, input: Option<&str>) -> R
         return Ok(());
     }
     let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    Err(DemoError::Program { command: typed, status: output.status.to_string(), output: said.concat() })
+    Err(HarnessError::Program { command: typed, status: output.status.to_string(), output: said.concat() })
 }
 
 /// The command as one would type it.

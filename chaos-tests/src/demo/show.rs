@@ -1,16 +1,16 @@
-//! The demo for a person: build, break, watch, look around.
+//! The interactive demo: builds the rig, injects a fault, shows the failover, and lets the user inspect it.
 //!
 //! Why it exists: it is the first thing that a newcomer sees of this program.
 //! What it never does: end by itself before it was told to.
 
 use super::failover;
-use super::findings::Findings;
-use super::kind::Kind;
-use super::moments::Moments;
-use super::stage::Stage;
-use super::table::{Ink, ink, moment, say};
+use super::findings::FailoverReport;
+use super::kind::FailureKind;
+use super::moments::FailoverTimes;
+use super::stage::DemoRig;
+use super::table::{TextStyle, ink, moment, say};
 use super::verdict::broken;
-use super::{DemoError, Home};
+use super::{HarnessError, WorkDir};
 use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
@@ -29,69 +29,70 @@ const WORDS: &str = "  node      a physical server, with a BMC that switches its
 /// Shows a failover and stays up until `stop` ends.
 ///
 /// # Errors
-/// [`DemoError`]; also if the failover broke a promise.
-pub async fn show(home: &Home, stop: impl Future<Output = ()>) -> Result<(), DemoError> {
+/// [`HarnessError`]; also if the failover broke a promise.
+pub async fn show(home: &WorkDir, stop: impl Future<Output = ()>) -> Result<(), HarnessError> {
     tokio::pin!(stop);
-    say(&format!("{}\n\n{WORDS}", ink(Ink::Bold, "A server hangs, and nobody is on call.")))?;
-    let building = Stage::build(home, home.room("scene")?, |step| say(&ink(Ink::Dim, &format!("  {step}"))));
-    let mut stage = tokio::select! {
+    say(&format!("{}\n\n{WORDS}", ink(TextStyle::Bold, "A server hangs, and nobody is on call.")))?;
+    let building =
+        DemoRig::build(home, home.room("scene")?, |step| say(&ink(TextStyle::Dim, &format!("  {step}"))));
+    let mut rig = tokio::select! {
         built = building => built?,
         () = &mut stop => return Ok(()),
     };
     let findings = tokio::select! {
-        findings = watch(&mut stage) => findings?,
-        () = &mut stop => return stage.end().await,
+        findings = watch(&mut rig) => findings?,
+        () = &mut stop => return rig.end().await,
     };
-    next_steps(home, &stage, &findings).await?;
+    next_steps(home, &rig, &findings).await?;
     let fallen = tokio::select! {
         () = &mut stop => Ok(()),
-        fallen = look_after(&mut stage) => fallen,
+        fallen = look_after(&mut rig) => fallen,
     };
     say("\nstopping all processes")?;
-    stage.end().await?;
+    rig.end().await?;
     fallen
 }
 
-async fn watch(stage: &mut Stage) -> Result<Findings, DemoError> {
-    let carried = stage.description.instances.iter();
+async fn watch(rig: &mut DemoRig) -> Result<FailoverReport, HarnessError> {
+    let carried = rig.description.instances.iter();
     let carried: Vec<String> = carried.map(|one| format!("{} runs on {}", one.name, one.node)).collect();
     say(&format!("\n{}; the other nodes are spares.", carried.join(", ")))?;
     say("Now a node hangs: it stays powered on, but stops responding.")?;
     say(&ink(
-        Ink::Dim,
+        TextStyle::Dim,
         "Below is the cluster's replicated log, with seconds since the fault. Each step is committed first\n\
          (i12 is a log index), then executed, then verified. Only verified steps count.\n",
     ))?;
-    let findings = failover::run(stage, Kind::Hang, true).await?;
-    let back = Moments::of(&findings).back;
+    let findings = failover::run(rig, FailureKind::Hang, true).await?;
+    let back = FailoverTimes::of(&findings).back;
     let (lost, overlapping) = (findings.writes.lost, findings.writes.overlapping);
     let sentence =
         format!("service back after {}, lost writes {lost}, overlapping writers {overlapping}", moment(back));
     let broken = broken(&findings);
-    let colour = if broken.is_empty() { Ink::Good } else { Ink::Bad };
+    let colour = if broken.is_empty() { TextStyle::Good } else { TextStyle::Bad };
     say(&format!("\n{}", ink(colour, &sentence)))?;
     say(&ink(
-        Ink::Dim,
+        TextStyle::Dim,
         "counted by the storage array, which sees every write, independently of the supervisor",
     ))?;
     match broken.is_empty() {
         true => Ok(findings),
-        false => Err(DemoError::Unexpected(format!(
+        false => Err(HarnessError::Unexpected(format!(
             "the failover failed a check: {}; logs: {}",
             broken.join("; "),
-            stage.dir().display()
+            rig.dir().display()
         ))),
     }
 }
 
 /// Looks after the processes: a member may be killed by the reader, for that is the point; without the rack there is
 /// nothing left to see.
-async fn look_after(stage: &mut Stage) -> Result<(), DemoError> {
+async fn look_after(rig: &mut DemoRig) -> Result<(), HarnessError> {
     let mut look = interval(LOOK_EVERY);
     loop {
         look.tick().await;
-        stage.check_rack()?;
-        for (member, how) in stage.cluster.bury() {
+        rig.check_rack()?;
+        for (member, how) in rig.cluster.bury() {
             say(&format!(
                 "member {member} exited ({how}); the cluster keeps working as long as two members run"
             ))?;
@@ -99,15 +100,15 @@ async fn look_after(stage: &mut Stage) -> Result<(), DemoError> {
     }
 }
 
-async fn next_steps(home: &Home, stage: &Stage, findings: &Findings) -> Result<(), DemoError> {
+async fn next_steps(home: &WorkDir, rig: &DemoRig, findings: &FailoverReport) -> Result<(), HarnessError> {
     let plan = findings.failovers.first().map_or_else(String::new, |failover| failover.id.to_string());
-    let rack = shorter(stage.rack_dir());
+    let rack = shorter(rig.rack_dir());
     let node = &findings.victim.node;
-    let leader = stage.cluster.leader().await?;
-    let pid = leader.and_then(|leader| stage.cluster.pid(leader)).map(|pid| pid.to_string());
+    let leader = rig.cluster.leader().await?;
+    let pid = leader.and_then(|leader| rig.cluster.pid(leader)).map(|pid| pid.to_string());
     let steps = [
         (format!("export PATH={}:$PATH", home.programs().display()), ""),
-        (format!("export HACTL_CONFIG={}", stage.cluster.context().display()), ""),
+        (format!("export HACTL_CONFIG={}", rig.cluster.context().display()), ""),
         ("hactl status".to_owned(), "the cluster on one screen"),
         (format!("hactl explain {node}"), "why the cluster acted, and what it did"),
         (format!("hactl failover show {plan}"), "every step of it, with its evidence"),
@@ -119,9 +120,9 @@ async fn next_steps(home: &Home, stage: &Stage, findings: &Findings) -> Result<(
     ];
     say("\nEverything stays up. In another terminal:\n")?;
     for (command, what) in steps {
-        say(format!("  {command:<58} {}", ink(Ink::Dim, what)).trim_end())?;
+        say(format!("  {command:<58} {}", ink(TextStyle::Dim, what)).trim_end())?;
     }
-    say(&format!("\nLogs of all processes: {}    Ctrl-C stops everything.", shorter(stage.dir())))
+    say(&format!("\nLogs of all processes: {}    Ctrl-C stops everything.", shorter(rig.dir())))
 }
 
 /// The path from the current directory, if it is below it.

@@ -5,11 +5,11 @@
 
 use super::cluster::Cluster;
 use super::error::system;
-use super::ground::Ground;
+use super::ground::RigEnvironment;
 use super::history::History;
-use super::process::{Around, Process, Starter, answer, end_all};
-use super::wait::{Look, until};
-use super::{DemoError, Home};
+use super::process::{Process, ProcessEnvironment, ProcessSpawner, answer, end_all};
+use super::wait::{WaitStatus, until};
+use super::{HarnessError, WorkDir};
 use crate::rack::client::Client as RackClient;
 use crate::rack::{Description, Report, Status};
 use policies::{NodeState, Verdict, causes};
@@ -33,7 +33,7 @@ const WRITES_BEFORE_MIN: u64 = 100;
 pub(crate) const NODES: usize = 6;
 pub(crate) const SPARES: usize = 2;
 
-pub(crate) struct Stage {
+pub(crate) struct DemoRig {
     pub(crate) cluster: Cluster,
     pub(crate) history: History,
     pub(crate) description: Description,
@@ -43,67 +43,67 @@ pub(crate) struct Stage {
     rack_client: RackClient,
 }
 
-impl Stage {
+impl DemoRig {
     /// Builds it in `dir`, an empty directory, telling each step; returns when every node that carries an instance is
     /// judged healthy.
     pub(super) async fn build(
-        home: &Home,
+        home: &WorkDir,
         dir: PathBuf,
-        tell: impl FnMut(&str) -> Result<(), DemoError>,
-    ) -> Result<Stage, DemoError> {
-        Stage::build_on(home, dir, Ground::loopback()?, tell).await
+        print: impl FnMut(&str) -> Result<(), HarnessError>,
+    ) -> Result<DemoRig, HarnessError> {
+        DemoRig::build_on(home, dir, RigEnvironment::loopback()?, print).await
     }
 
     /// The same on other ground.
     pub(crate) async fn build_on(
-        home: &Home,
+        home: &WorkDir,
         dir: PathBuf,
-        ground: Ground,
-        mut tell: impl FnMut(&str) -> Result<(), DemoError>,
-    ) -> Result<Stage, DemoError> {
-        let Ground { seats, rack, rack_around, policy, before_run } = ground;
-        let starter = Starter::new(home.program("rack"))?;
-        tell(
+        environment: RigEnvironment,
+        mut print: impl FnMut(&str) -> Result<(), HarnessError>,
+    ) -> Result<DemoRig, HarnessError> {
+        let RigEnvironment { seats, rack, rack_around, policy, before_run } = environment;
+        let starter = ProcessSpawner::new(home.program("rack"))?;
+        print(
             "creating a cluster of three members (ha-supervisord init, invite, join, run; hactl member add)",
         )?;
         let cluster = Cluster::start(home, &dir, &starter, seats, before_run).await?;
-        tell("creating a rack of six nodes and powering on four (rack init, run)")?;
+        print("creating a rack of six nodes and powering on four (rack init, run)")?;
         let rack_dir = dir.join("rack");
-        let place = Place { address: rack, around: rack_around, policy };
+        let place = RackSetup { address: rack, around: rack_around, policy };
         let (description, rack) = start_rack(home, &starter, &rack_dir, &cluster, place).await?;
         let rack_client = RackClient::new(&description)
-            .map_err(|source| DemoError::Rack { doing: "set up the rack client", source })?;
+            .map_err(|source| HarnessError::Rack { doing: "set up the rack client", source })?;
         let history = History::follow(cluster.clients()?);
-        let mut stage = Stage { cluster, history, description, dir, rack_dir, rack, rack_client };
-        stage.wait_for_rack().await?;
-        tell("loading the inventory (hactl apply) and turning on automatic failover (hactl arm)")?;
-        let inventory = stage.rack_dir.join("inventory.toml");
-        stage.cluster.hactl(["apply", "-f", &inventory.to_string_lossy()]).await?;
-        stage.cluster.hactl(["arm", "--reason", "the demo begins"]).await?;
-        stage.wait_for_health().await?;
-        Ok(stage)
+        let mut rig = DemoRig { cluster, history, description, dir, rack_dir, rack, rack_client };
+        rig.wait_for_rack().await?;
+        print("loading the inventory (hactl apply) and turning on automatic failover (hactl arm)")?;
+        let inventory = rig.rack_dir.join("inventory.toml");
+        rig.cluster.hactl(["apply", "-f", &inventory.to_string_lossy()]).await?;
+        rig.cluster.hactl(["arm", "--reason", "the demo begins"]).await?;
+        rig.wait_for_health().await?;
+        Ok(rig)
     }
 
-    async fn wait_for_rack(&mut self) -> Result<(), DemoError> {
+    async fn wait_for_rack(&mut self) -> Result<(), HarnessError> {
         let (rack, client) = (&mut self.rack, &self.rack_client);
         let log = rack.log().to_owned();
         until("the rack to answer", RACK_START_MAX, &log, async || {
             rack.check()?;
             Ok(match client.status().await {
-                Ok(_) => Look::There(()),
-                Err(error) => Look::NotYet(causes(&error)),
+                Ok(_) => WaitStatus::There(()),
+                Err(error) => WaitStatus::NotYet(causes(&error)),
             })
         })
         .await
     }
 
-    async fn wait_for_health(&mut self) -> Result<(), DemoError> {
+    async fn wait_for_health(&mut self) -> Result<(), HarnessError> {
         let log = self.cluster.logs().into_values().next().unwrap_or_default();
         until("every active node to be healthy and writing", HEALTHY_MAX, &log, async || {
             self.check()?;
             let nodes: Vec<NodeLine> = match self.cluster.get("list the nodes", "/v1/nodes").await {
                 Ok(nodes) => nodes,
-                Err(error) => return Ok(Look::NotYet(causes(&error))),
+                Err(error) => return Ok(WaitStatus::NotYet(causes(&error))),
             };
             let healthy = |node: &&NodeLine| {
                 matches!(node.state, NodeState::Active { .. }) && node.verdict == Verdict::Healthy
@@ -117,10 +117,10 @@ impl Stage {
                 .count();
             let healthy = nodes.iter().filter(healthy).count();
             if (healthy, writes) == (NODES - SPARES, NODES - SPARES) {
-                return Ok(Look::There(()));
+                return Ok(WaitStatus::There(()));
             }
             let seen = nodes.iter().map(|node| format!("{} {} {}", node.name, node.state, node.verdict));
-            Ok(Look::NotYet(format!(
+            Ok(WaitStatus::NotYet(format!(
                 "{}; {writes} volumes with {WRITES_BEFORE_MIN} writes",
                 seen.collect::<Vec<_>>().join(", ")
             )))
@@ -129,23 +129,26 @@ impl Stage {
     }
 
     /// Makes sure that everything still runs.
-    pub(crate) fn check(&mut self) -> Result<(), DemoError> {
+    pub(crate) fn check(&mut self) -> Result<(), HarnessError> {
         self.cluster.check()?;
         self.check_rack()
     }
 
-    pub(super) fn check_rack(&mut self) -> Result<(), DemoError> {
+    pub(super) fn check_rack(&mut self) -> Result<(), HarnessError> {
         self.rack.check()
     }
 
     /// What the array has seen.
-    pub(crate) async fn report(&self) -> Result<Report, DemoError> {
+    pub(crate) async fn report(&self) -> Result<Report, HarnessError> {
         let doing = "get the storage array's report";
-        self.rack_client.report().await.map_err(|source| DemoError::Rack { doing, source })
+        self.rack_client.report().await.map_err(|source| HarnessError::Rack { doing, source })
     }
 
-    pub(crate) async fn status(&self) -> Result<Status, DemoError> {
-        self.rack_client.status().await.map_err(|source| DemoError::Rack { doing: "query the rack", source })
+    pub(crate) async fn status(&self) -> Result<Status, HarnessError> {
+        self.rack_client
+            .status()
+            .await
+            .map_err(|source| HarnessError::Rack { doing: "query the rack", source })
     }
 
     pub(crate) fn rack(&self) -> &RackClient {
@@ -161,26 +164,26 @@ impl Stage {
     }
 
     /// Ends everything: all are asked at once, and killed if they do not end.
-    pub(crate) async fn end(self) -> Result<(), DemoError> {
+    pub(crate) async fn end(self) -> Result<(), HarnessError> {
         drop(self.history);
         end_all(self.cluster.into_processes().chain([self.rack]).collect(), END_MAX).await
     }
 }
 
-/// Where the rack stands, and the policy of its instances.
-struct Place {
+/// The rack's address and environment, and the policy of its instances.
+struct RackSetup {
     address: IpAddr,
-    around: Around,
+    around: ProcessEnvironment,
     policy: String,
 }
 
 async fn start_rack(
-    home: &Home,
-    starter: &Starter,
+    home: &WorkDir,
+    starter: &ProcessSpawner,
     dir: &Path,
     cluster: &Cluster,
-    place: Place,
-) -> Result<(Description, Process), DemoError> {
+    place: RackSetup,
+) -> Result<(Description, Process), HarnessError> {
     let text = dir.to_string_lossy();
     let members = cluster.heartbeat_addresses().join(",");
     let (machines, spares) = (NODES.to_string(), SPARES.to_string());
@@ -192,11 +195,11 @@ async fn start_rack(
     answer(&program, init.into_iter().chain(rest), &[]).await?;
     let log = dir.with_extension("log");
     let rack = starter.start("the rack", &program, ["run", "--dir", &text], &place.around, log).await?;
-    let description = Description::read(dir).map_err(DemoError::Description)?;
+    let description = Description::read(dir).map_err(HarnessError::Description)?;
     Ok((description, rack))
 }
 
 /// Writes something that a reader of the logs may want to see later.
-pub(crate) fn keep(path: &Path, text: &str) -> Result<(), DemoError> {
+pub(crate) fn keep(path: &Path, text: &str) -> Result<(), HarnessError> {
     std::fs::write(path, text).map_err(system(format!("write {}", path.display())))
 }

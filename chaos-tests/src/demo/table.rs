@@ -1,9 +1,9 @@
-//! How the demo speaks: lines, timelines, tables.
+//! The demo's output: lines, timelines and tables.
 //!
 //! Why it exists: what a newcomer sees is the demo; it has one look, and colours only on a terminal.
 //! What it never does: round a number that matters or hide one; times have three decimals, or one in milliseconds.
 
-use super::DemoError;
+use super::HarnessError;
 use super::error::system;
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -13,9 +13,9 @@ const WIDTH: usize = 110;
 /// Columns before the text of a timeline.
 const TIME_WIDTH: usize = 11;
 
-/// How a text is to stand out.
+/// How a text is highlighted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ink {
+pub(super) enum TextStyle {
     Bold,
     Dim,
     Good,
@@ -23,16 +23,16 @@ pub(super) enum Ink {
 }
 
 /// The text in that ink, if standard output is a terminal and nobody asked for plain text (no-color.org).
-pub(super) fn ink(ink: Ink, text: &str) -> String {
+pub(super) fn ink(ink: TextStyle, text: &str) -> String {
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     if plain || !std::io::stdout().is_terminal() {
         return text.to_owned();
     }
     let code = match ink {
-        Ink::Bold => "1",
-        Ink::Dim => "2",
-        Ink::Good => "32",
-        Ink::Bad => "31",
+        TextStyle::Bold => "1",
+        TextStyle::Dim => "2",
+        TextStyle::Good => "32",
+        TextStyle::Bad => "31",
     };
     format!("\x1b[{code}m{text}\x1b[0m")
 }
@@ -41,7 +41,7 @@ pub(super) fn ink(ink: Ink, text: &str) -> String {
 ///
 /// # Errors
 /// If standard output is gone: then nobody listens and the demo ends.
-pub(crate) fn say(text: &str) -> Result<(), DemoError> {
+pub(crate) fn say(text: &str) -> Result<(), HarnessError> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{text}").and_then(|()| out.flush()).map_err(system("write to standard output"))
 }

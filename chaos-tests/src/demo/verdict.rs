@@ -1,4 +1,4 @@
-//! Did the failover keep every promise?
+//! Checks that a failover met every guarantee.
 //!
 //! What this is: a pure function of the findings to the list of broken promises, each as a sentence.
 //! Why it exists: "it looked good" is no proof. The array saw every write, the rack knows what the machine really did,
@@ -6,14 +6,14 @@
 //! What it never does: it excuses nothing.
 
 use super::failover::WRITES_AFTER_MIN;
-use super::findings::{Failover, Findings, Machine};
-use super::kind::Kind;
-use crate::rack::Life;
-use policies::{Accepted, Phase, Power};
+use super::findings::{Failover, FailoverReport, Machine};
+use super::kind::FailureKind;
+use crate::rack::MachineState;
+use policies::{Phase, Power, ProofMethod};
 use std::collections::BTreeSet;
 
 /// All broken promises; empty if the failover is as it should be.
-pub(super) fn broken(findings: &Findings) -> Vec<String> {
+pub(super) fn broken(findings: &FailoverReport) -> Vec<String> {
     let mut broken = Vec::new();
     let mut check = |holds: bool, sentence: String| {
         if !holds {
@@ -47,7 +47,7 @@ pub(super) fn broken(findings: &Findings) -> Vec<String> {
 }
 
 /// The volume went from the old node to the new one once, without a gap, and the new one goes on writing.
-fn writers(findings: &Findings) -> Option<String> {
+fn writers(findings: &FailoverReport) -> Option<String> {
     let initiator = |node| findings.initiators.get(node).map_or("", String::as_str);
     let (old, new) = (initiator(&findings.victim.node), initiator(&findings.placed.node));
     let Some(volume) = findings.volume() else {
@@ -76,7 +76,7 @@ fn writers(findings: &Findings) -> Option<String> {
 }
 
 /// Nobody else was touched.
-fn neighbours(findings: &Findings) -> Vec<String> {
+fn neighbours(findings: &FailoverReport) -> Vec<String> {
     let others = findings.writes.volumes.iter().filter(|volume| volume.volume != findings.victim.volume);
     let touched = others.filter(|volume| !volume.handovers.is_empty() || volume.runs.len() != 1);
     touched
@@ -85,12 +85,12 @@ fn neighbours(findings: &Findings) -> Vec<String> {
 }
 
 /// What must hold because of what happened to the node.
-fn of_this_kind(findings: &Findings, failover: &Failover) -> Vec<String> {
+fn of_this_kind(findings: &FailoverReport, failover: &Failover) -> Vec<String> {
     let node = &findings.victim.node;
     let Machine { life, reported } = findings.machine;
     let accepted = failover.proof.as_ref().map(|(accepted, _)| accepted);
-    let by_power = matches!(accepted, Some(Accepted::PowerAndIsolation));
-    let by_isolation = matches!(accepted, Some(Accepted::IsolationAlone { .. }));
+    let by_power = matches!(accepted, Some(ProofMethod::PowerAndIsolation));
+    let by_isolation = matches!(accepted, Some(ProofMethod::IsolationAlone { .. }));
     let mut broken = Vec::new();
     let mut check = |holds: bool, sentence: String| {
         if !holds {
@@ -98,15 +98,15 @@ fn of_this_kind(findings: &Findings, failover: &Failover) -> Vec<String> {
         }
     };
     match findings.kind {
-        Kind::Hang | Kind::Partition | Kind::LeaderDeath => {
-            check(life == Life::Off, format!("{node} should be powered off, but is {life:?}"));
+        FailureKind::Hang | FailureKind::Partition | FailureKind::LeaderDeath => {
+            check(life == MachineState::Off, format!("{node} should be powered off, but is {life:?}"));
             check(by_power, format!("expected proof by power and isolation, got {accepted:?}"));
         }
-        Kind::PowerLoss => {
+        FailureKind::PowerLoss => {
             check(by_isolation, format!("expected proof by isolation alone, got {accepted:?}"));
         }
-        Kind::LyingBmc => {
-            let lied = life == Life::Running && reported == Power::Off;
+        FailureKind::LyingBmc => {
+            let lied = life == MachineState::Running && reported == Power::Off;
             check(lied, format!("the BMC should have lied, but {node} is {life:?} and reads {reported:?}"));
             check(
                 by_power,
@@ -137,7 +137,7 @@ mod tests {
     use policies::LeaderEpoch;
 
     /// The one sentence that is said after this change.
-    fn said(change: impl FnOnce(&mut Findings)) -> String {
+    fn said(change: impl FnOnce(&mut FailoverReport)) -> String {
         let mut findings = hang();
         change(&mut findings);
         let broken = broken(&findings);
@@ -190,21 +190,21 @@ mod tests {
 
     #[test]
     fn each_kind_has_promises_of_its_own() {
-        let on = said(|findings| findings.machine.life = Life::Hung);
+        let on = said(|findings| findings.machine.life = MachineState::Hung);
         assert_eq!(on, "node-1 should be powered off, but is Hung");
-        let proof = said(|findings| findings.kind = Kind::PowerLoss);
+        let proof = said(|findings| findings.kind = FailureKind::PowerLoss);
         assert!(proof.contains("isolation alone, got Some(PowerAndIsolation)"), "{proof}");
         let honest = said(|findings| {
-            findings.kind = Kind::LyingBmc;
+            findings.kind = FailureKind::LyingBmc;
             findings.writes.volumes[0].handovers[0].last_at = findings.fault_ns + 1;
         });
         assert!(honest.contains("the BMC should have lied, but node-1 is Off"), "{honest}");
         let still = said(|findings| {
-            findings.kind = Kind::Partition;
+            findings.kind = FailureKind::Partition;
             findings.writes.volumes[0].handovers[0].last_at = findings.fault_ns - 1;
         });
         assert!(still.contains("should have kept writing after the fault"), "{still}");
-        let alone = said(|findings| findings.kind = Kind::LeaderDeath);
+        let alone = said(|findings| findings.kind = FailureKind::LeaderDeath);
         assert!(alone.contains("a new leader should have finished"), "{alone}");
     }
 

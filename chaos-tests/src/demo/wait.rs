@@ -3,7 +3,7 @@
 //! Why it exists: everything in the demo takes as long as it takes, and what does not come must be explained.
 //! What it never does: wait for a fixed time.
 
-use super::DemoError;
+use super::HarnessError;
 use super::error::tail;
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 /// all times come from the programs themselves.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(25);
 
-pub(crate) enum Look<T> {
+pub(crate) enum WaitStatus<T> {
     /// It is so.
     There(T),
     /// Not yet; this is what was seen.
@@ -23,13 +23,13 @@ pub(crate) enum Look<T> {
 /// Looks until it is so.
 ///
 /// # Errors
-/// [`DemoError::Late`] with the end of `log`, or what a look returned.
+/// [`HarnessError::Late`] with the end of `log`, or what a look returned.
 pub(crate) async fn until<T>(
     what: &str,
     within: Duration,
     log: &Path,
-    look: impl AsyncFnMut() -> Result<Look<T>, DemoError>,
-) -> Result<T, DemoError> {
+    look: impl AsyncFnMut() -> Result<WaitStatus<T>, HarnessError>,
+) -> Result<T, HarnessError> {
     until_every(LOOK_EVERY, what, within, log, look).await
 }
 
@@ -39,17 +39,17 @@ pub(crate) async fn until_every<T>(
     what: &str,
     within: Duration,
     log: &Path,
-    mut look: impl AsyncFnMut() -> Result<Look<T>, DemoError>,
-) -> Result<T, DemoError> {
+    mut look: impl AsyncFnMut() -> Result<WaitStatus<T>, HarnessError>,
+) -> Result<T, HarnessError> {
     let deadline = Instant::now() + within;
     loop {
         let seen = match look().await? {
-            Look::There(found) => return Ok(found),
-            Look::NotYet(seen) => seen,
+            WaitStatus::There(found) => return Ok(found),
+            WaitStatus::NotYet(seen) => seen,
         };
         if Instant::now() >= deadline {
             let (what, log) = (what.to_owned(), log.to_owned());
-            return Err(DemoError::Late { what, within, seen, tail: tail(&log), log });
+            return Err(HarnessError::Late { what, within, seen, tail: tail(&log), log });
         }
         sleep(pause).await;
     }
@@ -64,11 +64,15 @@ mod tests {
         let mut looks = 0;
         let found = until("a third look", Duration::from_secs(1), Path::new("/nowhere"), async || {
             looks += 1;
-            Ok(if looks == 3 { Look::There(looks) } else { Look::NotYet(format!("look {looks}")) })
+            Ok(if looks == 3 {
+                WaitStatus::There(looks)
+            } else {
+                WaitStatus::NotYet(format!("look {looks}"))
+            })
         });
         assert_eq!(found.await.unwrap(), 3);
         let never = until("better times", Duration::ZERO, Path::new("/nowhere"), async || {
-            Ok(Look::<()>::NotYet("the same times".to_owned()))
+            Ok(WaitStatus::<()>::NotYet("the same times".to_owned()))
         });
         let said = never.await.unwrap_err().to_string();
         assert!(said.starts_with("waited 0ns for better times; last state: the same times\n"), "{said}");

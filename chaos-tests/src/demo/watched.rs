@@ -1,55 +1,56 @@
-//! A cluster together with what it has said since it began: what is asked of it, waited for and ordered.
+//! A cluster with its event history: queries, wait conditions and orders.
 //!
 //! Why it exists: laboratories of different hardware look at the same members. What it never does: judge, or wait for a fixed time
 //! without looking.
 
-use super::DemoError;
+use super::HarnessError;
 use super::cluster::Cluster;
 use super::error::system;
 use super::history::History;
 use super::process::Process;
-use super::wait::{Look, until_every};
+use super::wait::{WaitStatus, until_every};
 use policies::{Epoch, Event, MemberId, NodeId, Plan, causes};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use supervisor::api::answers::{FailoverDetail, FailoverLine, InstanceDetail, NodeLine, Status};
+use supervisor::api::answers::{ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, NodeLine};
 
 /// How long anything is waited for. Far more than it takes: everything runs on one busy computer, machines included.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
 
-pub(crate) struct Watched {
+pub(crate) struct ObservedCluster {
     pub(crate) cluster: Cluster,
     history: History,
 }
 
-impl Watched {
+impl ObservedCluster {
     /// Follows what happens from now on.
-    pub(crate) fn new(cluster: Cluster) -> Result<Watched, DemoError> {
+    pub(crate) fn new(cluster: Cluster) -> Result<ObservedCluster, HarnessError> {
         let history = History::follow(cluster.clients()?);
-        Ok(Watched { cluster, history })
+        Ok(ObservedCluster { cluster, history })
     }
 
     // --- what is asked ---
 
-    pub(crate) async fn nodes(&self) -> Result<Vec<NodeLine>, DemoError> {
+    pub(crate) async fn nodes(&self) -> Result<Vec<NodeLine>, HarnessError> {
         self.cluster.get("list the nodes", "/v1/nodes").await
     }
 
-    pub(crate) async fn placed(&self, instance: &str) -> Result<(NodeId, Epoch), DemoError> {
+    pub(crate) async fn placed(&self, instance: &str) -> Result<(NodeId, Epoch), HarnessError> {
         let path = format!("/v1/instances/{instance}");
         let detail: InstanceDetail = self.cluster.get("query the instance", &path).await?;
         Ok((detail.record.node, detail.record.epoch))
     }
 
-    pub(crate) async fn failovers(&self) -> Result<Vec<FailoverLine>, DemoError> {
+    pub(crate) async fn failovers(&self) -> Result<Vec<FailoverLine>, HarnessError> {
         self.cluster.get("list the failovers", "/v1/failovers").await
     }
 
     /// What was committed about the newest failover of an instance.
-    pub(crate) async fn newest_failover(&self, instance: &str) -> Result<Plan, DemoError> {
+    pub(crate) async fn newest_failover(&self, instance: &str) -> Result<Plan, HarnessError> {
         let is_its = |line: &&FailoverLine| line.instance.as_ref().is_some_and(|it| it.as_str() == instance);
         let newest = self.failovers().await?.iter().filter(is_its).map(|line| line.id).max();
-        let newest = newest.ok_or_else(|| DemoError::Unexpected(format!("{instance} never failed over")))?;
+        let newest =
+            newest.ok_or_else(|| HarnessError::Unexpected(format!("{instance} never failed over")))?;
         let path = format!("/v1/failovers/{newest}");
         self.cluster.get::<FailoverDetail>("query a failover", &path).await.map(|detail| detail.plan)
     }
@@ -81,60 +82,60 @@ impl Watched {
     pub(crate) async fn look<T>(
         &self,
         what: &str,
-        look: impl AsyncFnMut() -> Result<Look<T>, DemoError>,
-    ) -> Result<T, DemoError> {
+        look: impl AsyncFnMut() -> Result<WaitStatus<T>, HarnessError>,
+    ) -> Result<T, HarnessError> {
         until_every(self.cluster.pace.look_every, what, PATIENCE, &self.log(), look).await
     }
 
-    pub(crate) async fn leader(&self) -> Result<MemberId, DemoError> {
+    pub(crate) async fn leader(&self) -> Result<MemberId, HarnessError> {
         self.look("a leader", async || {
-            let status = self.cluster.get::<Status>("query the status", "/v1/status").await;
+            let status = self.cluster.get::<ClusterStatus>("query the status", "/v1/status").await;
             Ok(match status {
-                Ok(status) => Look::There(status.answered_by),
-                Err(error) => Look::NotYet(causes(&error)),
+                Ok(status) => WaitStatus::There(status.answered_by),
+                Err(error) => WaitStatus::NotYet(causes(&error)),
             })
         })
         .await
     }
 
     /// Waits until a member that stood still hears a leader again, and has told it what it sees.
-    pub(crate) async fn follows(&self, member: MemberId) -> Result<(), DemoError> {
+    pub(crate) async fn follows(&self, member: MemberId) -> Result<(), HarnessError> {
         self.look(&format!("{member} to follow"), async || {
-            let status = match self.cluster.get::<Status>("query the status", "/v1/status").await {
+            let status = match self.cluster.get::<ClusterStatus>("query the status", "/v1/status").await {
                 Ok(status) => status,
-                Err(error) => return Ok(Look::NotYet(causes(&error))),
+                Err(error) => return Ok(WaitStatus::NotYet(causes(&error))),
             };
             let line = status.members.iter().find(|line| line.id == member);
             Ok(match line.is_some_and(|line| line.report_age_ms.is_some_and(|age| age < 1000)) {
-                true => Look::There(()),
-                false => Look::NotYet(format!("{line:?}")),
+                true => WaitStatus::There(()),
+                false => WaitStatus::NotYet(format!("{line:?}")),
             })
         })
         .await
     }
 
-    /// Waits until an event says this of what has happened since `after` events.
-    pub(crate) async fn told(&self, after: usize, text: &str) -> Result<(), DemoError> {
+    /// Waits for an event that contains `text`, skipping the first `after` events.
+    pub(crate) async fn wait_for_event(&self, after: usize, text: &str) -> Result<(), HarnessError> {
         let events = self.history.subscribe();
         self.look(&format!("the event {text:?}"), async || {
             match events.borrow().iter().skip(after).any(|event| event.text.contains(text)) {
-                true => Ok(Look::There(())),
-                false => Ok(Look::NotYet("no such event".to_owned())),
+                true => Ok(WaitStatus::There(())),
+                false => Ok(WaitStatus::NotYet("no such event".to_owned())),
             }
         })
         .await
     }
 
     /// Waits until no failover is under way.
-    pub(crate) async fn calm(&self) -> Result<(), DemoError> {
+    pub(crate) async fn calm(&self) -> Result<(), HarnessError> {
         self.look("every failover to finish", async || {
             let lines = match self.failovers().await {
                 Ok(lines) => lines,
-                Err(error) => return Ok(Look::NotYet(causes(&error))),
+                Err(error) => return Ok(WaitStatus::NotYet(causes(&error))),
             };
             Ok(match lines.iter().all(|line| line.phase.is_over()) {
-                true => Look::There(()),
-                false => Look::NotYet(under_way(&lines)),
+                true => WaitStatus::There(()),
+                false => WaitStatus::NotYet(under_way(&lines)),
             })
         })
         .await
@@ -143,13 +144,13 @@ impl Watched {
     // --- what is done ---
 
     /// Tells the members what there is.
-    pub(crate) async fn apply(&self, file: &Path, inventory: &str) -> Result<(), DemoError> {
+    pub(crate) async fn apply(&self, file: &Path, inventory: &str) -> Result<(), HarnessError> {
         std::fs::write(file, inventory).map_err(system(format!("write {}", file.display())))?;
         self.cluster.hactl(["apply", "-f", &file.to_string_lossy()]).await.map(drop)
     }
 
     /// Changes the policy of all instances.
-    pub(crate) async fn set_policy(&self, changes: &[&str], reason: &str) -> Result<(), DemoError> {
+    pub(crate) async fn set_policy(&self, changes: &[&str], reason: &str) -> Result<(), HarnessError> {
         let words = [&["policy", "set", "quick"], changes, &["--reason", reason]].concat();
         self.cluster.hactl(words).await.map(drop)
     }
@@ -160,12 +161,12 @@ impl Watched {
         leader: MemberId,
         after: usize,
         moment: &str,
-    ) -> Result<(), DemoError> {
-        self.told(after, moment).await?;
+    ) -> Result<(), HarnessError> {
+        self.wait_for_event(after, moment).await?;
         self.cluster.kill(leader).await?;
         let next = self.leader().await?;
         if next == leader {
-            return Err(DemoError::Unexpected(format!(
+            return Err(HarnessError::Unexpected(format!(
                 "{leader} was killed but is still shown as the leader"
             )));
         }
@@ -187,8 +188,8 @@ pub(crate) fn under_way(lines: &[FailoverLine]) -> String {
     running.map(line).collect::<Vec<_>>().join(", ")
 }
 
-/// What is told of nodes while something of them is waited for.
-pub(crate) fn told(nodes: &[NodeLine]) -> String {
+/// Formats the nodes' states for the message of a wait.
+pub(crate) fn format_nodes(nodes: &[NodeLine]) -> String {
     let line = |line: &NodeLine| format!("{} {} {}", line.name, line.state, line.verdict);
     nodes.iter().map(line).collect::<Vec<_>>().join(", ")
 }

@@ -1,15 +1,17 @@
-//! A run in which nothing went wrong, made up: one failover, from an instance's node to a spare.
+//! A synthetic run without violations: one failover, from an instance's node to a spare.
 //!
 //! Why it exists: a check is shown to fire by a change of one thing in it.
 //! What it never does: make up what an entry does; each is applied by the product.
 
-use super::facts::{End, Ending, Facts, Log, Memory};
-use super::notes::{self, Acked};
-use crate::rack::array::Run;
+use super::facts::{AppliedState, CommittedLog, ExitKind, MemberExit, ScenarioFacts};
+use super::notes::{self, AckedOrder};
+use crate::rack::array::WriteRun;
 use crate::rack::world::World;
-use crate::rack::{Change, Description, Journal, Noted, RackSpec};
+use crate::rack::{Description, Journal, JournalEntry, JournalEvent, RackSpec};
 use policies::*;
-use provisioning::rack::{Assignment, BootChange, PortChange, PortSetting, SnapshotChange, VolumeChange};
+use provisioning::rack::{
+    BootChange, PortChange, PortSetting, RackBootAssignment, SnapshotChange, VolumeChange,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -22,20 +24,26 @@ pub(super) fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str) -> T 
     name.parse().unwrap()
 }
 
-struct Story {
+struct RunBuilder {
     description: Description,
     now: u64,
     state: ClusterState,
-    log: Log,
+    log: CommittedLog,
     journal: Journal,
 }
 
-impl Story {
-    fn begin() -> Story {
+impl RunBuilder {
+    fn begin() -> RunBuilder {
         let spec = RackSpec { machines: 3, spares: 1, ..RackSpec::new(name("cautious"), vec![]) };
         let description = Description::draw(&spec).unwrap();
         let journal = World::new(description.clone()).journal();
-        Story { description, now: 0, state: ClusterState::default(), log: Log::default(), journal }
+        RunBuilder {
+            description,
+            now: 0,
+            state: ClusterState::default(),
+            log: CommittedLog::default(),
+            journal,
+        }
     }
 
     /// An entry is proposed, committed and changes something.
@@ -53,9 +61,9 @@ impl Story {
         self.commit(Command::Lead { leader, step })
     }
 
-    fn happens(&mut self, change: Change) {
+    fn happens(&mut self, change: JournalEvent) {
         self.now += STEP_MS;
-        self.journal.changes.push_back(Noted { at: self.now * 1_000_000, change });
+        self.journal.changes.push_back(JournalEntry { at: self.now * 1_000_000, change });
     }
 
     /// A step of the failover is intended, carried out and resolved.
@@ -65,62 +73,62 @@ impl Story {
         self.lead(Step::Resolve { token, outcome: Outcome::Done(seen) });
     }
 
-    fn carry_out(&mut self, action: &Action, token: LogIndex) -> Seen {
+    fn carry_out(&mut self, action: &Action, token: LogIndex) -> Confirmation {
         let initiator = |node: &NodeId| self.description.machine(node).unwrap().initiator.clone();
         let change = match action.clone() {
-            Action::ShutDown { .. } | Action::Diagnose { .. } => return Seen::Diagnosed([].into()),
-            Action::Interrupt { .. } => return Seen::Accepted,
+            Action::ShutDown { .. } | Action::Diagnose { .. } => return Confirmation::Diagnosed([].into()),
+            Action::Interrupt { .. } => return Confirmation::Accepted,
             Action::PowerOff { node, .. } => {
-                self.happens(Change::Commanded { node: node.clone(), on: false });
-                self.happens(Change::Power { node: node.clone(), on: false });
-                self.happens(Change::Told { node: node.clone(), on: false });
-                self.happens(Change::Told { node, on: false });
-                return Seen::OffTwice { already: false, took: Millis(20) };
+                self.happens(JournalEvent::Commanded { node: node.clone(), on: false });
+                self.happens(JournalEvent::Power { node: node.clone(), on: false });
+                self.happens(JournalEvent::ReportedPower { node: node.clone(), on: false });
+                self.happens(JournalEvent::ReportedPower { node, on: false });
+                return Confirmation::OffTwice { already: false, took: Millis(20) };
             }
             Action::PowerOn { node } => {
-                self.happens(Change::Commanded { node: node.clone(), on: true });
-                self.happens(Change::Power { node, on: true });
-                return Seen::On;
+                self.happens(JournalEvent::Commanded { node: node.clone(), on: true });
+                self.happens(JournalEvent::Power { node, on: true });
+                return Confirmation::On;
             }
             Action::Revoke { node, volume, .. } => {
                 let initiator = initiator(&node);
                 let change = VolumeChange::Revoke { initiator: initiator.clone(), token };
-                self.happens(Change::Volume { volume: volume.clone(), change });
-                Change::Reach { volume, initiator, open: false }
+                self.happens(JournalEvent::Volume { volume: volume.clone(), change });
+                JournalEvent::Reach { volume, initiator, open: false }
             }
             Action::Snapshot { volume, name, keep, .. } => {
-                Change::Snapshot { volume, change: SnapshotChange { name, keep, token } }
+                JournalEvent::Snapshot { volume, change: SnapshotChange { name, keep, token } }
             }
             Action::Attach { node, volume, .. } => {
                 let initiator = initiator(&node);
                 let change = VolumeChange::Attach { initiator: initiator.clone(), token };
-                self.happens(Change::Volume { volume: volume.clone(), change });
-                Change::Reach { volume, initiator, open: true }
+                self.happens(JournalEvent::Volume { volume: volume.clone(), change });
+                JournalEvent::Reach { volume, initiator, open: true }
             }
             Action::ClosePort { port, .. } => {
-                Change::Port { port, change: PortChange { setting: PortSetting::Closed, token } }
+                JournalEvent::Port { port, change: PortChange { setting: PortSetting::Closed, token } }
             }
-            Action::OpenPort { port, vlan, tagged, mac, .. } => Change::Port {
+            Action::OpenPort { port, vlan, tagged, mac, .. } => JournalEvent::Port {
                 port,
                 change: PortChange { setting: PortSetting::Open { vlan, tagged, mac }, token },
             },
             Action::MakeVolume { .. } | Action::Restore { .. } => {
-                return Seen::ReadBack("the rack has no storage host".to_owned());
+                return Confirmation::ReadBack("the rack has no storage host".to_owned());
             }
             Action::StopService { .. }
             | Action::StartService { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. } => {
-                return Seen::ReadBack("the rack has no cloud".to_owned());
+                return Confirmation::ReadBack("the rack has no cloud".to_owned());
             }
             Action::SetBoot { node, instance, image, epoch, .. } => {
-                let assignment = Assignment { instance, image, epoch };
-                Change::Boot { node, change: BootChange { assignment, token } }
+                let assignment = RackBootAssignment { instance, image, epoch };
+                JournalEvent::Boot { node, change: BootChange { assignment, token } }
             }
         };
         self.happens(change);
-        Seen::ReadBack("as wished".to_owned())
+        Confirmation::ReadBack("as wished".to_owned())
     }
 
     fn fail_over(&mut self) -> PlanId {
@@ -138,7 +146,7 @@ impl Story {
             gates: vec![Gate { name: "armed".to_owned(), found: "yes".to_owned() }],
             runners_up: Vec::new(),
             shutdown: None,
-            start: Start::PowerOn,
+            start: StartMethod::PowerOn,
             rollback: None,
             stays_stopped: false,
             order: None,
@@ -164,45 +172,45 @@ impl Story {
     }
 }
 
-pub(super) fn calm() -> Facts {
-    let mut story = Story::begin();
-    story.commit(Command::Describe(Box::new(story.description.inventory().unwrap())));
-    story.commit(Command::Arm { reason: "the story begins".to_owned() });
-    story.commit(Command::TookOver { member: MemberId(1), boot: BootId(1) });
+pub(super) fn calm() -> ScenarioFacts {
+    let mut builder = RunBuilder::begin();
+    builder.commit(Command::ApplyInventory(Box::new(builder.description.inventory().unwrap())));
+    builder.commit(Command::Arm { reason: "the story begins".to_owned() });
+    builder.commit(Command::TookOver { member: MemberId(1), boot: BootId(1) });
     for node in ["node-1", "node-2"] {
-        story.happens(Change::Power { node: name(node), on: true });
+        builder.happens(JournalEvent::Power { node: name(node), on: true });
     }
-    let asked = (STARTED.0 + story.now) * 1000;
+    let asked = (STARTED.0 + builder.now) * 1000;
     let order = notes::order(name("note-1")).unwrap();
-    let index = story.commit(order.clone());
-    let answered = (STARTED.0 + story.now + STEP_MS) * 1000;
-    let wrote_until = story.now * 1_000_000;
-    story.fail_over();
+    let index = builder.commit(order.clone());
+    let answered = (STARTED.0 + builder.now + STEP_MS) * 1000;
+    let wrote_until = builder.now * 1_000_000;
+    builder.fail_over();
     let run = |initiator: &str, grant, first_at, last_at| {
-        let initiator = story.description.machine(&name(initiator)).unwrap().initiator.clone();
-        Run { initiator, grant, first: first_at, last: last_at, first_at, last_at }
+        let initiator = builder.description.machine(&name(initiator)).unwrap().initiator.clone();
+        WriteRun { initiator, grant, first: first_at, last: last_at, first_at, last_at }
     };
-    let now = (story.now + STEP_MS) * 1_000_000;
+    let now = (builder.now + STEP_MS) * 1_000_000;
     let runs = vec![run("node-1", 1, wrote_until - 1, wrote_until), run("node-3", 2, now - 1, now)];
-    let mut report = World::new(story.description.clone()).report();
+    let mut report = World::new(builder.description.clone()).report();
     (report.started, report.now) = (STARTED, now);
     report.volumes.retain(|volume| volume.volume == name("vol-1"));
     report.volumes[0].runs = runs;
-    let machines = &story.description.machines;
+    let machines = &builder.description.machines;
     let ports =
         machines.iter().flat_map(|machine| machine.ports.clone().map(|port| (port, machine.name.clone())));
-    let memory = Memory::of(&story.state, story.state.applied);
+    let memory = AppliedState::of(&builder.state, builder.state.applied);
     let members = (1..=3).map(MemberId);
-    Facts {
+    ScenarioFacts {
         initiators: machines.iter().map(|node| (node.name.clone(), node.initiator.clone())).collect(),
         ports: ports.collect(),
         report,
-        journal: story.journal,
+        journal: builder.journal,
         struck: BTreeSet::from([name("node-1")]),
-        acked: vec![Acked { order, index, asked, answered }],
-        ends: vec![End {
+        acked: vec![AckedOrder { order, index, asked, answered }],
+        ends: vec![MemberExit {
             member: MemberId(2),
-            ending: Ending::GaveUp,
+            ending: ExitKind::GaveUp,
             status: "exit status: 1".to_owned(),
             last_words: vec![
                 "2026-01-02T03:04:05Z ERROR raft_store: cannot write to the store, so this member stops"
@@ -211,6 +219,6 @@ pub(super) fn calm() -> Facts {
             ],
         }],
         memories: members.clone().map(|id| (id, memory.clone())).collect::<BTreeMap<_, _>>(),
-        logs: members.map(|id| (id, story.log.clone())).collect(),
+        logs: members.map(|id| (id, builder.log.clone())).collect(),
     }
 }

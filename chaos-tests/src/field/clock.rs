@@ -5,7 +5,7 @@
 //! the settings here (measured: a jump of 5 days moved only CLOCK_REALTIME). The MT library, for with the plain one
 //! `clock_nanosleep` fails (EINVAL).
 
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use std::path::{Path, PathBuf};
 
@@ -28,14 +28,14 @@ pub(super) struct WallClock {
 
 impl WallClock {
     /// A clock that shows the right time.
-    pub(super) fn new(file: PathBuf) -> Result<WallClock, DemoError> {
+    pub(super) fn new(file: PathBuf) -> Result<WallClock, HarnessError> {
         let clock = WallClock { file };
         clock.set("+0")?;
         Ok(clock)
     }
 
     /// Moves it to so far from the right time: `+5d`, `-10d`.
-    pub(super) fn set(&self, offset: &str) -> Result<(), DemoError> {
+    pub(super) fn set(&self, offset: &str) -> Result<(), HarnessError> {
         std::fs::write(&self.file, offset).map_err(system(format!("write {}", self.file.display())))
     }
 

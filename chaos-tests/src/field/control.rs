@@ -1,9 +1,9 @@
-//! What can be done to a running process of ours: standing still, fewer files, less memory, less processor time.
+//! Faults for a running process: pausing it, and limiting its files, memory or CPU time.
 //!
 //! Why it exists: the faults of real computers that no network and no disk shows.
 //! What it never does: touch a process that this program did not start; every process is named by the pid of a child.
 
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use crate::demo::process::run;
 use nix::sys::signal::{Signal, kill};
@@ -15,31 +15,31 @@ use std::process::Command;
 /// Where cgroup v1 controllers are mounted.
 const CGROUPS: &str = "/sys/fs/cgroup";
 
-pub(crate) fn signal(pid: u32, signal: Signal) -> Result<(), DemoError> {
-    let number = i32::try_from(pid).map_err(|_| DemoError::Unexpected(format!("{pid} is no pid")))?;
+pub(crate) fn signal(pid: u32, signal: Signal) -> Result<(), HarnessError> {
+    let number = i32::try_from(pid).map_err(|_| HarnessError::Unexpected(format!("{pid} is no pid")))?;
     kill(Pid::from_raw(number), signal)
         .map_err(|errno| system(format!("send {signal} to process {pid}"))(errno.into()))
 }
 
 /// Lets a child open no file beyond this number. The hard limit stays, or only the kernel could lift this one again.
-pub(super) fn limit_files(pid: u32, max: u64) -> Result<(), DemoError> {
+pub(super) fn limit_files(pid: u32, max: u64) -> Result<(), HarnessError> {
     let (pid, limit) = (pid.to_string(), format!("--nofile={max}:"));
     run(Command::new("prlimit").args(["--pid", &pid, &limit]), None)
 }
 
-pub(super) fn open_files(pid: u32) -> Result<u64, DemoError> {
+pub(super) fn open_files(pid: u32) -> Result<u64, HarnessError> {
     let dir = format!("/proc/{pid}/fd");
     let listed = fs::read_dir(&dir).map_err(system(format!("list {dir}")))?;
     Ok(u64::try_from(listed.count()).unwrap_or(u64::MAX))
 }
 
 /// Bytes of memory that a child has in use now.
-pub(super) fn resident(pid: u32) -> Result<u64, DemoError> {
+pub(super) fn resident(pid: u32) -> Result<u64, HarnessError> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).map_err(system(format!("read {path}")))?;
     let kib = text.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
     let kib: Option<u64> = kib.and_then(|kib| kib.trim().parse().ok());
-    let bad = || DemoError::Unexpected(format!("{path} does not say how much memory is in use"));
+    let bad = || HarnessError::Unexpected(format!("{path} does not say how much memory is in use"));
     Ok(kib.ok_or_else(bad)? * 1024)
 }
 
@@ -70,30 +70,30 @@ impl Controller {
     }
 }
 
-/// A group of processes with limits. Dropping it lets them go.
-pub(super) struct Group {
+/// A group of processes with limits. Dropping it releases the processes.
+pub(super) struct Cgroup {
     controller: Controller,
     dir: PathBuf,
 }
 
-impl Group {
-    pub(super) fn of(controller: Controller, name: &str, pids: &[u32]) -> Result<Group, DemoError> {
+impl Cgroup {
+    pub(super) fn of(controller: Controller, name: &str, pids: &[u32]) -> Result<Cgroup, HarnessError> {
         let dir = controller.root().join(format!("vf-{name}"));
         fs::create_dir_all(&dir).map_err(system(format!("make {}", dir.display())))?;
-        let group = Group { controller, dir };
+        let group = Cgroup { controller, dir };
         for pid in pids {
             group.set("cgroup.procs", &pid.to_string())?;
         }
         Ok(group)
     }
 
-    pub(super) fn set(&self, file: &str, value: &str) -> Result<(), DemoError> {
+    pub(super) fn set(&self, file: &str, value: &str) -> Result<(), HarnessError> {
         let path = self.dir.join(file);
         fs::write(&path, value).map_err(system(format!("write {value} to {}", path.display())))
     }
 }
 
-impl Drop for Group {
+impl Drop for Cgroup {
     fn drop(&mut self) {
         release(self.controller, &self.dir);
     }

@@ -1,9 +1,9 @@
-//! The simulator's checkers, judging a real run.
+//! Runs the simulator's checkers on a real run.
 //!
 //! Why it exists: one statement of each property, wherever it is tried.
 //! What it never does: leave a checker out without saying why; a test compares both lists with all there are.
 
-use checkers::{Court, Fact, all};
+use checkers::{CheckerSet, Fact, all};
 
 /// Those that judge real runs.
 const USED: [&str; 14] = [
@@ -29,22 +29,23 @@ pub(super) fn broken(trail: &Result<Vec<(u64, Fact)>, String>) -> Vec<String> {
         Ok(trail) => trail,
         Err(why) => return vec![format!("the audit trail is whole and can be read: {why}")],
     };
-    let mut court = Court::new(all().into_iter().filter(|checker| USED.contains(&checker.name())).collect());
+    let mut checkers =
+        CheckerSet::new(all().into_iter().filter(|checker| USED.contains(&checker.name())).collect());
     for (at, fact) in trail {
-        court.hear(*at, fact);
+        checkers.hear(*at, fact);
     }
-    court.end(trail.last().map_or(0, |(at, _)| *at));
-    court.violations.iter().map(ToString::to_string).collect()
+    checkers.end(trail.last().map_or(0, |(at, _)| *at));
+    checkers.violations.iter().map(ToString::to_string).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::field::calm::{calm, name};
-    use crate::field::facts::Facts;
-    use crate::field::notes::{self, Acked};
+    use crate::field::facts::ScenarioFacts;
+    use crate::field::notes::{self, AckedOrder};
     use crate::field::trail::trail;
-    use crate::rack::{Change, Noted};
+    use crate::rack::{JournalEntry, JournalEvent};
     use policies::{
         Cause, ClusterState, Command, Evidence, LogIndex, MemberId, Millis, NodeId, PlanId, Proposal,
         SnapshotName, Step, Verdict, Wall,
@@ -54,7 +55,7 @@ mod tests {
     use std::sync::Arc;
 
     /// What a checker says after a change of one thing.
-    fn said(checker: &str, change: impl FnOnce(&mut Facts)) -> String {
+    fn said(checker: &str, change: impl FnOnce(&mut ScenarioFacts)) -> String {
         let mut facts = calm();
         change(&mut facts);
         let said = broken(&trail(&facts));
@@ -63,13 +64,13 @@ mod tests {
     }
 
     /// Something more happens in the rack when all is over.
-    fn then(facts: &mut Facts, changes: impl IntoIterator<Item = Change>) {
+    fn then(facts: &mut ScenarioFacts, changes: impl IntoIterator<Item = JournalEvent>) {
         let at = facts.report.now;
-        facts.journal.changes.extend(changes.into_iter().map(|change| Noted { at, change }));
+        facts.journal.changes.extend(changes.into_iter().map(|change| JournalEntry { at, change }));
     }
 
     /// A leader writes so many steps more, each made of its number.
-    fn leader_goes_on(facts: &mut Facts, number: u32, step: impl Fn(u32) -> Step) {
+    fn leader_goes_on(facts: &mut ScenarioFacts, number: u32, step: impl Fn(u32) -> Step) {
         edit(facts, |entries| {
             let (last, proposal) = entries.iter().next_back().unwrap();
             let (last, proposal) = (last.0, Proposal::clone(proposal));
@@ -84,12 +85,12 @@ mod tests {
     }
 
     /// All members have other entries.
-    fn edit(facts: &mut Facts, edit: impl Fn(&mut BTreeMap<LogIndex, Arc<Proposal>>)) {
+    fn edit(facts: &mut ScenarioFacts, edit: impl Fn(&mut BTreeMap<LogIndex, Arc<Proposal>>)) {
         facts.logs.values_mut().for_each(|log| edit(&mut log.entries));
     }
 
     /// The place of the first entry like this.
-    fn place(facts: &Facts, like: impl Fn(&Step) -> bool) -> LogIndex {
+    fn place(facts: &ScenarioFacts, like: impl Fn(&Step) -> bool) -> LogIndex {
         let lead = |proposal: &Proposal| {
             let Command::Lead { step, .. } = &proposal.command else { return false };
             like(step)
@@ -99,7 +100,7 @@ mod tests {
     }
 
     /// All members begin with the state as of this entry, after a change that no entry could make.
-    fn begin_with(facts: &mut Facts, upto: LogIndex, change: impl Fn(&mut ClusterState)) {
+    fn begin_with(facts: &mut ScenarioFacts, upto: LogIndex, change: impl Fn(&mut ClusterState)) {
         for log in facts.logs.values_mut() {
             let later = log.entries.split_off(&LogIndex(upto.0 + 1));
             let mut state = ClusterState::default();
@@ -111,11 +112,11 @@ mod tests {
         }
     }
 
-    fn initiator(facts: &Facts, node: &str) -> String {
+    fn initiator(facts: &ScenarioFacts, node: &str) -> String {
         facts.initiators[&name::<NodeId>(node)].clone()
     }
 
-    fn port(facts: &Facts, node: &str) -> String {
+    fn port(facts: &ScenarioFacts, node: &str) -> String {
         facts.ports.iter().find(|(_, behind)| behind.as_str() == node).unwrap().0.clone()
     }
 
@@ -142,7 +143,7 @@ mod tests {
     fn two_writers_are_seen_by_their_rights_and_by_their_writes() {
         let right = said("writer", |facts| {
             let initiator = initiator(facts, "node-3");
-            then(facts, [Change::Reach { volume: name("vol-2"), initiator, open: true }]);
+            then(facts, [JournalEvent::Reach { volume: name("vol-2"), initiator, open: true }]);
         });
         assert!(right.starts_with("vol-2 can be written by"), "{right}");
         let write = said("writer", |facts| {
@@ -155,14 +156,14 @@ mod tests {
     fn two_bearers_of_one_identity_are_seen() {
         let said = said("identity", |facts| {
             let mut ports = facts.journal.changes.iter().filter_map(|noted| {
-                let Change::Port { port, change } = &noted.change else { return None };
+                let JournalEvent::Port { port, change } = &noted.change else { return None };
                 Some((port, change.setting.clone()))
             });
             let home = port(facts, "node-1");
             let (_, setting) = ports.find(|(port, _)| **port == home).unwrap();
             let change = PortChange { setting, token: LogIndex(0) };
             let port = port(facts, "node-2");
-            then(facts, [Change::Port { port, change }]);
+            then(facts, [JournalEvent::Port { port, change }]);
         });
         assert_eq!(said, "node-2 and node-3 are both in vlan 1");
     }
@@ -170,32 +171,35 @@ mod tests {
     #[test]
     fn what_is_given_without_proof_is_seen() {
         let still_writes = said("attach", |facts| {
-            facts.journal.changes.retain(|noted| !matches!(&noted.change, Change::Reach { open: false, .. }));
+            facts
+                .journal
+                .changes
+                .retain(|noted| !matches!(&noted.change, JournalEvent::Reach { open: false, .. }));
         });
         assert!(still_writes.contains("is proven, but node-1 can still write vol-1"), "{still_writes}");
         let off_once = said("attach", |facts| {
-            let told = |noted: &Noted| matches!(&noted.change, Change::Told { on: false, .. });
-            let first = facts.journal.changes.iter().position(told).unwrap();
+            let is_off_reading =
+                |noted: &JournalEntry| matches!(&noted.change, JournalEvent::ReportedPower { on: false, .. });
+            let first = facts.journal.changes.iter().position(is_off_reading).unwrap();
             facts.journal.changes.remove(first);
         });
         assert!(off_once.ends_with("says that node-1 was seen off twice; nobody has"), "{off_once}");
         let open = said("attach", |facts| {
             let closes = |change: &PortChange| change.token.0 > 0 && change.setting == PortSetting::Closed;
-            facts
-                .journal
-                .changes
-                .retain(|noted| !matches!(&noted.change, Change::Port { change, .. } if closes(change)));
+            facts.journal.changes.retain(
+                |noted| !matches!(&noted.change, JournalEvent::Port { change, .. } if closes(change)),
+            );
         });
         assert!(open.ends_with("is proven, but the port of node-1 is open"), "{open}");
-        let stranger = said("attach", |facts| {
+        let unknown_node = said("attach", |facts| {
             let change = VolumeChange::Attach { initiator: initiator(facts, "node-2"), token: LogIndex(5) };
-            then(facts, [Change::Volume { volume: name("vol-1"), change }]);
+            then(facts, [JournalEvent::Volume { volume: name("vol-1"), change }]);
         });
-        assert_eq!(stranger, "`attach vol-1 to node-2` was sent without any proven plan for it");
+        assert_eq!(unknown_node, "`attach vol-1 to node-2` was sent without any proven plan for it");
         let torn = said("attach", |facts| {
             let change =
                 SnapshotChange { name: SnapshotName::Failover(PlanId(6)), keep: 2, token: LogIndex(5) };
-            then(facts, [Change::Snapshot { volume: name("vol-1"), change }]);
+            then(facts, [JournalEvent::Snapshot { volume: name("vol-1"), change }]);
         });
         assert_eq!(torn, "the state of vol-1 is kept while node-3 can write to it");
     }
@@ -205,7 +209,7 @@ mod tests {
         let other_token = said("intent", |facts| {
             let mut changes = facts.journal.changes.iter_mut();
             let token = changes.find_map(|noted| {
-                let Change::Boot { change, .. } = &mut noted.change else { return None };
+                let JournalEvent::Boot { change, .. } = &mut noted.change else { return None };
                 Some(&mut change.token)
             });
             token.unwrap().0 += 1;
@@ -213,7 +217,8 @@ mod tests {
         assert!(other_token.starts_with("m1 sent `let node-3 boot web-1 e2`"), "{other_token}");
         let too_early = said("intent", |facts| {
             let mut changes = facts.journal.changes.iter_mut();
-            let off = changes.find(|noted| matches!(&noted.change, Change::Commanded { on: false, .. }));
+            let off =
+                changes.find(|noted| matches!(&noted.change, JournalEvent::Commanded { on: false, .. }));
             // The intent has been proposed 10 ms before.
             off.unwrap().at -= 11_000_000;
         });
@@ -249,8 +254,8 @@ mod tests {
     fn a_bystander_who_is_switched_off_is_seen() {
         let said = said("bystander", |facts| {
             let node: NodeId = name("node-2");
-            let off = Change::Commanded { node: node.clone(), on: false };
-            then(facts, [off, Change::Power { node, on: false }]);
+            let off = JournalEvent::Commanded { node: node.clone(), on: false };
+            then(facts, [off, JournalEvent::Power { node, on: false }]);
         });
         assert_eq!(said, "node-2 was switched off although web-2 belongs to it");
     }
@@ -258,7 +263,7 @@ mod tests {
     #[test]
     fn a_quarantined_node_that_is_switched_on_is_seen() {
         let said = said("quarantine", |facts| {
-            then(facts, [Change::Commanded { node: name("node-1"), on: true }]);
+            then(facts, [JournalEvent::Commanded { node: name("node-1"), on: true }]);
         });
         assert!(said.starts_with("`power on node-1` was sent although it is quarantined"), "{said}");
     }
@@ -304,7 +309,7 @@ mod tests {
         let said = said("linear", |facts| {
             let first = facts.acked[0].clone();
             let (asked, answered) = (first.answered + 1, first.answered + 2);
-            facts.acked.push(Acked { index: LogIndex(first.index.0 - 1), asked, answered, ..first });
+            facts.acked.push(AckedOrder { index: LogIndex(first.index.0 - 1), asked, answered, ..first });
         });
         assert_eq!(said, "request 2 got i3, but i4 was complete before");
     }
@@ -345,21 +350,25 @@ mod tests {
 
     #[test]
     fn a_trail_that_is_not_whole_or_names_strangers_is_said() {
-        let said = |change: fn(&mut Facts)| {
+        let said = |change: fn(&mut ScenarioFacts)| {
             let mut facts = calm();
             change(&mut facts);
             broken(&trail(&facts)).concat()
         };
         assert!(said(|facts| facts.journal.forgotten = 1).ends_with("the rack has forgotten 1 changes"));
-        let stranger = said(|facts| facts.report.volumes[0].runs[0].initiator = "iqn.x".to_owned());
-        assert!(stranger.ends_with("the array speaks of \"iqn.x\", which is no node's"), "{stranger}");
+        let unknown_writer = said(|facts| facts.report.volumes[0].runs[0].initiator = "iqn.x".to_owned());
+        assert!(
+            unknown_writer.ends_with("the array speaks of \"iqn.x\", which is no node's"),
+            "{unknown_writer}"
+        );
         let port = said(|facts| facts.ports.clear());
         assert!(port.contains("behind which no node is"), "{port}");
     }
 
     #[test]
     fn clocks_that_are_days_off_move_nothing() {
-        let times = |facts: &Facts| trail(facts).unwrap().into_iter().map(|(at, _)| at).collect::<Vec<_>>();
+        let times =
+            |facts: &ScenarioFacts| trail(facts).unwrap().into_iter().map(|(at, _)| at).collect::<Vec<_>>();
         let mut facts = calm();
         let straight = times(&facts);
         edit(&mut facts, |entries| {
@@ -376,7 +385,7 @@ mod tests {
     fn what_bears_a_token_comes_after_its_entry() {
         let mut facts = calm();
         for noted in &mut facts.journal.changes {
-            if matches!(&noted.change, Change::Boot { .. }) {
+            if matches!(&noted.change, JournalEvent::Boot { .. }) {
                 // Its intent was proposed 10 ms before: the stamp is rounded, the token is not.
                 noted.at -= 10_500_000;
             }

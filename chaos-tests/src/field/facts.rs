@@ -1,11 +1,11 @@
-//! What is known when a scenario is over, as plain data: the rack's report and journal, every member's log and memory,
-//! what was acknowledged, what we broke, who ended and what he said.
+//! The results of a scenario, as plain data: the rack's report and journal, every member's log and state, acknowledged orders, injected
+//! faults, and the members that exited with their last output.
 //!
 //! Why it exists: the checks are functions of it. It is written to `facts.json` beside the members' words, except for
 //! journal and logs, which `trail.txt` shows in their order.
 //! What it never does: judge.
 
-use super::notes::Acked;
+use super::notes::AckedOrder;
 use crate::rack::{Journal, Report};
 use policies::records::Records;
 use policies::{
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Facts {
+pub(super) struct ScenarioFacts {
     /// The names by which the array knows the nodes.
     pub(super) initiators: BTreeMap<NodeId, String>,
     /// Which node is behind each port of the switch.
@@ -30,18 +30,18 @@ pub(super) struct Facts {
     /// Nodes that we made ill; only they may be fenced.
     pub(super) struck: BTreeSet<NodeId>,
     /// What the cluster acknowledged.
-    pub(super) acked: Vec<Acked>,
-    pub(super) ends: Vec<End>,
+    pub(super) acked: Vec<AckedOrder>,
+    pub(super) ends: Vec<MemberExit>,
     /// What each running member remembers, at the same moment.
-    pub(super) memories: BTreeMap<MemberId, Memory>,
+    pub(super) memories: BTreeMap<MemberId, AppliedState>,
     /// What each member left on its disk.
     #[serde(skip)]
-    pub(super) logs: BTreeMap<MemberId, Log>,
+    pub(super) logs: BTreeMap<MemberId, CommittedLog>,
 }
 
 /// The committed log of a member.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Log {
+pub(super) struct CommittedLog {
     /// The state that it begins with.
     pub(super) begins: Arc<ClusterState>,
     /// What comes after that.
@@ -50,7 +50,7 @@ pub(super) struct Log {
 
 /// The committed state as one member has applied it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Memory {
+pub(super) struct AppliedState {
     /// Up to this entry of the log.
     pub(super) applied: LogIndex,
     pub(super) nodes: Records<NodeId, NodeRecord>,
@@ -64,7 +64,7 @@ pub(super) struct Memory {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Ending {
+pub(super) enum ExitKind {
     /// We killed it, as a power failure would.
     Killed,
     /// The kernel killed it because of a limit that we set.
@@ -76,25 +76,25 @@ pub(super) enum Ending {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct End {
+pub(super) struct MemberExit {
     pub(super) member: MemberId,
-    pub(super) ending: Ending,
+    pub(super) ending: ExitKind,
     /// As the system tells it.
     pub(super) status: String,
     /// The last lines of its log, oldest first.
     pub(super) last_words: Vec<String>,
 }
 
-impl Memory {
+impl AppliedState {
     /// What a member with this state remembers.
-    pub(super) fn of(state: &ClusterState, applied: LogIndex) -> Memory {
+    pub(super) fn of(state: &ClusterState, applied: LogIndex) -> AppliedState {
         let version = |(name, record): (&PolicyId, &PolicyRecord)| (name.clone(), record.version);
         let mut nodes = state.nodes.clone();
         // As a member shows them.
         nodes
             .values_mut()
             .for_each(|record| supervisor::seal::hide_node(std::sync::Arc::make_mut(&mut record.node)));
-        Memory {
+        AppliedState {
             applied,
             nodes,
             instances: state.instances.clone(),
@@ -105,9 +105,9 @@ impl Memory {
     }
 }
 
-impl Facts {
+impl ScenarioFacts {
     /// The memory of the first member; [`super::checks`] and [`super::court`] make sure that all are the same.
-    pub(super) fn memory(&self) -> Option<&Memory> {
+    pub(super) fn memory(&self) -> Option<&AppliedState> {
         self.memories.values().next()
     }
 

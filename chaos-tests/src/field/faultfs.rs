@@ -1,11 +1,11 @@
-//! A disk that loses, refuses and fails, as a real file system: [`Platter`] served to the kernel over FUSE.
+//! A FUSE file system that loses, refuses and fails writes, backed by a [`DiskModel`].
 //!
 //! Why it exists: the programs under test must not know that their disk is ours, and this needs neither libfuse nor a
 //! block device.
 //! What it never does: keep anything on a real disk; what it holds ends with the mount.
 
-use super::platter::{Ills, Platter, PowerLoss, Stat};
-use crate::demo::DemoError;
+use super::platter::{DiskFaults, DiskModel, PowerLoss, Stat};
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use fuser::{
     BackgroundSession, FileAttr, FileType, Filesystem, MountOption, ReplyAttr, ReplyCreate, ReplyData,
@@ -25,21 +25,21 @@ const NOTHING_REMEMBERED: Duration = Duration::ZERO;
 /// Said to whoever asks for the size: blocks of 4 KiB, 4 GiB of them.
 const BLOCKS: u64 = 1 << 20;
 
-/// A disk and how it is. Cheap to clone; all clones are the same disk.
+/// A disk with its faults. Cheap to clone; all clones are the same disk.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Disk(Arc<Mutex<Platter>>, Arc<Mutex<Hanging>>);
+pub(super) struct FaultyDisk(Arc<Mutex<DiskModel>>, Arc<Mutex<PendingSyncs>>);
 
 /// The `fsync`s that have not returned, each with its file.
-type Hanging = Vec<(u64, ReplyEmpty)>;
+type PendingSyncs = Vec<(u64, ReplyEmpty)>;
 
-impl Disk {
-    fn platter(&self) -> MutexGuard<'_, Platter> {
+impl FaultyDisk {
+    fn platter(&self) -> MutexGuard<'_, DiskModel> {
         // A panic elsewhere would have ended the FUSE session, which the programs under test see as EIO.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is wrong with it from now on.
-    pub(super) fn set(&self, ills: Ills) {
+    pub(super) fn set(&self, ills: DiskFaults) {
         self.platter().ills = ills;
         self.sync(None);
     }
@@ -54,14 +54,14 @@ impl Disk {
         }
     }
 
-    /// See [`Platter::lose_power`].
+    /// See [`DiskModel::lose_power`].
     pub(super) fn lose_power(&self, loss: PowerLoss) -> usize {
         self.platter().lose_power(loss)
     }
 
     /// It is replaced by a new one, which is empty. Whoever had it open must be gone.
     pub(super) fn replace(&self) {
-        *self.platter() = Platter::default();
+        *self.platter() = DiskModel::default();
     }
 
     /// `fsync`s that failed, and writes that found no space.
@@ -72,26 +72,26 @@ impl Disk {
 }
 
 /// A mounted disk. Dropping it takes the mount away.
-pub(super) struct Mounted {
-    pub(super) disk: Disk,
+pub(super) struct MountedDisk {
+    pub(super) disk: FaultyDisk,
     at: PathBuf,
     session: Option<BackgroundSession>,
 }
 
-impl Mounted {
+impl MountedDisk {
     /// Mounts an empty disk at a directory.
-    pub(super) fn at(at: &Path) -> Result<Mounted, DemoError> {
+    pub(super) fn at(at: &Path) -> Result<MountedDisk, HarnessError> {
         let failed = |doing: &str| system(format!("{doing} {}", at.display()));
         std::fs::create_dir_all(at).map_err(failed("make directory"))?;
-        let disk = Disk::default();
+        let disk = FaultyDisk::default();
         let options = [MountOption::FSName(FS_NAME.to_owned()), MountOption::DefaultPermissions];
         let session =
-            fuser::spawn_mount2(Served(disk.clone()), at, &options).map_err(failed("mount a disk at"))?;
-        Ok(Mounted { disk, at: at.to_owned(), session: Some(session) })
+            fuser::spawn_mount2(FuseServer(disk.clone()), at, &options).map_err(failed("mount a disk at"))?;
+        Ok(MountedDisk { disk, at: at.to_owned(), session: Some(session) })
     }
 }
 
-impl Drop for Mounted {
+impl Drop for MountedDisk {
     fn drop(&mut self) {
         // Detached first: a program that is still dying must not keep the mount, and then fuser finds it gone.
         umount2(&self.at, MntFlags::MNT_DETACH).ok();
@@ -99,8 +99,8 @@ impl Drop for Mounted {
     }
 }
 
-/// What the kernel asks.
-struct Served(Disk);
+/// Serves the kernel's FUSE requests.
+struct FuseServer(FaultyDisk);
 
 fn attributes(stat: Stat) -> FileAttr {
     let Stat { number, directory, size, mode } = stat;
@@ -156,7 +156,7 @@ fn attr(reply: ReplyAttr, result: Result<Stat, Errno>) {
     }
 }
 
-impl Filesystem for Served {
+impl Filesystem for FuseServer {
     fn lookup(&mut self, _: &Request<'_>, parent: u64, of: &OsStr, reply: ReplyEntry) {
         entry(reply, name(of).and_then(|of| self.0.platter().find(parent, of)));
     }
@@ -309,7 +309,7 @@ impl Filesystem for Served {
 }
 
 /// Takes mounts away that an earlier run left.
-pub(super) fn sweep() -> Result<(), DemoError> {
+pub(super) fn sweep() -> Result<(), HarnessError> {
     let table = "/proc/self/mounts";
     let mounts = std::fs::read_to_string(table).map_err(system(format!("read {table}")))?;
     let ours = mounts.lines().filter_map(|line| line.strip_prefix(FS_NAME)?.split_whitespace().next());

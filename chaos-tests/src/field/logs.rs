@@ -3,12 +3,12 @@
 //! Why it exists: it is the audit trail. A process may say what it likes; what it left on its disk is what it will know.
 //! What it never does: touch a store. A copy in memory is opened, by a member that hears nobody and that nobody hears.
 
-use super::facts::Log;
-use crate::demo::DemoError;
+use super::facts::CommittedLog;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use policies::{MemberId, causes};
-use raft_store::ground::{Door, Ground, Knock, Later, Memory, Stream, Wire};
-use raft_store::{Settings, Snapshots, Store, StoreEvent, Timing};
+use raft_store::ground::{BoxFuture, Dialer, Environment, Incoming, Listener, MemoryBlockStore, PeerStream};
+use raft_store::{SnapshotConfig, Store, StoreEvent, StoreSettings, Timing};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,13 +19,14 @@ const STORE: &str = "raft.redb";
 const CLUSTER: &str = "demo";
 
 /// Reads the log of a member out of its directory.
-pub(super) async fn read(member: MemberId, dir: &Path) -> Result<Log, DemoError> {
+pub(super) async fn read(member: MemberId, dir: &Path) -> Result<CommittedLog, HarnessError> {
     let path = dir.join(STORE);
     let bytes = std::fs::read(&path).map_err(system(format!("read {}", path.display())))?;
-    let medium = Memory::of(&bytes).map_err(system(format!("copy {}", path.display())))?;
-    let ground = Ground { medium: Arc::new(medium), wire: Arc::new(Nobody), door: Box::new(Nobody) };
-    let (timing, snapshots) = (Timing::default(), Snapshots::default());
-    let settings = Settings {
+    let medium = MemoryBlockStore::of(&bytes).map_err(system(format!("copy {}", path.display())))?;
+    let ground =
+        Environment { block_store: Arc::new(medium), dialer: Arc::new(NoPeers), listener: Box::new(NoPeers) };
+    let (timing, snapshots) = (Timing::default(), SnapshotConfig::default());
+    let settings = StoreSettings {
         me: member,
         cluster: CLUSTER.to_owned(),
         timing,
@@ -34,8 +35,8 @@ pub(super) async fn read(member: MemberId, dir: &Path) -> Result<Log, DemoError>
     };
     let opened = Store::open_on(ground, settings).await;
     let (store, mut events) = opened
-        .map_err(|error| DemoError::Unexpected(format!("open {}: {}", path.display(), causes(&error))))?;
-    let mut log = Log::default();
+        .map_err(|error| HarnessError::Unexpected(format!("open {}: {}", path.display(), causes(&error))))?;
+    let mut log = CommittedLog::default();
     // What was committed is there when the store is open; alone, it commits nothing more.
     while let Ok(event) = events.try_recv() {
         match event {
@@ -43,7 +44,7 @@ pub(super) async fn read(member: MemberId, dir: &Path) -> Result<Log, DemoError>
             StoreEvent::Applied { index, proposal } => drop(log.entries.insert(index, proposal)),
             StoreEvent::Leader { .. } | StoreEvent::Message { .. } => {}
             StoreEvent::Fatal(why) => {
-                return Err(DemoError::Unexpected(format!("read {}: {why}", path.display())));
+                return Err(HarnessError::Unexpected(format!("read {}: {why}", path.display())));
             }
         }
     }
@@ -51,17 +52,17 @@ pub(super) async fn read(member: MemberId, dir: &Path) -> Result<Log, DemoError>
     Ok(log)
 }
 
-/// Nobody is there.
-struct Nobody;
+/// A transport that reaches no other member.
+struct NoPeers;
 
-impl Wire for Nobody {
-    fn dial(&self, _member: u64, _address: &str) -> Later<io::Result<Box<dyn Stream>>> {
+impl Dialer for NoPeers {
+    fn dial(&self, _member: u64, _address: &str) -> BoxFuture<io::Result<Box<dyn PeerStream>>> {
         Box::pin(std::future::ready(Err(io::ErrorKind::NotConnected.into())))
     }
 }
 
-impl Door for Nobody {
-    fn accept(&self) -> Later<io::Result<Knock>> {
+impl Listener for NoPeers {
+    fn accept(&self) -> BoxFuture<io::Result<Incoming>> {
         Box::pin(std::future::pending())
     }
 }
@@ -76,10 +77,14 @@ mod tests {
     async fn what_was_acknowledged_is_read_from_the_file_of_a_member_that_is_gone() {
         let dir = tempfile::tempdir().unwrap();
         let (me, address) = (MemberId(1), String::new());
-        let medium = Arc::new(Memory::default());
-        let ground = Ground { medium: medium.clone(), wire: Arc::new(Nobody), door: Box::new(Nobody) };
-        let (timing, snapshots) = (Timing::default(), Snapshots::default());
-        let settings = Settings {
+        let medium = Arc::new(MemoryBlockStore::default());
+        let ground = Environment {
+            block_store: medium.clone(),
+            dialer: Arc::new(NoPeers),
+            listener: Box::new(NoPeers),
+        };
+        let (timing, snapshots) = (Timing::default(), SnapshotConfig::default());
+        let settings = StoreSettings {
             me,
             cluster: CLUSTER.to_owned(),
             timing,

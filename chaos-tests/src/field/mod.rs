@@ -1,4 +1,4 @@
-//! The field: the real programs in network namespaces, on disks that forget and fail, with clocks that jump.
+//! The field rig: the real programs in network namespaces, with disks that lose writes or fail, and clocks that jump.
 //!
 //! What this is: a score of scenarios. Each builds a cluster and a rack, breaks something, waits until the cluster has
 //! dealt with it, and asks the audit trail what became of the promises.
@@ -39,5 +39,5 @@ mod scenario;
 mod scene;
 mod trail;
 
-pub use run::Field;
+pub use run::ScenarioRunner;
 pub use scenario::Scenario;

@@ -9,7 +9,7 @@
 //! vf-m3 10.77.0.3 ─┴─ bridge (vf-sw) ─┴─ 10.77.0.100 vf-op    (this program, hactl)
 //! ```
 
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use crate::demo::process::run;
 use crate::netns::{self, ip};
@@ -76,7 +76,7 @@ pub(super) struct Network {
 
 impl Network {
     /// Makes the namespaces, the bridge, and an empty filter in each namespace.
-    pub(super) fn build() -> Result<Network, DemoError> {
+    pub(super) fn build() -> Result<Network, HarnessError> {
         sweep();
         let network = Network { _private: () };
         ip(&["netns", "add", SWITCH])?;
@@ -90,23 +90,23 @@ impl Network {
     }
 
     /// Puts the calling thread, and all that it will start, into the operator's namespace.
-    pub(super) fn enter(&self) -> Result<(), DemoError> {
+    pub(super) fn enter(&self) -> Result<(), HarnessError> {
         let path = Host::Operator.file();
         netns::enter(&path).map_err(system(format!("enter {}", path.display())))
     }
 
     /// Nothing that `from` sends arrives at `to` any more; the other direction stays as it is.
-    pub(super) fn cut(&self, from: Host, to: Host) -> Result<(), DemoError> {
+    pub(super) fn cut(&self, from: Host, to: Host) -> Result<(), HarnessError> {
         self.block(to, &format!("ip saddr {}", from.address()))
     }
 
     /// The host drops incoming packets that match this nftables expression.
-    pub(super) fn block(&self, at: Host, matching: &str) -> Result<(), DemoError> {
+    pub(super) fn block(&self, at: Host, matching: &str) -> Result<(), HarnessError> {
         nft(at, &format!("add rule inet vf in {matching} counter drop"))
     }
 
     /// Everything arrives everywhere.
-    pub(super) fn heal(&self) -> Result<(), DemoError> {
+    pub(super) fn heal(&self) -> Result<(), HarnessError> {
         Host::ALL.into_iter().try_for_each(|host| nft(host, "flush chain inet vf in"))
     }
 }
@@ -144,7 +144,7 @@ pub(super) fn missing() -> Option<String> {
     None
 }
 
-fn plug(host: Host) -> Result<(), DemoError> {
+fn plug(host: Host) -> Result<(), HarnessError> {
     let (name, space) = (host.name(), host.namespace());
     let (inside, outside) = (format!("vf-e-{name}"), format!("vf-p-{name}"));
     let address = format!("{}/24", host.address());
@@ -158,7 +158,7 @@ fn plug(host: Host) -> Result<(), DemoError> {
     ip(&["-n", SWITCH, "link", "set", &outside, "master", "vf-br", "up"])
 }
 
-fn nft(host: Host, rules: &str) -> Result<(), DemoError> {
+fn nft(host: Host, rules: &str) -> Result<(), HarnessError> {
     let space = host.namespace();
     run(Command::new("ip").args(["netns", "exec", &space, "nft", "-f", "-"]), Some(rules))
 }

@@ -1,4 +1,4 @@
-//! An operator who keeps giving orders and remembers what the cluster acknowledged.
+//! A simulated operator that keeps sending orders and records which ones the cluster acknowledged.
 //!
 //! Why it exists: whatever breaks, an acknowledged order must be in the state of every member afterwards.
 //! What it never does: send an order twice. One without an answer may or may not have happened, and counts for nothing.
@@ -7,7 +7,7 @@ use policies::{BadPolicy, Command, LogIndex, Policy, PolicyId};
 use serde::Serialize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use supervisor::api::Policing;
+use supervisor::api::SetPolicyRequest;
 use supervisor::api::answers::Committed;
 use supervisor::client::Client;
 use tokio::task::JoinSet;
@@ -22,7 +22,7 @@ const REASON: &str = "the operator of the test";
 
 /// An order that was acknowledged: it is this entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Acked {
+pub(super) struct AckedOrder {
     pub(super) order: Command,
     pub(super) index: LogIndex,
     /// When it was given, in µs since 1970.
@@ -39,31 +39,31 @@ pub(super) fn order(name: PolicyId) -> Result<Command, BadPolicy> {
     Ok(Command::SetPolicy { name, policy: Box::new(policy), check: None, reason: REASON.into() })
 }
 
-/// What the operator knows.
+/// The operator's record of its orders.
 #[derive(Clone, Debug, Default)]
-struct Ledger {
-    acked: Vec<Acked>,
+struct OrderLog {
+    acked: Vec<AckedOrder>,
     unanswered: usize,
     newest: Option<Instant>,
     longest_gap: Duration,
 }
 
-/// The operator. Dropping it ends it.
-pub(super) struct Notes {
-    ledger: Arc<Mutex<Ledger>>,
+/// The running operator. Dropping it stops it.
+pub(super) struct BackgroundOperator {
+    ledger: Arc<Mutex<OrderLog>>,
     tasks: JoinSet<()>,
 }
 
-impl Notes {
+impl BackgroundOperator {
     /// Begins to give orders through these clients, each of which asks one member, all at the same time: whoever answers
     /// sends an order on to the leader, and a member that is gone holds up no orders but its own.
-    pub(super) fn begin(clients: Vec<Arc<Client>>) -> Notes {
-        let ledger = Arc::new(Mutex::new(Ledger::default()));
+    pub(super) fn begin(clients: Vec<Arc<Client>>) -> BackgroundOperator {
+        let ledger = Arc::new(Mutex::new(OrderLog::default()));
         let mut tasks = JoinSet::new();
         for (by, client) in (1..).zip(clients) {
             tasks.spawn(give_orders(by, client, ledger.clone()));
         }
-        Notes { ledger, tasks }
+        BackgroundOperator { ledger, tasks }
     }
 
     /// How many orders were acknowledged until now.
@@ -81,22 +81,22 @@ impl Notes {
     }
 
     /// Stops giving orders; returns what was acknowledged.
-    pub(super) async fn end(&mut self) -> Vec<Acked> {
+    pub(super) async fn end(&mut self) -> Vec<AckedOrder> {
         self.tasks.shutdown().await;
         self.look(|ledger| ledger.acked.clone())
     }
 
-    fn look<T>(&self, at: impl FnOnce(&Ledger) -> T) -> T {
+    fn look<T>(&self, at: impl FnOnce(&OrderLog) -> T) -> T {
         at(&self.ledger.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-async fn give_orders(by: usize, client: Arc<Client>, ledger: Arc<Mutex<Ledger>>) {
+async fn give_orders(by: usize, client: Arc<Client>, ledger: Arc<Mutex<OrderLog>>) {
     for number in 1_u64.. {
         let Ok(policy) = format!("note-{by}-{number}").parse::<PolicyId>() else { return };
         let Ok(order) = order(policy.clone()) else { return };
         let changes = vec![(CHANGE.0.to_owned(), CHANGE.1.to_owned())];
-        let body = Policing { changes, policy: None, check: None, reason: REASON.into() };
+        let body = SetPolicyRequest { changes, policy: None, check: None, reason: REASON.into() };
         let path = format!("/v1/policies/{policy}");
         let asked = micros();
         let answer = client.order::<Committed>(reqwest::Method::PUT, &path, &body).await;
@@ -108,7 +108,7 @@ async fn give_orders(by: usize, client: Arc<Client>, ledger: Arc<Mutex<Ledger>>)
                     if let Some(before) = ledger.newest.replace(now) {
                         ledger.longest_gap = ledger.longest_gap.max(now - before);
                     }
-                    ledger.acked.push(Acked { order, index, asked, answered: micros() });
+                    ledger.acked.push(AckedOrder { order, index, asked, answered: micros() });
                 }
                 Err(_) => ledger.unanswered += 1,
             }

@@ -1,4 +1,4 @@
-//! A disk as plain data: what was written, what of it is safe, and what the next power loss takes.
+//! A disk as plain data: what was written, what is durable, and what the next power loss discards.
 //!
 //! Why it exists: a program keeps what it acknowledged only if it asked for durability at the right moments, and only a
 //! disk that forgets everything else shows whether it did.
@@ -19,7 +19,7 @@ const SECTOR: usize = 512;
 
 /// What is wrong with the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ills {
+pub(super) struct DiskFaults {
     /// Every `fsync` fails with EIO and makes nothing safe.
     pub(super) fsync_fails: bool,
     /// No `fsync` returns while this lasts.
@@ -39,13 +39,13 @@ pub(super) enum PowerLoss {
 
 /// A file or a directory.
 #[derive(Debug)]
-struct Item {
+struct Inode {
     mode: u16,
-    body: Body,
+    content: InodeContent,
 }
 
 #[derive(Debug)]
-enum Body {
+enum InodeContent {
     Directory { entries: Entries, safe: Entries },
     File { data: Vec<u8>, safe: Vec<u8>, unsafe_writes: Vec<(usize, Vec<u8>)> },
 }
@@ -62,29 +62,29 @@ pub(super) struct Stat {
 
 /// The content of the disk.
 #[derive(Debug)]
-pub(super) struct Platter {
-    items: BTreeMap<u64, Item>,
+pub(super) struct DiskModel {
+    items: BTreeMap<u64, Inode>,
     newest: u64,
-    pub(super) ills: Ills,
+    pub(super) ills: DiskFaults,
     pub(super) fsyncs_failed: u64,
     /// How many writes found no space.
     pub(super) writes_refused: u64,
 }
 
-impl Default for Platter {
+impl Default for DiskModel {
     fn default() -> Self {
-        let body = Body::Directory { entries: Entries::new(), safe: Entries::new() };
-        let items = BTreeMap::from([(ROOT, Item { mode: 0o755, body })]);
-        Platter { items, newest: ROOT, ills: Ills::default(), fsyncs_failed: 0, writes_refused: 0 }
+        let node_content = InodeContent::Directory { entries: Entries::new(), safe: Entries::new() };
+        let items = BTreeMap::from([(ROOT, Inode { mode: 0o755, content: node_content })]);
+        DiskModel { items, newest: ROOT, ills: DiskFaults::default(), fsyncs_failed: 0, writes_refused: 0 }
     }
 }
 
-impl Platter {
+impl DiskModel {
     pub(super) fn stat(&self, number: u64) -> Result<Stat, Errno> {
         let item = self.items.get(&number).ok_or(Errno::ENOENT)?;
-        let (directory, size) = match &item.body {
-            Body::Directory { .. } => (true, 0),
-            Body::File { data, .. } => (false, u64::try_from(data.len()).unwrap_or(u64::MAX)),
+        let (directory, size) = match &item.content {
+            InodeContent::Directory { .. } => (true, 0),
+            InodeContent::File { data, .. } => (false, u64::try_from(data.len()).unwrap_or(u64::MAX)),
         };
         Ok(Stat { number, directory, size, mode: item.mode })
     }
@@ -101,16 +101,17 @@ impl Platter {
     }
 
     pub(super) fn make_file(&mut self, parent: u64, name: &str, mode: u16) -> Result<Stat, Errno> {
-        let body = Body::File { data: Vec::new(), safe: Vec::new(), unsafe_writes: Vec::new() };
-        self.make(parent, name, Item { mode, body })
+        let node_content =
+            InodeContent::File { data: Vec::new(), safe: Vec::new(), unsafe_writes: Vec::new() };
+        self.make(parent, name, Inode { mode, content: node_content })
     }
 
     pub(super) fn make_directory(&mut self, parent: u64, name: &str, mode: u16) -> Result<Stat, Errno> {
-        let body = Body::Directory { entries: Entries::new(), safe: Entries::new() };
-        self.make(parent, name, Item { mode, body })
+        let node_content = InodeContent::Directory { entries: Entries::new(), safe: Entries::new() };
+        self.make(parent, name, Inode { mode, content: node_content })
     }
 
-    fn make(&mut self, parent: u64, name: &str, item: Item) -> Result<Stat, Errno> {
+    fn make(&mut self, parent: u64, name: &str, item: Inode) -> Result<Stat, Errno> {
         if self.entries(parent)?.contains_key(name) {
             return Err(Errno::EEXIST);
         }
@@ -161,9 +162,9 @@ impl Platter {
     }
 
     pub(super) fn read(&self, number: u64, at: u64, length: usize) -> Result<&[u8], Errno> {
-        match &self.items.get(&number).ok_or(Errno::ENOENT)?.body {
-            Body::Directory { .. } => Err(Errno::EISDIR),
-            Body::File { data, .. } => {
+        match &self.items.get(&number).ok_or(Errno::ENOENT)?.content {
+            InodeContent::Directory { .. } => Err(Errno::EISDIR),
+            InodeContent::File { data, .. } => {
                 let from = usize::try_from(at).unwrap_or(usize::MAX).min(data.len());
                 let until = from.saturating_add(length).min(data.len());
                 Ok(data.get(from..until).unwrap_or_default())
@@ -196,7 +197,7 @@ impl Platter {
             put(safe, at, &bytes);
         }
         for item in self.items.values_mut() {
-            if let Body::Directory { entries, safe } = &mut item.body {
+            if let InodeContent::Directory { entries, safe } = &mut item.content {
                 let names = entries.iter().filter(|(_, named)| **named == number);
                 safe.extend(names.map(|(name, number)| (name.clone(), *number)));
             }
@@ -207,9 +208,9 @@ impl Platter {
     /// Makes the names in a directory safe.
     pub(super) fn sync_directory(&mut self, number: u64) -> Result<(), Errno> {
         self.may_sync()?;
-        match &mut self.items.get_mut(&number).ok_or(Errno::ENOENT)?.body {
-            Body::File { .. } => Err(Errno::ENOTDIR),
-            Body::Directory { entries, safe } => {
+        match &mut self.items.get_mut(&number).ok_or(Errno::ENOENT)?.content {
+            InodeContent::File { .. } => Err(Errno::ENOTDIR),
+            InodeContent::Directory { entries, safe } => {
                 safe.clone_from(entries);
                 Ok(())
             }
@@ -232,9 +233,9 @@ impl Platter {
         };
         let mut struck = 0;
         for item in self.items.values_mut() {
-            match &mut item.body {
-                Body::Directory { entries, safe } => entries.clone_from(safe),
-                Body::File { data, safe, unsafe_writes } => {
+            match &mut item.content {
+                InodeContent::Directory { entries, safe } => entries.clone_from(safe),
+                InodeContent::File { data, safe, unsafe_writes } => {
                     struck += unsafe_writes.len();
                     for (at, bytes) in unsafe_writes.drain(..) {
                         if let Some(chance) = &mut chance {
@@ -249,23 +250,23 @@ impl Platter {
     }
 
     fn entries(&self, directory: u64) -> Result<&Entries, Errno> {
-        match &self.items.get(&directory).ok_or(Errno::ENOENT)?.body {
-            Body::Directory { entries, .. } => Ok(entries),
-            Body::File { .. } => Err(Errno::ENOTDIR),
+        match &self.items.get(&directory).ok_or(Errno::ENOENT)?.content {
+            InodeContent::Directory { entries, .. } => Ok(entries),
+            InodeContent::File { .. } => Err(Errno::ENOTDIR),
         }
     }
 
     fn entries_mut(&mut self, directory: u64) -> Result<&mut Entries, Errno> {
-        match &mut self.items.get_mut(&directory).ok_or(Errno::ENOENT)?.body {
-            Body::Directory { entries, .. } => Ok(entries),
-            Body::File { .. } => Err(Errno::ENOTDIR),
+        match &mut self.items.get_mut(&directory).ok_or(Errno::ENOENT)?.content {
+            InodeContent::Directory { entries, .. } => Ok(entries),
+            InodeContent::File { .. } => Err(Errno::ENOTDIR),
         }
     }
 
     fn file(&mut self, number: u64) -> Result<FileParts<'_>, Errno> {
-        match &mut self.items.get_mut(&number).ok_or(Errno::ENOENT)?.body {
-            Body::Directory { .. } => Err(Errno::EISDIR),
-            Body::File { data, safe, unsafe_writes } => Ok((data, safe, unsafe_writes)),
+        match &mut self.items.get_mut(&number).ok_or(Errno::ENOENT)?.content {
+            InodeContent::Directory { .. } => Err(Errno::EISDIR),
+            InodeContent::File { data, safe, unsafe_writes } => Ok((data, safe, unsafe_writes)),
         }
     }
 }
@@ -295,14 +296,14 @@ fn put_sectors(data: &mut Vec<u8>, at: usize, bytes: &[u8], chance: &mut StdRng)
 mod tests {
     use super::*;
 
-    fn content(platter: &Platter, name: &str) -> Option<Vec<u8>> {
+    fn content(platter: &DiskModel, name: &str) -> Option<Vec<u8>> {
         let number = platter.find(ROOT, name).ok()?.number;
         platter.read(number, 0, usize::MAX).ok().map(<[u8]>::to_vec)
     }
 
     #[test]
     fn a_power_loss_takes_what_was_not_synced() {
-        let mut platter = Platter::default();
+        let mut platter = DiskModel::default();
         let file = platter.make_file(ROOT, "log", 0o600).unwrap().number;
         platter.write(file, 0, b"safe").unwrap();
         platter.sync_file(file).unwrap();
@@ -318,7 +319,7 @@ mod tests {
     #[test]
     fn a_rename_counts_once_its_directory_is_synced() {
         for synced in [false, true] {
-            let mut platter = Platter::default();
+            let mut platter = DiskModel::default();
             for (name, text) in [("old", b"1"), ("new", b"2")] {
                 let file = platter.make_file(ROOT, name, 0o600).unwrap().number;
                 platter.write(file, 0, text).unwrap();
@@ -338,7 +339,7 @@ mod tests {
     #[test]
     fn a_torn_write_keeps_whole_sectors_by_chance_and_the_same_ones_for_the_same_seed() {
         let torn = |seed| {
-            let mut platter = Platter::default();
+            let mut platter = DiskModel::default();
             let file = platter.make_file(ROOT, "log", 0o600).unwrap().number;
             platter.sync_file(file).unwrap();
             platter.write(file, 0, &[7; 16 * SECTOR]).unwrap();
@@ -354,13 +355,13 @@ mod tests {
 
     #[test]
     fn a_failed_fsync_makes_nothing_safe_and_a_full_disk_takes_nothing() {
-        let mut platter = Platter::default();
+        let mut platter = DiskModel::default();
         let file = platter.make_file(ROOT, "log", 0o600).unwrap().number;
         platter.write(file, 0, b"1234").unwrap();
         platter.ills.fsync_fails = true;
         assert_eq!(platter.sync_file(file), Err(Errno::EIO));
         assert_eq!(platter.sync_directory(ROOT), Err(Errno::EIO));
-        platter.ills = Ills { space_left: Some(3), ..Ills::default() };
+        platter.ills = DiskFaults { space_left: Some(3), ..DiskFaults::default() };
         assert_eq!(platter.write(file, 4, b"5678"), Err(Errno::ENOSPC));
         assert_eq!(platter.set_size(file, 100), Err(Errno::ENOSPC));
         platter.write(file, 4, b"567").unwrap();
@@ -372,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_shorter_file_does_not_grow_again_by_older_writes() {
-        let mut platter = Platter::default();
+        let mut platter = DiskModel::default();
         let file = platter.make_file(ROOT, "log", 0o600).unwrap().number;
         platter.write(file, 0, b"12345678").unwrap();
         platter.set_size(file, 2).unwrap();

@@ -1,9 +1,9 @@
-//! Members without files, memory, processor time, or the right time.
+//! Scenarios in which members lack files, memory or CPU time, or have a wrong clock.
 
-use super::control::{self, Controller, Group};
-use super::facts::Ending;
-use super::scene::{Scene, members};
-use crate::demo::DemoError;
+use super::control::{self, Cgroup, Controller};
+use super::facts::ExitKind;
+use super::scene::{ScenarioRig, members};
+use crate::demo::HarnessError;
 use crate::rack::Fault;
 use std::net::TcpStream;
 use std::time::Duration;
@@ -20,44 +20,44 @@ const CONNECTIONS: usize = 40;
 const ORDERS: usize = 10;
 
 /// The leader's wall clock jumps by days, forth and back: nothing happens. Then a node hangs, and it is moved.
-pub(super) async fn clock_jumps(scene: &mut Scene<'_>) -> Result<String, DemoError> {
-    let leader = scene.leader().await?;
+pub(super) async fn clock_jumps(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
     let mut led = Vec::new();
     for offset in ["+5d", "-10d"] {
-        scene.clock(leader)?.set(offset)?;
-        scene.look_on(QUIET, async || scene.is_calm().await).await?;
-        scene.await_orders(ORDERS).await?;
-        led.push(format!("{offset}: {} leads", scene.leader().await?));
+        rig.clock(leader)?.set(offset)?;
+        rig.look_on(QUIET, async || rig.is_calm().await).await?;
+        rig.await_orders(ORDERS).await?;
+        led.push(format!("{offset}: {} leads", rig.leader().await?));
     }
-    let (victim, _) = scene.victim()?;
-    scene.strike(&victim, Fault::Hang).await?;
-    let pause = scene.await_failover().await?;
-    scene.clock(leader)?.set("+0")?;
+    let (victim, _) = rig.victim()?;
+    rig.strike(&victim, Fault::Hang).await?;
+    let pause = rig.await_failover().await?;
+    rig.clock(leader)?.set("+0")?;
     Ok(format!("{}; a failover with the wrong time took {pause:.1?}", led.join(", ")))
 }
 
 /// The leader can open no further file while strangers connect to it; then it may again.
-pub(super) async fn no_files(scene: &mut Scene<'_>) -> Result<String, DemoError> {
-    let leader = scene.leader().await?;
-    let pid = scene.pid(leader)?;
+pub(super) async fn no_files(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
+    let pid = rig.pid(leader)?;
     let open = control::open_files(pid)?;
     control::limit_files(pid, open)?;
     let api = std::net::SocketAddr::new(super::net::Host::Member(leader).address(), 7201);
     let limit = Duration::from_millis(200);
-    let strangers: Vec<TcpStream> =
+    let idle_connections: Vec<TcpStream> =
         (0..CONNECTIONS).filter_map(|_| TcpStream::connect_timeout(&api, limit).ok()).collect();
-    let count = strangers.len();
-    scene.look_on(QUIET, async || scene.is_calm().await).await?;
-    let (victim, _) = scene.victim()?;
-    scene.strike(&victim, Fault::Hang).await?;
-    let meanwhile = scene.notes.count();
-    scene.look_on(QUIET, async || Ok(())).await?;
-    let orders = scene.notes.count() - meanwhile;
+    let count = idle_connections.len();
+    rig.look_on(QUIET, async || rig.is_calm().await).await?;
+    let (victim, _) = rig.victim()?;
+    rig.strike(&victim, Fault::Hang).await?;
+    let meanwhile = rig.notes.count();
+    rig.look_on(QUIET, async || Ok(())).await?;
+    let orders = rig.notes.count() - meanwhile;
     control::limit_files(pid, open + 1000)?;
-    drop(strangers);
-    let pause = scene.await_failover().await?;
-    scene.await_orders(ORDERS).await?;
-    let leads = scene.leader().await?;
+    drop(idle_connections);
+    let pause = rig.await_failover().await?;
+    rig.await_orders(ORDERS).await?;
+    let leads = rig.leader().await?;
     Ok(format!(
         "{leader} had {open} files and no more, {count} strangers connected; {orders} orders in {QUIET:?}; a failover \
          took {pause:.1?}; {leads} leads"
@@ -65,19 +65,19 @@ pub(super) async fn no_files(scene: &mut Scene<'_>) -> Result<String, DemoError>
 }
 
 /// A member gets less memory than it has: the kernel kills it, the others go on, and it comes back.
-pub(super) async fn no_memory(scene: &mut Scene<'_>) -> Result<String, DemoError> {
-    let leader = scene.leader().await?;
-    let pid = scene.pid(leader)?;
+pub(super) async fn no_memory(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
+    let pid = rig.pid(leader)?;
     let resident = control::resident(pid)?;
-    let group = Group::of(Controller::Memory, "memory", &[pid])?;
+    let group = Cgroup::of(Controller::Memory, "memory", &[pid])?;
     // Memory that was taken before is charged elsewhere; what it takes from now on ends here.
     group.set("memory.limit_in_bytes", "65536")?;
-    scene.await_end(leader, Ending::OutOfMemory).await?;
+    rig.await_end(leader, ExitKind::OutOfMemory).await?;
     drop(group);
-    let next = scene.other_leader(leader).await?;
-    scene.run(leader).await?;
-    scene.await_orders(ORDERS).await?;
-    let gap = scene.notes.longest_gap();
+    let next = rig.other_leader(leader).await?;
+    rig.run(leader).await?;
+    rig.await_orders(ORDERS).await?;
+    let gap = rig.notes.longest_gap();
     Ok(format!(
         "{leader} ({} MiB) was killed by the kernel; {next} took over; longest time without an order {gap:.1?}",
         resident >> 20
@@ -85,17 +85,17 @@ pub(super) async fn no_memory(scene: &mut Scene<'_>) -> Result<String, DemoError
 }
 
 /// All members together get a twentieth of a core: they may be slow, but must not take that for the death of nodes.
-pub(super) async fn no_processor(scene: &mut Scene<'_>) -> Result<String, DemoError> {
-    let pids = members().map(|id| scene.pid(id)).collect::<Result<Vec<u32>, _>>()?;
-    let group = Group::of(Controller::Cpu, "starved", &pids)?;
+pub(super) async fn no_processor(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let pids = members().map(|id| rig.pid(id)).collect::<Result<Vec<u32>, _>>()?;
+    let group = Cgroup::of(Controller::Cpu, "starved", &pids)?;
     group.set("cpu.cfs_quota_us", STARVED_QUOTA_US)?;
-    let before = scene.notes.count();
-    scene.look_on(STARVATION, async || Ok(())).await?;
-    let orders = scene.notes.count() - before;
+    let before = rig.notes.count();
+    rig.look_on(STARVATION, async || Ok(())).await?;
+    let orders = rig.notes.count() - before;
     drop(group);
-    scene.await_orders(ORDERS).await?;
-    scene.look_on(QUIET, async || scene.is_calm().await).await?;
-    let unanswered = scene.notes.unanswered();
+    rig.await_orders(ORDERS).await?;
+    rig.look_on(QUIET, async || rig.is_calm().await).await?;
+    let unanswered = rig.notes.unanswered();
     Ok(format!(
         "5 % of a core for {STARVATION:?}: {orders} orders, {unanswered} unanswered; nothing was fenced"
     ))

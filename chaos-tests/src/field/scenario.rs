@@ -1,13 +1,13 @@
-//! The scenarios: what is done, on what ground, what it needs.
+//! The list of scenarios, with the action, environment and requirements of each.
 //!
 //! Why it exists: the list of them is the list of promises. What it never does: hold how a fault is made.
 
 use super::clock;
 use super::control::Controller;
 use super::net;
-use super::scene::{Scene, Setting};
+use super::scene::{ScenarioRig, ScenarioSetup};
 use super::{disks, half_broken, kills, nodes, partitions, scarcity};
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use std::path::Path;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -105,7 +105,7 @@ impl Scenario {
     }
 
     /// What it is built on.
-    pub(super) fn setting(self) -> Setting {
+    pub(super) fn setting(self) -> ScenarioSetup {
         match self {
             Scenario::DiskFull
             | Scenario::LeaderDiskHangs
@@ -113,10 +113,10 @@ impl Scenario {
             | Scenario::PowerLoss
             | Scenario::TornWrites
             | Scenario::TornLeader
-            | Scenario::DiskReplaced => Setting { disks: true, ..Setting::default() },
-            Scenario::ClockJumps => Setting { clocks: true, ..Setting::default() },
+            | Scenario::DiskReplaced => ScenarioSetup { disks: true, ..ScenarioSetup::default() },
+            Scenario::ClockJumps => ScenarioSetup { clocks: true, ..ScenarioSetup::default() },
             // With `cautious` a node may be gray for half a minute.
-            Scenario::NodeWritesLost => Setting { policy: "quick", ..Setting::default() },
+            Scenario::NodeWritesLost => ScenarioSetup { policy: "quick", ..ScenarioSetup::default() },
             Scenario::LeaderKilled
             | Scenario::AllKilledInTurn
             | Scenario::LeaderStopped
@@ -133,7 +133,7 @@ impl Scenario {
             | Scenario::NodeBeatsLost
             | Scenario::NoFiles
             | Scenario::NoMemory
-            | Scenario::NoProcessor => Setting::default(),
+            | Scenario::NoProcessor => ScenarioSetup::default(),
         }
     }
 
@@ -167,7 +167,7 @@ impl Scenario {
             | Scenario::ClockJumps
             | Scenario::NoFiles => None,
         };
-        let Setting { disks, clocks, .. } = self.setting();
+        let ScenarioSetup { disks, clocks, .. } = self.setting();
         let no_fuse =
             || (disks && !Path::new("/dev/fuse").exists()).then(|| "there is no /dev/fuse".to_owned());
         let no_faketime = || {
@@ -178,34 +178,34 @@ impl Scenario {
     }
 
     /// Breaks things and waits; returns what was measured.
-    pub(super) async fn act(self, scene: &mut Scene<'_>) -> Result<String, DemoError> {
+    pub(super) async fn act(self, rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
         match self {
-            Scenario::LeaderKilled => kills::leader_in_mid_failover(scene).await,
-            Scenario::AllKilledInTurn => kills::all_in_turn(scene).await,
-            Scenario::LeaderStopped => kills::leader_stopped_past_its_lease(scene).await,
-            Scenario::AllFrozen => kills::all_frozen(scene).await,
-            Scenario::LeaderNotHeard => partitions::leader_is_not_heard(scene).await,
-            Scenario::LeaderDoesNotHear => partitions::leader_does_not_hear(scene).await,
-            Scenario::LeaderWithoutNodes => partitions::leader_without_nodes(scene).await,
-            Scenario::FollowerWithoutNodes => partitions::follower_without_nodes(scene).await,
-            Scenario::LeaderPortClosed => half_broken::port_closed(scene).await,
-            Scenario::LeaderCannotConnect => half_broken::cannot_connect(scene).await,
-            Scenario::LeaderLosesLargePackets => half_broken::loses_large_packets(scene).await,
-            Scenario::LeaderWithoutBmcs => half_broken::without_bmcs(scene).await,
-            Scenario::LeaderWithoutProviders => half_broken::without_providers(scene).await,
-            Scenario::LeaderDiskHangs => half_broken::disk_hangs(scene).await,
-            Scenario::NodeBeatsLost => nodes::beats_are_lost(scene).await,
-            Scenario::NodeWritesLost => nodes::writes_are_lost(scene).await,
-            Scenario::DiskFull => disks::full(scene).await,
-            Scenario::FsyncFails => disks::fsync_fails(scene).await,
-            Scenario::PowerLoss => disks::power_loss(scene).await,
-            Scenario::TornWrites => disks::torn(scene).await,
-            Scenario::TornLeader => disks::torn_leader(scene).await,
-            Scenario::DiskReplaced => disks::replaced(scene).await,
-            Scenario::ClockJumps => scarcity::clock_jumps(scene).await,
-            Scenario::NoFiles => scarcity::no_files(scene).await,
-            Scenario::NoMemory => scarcity::no_memory(scene).await,
-            Scenario::NoProcessor => scarcity::no_processor(scene).await,
+            Scenario::LeaderKilled => kills::leader_in_mid_failover(rig).await,
+            Scenario::AllKilledInTurn => kills::all_in_turn(rig).await,
+            Scenario::LeaderStopped => kills::leader_stopped_past_its_lease(rig).await,
+            Scenario::AllFrozen => kills::all_frozen(rig).await,
+            Scenario::LeaderNotHeard => partitions::leader_is_not_heard(rig).await,
+            Scenario::LeaderDoesNotHear => partitions::leader_does_not_hear(rig).await,
+            Scenario::LeaderWithoutNodes => partitions::leader_without_nodes(rig).await,
+            Scenario::FollowerWithoutNodes => partitions::follower_without_nodes(rig).await,
+            Scenario::LeaderPortClosed => half_broken::port_closed(rig).await,
+            Scenario::LeaderCannotConnect => half_broken::cannot_connect(rig).await,
+            Scenario::LeaderLosesLargePackets => half_broken::loses_large_packets(rig).await,
+            Scenario::LeaderWithoutBmcs => half_broken::without_bmcs(rig).await,
+            Scenario::LeaderWithoutProviders => half_broken::without_providers(rig).await,
+            Scenario::LeaderDiskHangs => half_broken::disk_hangs(rig).await,
+            Scenario::NodeBeatsLost => nodes::beats_are_lost(rig).await,
+            Scenario::NodeWritesLost => nodes::writes_are_lost(rig).await,
+            Scenario::DiskFull => disks::full(rig).await,
+            Scenario::FsyncFails => disks::fsync_fails(rig).await,
+            Scenario::PowerLoss => disks::power_loss(rig).await,
+            Scenario::TornWrites => disks::torn(rig).await,
+            Scenario::TornLeader => disks::torn_leader(rig).await,
+            Scenario::DiskReplaced => disks::replaced(rig).await,
+            Scenario::ClockJumps => scarcity::clock_jumps(rig).await,
+            Scenario::NoFiles => scarcity::no_files(rig).await,
+            Scenario::NoMemory => scarcity::no_memory(rig).await,
+            Scenario::NoProcessor => scarcity::no_processor(rig).await,
         }
     }
 }

@@ -9,9 +9,9 @@
 //! every other entry from the end of its: what follows from an intent comes after it, what an entry tells of came before
 //! it. The log's own order, and the rack's, are kept; and what bears a token comes after the entry that is its token.
 
-use super::facts::Facts;
-use crate::rack::Change;
-use checkers::{Answer, Deed, Fact, Request};
+use super::facts::ScenarioFacts;
+use crate::rack::JournalEvent;
+use checkers::{ClientRequest, ClientResponse, DeviceCommand, Fact};
 use policies::{Command, LogIndex, MemberId, NodeId, Proposal, Step, VolumeId, Wall};
 use provisioning::rack::{PortChange, PortSetting, VolumeChange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,29 +24,29 @@ const DAYS_MAX: u64 = 10_000;
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_US: u64 = 1000;
 
-/// A fact, and when it was, in ns since 1970.
-type Dated = (u64, Fact);
+/// A fact and its time, in ns since 1970.
+type TimedFact = (u64, Fact);
 
 /// Everything that happened, each with its time in µs since the first of it.
 ///
 /// # Errors
 /// What is missing or not understood.
-pub(super) fn trail(facts: &Facts) -> Result<Vec<(u64, Fact)>, String> {
-    let log = Log::of(facts);
+pub(super) fn trail(facts: &ScenarioFacts) -> Result<Vec<(u64, Fact)>, String> {
+    let log = MergedLog::of(facts);
     let mut all = applied(facts, &log);
     // Behind the entries: what has the same time as an entry follows from it.
-    all.extend(Rack::new(facts, &log).read(facts)?);
+    all.extend(JournalReader::new(facts, &log).read(facts)?);
     all.extend(orders(facts, &log));
     all.sort_by_key(|(at, _)| *at);
     let first = all.first().map_or(0, |(at, _)| *at);
     Ok(all.into_iter().map(|(at, fact)| ((at - first) / NS_PER_US, fact)).collect())
 }
 
-/// The entries that any member has, and when each was.
-struct Log<'a>(BTreeMap<LogIndex, (u64, &'a Proposal)>);
+/// The entries that any member has, each with its time.
+struct MergedLog<'a>(BTreeMap<LogIndex, (u64, &'a Proposal)>);
 
-impl<'a> Log<'a> {
-    fn of(facts: &'a Facts) -> Self {
+impl<'a> MergedLog<'a> {
+    fn of(facts: &'a ScenarioFacts) -> Self {
         let mut entries = BTreeMap::new();
         for (index, proposal) in facts.logs.values().flat_map(|log| &log.entries) {
             entries.entry(*index).or_insert((0, proposal.as_ref()));
@@ -56,7 +56,7 @@ impl<'a> Log<'a> {
             newest = moment(proposal, facts.report.started).max(newest);
             *at = newest;
         }
-        Log(entries)
+        MergedLog(entries)
     }
 
     fn at(&self, index: LogIndex) -> u64 {
@@ -85,8 +85,8 @@ fn moment(proposal: &Proposal, started: Wall) -> u64 {
 }
 
 /// What each member has in its log.
-fn applied(facts: &Facts, log: &Log<'_>) -> Vec<Dated> {
-    let mut all: Vec<(LogIndex, Dated)> = Vec::new();
+fn applied(facts: &ScenarioFacts, log: &MergedLog<'_>) -> Vec<TimedFact> {
+    let mut all: Vec<(LogIndex, TimedFact)> = Vec::new();
     for (&member, of_it) in &facts.logs {
         let state = Arc::clone(&of_it.begins);
         let index = state.applied;
@@ -104,14 +104,14 @@ fn applied(facts: &Facts, log: &Log<'_>) -> Vec<Dated> {
 
 /// What the operator asked for and was answered. It knows neither stamp nor name that its order got, so these are taken
 /// from the log; the order itself is its own.
-fn orders(facts: &Facts, log: &Log<'_>) -> Vec<Dated> {
+fn orders(facts: &ScenarioFacts, log: &MergedLog<'_>) -> Vec<TimedFact> {
     let orders = (1..).zip(&facts.acked).flat_map(|(request, acked)| {
         let found = log.0.get(&acked.index).map(|(_, proposal)| *proposal);
         let (at, by) = found.map_or((Wall(0), String::new()), |found| (found.at, found.by.clone()));
         let command = as_sent(&acked.order, found.map(|found| &found.command));
         let proposal = Arc::new(Proposal { at, by, command });
-        let asked = Fact::Asked { request, what: Request::Propose(proposal) };
-        let answered = Fact::Answered { request, answer: Answer::Committed(acked.index) };
+        let asked = Fact::Asked { request, what: ClientRequest::Propose(proposal) };
+        let answered = Fact::Answered { request, answer: ClientResponse::Committed(acked.index) };
         [(acked.asked * NS_PER_US, asked), (acked.answered * NS_PER_US, answered)]
     });
     orders.collect()
@@ -130,8 +130,8 @@ fn as_sent(order: &Command, found: Option<&Command>) -> Command {
 }
 
 /// Reads the rack's journal.
-struct Rack<'a> {
-    log: &'a Log<'a>,
+struct JournalReader<'a> {
+    log: &'a MergedLog<'a>,
     ports: &'a BTreeMap<String, NodeId>,
     nodes: BTreeMap<&'a str, (u16, &'a NodeId)>,
     powered: BTreeSet<NodeId>,
@@ -144,10 +144,10 @@ struct Rack<'a> {
     identities: BTreeMap<String, u16>,
 }
 
-impl<'a> Rack<'a> {
-    fn new(facts: &'a Facts, log: &'a Log<'a>) -> Self {
+impl<'a> JournalReader<'a> {
+    fn new(facts: &'a ScenarioFacts, log: &'a MergedLog<'a>) -> Self {
         let names = (1..).zip(&facts.initiators);
-        Rack {
+        JournalReader {
             log,
             ports: &facts.ports,
             nodes: names.map(|(number, (node, name))| (name.as_str(), (number, node))).collect(),
@@ -158,7 +158,7 @@ impl<'a> Rack<'a> {
         }
     }
 
-    fn read(mut self, facts: &Facts) -> Result<Vec<Dated>, String> {
+    fn read(mut self, facts: &ScenarioFacts) -> Result<Vec<TimedFact>, String> {
         let journal = &facts.journal;
         if journal.forgotten > 0 {
             return Err(format!("the rack has forgotten {} changes", journal.forgotten));
@@ -188,49 +188,50 @@ impl<'a> Rack<'a> {
     }
 
     /// What a change of the journal means, and the token that it bears.
-    fn change(&mut self, at: u64, change: &Change) -> Result<(LogIndex, Vec<Fact>), String> {
+    fn change(&mut self, at: u64, change: &JournalEvent) -> Result<(LogIndex, Vec<Fact>), String> {
         let none = LogIndex(0);
         Ok(match change {
-            Change::Power { node, on } => (none, self.power(node, *on)),
-            Change::Commanded { node, on } => {
+            JournalEvent::Power { node, on } => (none, self.power(node, *on)),
+            JournalEvent::Commanded { node, on } => {
                 let node = node.clone();
                 if !on && self.powered.contains(&node) {
                     self.going.insert(node.clone());
                 }
-                let deed = if *on { Deed::PowerOn { node } } else { Deed::PowerOff { node } };
-                (none, vec![Fact::Sent { member: self.log.leader(at), deed, token: None }])
+                let command =
+                    if *on { DeviceCommand::PowerOn { node } } else { DeviceCommand::PowerOff { node } };
+                (none, vec![Fact::Sent { member: self.log.leader(at), command, token: None }])
             }
-            Change::Asked { node } => {
-                let deed = Deed::ShutDown { node: node.clone() };
-                (none, vec![Fact::Sent { member: self.log.leader(at), deed, token: None }])
+            JournalEvent::Asked { node } => {
+                let command = DeviceCommand::ShutDown { node: node.clone() };
+                (none, vec![Fact::Sent { member: self.log.leader(at), command, token: None }])
             }
-            Change::Told { node, on } => {
+            JournalEvent::ReportedPower { node, on } => {
                 (none, vec![Fact::Looked { member: self.log.leader(at), node: node.clone(), on: *on }])
             }
-            Change::Volume { volume, change } => {
+            JournalEvent::Volume { volume, change } => {
                 let volume = volume.clone();
-                let (deed, token) = match change {
+                let (command, token) = match change {
                     VolumeChange::Attach { initiator, token } => {
-                        (Deed::Attach { node: self.node(initiator)?.1.clone(), volume }, *token)
+                        (DeviceCommand::Attach { node: self.node(initiator)?.1.clone(), volume }, *token)
                     }
                     VolumeChange::Revoke { initiator, token } => {
-                        (Deed::Revoke { node: self.node(initiator)?.1.clone(), volume }, *token)
+                        (DeviceCommand::Revoke { node: self.node(initiator)?.1.clone(), volume }, *token)
                     }
                 };
-                (token, self.carried_out(at, deed, token))
+                (token, self.carried_out(at, command, token))
             }
-            Change::Snapshot { volume, change } => {
-                let deed = Deed::Snapshot { volume: volume.clone(), name: change.name };
-                (change.token, self.carried_out(at, deed, change.token))
+            JournalEvent::Snapshot { volume, change } => {
+                let command = DeviceCommand::Snapshot { volume: volume.clone(), name: change.name };
+                (change.token, self.carried_out(at, command, change.token))
             }
-            Change::Reach { volume, initiator, open } => {
+            JournalEvent::Reach { volume, initiator, open } => {
                 (none, vec![self.session(volume, initiator, *open)?])
             }
-            Change::Port { port, change } => (change.token, self.port(at, port, change)?),
-            Change::Boot { node, change } => {
+            JournalEvent::Port { port, change } => (change.token, self.port(at, port, change)?),
+            JournalEvent::Boot { node, change } => {
                 let (instance, epoch) = (change.assignment.instance.clone(), change.assignment.epoch);
-                let deed = Deed::Boot { node: node.clone(), instance, epoch };
-                (change.token, self.carried_out(at, deed, change.token))
+                let command = DeviceCommand::Boot { node: node.clone(), instance, epoch };
+                (change.token, self.carried_out(at, command, change.token))
             }
         })
     }
@@ -241,9 +242,9 @@ impl<'a> Rack<'a> {
     }
 
     /// Who sent it, the rack does not know. It is said to have been the leader, and no checker here may ask.
-    fn carried_out(&self, at: u64, deed: Deed, token: LogIndex) -> Vec<Fact> {
+    fn carried_out(&self, at: u64, command: DeviceCommand, token: LogIndex) -> Vec<Fact> {
         let member = self.log.leader(at);
-        vec![Fact::Sent { member, deed: deed.clone(), token: Some(token) }, Fact::Struck { deed }]
+        vec![Fact::Sent { member, command: command.clone(), token: Some(token) }, Fact::Struck { command }]
     }
 
     fn power(&mut self, node: &NodeId, on: bool) -> Vec<Fact> {
@@ -254,8 +255,10 @@ impl<'a> Rack<'a> {
         }
         self.powered.remove(node);
         // Without a command, somebody pulled the plug.
-        let struck =
-            self.going.remove(node).then(|| Fact::Struck { deed: Deed::PowerOff { node: node.clone() } });
+        let struck = self
+            .going
+            .remove(node)
+            .then(|| Fact::Struck { command: DeviceCommand::PowerOff { node: node.clone() } });
         struck.into_iter().chain([fact]).collect()
     }
 
@@ -268,16 +271,16 @@ impl<'a> Rack<'a> {
         let node = self.ports.get(port).ok_or_else(unknown)?.clone();
         let number = self.nodes.values().find(|(_, known)| **known == node).map_or(0, |(number, _)| *number);
         let open = self.open.entry(node.clone()).or_default();
-        let (deed, leads) = match &change.setting {
+        let (command, leads) = match &change.setting {
             PortSetting::Closed => {
                 open.remove(port);
-                (Deed::Close { node: node.clone() }, None)
+                (DeviceCommand::Close { node: node.clone() }, None)
             }
             PortSetting::Open { vlan, mac, .. } => {
                 let identity = mac.clone().unwrap_or_else(|| format!("vlan {vlan}"));
                 let identity = *self.identities.entry(identity).or_insert(number);
                 open.insert(port.to_owned(), identity);
-                (Deed::Open { node: node.clone(), vlan: *vlan }, Some(identity))
+                (DeviceCommand::Open { node: node.clone(), vlan: *vlan }, Some(identity))
             }
         };
         // As long as one port is open, the node is on the network.
@@ -285,7 +288,7 @@ impl<'a> Rack<'a> {
         let wired = Fact::Port { node, vlan };
         Ok(match change.token {
             LogIndex(0) => vec![wired],
-            token => self.carried_out(at, deed, token).into_iter().chain([wired]).collect(),
+            token => self.carried_out(at, command, token).into_iter().chain([wired]).collect(),
         })
     }
 }

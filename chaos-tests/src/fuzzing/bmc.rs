@@ -4,7 +4,7 @@
 //! proves nothing.
 
 use super::script::Script;
-use crate::rack::bmc::{Account, Bmc, Surroundings};
+use crate::rack::bmc::{Account, Bmc, BmcContext};
 use fencing::ipmi::codec::{self, DATAGRAM_MAX, Datagram, LanMessage, Payload};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
 use fencing::ipmi::rakp::{OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp3, Rakp4};
@@ -18,9 +18,9 @@ const CONSOLE: u32 = 0x1234;
 const ADMINISTRATOR: u8 = 4;
 const STEPS_MAX: usize = 100;
 
-struct Bench {
+struct BmcHarness {
     bmc: Bmc,
-    around: Surroundings,
+    around: BmcContext,
     random: StdRng,
     session: Option<(SessionKeys, u32)>,
     sequence: u32,
@@ -34,7 +34,7 @@ fn account() -> Account {
 }
 
 pub(super) fn run(data: &[u8]) -> bool {
-    let around = Surroundings {
+    let around = BmcContext {
         now: Duration::ZERO,
         seconds: 1000,
         power: Power::On,
@@ -43,7 +43,8 @@ pub(super) fn run(data: &[u8]) -> bool {
         firmware: fencing::contract::Firmware::Plain,
     };
     let (bmc, random) = (Bmc::new(account()), StdRng::seed_from_u64(1));
-    let mut bench = Bench { bmc, around, random, session: None, sequence: 0, sent: vec![], obeyed: false };
+    let mut bench =
+        BmcHarness { bmc, around, random, session: None, sequence: 0, sent: vec![], obeyed: false };
     let mut script = Script::new(data);
     for _ in 0..STEPS_MAX {
         if script.is_over() {
@@ -54,14 +55,14 @@ pub(super) fn run(data: &[u8]) -> bool {
     bench.obeyed
 }
 
-impl Bench {
+impl BmcHarness {
     fn step(&mut self, script: &mut Script<'_>) {
         match script.byte() % 7 {
-            0 => self.stranger(script.bytes()),
+            0 => self.send_unauthenticated(script.bytes()),
             1 => {
                 let payload = [Payload::Ipmi, Payload::OpenRequest, Payload::Rakp1, Payload::Rakp3];
                 let payload = payload[usize::from(script.byte() % 4)];
-                self.stranger(&codec::setup(payload, script.bytes()));
+                self.send_unauthenticated(&codec::setup(payload, script.bytes()));
             }
             2 => {
                 // Without a session the commands that follow are not sent.
@@ -74,7 +75,7 @@ impl Bench {
             }
             5 => {
                 let sent = self.sent.last().cloned().unwrap_or_default();
-                self.stranger(&script.damage(&sent));
+                self.send_unauthenticated(&script.damage(&sent));
             }
             _ => {
                 self.around.now += Duration::from_secs(u64::from(script.byte()));
@@ -92,8 +93,8 @@ impl Bench {
         Some((answer.datagram, answer.control.is_some()))
     }
 
-    /// Whatever comes without the keys may be answered, but moves no power and is answered in no session.
-    fn stranger(&mut self, datagram: &[u8]) {
+    /// An unauthenticated datagram may get a reply, but never switches power and never gets a reply within a session.
+    fn send_unauthenticated(&mut self, datagram: &[u8]) {
         let Some((answer, control)) = self.send(datagram) else { return };
         assert!(!control, "a stranger switched the power");
         assert!(!matches!(codec::decode(&answer), Ok(Datagram::Protected(_))), "a stranger is in a session");

@@ -5,17 +5,17 @@
 
 use super::script::Script;
 use ha_agent::answer;
-use ha_agent::inventory::{self, Inventory};
+use ha_agent::inventory::{self, InventoryReport};
 use ha_agent::key::Key;
-use ha_agent::mark::{Mark, Witness};
+use ha_agent::mark::{MemberWatermark, WatermarkStore};
 use ha_agent::wire::{BEAT_BYTES, Beat, NodeTag, encode, verify};
-use policies::watch::Limits;
-use policies::{BootId, Capabilities, Epoch, Heartbeat, LastGasp, MemberId, Millis, Mono, NodeId};
+use policies::watch::WatchLimits;
+use policies::{BootId, Capabilities, DownReport, Epoch, Heartbeat, MemberId, Millis, Mono, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use supervisor::ingest::{Command, Counters, Echoes};
-use supervisor::parse::Table;
+use supervisor::parse::IngestTable;
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const STEPS_MAX: usize = 200;
@@ -23,31 +23,41 @@ const ME: MemberId = MemberId(1);
 /// The number of the key that only members have.
 const MEMBERS_KEY: u8 = 4;
 
-struct Bench {
-    table: Table,
+struct IngestHarness {
+    table: IngestTable,
     counters: Arc<Counters>,
     now: Mono,
     /// The keys of the nodes that are enrolled.
     keys: BTreeMap<u64, u8>,
     /// The newest heartbeat that counted, of each.
     newest: BTreeMap<u64, (BootId, u64)>,
-    /// The newest inventory that counted, of each.
-    told: BTreeMap<u64, (BootId, u64)>,
+    /// The newest accepted inventory of each node.
+    inventories: BTreeMap<u64, (BootId, u64)>,
     /// The newest heartbeat that was answered, of each.
     answered: BTreeMap<u64, (BootId, u64)>,
     sent: Vec<Vec<u8>>,
     echoes: Echoes,
     /// An agent with key 0, which gets every datagram too.
-    witness: Witness,
+    witness: WatermarkStore,
 }
 
 pub(super) fn run(data: &[u8]) -> bool {
     let counters = Arc::new(Counters::default());
-    let mut table = Table::new(Mono(0), Arc::clone(&counters)).answering(ME);
-    let echoes = table.witnessed(key(MEMBERS_KEY));
-    let (keys, newest, told, answered, witness) = Default::default();
-    let mut bench =
-        Bench { table, counters, now: Mono(0), keys, newest, told, answered, sent: vec![], echoes, witness };
+    let mut table = IngestTable::new(Mono(0), Arc::clone(&counters)).replying_as(ME);
+    let echoes = table.enable_watermarks(key(MEMBERS_KEY));
+    let (keys, newest, inventories, answered, witness) = Default::default();
+    let mut bench = IngestHarness {
+        table,
+        counters,
+        now: Mono(0),
+        keys,
+        newest,
+        inventories,
+        answered,
+        sent: vec![],
+        echoes,
+        witness,
+    };
     let mut script = Script::new(data);
     bench.enroll(0, 0);
     for _ in 0..STEPS_MAX {
@@ -63,7 +73,7 @@ fn key(number: u8) -> Key {
     Key::new([number; 32])
 }
 
-impl Bench {
+impl IngestHarness {
     fn step(&mut self, script: &mut Script<'_>) {
         let choice = script.byte();
         match choice % 8 {
@@ -85,7 +95,7 @@ impl Bench {
             5 => {
                 self.now = Mono(self.now.0.saturating_add(u64::from(script.u16()) * 4));
                 self.table.tick(self.now);
-                self.table.take_news();
+                self.table.take_batch();
             }
             7 => self.inventory(script),
             _ => self.beat(script),
@@ -94,19 +104,22 @@ impl Bench {
 
     fn enroll(&mut self, at: u8, key_number: u8) {
         let name = NAMES[usize::from(at) % NAMES.len()];
-        let limits = Limits { suspect_after: Millis(2000), write_stale_after: Millis(9000), paths_min: 2 };
+        let limits =
+            WatchLimits { suspect_after: Millis(2000), write_stale_after: Millis(9000), paths_min: 2 };
         let node: NodeId = name.parse().expect("a name");
-        self.table
-            .obey(Command::Enroll { node, agent_name: None, key: key(key_number % 4), limits }, self.now);
+        self.table.apply_command(
+            Command::Enroll { node, agent_name: None, key: key(key_number % 4), limits },
+            self.now,
+        );
         self.keys.insert(NodeTag::of(name).0, key_number % 4);
     }
 
     fn forget(&mut self, at: u8) {
         let name = NAMES[usize::from(at) % NAMES.len()];
-        self.table.obey(Command::Forget { node: name.parse().expect("a name") }, self.now);
+        self.table.apply_command(Command::Forget { node: name.parse().expect("a name") }, self.now);
         self.keys.remove(&NodeTag::of(name).0);
         self.newest.remove(&NodeTag::of(name).0);
-        self.told.remove(&NodeTag::of(name).0);
+        self.inventories.remove(&NodeTag::of(name).0);
         self.answered.remove(&NodeTag::of(name).0);
     }
 
@@ -115,13 +128,13 @@ impl Bench {
         let (at, key_number, path) = (script.byte(), script.byte(), script.byte());
         let choice = script.byte();
         let last_gasp =
-            [None, None, Some(LastGasp::Shutdown), Some(LastGasp::Panic)][usize::from(choice % 4)];
+            [None, None, Some(DownReport::Shutdown), Some(DownReport::Panic)][usize::from(choice % 4)];
         let write_age = (choice & 4 != 0).then(|| Millis(u64::from(script.u16())));
         let sequence = if choice & 8 != 0 { script.u64() } else { u64::from(script.byte()) };
         let (boot, epoch) = (BootId(u64::from(script.byte() % 8)), Epoch(u64::from(script.byte())));
-        let said = Heartbeat { boot, epoch, write_age, last_gasp };
+        let said = Heartbeat { boot, epoch, write_age, down_report: last_gasp };
         let node = NodeTag::of(NAMES[usize::from(at) % NAMES.len()]);
-        let beat = Beat { node, path, sequence, asks: choice & 16 != 0, said };
+        let beat = Beat { node, path, sequence, wants_reply: choice & 16 != 0, heartbeat: said };
         let datagram = encode(&beat, &key(key_number % 4)).to_vec();
         self.deliver(&datagram);
         self.sent.push(datagram);
@@ -133,8 +146,8 @@ impl Bench {
         let boot = BootId(u64::from(script.byte() % 8));
         let node = NodeTag::of(NAMES[usize::from(at) % NAMES.len()]);
         let found = Capabilities { cpus: Some(u32::from(script.byte())), ..Capabilities::default() };
-        let told = Inventory { node, boot, sequence, found };
-        let datagram = inventory::encode(&told, &key(key_number % 4)).expect("it is short");
+        let report = InventoryReport { node, boot, sequence, found };
+        let datagram = inventory::encode(&report, &key(key_number % 4)).expect("it is short");
         self.deliver(&datagram);
         self.sent.push(datagram);
     }
@@ -142,10 +155,13 @@ impl Bench {
     /// A mark of this or another member, made with the members' key or a node's. It may also become the one to hand out.
     fn mark(&mut self, script: &mut Script<'_>) {
         let [member, run, step, key_number] = [(); 4].map(|()| script.byte());
-        let mark =
-            Mark { member: MemberId(u64::from(member % 32)), run: u64::from(run), step: u64::from(step) };
+        let mark = MemberWatermark {
+            member: MemberId(u64::from(member % 32)),
+            incarnation: u64::from(run),
+            sequence: u64::from(step),
+        };
         if key_number >= 128 {
-            self.table.obey(Command::Mark(mark), self.now);
+            self.table.apply_command(Command::Watermark(mark), self.now);
         }
         let datagram = mark.encode(&key(key_number % 5), &key(0)).to_vec();
         self.deliver(&datagram);
@@ -155,15 +171,19 @@ impl Bench {
     /// Only our own marks reach the store, only a heartbeat that counts gets one, and an agent returns only what it was given.
     fn marks(&mut self, datagram: &[u8], accepted: bool) {
         if self.echoes.has_changed().expect("the table lives") {
-            let mark = Mark::verify(datagram, &key(MEMBERS_KEY)).expect("a mark that no member made");
+            let mark =
+                MemberWatermark::verify(datagram, &key(MEMBERS_KEY)).expect("a mark that no member made");
             assert_eq!(mark.member, ME, "the mark of another member");
-            assert_eq!(self.echoes.borrow_and_update().get(&mark.run), Some(&mark.step));
+            assert_eq!(self.echoes.borrow_and_update().get(&mark.incarnation), Some(&mark.sequence));
         }
-        if let Some(reply) = self.table.take_mark().filter(|_| !accepted) {
-            assert!(self.witness.answer(&reply).is_some(), "more than a question for what did not count");
+        if let Some(reply) = self.table.take_watermark().filter(|_| !accepted) {
+            assert!(
+                self.witness.reply_to_query(&reply).is_some(),
+                "more than a question for what did not count"
+            );
         }
-        for echo in self.witness.hear(datagram, &key(0)).unwrap_or_default() {
-            let [echoed, heard] = [&echo[..], datagram].map(|it| Mark::peek(it).expect("a mark"));
+        for echo in self.witness.receive(datagram, &key(0)).unwrap_or_default() {
+            let [echoed, heard] = [&echo[..], datagram].map(|it| MemberWatermark::peek(it).expect("a mark"));
             assert!(echoed.member == heard.member && echoed != heard, "an echo that proves nothing");
         }
     }
@@ -176,7 +196,7 @@ impl Bench {
     fn deliver(&mut self, datagram: &[u8]) {
         let before = (self.total(), self.counters.accepted.load(Relaxed));
         self.table.datagram(datagram, self.now);
-        if let Some(batch) = self.table.take_news() {
+        if let Some(batch) = self.table.take_batch() {
             batch.found.iter().for_each(|(node, found)| self.found(datagram, node, found));
         }
         assert_eq!(self.total(), before.0 + 1, "a datagram moves exactly one counter");
@@ -186,7 +206,7 @@ impl Bench {
             let Ok(beat) = verify(datagram, &key(number)) else { continue };
             assert_eq!(encode(&beat, &key(number))[..], *datagram, "a heartbeat has one form");
         }
-        let answer = self.table.take_answer();
+        let answer = self.table.take_reply();
         if !accepted && answer.is_none() {
             return;
         }
@@ -195,7 +215,7 @@ impl Bench {
             verify(datagram, &key(*number)).ok().filter(|beat| beat.node.0 == *tag)
         });
         let beat = beat.expect("what counted was not made with the key of the node that it names");
-        let this = (beat.said.boot, beat.sequence);
+        let this = (beat.heartbeat.boot, beat.sequence);
         if let Some(answer) = answer {
             self.answer(&beat, &answer);
         }
@@ -210,11 +230,11 @@ impl Bench {
 
     /// An answer is to a heartbeat that asked, says which, was not given before, and is no heartbeat.
     fn answer(&mut self, beat: &Beat, datagram: &[u8; BEAT_BYTES]) {
-        assert!(beat.asks, "nobody asked");
+        assert!(beat.wants_reply, "nobody asked");
         let key = key(*self.keys.get(&beat.node.0).expect("an answer to a node that is not enrolled"));
-        assert_eq!(answer::verify(datagram, &key), Some(answer::Answer::to(beat, ME)));
+        assert_eq!(answer::verify(datagram, &key), Some(answer::HeartbeatReply::to(beat, ME)));
         assert!(verify(datagram, &key).is_err(), "an answer passes for a heartbeat");
-        let this = (beat.said.boot, beat.sequence);
+        let this = (beat.heartbeat.boot, beat.sequence);
         assert_ne!(self.answered.insert(beat.node.0, this), Some(this), "a heartbeat was answered twice");
     }
 
@@ -222,12 +242,13 @@ impl Bench {
     fn found(&mut self, datagram: &[u8], node: &NodeId, found: &Capabilities) {
         let tag = NodeTag::of(node.as_str());
         let key = key(*self.keys.get(&tag.0).expect("hardware of a node that is not enrolled"));
-        let told = inventory::verify(datagram, &key).expect("hardware that its node did not tell");
-        assert_eq!((told.node, &told.found), (tag, found), "hardware of another node, or other hardware");
+        let report = inventory::verify(datagram, &key).expect("hardware that its node did not tell");
+        assert_eq!((report.node, &report.found), (tag, found), "hardware of another node, or other hardware");
         let heard = self.newest.get(&tag.0).map(|(boot, _)| *boot);
-        assert_eq!(heard, Some(told.boot), "hardware of a life that is not heard");
-        let newest = self.told.insert(tag.0, (told.boot, told.sequence));
-        let replayed = newest.is_some_and(|(boot, sequence)| boot == told.boot && sequence >= told.sequence);
+        assert_eq!(heard, Some(report.boot), "hardware of a life that is not heard");
+        let newest = self.inventories.insert(tag.0, (report.boot, report.sequence));
+        let replayed =
+            newest.is_some_and(|(boot, sequence)| boot == report.boot && sequence >= report.sequence);
         assert!(!replayed, "hardware that is not newer than the newest counted");
     }
 }
@@ -236,21 +257,26 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let beat = |sequence: u8, boot: u8| [6, 0, 0, 1, 0, sequence, boot, 2];
     let gasp = [6, 0, 0, 0, 6, 9, 1, 7, 1, 2];
     let other_key = [3, 0, 1, 6, 0, 1, 0, 0, 8, 1, 1];
-    let told = [7, 0, 0, 2, 1, 64, 1, 3, 7, 0, 0, 3, 1, 32, 7, 0, 0, 9, 2, 16];
+    let inventory_script = [7, 0, 0, 2, 1, 64, 1, 3, 7, 0, 0, 3, 1, 32, 7, 0, 0, 9, 2, 16];
     let raw = encode(
         &Beat {
             node: NodeTag::of("n1"),
             path: 0,
             sequence: 5,
-            asks: true,
-            said: Heartbeat { boot: BootId(3), epoch: Epoch(1), write_age: Some(Millis(7)), last_gasp: None },
+            wants_reply: true,
+            heartbeat: Heartbeat {
+                boot: BootId(3),
+                epoch: Epoch(1),
+                write_age: Some(Millis(7)),
+                down_report: None,
+            },
         },
         &key(0),
     );
     vec![
         [&[134, 1, 7, 9, 129][..], &beat(1, 1), &[134, 1, 8, 2, 4], &[134, 1, 8, 3, 0], &[134, 2, 8, 3, 4]]
             .concat(),
-        [&beat(1, 1)[..], &beat(2, 1), &[1, 0, 1, 1], &beat(3, 2), &told].concat(),
+        [&beat(1, 1)[..], &beat(2, 1), &[1, 0, 1, 1], &beat(3, 2), &inventory_script].concat(),
         [&beat(1, 1)[..], &[5, 0, 8], &beat(1, 2), &beat(9, 1), &gasp].concat(),
         [&beat(1, 1)[..], &[2, 9, 0, 1], &other_key, &[4, 0], &beat(3, 1)].concat(),
         [&[0, 64][..], &raw, &[1, 0], &[3, 1, 0, 6, 1, 0, 0, 0, 1, 1, 1]].concat(),

@@ -1,13 +1,13 @@
-//! Targets `rmcp` and `ipmi_answer`: a datagram without a session, and the data of an answer.
+//! Targets `rmcp` and `ipmi_answer`: a datagram without a session, and the data of a response.
 
 use fencing::Console;
 use fencing::ipmi::codec::{self, DATAGRAM_MAX, Datagram, LanMessage, Payload};
 use fencing::ipmi::commands::*;
-use fencing::ipmi::crypto::{Code, Handshake, Key, SessionKeys, Suite, UserName};
+use fencing::ipmi::crypto::{AuthCode, Handshake, Key, SessionKeys, Suite, UserName};
 use fencing::ipmi::diagnosis;
 use fencing::ipmi::rakp::*;
 use fencing::ipmi::sensors;
-use fencing::ipmi::sol::{ActivateSol, Received, SolPacket, Typed};
+use fencing::ipmi::sol::{ActivateSol, SolPacket, SolReceiver, SolSender};
 use ipmi_rs_core::app::GetDeviceId;
 use ipmi_rs_core::connection::IpmiCommand;
 use ipmi_rs_core::storage::sel::GetSelInfo;
@@ -85,15 +85,15 @@ pub(super) fn rmcp_seeds() -> Vec<Vec<u8>> {
     let status = LanMessage::request(0x06, 0x38, 1, vec![0x8e, 4]);
     let algorithms = Suite::Seventeen.algorithms();
     let open = OpenRequest { tag: 1, privilege: 4, console_session: 5, algorithms };
-    let opened = Ok(Opened { privilege: 4, bmc_session: 6, algorithms });
+    let opened = Ok(SessionGrant { privilege: 4, bmc_session: 6, algorithms });
     let opened = OpenResponse { tag: 1, console_session: 5, result: opened };
     let user = UserName::new(b"admin").expect("a short name");
     let rakp1 = Rakp1 { tag: 2, bmc_session: 6, console_random: [1; 16], role: 0x14, user };
-    let part = BmcPart { random: [2; 16], guid: [3; 16], code: Code::new(&[4; 32]) };
+    let part = Rakp2Data { random: [2; 16], guid: [3; 16], code: AuthCode::new(&[4; 32]) };
     let rakp2 = Rakp2 { tag: 2, console_session: 5, result: Ok(part) };
-    let refused = Rakp2 { tag: 2, console_session: 5, result: Err(Status::UNAUTHORIZED_NAME) };
-    let rakp3 = Rakp3 { tag: 3, bmc_session: 6, result: Ok(Code::new(&[5; 32])) };
-    let rakp4 = Rakp4 { tag: 3, console_session: 5, result: Ok(Code::new(&[6; 16])) };
+    let refused = Rakp2 { tag: 2, console_session: 5, result: Err(RmcpStatus::UNAUTHORIZED_NAME) };
+    let rakp3 = Rakp3 { tag: 3, bmc_session: 6, result: Ok(AuthCode::new(&[5; 32])) };
+    let rakp4 = Rakp4 { tag: 3, console_session: 5, result: Ok(AuthCode::new(&[6; 16])) };
     let sealed = codec::seal(&keys(Suite::Seventeen, 2), 5, 1, [9; 16], &status.response(0, &[1, 2]));
     let mut seeds = vec![codec::ping(3), codec::pong(4), sealed];
     seeds.extend(codec::v15(&status));
@@ -142,7 +142,7 @@ pub(super) fn answer(data: &[u8]) -> bool {
         short(&diagnosis::event(&record));
     }
     if let Ok(piece) = GetSdr::parse_success_response(data) {
-        let known = sensors::described(&piece.data);
+        let known = sensors::parse_record(&piece.data);
         assert!(known.len() <= 15, "{} sensors in one record", known.len());
         let reading = ReadSensor::parse_success_response(data).expect("two bytes are a reading");
         let readings: Vec<_> = sensors::choose(known).into_iter().map(|sensor| (sensor, reading)).collect();
@@ -150,11 +150,11 @@ pub(super) fn answer(data: &[u8]) -> bool {
     }
     if let Ok(packet) = SolPacket::decode(data) {
         let console = Console::default();
-        console.add(&Received::default().take(&packet).data);
+        console.add(&SolReceiver::default().take(&packet).data);
         let lines = console.last_lines(3);
         assert!(lines.len() <= 3, "{} lines", lines.len());
         assert!(lines.iter().all(|line| !line.contains('\u{1b}')), "{lines:?} moves a cursor");
-        let mut typed = Typed::default();
+        let mut typed = SolSender::default();
         typed.take(packet.data.clone());
         let sent = typed.due(Instant::now());
         typed.acknowledged_by(&packet, Instant::now());

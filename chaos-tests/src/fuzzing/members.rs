@@ -1,9 +1,9 @@
-//! Targets of what members say to each other and keep: `member_frame`, `log_record`, `snapshot`, `commands`.
+//! Targets for the data that members exchange and store: `member_frame`, `log_record`, `snapshot`, `commands`.
 //!
 //! Why it exists: a frame comes from another member, a record from a disk; neither may be believed before it was read,
 //! and what was read must be the same in every copy.
 
-use super::any_log::{self, Want};
+use super::any_log::{self, CommandSpec};
 use policies::{
     BootId, ClusterState, Command, Engine, Input, LogIndex, MemberId, Mono, Now, Proposal, Report, Stamp,
     Wall,
@@ -140,7 +140,7 @@ fn proposal() -> Value {
 /// behind it must be reached in another way.
 fn record(data: &[u8]) -> Vec<u8> {
     match data.split_first() {
-        Some((choice, json)) if choice % 2 == 1 => parse::sealed(json),
+        Some((choice, json)) if choice % 2 == 1 => parse::with_record_header(json),
         Some((_, record)) => record.to_vec(),
         None => vec![],
     }
@@ -178,7 +178,7 @@ fn damaged(record: &[u8], taken: impl Fn(&[u8]) -> bool) {
 /// The state after a snapshot was made of it and read.
 fn snapshot_of(state: &ClusterState) -> ClusterState {
     let json = serde_json::to_vec(state).expect("a state can be written");
-    let (_, read) = parse::snapshot(&parse::sealed(&json)).expect("a state can be read");
+    let (_, read) = parse::snapshot(&parse::with_record_header(&json)).expect("a state can be read");
     assert_eq!(read, *state, "the snapshot says something else");
     read
 }
@@ -189,14 +189,14 @@ pub(super) fn log_record_seeds() -> Vec<Vec<u8>> {
     let [describe, arm, took_over] = any_log::setup();
     let wants = [[16, 0, 1, 3, 1, 41], [14, 0, 3, 0, 0, 0], [12, 0, 0, 0, 0, 0], [21, 0, 0, 0, 1, 0]];
     let state = described();
-    let wanted = wants.map(|want| any_log::command(&state, &Want::read(want)));
+    let wanted = wants.map(|want| any_log::command(&state, &CommandSpec::read(want)));
     let commands = [describe, arm, took_over].into_iter().chain(wanted);
     let proposals = commands.map(|command| json!({ "at": 1, "by": "admin", "command": command }));
     let contents = [json!("blank"), json!({ "members": members })].into_iter();
     let contents = contents.chain(proposals.map(|proposal| json!({ "proposal": proposal })));
     let entry = |content: Value| json!({ "id": id, "content": content }).to_string().into_bytes();
     let entries: Vec<_> = contents.map(entry).collect();
-    let whole = [&[0][..], &parse::sealed(&entries[0])].concat();
+    let whole = [&[0][..], &parse::with_record_header(&entries[0])].concat();
     std::iter::once(whole).chain(entries.iter().map(|json| [&[1][..], json].concat())).collect()
 }
 
@@ -208,7 +208,7 @@ pub(super) fn snapshot(data: &[u8]) -> bool {
     let reread = parse::snapshot(&again).map(|(again, _)| again);
     assert_eq!(reread.as_ref(), Ok(&again), "written again it says something else");
     damaged(&record, |bytes| parse::snapshot(bytes).is_ok());
-    let wants = (0..55).map(|kind| Want::read([kind, kind / 2, 0, 3, 1, 41]));
+    let wants = (0..55).map(|kind| CommandSpec::read([kind, kind / 2, 0, 3, 1, 41]));
     let state = any_log::check_total(state, wants).expect("any state takes any entry");
     think(state, None);
     true
@@ -218,19 +218,20 @@ pub(super) fn snapshot_seeds() -> Vec<Vec<u8>> {
     let moved = [[16, 0, 1, 3, 1, 41], [21, 0, 0, 0, 1, 0], [33, 0, 0, 0, 0, 0], [45, 0, 99, 0, 0, 0]];
     let long: Vec<_> = (0..120_u8).map(|at| [at.wrapping_mul(37), at, at / 3, at % 5, 1, 41]).collect();
     let states = [vec![], moved.to_vec(), long];
-    let json = |wants: Vec<any_log::Choice>| {
-        let state = any_log::check(wants.into_iter().map(Want::read)).expect("a log that holds together");
+    let json = |wants: Vec<any_log::EncodedSpec>| {
+        let state =
+            any_log::check(wants.into_iter().map(CommandSpec::read)).expect("a log that holds together");
         [&[1][..], &serde_json::to_vec(&state).expect("a state can be written")].concat()
     };
     let empty = serde_json::to_vec(&ClusterState::default()).expect("a state can be written");
-    let whole = [&[0][..], &parse::sealed(&empty)].concat();
+    let whole = [&[0][..], &parse::with_record_header(&empty)].concat();
     std::iter::once(whole).chain(states.map(json)).collect()
 }
 
 /// Entries of the log in bytes: six for each (`policies/tests/all/any_log`).
 pub(super) fn commands(data: &[u8]) -> bool {
     let (choices, _) = data.as_chunks::<6>();
-    let state = any_log::check(choices.iter().take(COMMANDS_MAX).map(|choice| Want::read(*choice)));
+    let state = any_log::check(choices.iter().take(COMMANDS_MAX).map(|choice| CommandSpec::read(*choice)));
     let state = state.expect("the state holds together");
     snapshot_of(&state);
     !state.plans.is_empty()

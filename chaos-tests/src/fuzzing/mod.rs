@@ -1,4 +1,4 @@
-//! One function for each parser that faces the network or a file: bytes of strangers in, and what must hold of them.
+//! One function for each parser of network or file input: it takes untrusted bytes and checks the parser's invariants.
 //!
 //! What this is: the targets of `make fuzz`, and the same functions for the property tests and the replay of the kept
 //! corpora (`tests/all/fuzzing.rs`). Why it exists: three ways to find a mistake should not be three descriptions of it.

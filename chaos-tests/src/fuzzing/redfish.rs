@@ -1,4 +1,4 @@
-//! The target of what a Redfish BMC answers: `redfish`.
+//! Target `redfish`: the responses of a Redfish BMC.
 //!
 //! Why it exists: whatever it answers, only `Off` is off, and no path leads to another machine.
 

@@ -9,7 +9,7 @@ use super::ipmi::keys;
 use super::script::Script;
 use fencing::ipmi::codec::{self, Datagram, LanMessage};
 use fencing::ipmi::crypto::{SessionKeys, Suite};
-use fencing::ipmi::parse::Session;
+use fencing::ipmi::parse::IpmiSession;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const STEPS_MAX: usize = 200;
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// A datagram that the BMC made.
-struct Authentic {
+struct AuthenticDatagram {
     datagram: Vec<u8>,
     session: u32,
     sequence: u32,
@@ -34,7 +34,7 @@ struct Authentic {
 }
 
 struct Model {
-    session: Session,
+    session: IpmiSession,
     keys: SessionKeys,
     request: LanMessage,
     /// Counts the requests; a retransmission is the same request.
@@ -43,7 +43,7 @@ struct Model {
     sent: Vec<(LanMessage, u32)>,
     /// Request numbers under which the present request went out.
     numbers: BTreeSet<u8>,
-    wire: Vec<Authentic>,
+    wire: Vec<AuthenticDatagram>,
     bmc_sequence: u32,
     console_sequence: u32,
     taken: BTreeSet<u32>,
@@ -58,7 +58,7 @@ pub(super) fn run(data: &[u8]) -> bool {
     let suite = if script.byte().is_multiple_of(2) { Suite::Seventeen } else { Suite::Three };
     let keys = keys(suite, 1);
     let mut model = Model {
-        session: Session::new(keys.clone(), CONSOLE, BMC),
+        session: IpmiSession::new(keys.clone(), CONSOLE, BMC),
         keys,
         request: LanMessage::request(0, 1, 0, vec![]),
         asked: 0,
@@ -154,7 +154,7 @@ impl Model {
         self.bmc_sequence += 1;
         let sequence = self.bmc_sequence;
         let datagram = codec::seal(&self.keys, session, sequence, [4; 16], &message);
-        self.wire.push(Authentic { datagram, session, sequence, message, answers });
+        self.wire.push(AuthenticDatagram { datagram, session, sequence, message, answers });
     }
 
     /// The one question: is this taken for the answer, and is it?
@@ -181,7 +181,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let late = [1, 0, 0, 0, 0, 2, 0, 0, 1, 9, 8, 2, 0, 0, 1, 8, 8];
     let again = [0, 0, 0, 1, 1, 2, 2, 0, 1, 1, 4, 0, 2, 0, 0, 1, 1, 4, 1];
     let damaged = [0, 0, 1, 2, 0, 0, 1, 1, 5, 0, 9, 0, 1, 4, 0];
-    let stranger = [0, 0, 0, 3, 0, 1, 1, 0, 2, 0, 1, 8, 2, 0, 0, 1, 1, 8];
+    let other_session = [0, 0, 0, 3, 0, 1, 1, 0, 2, 0, 1, 8, 2, 0, 0, 1, 1, 8];
     let slow = [0, 0, 0, 7, 255, 2, 0, 0, 1, 1, 8, 0, 2, 2, 0, 0, 2, 1, 2, 8];
-    [&answered[..], &late, &again, &damaged, &stranger, &slow].into_iter().map(<[u8]>::to_vec).collect()
+    [&answered[..], &late, &again, &damaged, &other_session, &slow].into_iter().map(<[u8]>::to_vec).collect()
 }

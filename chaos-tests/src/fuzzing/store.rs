@@ -15,7 +15,7 @@ const EDITS_MAX: usize = 24;
 /// Pages of redb; edits are placed by page, so that few bytes reach all of the file.
 const PAGE: usize = 4096;
 
-struct Life {
+struct StoreHistory {
     /// What the store said after each write.
     said: Vec<String>,
     files: Vec<Vec<u8>>,
@@ -23,7 +23,7 @@ struct Life {
     pages: Vec<usize>,
 }
 
-static LIFE: LazyLock<Life> = LazyLock::new(|| {
+static LIFE: LazyLock<StoreHistory> = LazyLock::new(|| {
     let stores = parse::stores().expect("a store in memory");
     let (said, files): (Vec<_>, Vec<_>) = stores.into_iter().unzip();
     let is_used = |page: &usize| {
@@ -35,7 +35,7 @@ static LIFE: LazyLock<Life> = LazyLock::new(|| {
     };
     let length = files.iter().map(Vec::len).max().unwrap_or(0);
     let pages = (0..length.div_ceil(PAGE)).filter(is_used).collect();
-    Life { said, files, pages }
+    StoreHistory { said, files, pages }
 });
 
 pub(super) fn run(data: &[u8]) -> bool {
@@ -58,7 +58,7 @@ pub(super) fn run(data: &[u8]) -> bool {
     true
 }
 
-fn edit(file: &mut Vec<u8>, script: &mut Script<'_>, life: &Life) {
+fn edit(file: &mut Vec<u8>, script: &mut Script<'_>, life: &StoreHistory) {
     let kind = script.byte();
     let page = script.pick(&life.pages).copied().unwrap_or(0) * PAGE;
     let at = page + usize::from(script.u16()) % PAGE;

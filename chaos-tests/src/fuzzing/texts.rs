@@ -9,7 +9,10 @@ use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::path::Path;
 use std::sync::LazyLock;
-use supervisor::api::{Applying, NewMember, NewWebhook, Policing, Reason, Switch, Transfer};
+use supervisor::api::{
+    AddMemberRequest, ApplyRequest, ReasonRequest, SetPolicyRequest, SetWebhookRequest, ToggleRequest,
+    TransferLeaderRequest,
+};
 use supervisor::config::{Config, ConfigError};
 use supervisor::document::{self, DocumentError};
 use supervisor::notices::endpoint::Endpoint;
@@ -223,15 +226,15 @@ pub(super) fn tokens_seeds() -> Vec<Vec<u8>> {
 pub(super) fn body(data: &[u8]) -> bool {
     let Some((choice, body)) = data.split_first() else { return false };
     match choice % 9 {
-        0 => takes::<Reason>(body),
-        1 => takes::<Switch>(body),
-        2 => takes::<Policing>(body),
-        3 => takes::<Applying>(body),
-        4 => takes::<NewMember>(body),
-        5 => takes::<Transfer>(body),
+        0 => takes::<ReasonRequest>(body),
+        1 => takes::<ToggleRequest>(body),
+        2 => takes::<SetPolicyRequest>(body),
+        3 => takes::<ApplyRequest>(body),
+        4 => takes::<AddMemberRequest>(body),
+        5 => takes::<TransferLeaderRequest>(body),
         7 => takes::<supervisor::invitation::NewInvitation>(body),
-        8 => takes::<supervisor::api::ConsoleHost>(body),
-        _ => parse::body(body).is_ok_and(|NewWebhook { url, format, token }| {
+        8 => takes::<supervisor::api::ConsoleCertificateRequest>(body),
+        _ => parse::body(body).is_ok_and(|SetWebhookRequest { url, format, token }| {
             Endpoint::new(&url, format, token.as_deref()).is_ok()
         }),
     }
@@ -255,8 +258,8 @@ fn takes<T: DeserializeOwned + Serialize + PartialEq + Debug>(body: &[u8]) -> bo
 pub(super) fn body_seeds() -> Vec<Vec<u8>> {
     let (_, policy) = Policy::presets().into_iter().next().expect("a preset");
     let changes = vec![("detection.suspect_after".to_owned(), "1s".to_owned())];
-    let single = Policing { changes, policy: None, check: None, reason: "why".into() };
-    let whole = Policing {
+    let single = SetPolicyRequest { changes, policy: None, check: None, reason: "why".into() };
+    let whole = SetPolicyRequest {
         changes: vec![],
         policy: Some(policy),
         check: Some(policies::LogIndex(7)),
@@ -265,8 +268,8 @@ pub(super) fn body_seeds() -> Vec<Vec<u8>> {
     let documents: Vec<Documents> =
         documents_seeds().iter().filter_map(|text| toml::from_slice(text).ok()).collect();
     let mut seeds = vec![
-        written(0, &Reason { reason: "dead disk".to_owned() }),
-        written(1, &Switch { on: true, reason: Some("new fans".to_owned()), until: None }),
+        written(0, &ReasonRequest { reason: "dead disk".to_owned() }),
+        written(1, &ToggleRequest { on: true, reason: Some("new fans".to_owned()), until: None }),
         written(2, &single),
         written(2, &whole),
         written(

@@ -4,12 +4,12 @@
 //! measured on the same computer in the same minutes. What it never does: leave a run out.
 
 use super::lab::Lab;
-use super::moving::Moving;
-use super::phases::{Part, Phases, ours_by_hand, seconds};
-use crate::demo::DemoError;
+use super::moving::PendingMove;
+use super::phases::{FailoverPhase, Phases, ours_manual_time, seconds};
+use crate::demo::HarnessError;
 use crate::demo::table::{spread, table};
 use crate::rack::Fault;
-use policies::{Millis, Start};
+use policies::{Millis, StartMethod};
 use std::fmt;
 use std::time::Duration;
 
@@ -18,37 +18,37 @@ const OURS_MAX: Millis = Millis(500);
 /// What a failover to a hot spare may take of the time of one to a cold spare, in percent.
 const HOT_PERCENT_MAX: u64 = 50;
 
-/// How the spare is before the fault.
+/// The state of the spare before the fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum SpareKind {
     Cold,
     Hot,
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for SpareKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Kind::Cold => "cold",
-            Kind::Hot => "hot",
+            SpareKind::Cold => "cold",
+            SpareKind::Hot => "hot",
         })
     }
 }
 
 /// One failover, measured.
 pub(super) struct Run {
-    kind: Kind,
+    kind: SpareKind,
     phases: Phases,
     pub(super) total: Millis,
 }
 
 impl Run {
     pub(super) fn heading(first: &str) -> String {
-        let titles = Part::ALL.map(|part| part.title().to_owned());
+        let titles = FailoverPhase::ALL.map(|part| part.title().to_owned());
         line(first, "SPARE", titles.into_iter().chain(["TOTAL".to_owned()]))
     }
 
     pub(super) fn line(&self, first: usize) -> String {
-        let lengths = Part::ALL.map(|part| self.phases.length(part)).into_iter().chain([self.total]);
+        let lengths = FailoverPhase::ALL.map(|part| self.phases.length(part)).into_iter().chain([self.total]);
         line(&first.to_string(), &self.kind.to_string(), lengths.map(seconds))
     }
 }
@@ -56,43 +56,43 @@ impl Run {
 /// Measures so many of each kind.
 ///
 /// # Errors
-/// [`DemoError`] if one does not come about or breaks a promise, or if it is not as quick as it has to be.
-pub async fn bench(lab: &Lab, runs: usize, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
-    tell("\nall processors of a node stand still; seconds");
-    tell(&Run::heading("RUN"));
+/// [`HarnessError`] if one does not come about or breaks a promise, or if it is not as quick as it has to be.
+pub async fn bench(lab: &Lab, runs: usize, print: &dyn Fn(&str)) -> Result<(), HarnessError> {
+    print("\nall processors of a node stand still; seconds");
+    print(&Run::heading("RUN"));
     let mut measured = vec![];
     for number in 1..=runs {
-        for kind in [Kind::Cold, Kind::Hot] {
+        for kind in [SpareKind::Cold, SpareKind::Hot] {
             let run = one(lab, 1, kind).await?;
-            tell(&run.line(number));
+            print(&run.line(number));
             measured.push(run);
         }
     }
-    tell("");
-    tell(&summary(&measured));
-    judge(&measured, tell)
+    print("");
+    print(&summary(&measured));
+    judge(&measured, print)
 }
 
 /// Lets the instance's node hang, and repairs the lab afterwards.
-pub(super) async fn one(lab: &Lab, instance: u8, kind: Kind) -> Result<Run, DemoError> {
+pub(super) async fn one(lab: &Lab, instance: u8, kind: SpareKind) -> Result<Run, HarnessError> {
     let wanted = match kind {
-        Kind::Cold => Start::PowerOn,
-        Kind::Hot => {
+        SpareKind::Cold => StartMethod::PowerOn,
+        SpareKind::Hot => {
             lab.warm().await?;
-            Start::Kexec
+            StartMethod::Kexec
         }
     };
-    let moving = Moving::begin(lab, instance).await?;
+    let moving = PendingMove::begin(lab, instance).await?;
     lab.fault(moving.from, Fault::Hang).await?;
     let moved = lab.loses_nothing(moving).await?;
     let plan = lab.members.newest_failover(&format!("web-{instance}")).await?;
     if plan.decision.start != wanted {
         let got = plan.decision.start;
-        return Err(DemoError::Unexpected(format!("{moved}, by {got:?} and not by {wanted:?}")));
+        return Err(HarnessError::Unexpected(format!("{moved}, by {got:?} and not by {wanted:?}")));
     }
     let phases = Phases::of(&plan, moved.began, moved.first.at);
     let phases =
-        phases.ok_or_else(|| DemoError::Unexpected(format!("failover {} lacks a stamp", plan.id)))?;
+        phases.ok_or_else(|| HarnessError::Unexpected(format!("failover {} lacks a stamp", plan.id)))?;
     lab.repair().await?;
     Ok(Run { kind, phases, total: moved.took() })
 }
@@ -104,30 +104,31 @@ fn line(number: &str, kind: &str, cells: impl Iterator<Item = String>) -> String
 /// Median, least and greatest of each part and kind, beside what it took by hand.
 fn summary(runs: &[Run]) -> String {
     let mut rows = vec![];
-    for kind in [Kind::Cold, Kind::Hot] {
+    for kind in [SpareKind::Cold, SpareKind::Hot] {
         let of = |read: &dyn Fn(&Run) -> Millis| lengths(runs, kind, read);
-        for part in Part::ALL {
+        for part in FailoverPhase::ALL {
             let name = part.title().to_lowercase();
-            rows.push(row(kind, &name, &of(&|run| run.phases.length(part)), Some(part.by_hand())));
+            rows.push(row(kind, &name, &of(&|run| run.phases.length(part)), Some(part.manual_time())));
         }
-        rows.push(row(kind, "ours", &of(&|run| run.phases.ours()), Some(ours_by_hand())));
+        rows.push(row(kind, "ours", &of(&|run| run.phases.ours()), Some(ours_manual_time())));
         rows.push(row(kind, "total", &of(&|run| run.total), None));
     }
     table(&["SECONDS", "RUNS", "MEDIAN", "MIN", "MAX", "BY HAND", "RATIO"], &rows)
 }
 
-fn row(kind: Kind, name: &str, lengths: &[Duration], by_hand: Option<Millis>) -> Vec<String> {
+fn row(kind: SpareKind, name: &str, lengths: &[Duration], manual_time: Option<Millis>) -> Vec<String> {
     let spread = spread(lengths).map(|(median, least, greatest)| [median, least, greatest].map(millis));
-    let compared = spread.zip(by_hand).map(|([median, ..], hand)| [seconds(hand), ratio(median, hand)]);
+    let compared =
+        spread.zip(manual_time).map(|([median, ..], baseline)| [seconds(baseline), ratio(median, baseline)]);
     let cells = spread.into_iter().flatten().map(seconds).chain(compared.into_iter().flatten());
     [format!("{kind}: {name}"), lengths.len().to_string()].into_iter().chain(cells).collect()
 }
 
-fn lengths(runs: &[Run], kind: Kind, read: &dyn Fn(&Run) -> Millis) -> Vec<Duration> {
+fn lengths(runs: &[Run], kind: SpareKind, read: &dyn Fn(&Run) -> Millis) -> Vec<Duration> {
     runs.iter().filter(|run| run.kind == kind).map(|run| Duration::from_millis(read(run).0)).collect()
 }
 
-fn median(runs: &[Run], kind: Kind, read: &dyn Fn(&Run) -> Millis) -> Millis {
+fn median(runs: &[Run], kind: SpareKind, read: &dyn Fn(&Run) -> Millis) -> Millis {
     spread(&lengths(runs, kind, read)).map_or(Millis(0), |(median, ..)| millis(median))
 }
 
@@ -143,30 +144,30 @@ pub(super) fn ratio(of: Millis, to: Millis) -> String {
 }
 
 /// Whether it is as quick as it has to be.
-fn judge(runs: &[Run], tell: &dyn Fn(&str)) -> Result<(), DemoError> {
+fn judge(runs: &[Run], print: &dyn Fn(&str)) -> Result<(), HarnessError> {
     let mut missed = vec![];
-    for kind in [Kind::Cold, Kind::Hot] {
+    for kind in [SpareKind::Cold, SpareKind::Hot] {
         let ours = median(runs, kind, &|run| run.phases.ours());
-        let hand = ours_by_hand();
-        tell(&format!(
+        let baseline = ours_manual_time();
+        print(&format!(
             "{kind}: {} s of it are ours (fence, give, order), at most {} s; by hand {} s, ratio {}",
             seconds(ours),
             seconds(OURS_MAX),
-            seconds(hand),
-            ratio(ours, hand)
+            seconds(baseline),
+            ratio(ours, baseline)
         ));
         if ours > OURS_MAX {
             missed.push(format!("{} s of a {kind} failover are ours", seconds(ours)));
         }
     }
-    let [cold, hot] = [Kind::Cold, Kind::Hot].map(|kind| median(runs, kind, &|run| run.total));
+    let [cold, hot] = [SpareKind::Cold, SpareKind::Hot].map(|kind| median(runs, kind, &|run| run.total));
     let share = ratio(hot, cold);
-    tell(&format!("hot / cold, from the fault to the answer: {share}, at most 0.{HOT_PERCENT_MAX}"));
+    print(&format!("hot / cold, from the fault to the answer: {share}, at most 0.{HOT_PERCENT_MAX}"));
     if hot.0 * 100 > cold.0 * HOT_PERCENT_MAX {
         missed.push(format!("a hot spare takes {share} of a cold one's time"));
     }
     match missed.as_slice() {
         [] => Ok(()),
-        missed => Err(DemoError::Unexpected(missed.join("; "))),
+        missed => Err(HarnessError::Unexpected(missed.join("; "))),
     }
 }

@@ -18,9 +18,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// More than any answer of an instance.
 const ANSWER_BYTES_MAX: u64 = 4096;
 
-/// What an instance says of itself.
+/// What an instance reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Served {
+pub(super) struct InstanceResponse {
     pub(super) instance: String,
     pub(super) epoch: Epoch,
     pub(super) count: u64,
@@ -32,23 +32,23 @@ pub(super) struct Served {
 pub(super) async fn ask_until(
     instance: u8,
     every: Duration,
-    wished: impl Fn(&Served) -> bool,
-    seen: &mut Result<Served, String>,
-) -> Served {
+    condition: impl Fn(&InstanceResponse) -> bool,
+    seen: &mut Result<InstanceResponse, String>,
+) -> InstanceResponse {
     let (mut asked, mut next) = (JoinSet::new(), interval(every));
     next.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = next.tick() => drop(asked.spawn(ask(instance))),
             Some(Ok(answer)) = asked.join_next() => match answer {
-                Ok(served) if wished(&served) => return served,
+                Ok(served) if condition(&served) => return served,
                 other => *seen = other,
             },
         }
     }
 }
 
-pub(super) async fn ask(instance: u8) -> Result<Served, String> {
+pub(super) async fn ask(instance: u8) -> Result<InstanceResponse, String> {
     match timeout(ANSWER_MAX, get(at::instance(instance))).await {
         Ok(Ok(text)) => read(&text, now()).ok_or_else(|| format!("it answers {text:?}")),
         Ok(Err(error)) => Err(error.to_string()),
@@ -67,11 +67,11 @@ async fn get(address: Ipv4Addr) -> std::io::Result<String> {
 }
 
 /// `web-1 3 1234` behind the header.
-fn read(text: &str, at: Wall) -> Option<Served> {
+fn read(text: &str, at: Wall) -> Option<InstanceResponse> {
     let (_, body) = text.split_once("\r\n\r\n")?;
     let mut words = body.split_whitespace();
     let (instance, epoch, count) = (words.next()?, words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-    Some(Served { instance: instance.to_owned(), epoch: Epoch(epoch), count, at })
+    Some(InstanceResponse { instance: instance.to_owned(), epoch: Epoch(epoch), count, at })
 }
 
 #[cfg(test)]
@@ -81,7 +81,8 @@ mod tests {
     #[test]
     fn an_answer_is_read_behind_its_header() {
         let text = "HTTP/1.1 200 OK\r\nContent-type: text/html\r\n\r\nweb-1 3 1234\n";
-        let served = Served { instance: "web-1".to_owned(), epoch: Epoch(3), count: 1234, at: Wall(5) };
+        let served =
+            InstanceResponse { instance: "web-1".to_owned(), epoch: Epoch(3), count: 1234, at: Wall(5) };
         assert_eq!(read(text, Wall(5)), Some(served));
         assert_eq!(read("HTTP/1.1 404 Not Found\r\n\r\n", Wall(5)), None);
         assert_eq!(read("", Wall(5)), None);

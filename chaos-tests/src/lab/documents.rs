@@ -1,9 +1,9 @@
-//! What the lab tells `hactl apply`: an inventory as an operator would write it.
+//! The lab's input to `hactl apply`: an inventory as an operator would write it.
 //!
 //! What it never does: read or write a file.
 
 use super::disks::Install;
-use super::guest::Files;
+use super::guest::BootFileServer;
 use super::{INSTANCES, Layout, MACHINES, VLAN_PARK, VLAN_TENANT, at, disks};
 use crate::rack::description::MachineDescription;
 use std::fmt::Write;
@@ -65,8 +65,12 @@ fn providers(ca: &str, token: &str) -> String {
 
 /// What is booted: always the same system, which learns from its command line what it is.
 fn image(name: &str, args: &str) -> String {
-    let (kernel, base, lab, own) =
-        (Files::url("vmlinuz"), Files::url("base.cpio"), Files::url("lab.cpio"), Files::url("{node}.cpio"));
+    let (kernel, base, lab, own) = (
+        BootFileServer::url("vmlinuz"),
+        BootFileServer::url("base.cpio"),
+        BootFileServer::url("lab.cpio"),
+        BootFileServer::url("{node}.cpio"),
+    );
     format!(
         "[provider.images.{name}.linux]\nkernel = \"{kernel}\"\ninitrd = [\"{base}\", \"{lab}\", \"{own}\"]\n\
          args = \"{KERNEL_ARGS} {args}\"\n"
@@ -92,8 +96,8 @@ fn debian_image(install: Install) -> String {
         "[provider.images.debian.linux]\nkernel = \"{}\"\ninitrd = [\"{}\"]\n\
          args = \"root=LABEL=root ro {KERNEL_ARGS} {} {root} systemd.setenv=node={{node}} systemd.setenv=epoch={{epoch}} \
          lab.epoch={{epoch}} lab.instance={{instance}}\"\n",
-        Files::url("debian.vmlinuz"),
-        Files::url("debian.initrd"),
+        BootFileServer::url("debian.vmlinuz"),
+        BootFileServer::url("debian.initrd"),
         disks::setup::kernel_args(2),
     )
 }

@@ -4,10 +4,10 @@
 //! What it never does: touch an interface outside its namespace.
 
 use super::{MACHINES, VLAN_INFRA, VLAN_PARK, VLAN_TENANT, at};
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
-use crate::demo::process::{Around, Process, Starter, answer};
-use crate::demo::wait::{Look, until};
+use crate::demo::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
+use crate::demo::wait::{WaitStatus, until};
 use crate::netns::{self, ip};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
@@ -33,10 +33,10 @@ pub struct Namespace {
 
 impl Namespace {
     /// # Errors
-    /// [`DemoError`] without root, or if another lab is up.
-    pub fn create() -> Result<Namespace, DemoError> {
+    /// [`HarnessError`] without root, or if another lab is up.
+    pub fn create() -> Result<Namespace, HarnessError> {
         if !nix::unistd::geteuid().is_root() {
-            return Err(DemoError::Unexpected(
+            return Err(HarnessError::Unexpected(
                 "the lab needs root: it makes a network of its own".to_owned(),
             ));
         }
@@ -57,23 +57,23 @@ impl Namespace {
     /// Moves this thread in, and so all that it starts afterwards. From there, no package can be fetched.
     ///
     /// # Errors
-    /// [`DemoError`] if the kernel refuses.
-    pub fn enter(&self) -> Result<(), DemoError> {
+    /// [`HarnessError`] if the kernel refuses.
+    pub fn enter(&self) -> Result<(), HarnessError> {
         netns::enter(Path::new(FILE)).map_err(system(format!("enter {FILE}")))
     }
 
     /// Asks the lab that is up, if there is one, to end, and waits until it has. False if there was none.
     ///
     /// # Errors
-    /// [`DemoError`] if it does not end within a minute.
-    pub fn end() -> Result<bool, DemoError> {
+    /// [`HarnessError`] if it does not end within a minute.
+    pub fn end() -> Result<bool, HarnessError> {
         let Ok(lock) = File::options().write(true).open(LOCK) else { return Ok(false) };
         let lock = match Flock::lock(lock, FlockArg::LockExclusiveNonblock) {
             Ok(_) => return Ok(false),
             Err((lock, _)) => lock,
         };
         let pid = fs::read_to_string(LOCK).map_err(system(format!("read {LOCK}")))?;
-        let pid = pid.trim().parse().map_err(|_| DemoError::Unexpected(format!("{LOCK} holds no pid")))?;
+        let pid = pid.trim().parse().map_err(|_| HarnessError::Unexpected(format!("{LOCK} holds no pid")))?;
         kill(Pid::from_raw(pid), Signal::SIGTERM).map_err(|errno| system("end the lab")(errno.into()))?;
         // Returns when whoever held it is gone, with all that it had.
         Flock::lock(lock, FlockArg::LockExclusive)
@@ -89,30 +89,30 @@ impl Drop for Namespace {
     }
 }
 
-/// A machine's cards, by the network that they are for.
+/// A machine's network interfaces, by the network that they belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Card {
+pub(super) enum NicRole {
     /// Start, heartbeats, storage.
     Infra,
     /// The instance's own network.
     Tenant,
 }
 
-impl Card {
-    pub(super) const ALL: [Card; 2] = [Card::Infra, Card::Tenant];
+impl NicRole {
+    pub(super) const ALL: [NicRole; 2] = [NicRole::Infra, NicRole::Tenant];
 
     /// The switch's port for it.
     pub(super) fn port(self, machine: u8) -> String {
         match self {
-            Card::Infra => format!("i{machine}"),
-            Card::Tenant => format!("t{machine}"),
+            NicRole::Infra => format!("i{machine}"),
+            NicRole::Tenant => format!("t{machine}"),
         }
     }
 
     fn vlan(self) -> u16 {
         match self {
-            Card::Infra => VLAN_INFRA,
-            Card::Tenant => VLAN_PARK,
+            NicRole::Infra => VLAN_INFRA,
+            NicRole::Tenant => VLAN_PARK,
         }
     }
 }
@@ -127,7 +127,7 @@ pub(super) struct Fabric {
 
 impl Fabric {
     /// A switch with a port for each card, and everybody's addresses; the machines' cables are in.
-    pub(super) async fn start(starter: &Starter, dir: &Path) -> Result<Fabric, DemoError> {
+    pub(super) async fn start(starter: &ProcessSpawner, dir: &Path) -> Result<Fabric, HarnessError> {
         ip(&["link", "set", "lo", "up"])?;
         // Members ask a machine's kernel by ICMP; a new namespace lets nobody do that.
         let echoes = "/proc/sys/net/ipv4/ping_group_range";
@@ -141,7 +141,10 @@ impl Fabric {
         let path = |name: &str| dir.join(name).to_string_lossy().into_owned();
         let (file, socket) = (path("conf.db"), path("db.sock"));
         answer(Path::new("ovsdb-tool"), ["create", &file, SCHEMA], &[]).await?;
-        let around = Around { environment: vec![("OVS_RUNDIR".to_owned(), path(""))], ..Around::default() };
+        let around = ProcessEnvironment {
+            environment: vec![("OVS_RUNDIR".to_owned(), path(""))],
+            ..ProcessEnvironment::default()
+        };
         let remotes = [
             format!("--remote=punix:{socket}"),
             format!("--remote=ptcp:{}:{}", at::OVSDB, at::SWITCH),
@@ -155,9 +158,9 @@ impl Fabric {
         until("the switch's database", START_MAX, &log, async || {
             database.check()?;
             Ok(if Path::new(&socket).exists() {
-                Look::There(())
+                WaitStatus::There(())
             } else {
-                Look::NotYet("no socket".to_owned())
+                WaitStatus::NotYet("no socket".to_owned())
             })
         })
         .await?;
@@ -173,10 +176,10 @@ impl Fabric {
     /// Gives machines their addresses, and the first script to start with.
     pub(super) async fn serve_dhcp(
         &mut self,
-        starter: &Starter,
+        starter: &ProcessSpawner,
         busybox: &Path,
         first_script: &str,
-    ) -> Result<(), DemoError> {
+    ) -> Result<(), HarnessError> {
         let leases = self.dir.join("leases");
         fs::write(&leases, "").map_err(system(format!("write {}", leases.display())))?;
         let mut config = format!(
@@ -191,22 +194,23 @@ impl Fabric {
         fs::write(&file, config).map_err(system(format!("write {}", file.display())))?;
         let args = ["udhcpd".as_ref(), "-f".as_ref(), file.as_os_str()];
         let log = self.dir.join("udhcpd.log");
-        self.dhcp = Some(starter.start("the DHCP server", busybox, args, &Around::default(), log).await?);
+        self.dhcp =
+            Some(starter.start("the DHCP server", busybox, args, &ProcessEnvironment::default(), log).await?);
         Ok(())
     }
 
     /// Opens a port by hand, as when an instance was set up.
-    pub(super) async fn open(&self, port: &str, vlan: u16) -> Result<(), DemoError> {
+    pub(super) async fn open(&self, port: &str, vlan: u16) -> Result<(), HarnessError> {
         let tag = format!("tag={vlan}");
         vsctl(&self.dir, &["set", "port", port, &tag, "vlan_mode=access", "protected=false"]).await
     }
 
     /// Pulls a cable, or plugs it in.
-    pub(super) fn plug(machine: u8, card: Card, is_in: bool) -> Result<(), DemoError> {
+    pub(super) fn plug(machine: u8, card: NicRole, is_in: bool) -> Result<(), HarnessError> {
         ip(&["link", "set", &card.port(machine), if is_in { "up" } else { "down" }])
     }
 
-    pub(super) fn check(&mut self) -> Result<(), DemoError> {
+    pub(super) fn check(&mut self) -> Result<(), HarnessError> {
         self.database.check()?;
         self.daemon.check()?;
         self.dhcp.as_mut().map_or(Ok(()), Process::check)
@@ -217,7 +221,7 @@ impl Fabric {
     }
 }
 
-async fn make_ports(dir: &Path) -> Result<(), DemoError> {
+async fn make_ports(dir: &Path) -> Result<(), HarnessError> {
     vsctl(dir, &["add-br", "sw0", "--", "set", "bridge", "sw0", "datapath_type=netdev"]).await?;
     // Members block a closed port over OpenFlow; without that it would be no proof.
     vsctl(dir, &["set-controller", "sw0", &format!("ptcp:6653:{}", at::SWITCH)]).await?;
@@ -231,7 +235,7 @@ async fn make_ports(dir: &Path) -> Result<(), DemoError> {
     }
     ip(&["addr", "add", &format!("{}/24", at::CLIENT), "dev", "ten"])?;
     for number in 1..=MACHINES {
-        for card in Card::ALL {
+        for card in NicRole::ALL {
             let (port, tag) = (card.port(number), format!("tag={}", card.vlan()));
             ip(&["tuntap", "add", &port, "mode", "tap"])?;
             Fabric::plug(number, card, true)?;
@@ -239,13 +243,13 @@ async fn make_ports(dir: &Path) -> Result<(), DemoError> {
         }
     }
     // For machines that copy whole disks: an emulated processor spends its time per packet.
-    for port in (1..=MACHINES).map(|number| Card::Infra.port(number)).chain(["inf".to_owned()]) {
+    for port in (1..=MACHINES).map(|number| NicRole::Infra.port(number)).chain(["inf".to_owned()]) {
         vsctl(dir, &["set", "interface", &port, "mtu_request=9000"]).await?;
     }
     Ok(())
 }
 
-async fn vsctl(dir: &Path, words: &[&str]) -> Result<(), DemoError> {
+async fn vsctl(dir: &Path, words: &[&str]) -> Result<(), HarnessError> {
     let database = format!("--db=unix:{}", dir.join("db.sock").display());
     let words = ["--timeout=20", &database].into_iter().chain(words.iter().copied());
     answer(Path::new("ovs-vsctl"), words, &[]).await.map(drop)

@@ -3,9 +3,9 @@
 //! Why it exists: the recipe is `chaos-tests/lab/guest/build`; here are the parts that each server has of its own, and the
 //! commands that are the servers. What it never does: install anything.
 
-use super::fabric::Card;
+use super::fabric::NicRole;
 use super::{Layout, MACHINES, at, storage};
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use crate::demo::process::run;
 use crate::rack::description::MachineDescription;
@@ -26,25 +26,25 @@ use tokio::task::JoinHandle;
 /// Memory of a machine. Less than this and the kernel does not find room for the RAM disks.
 const MEMORY: &str = "384";
 
-/// The common parts, built.
+/// The built parts that all machines share.
 #[derive(Clone, Debug)]
-pub struct Guest {
+pub struct GuestImage {
     dir: PathBuf,
 }
 
-impl Guest {
+impl GuestImage {
     /// Makes them in this directory, unless they are there. Fetches Debian's packages.
     ///
     /// # Errors
-    /// [`DemoError`] with what the recipe said.
-    pub fn build(dir: &Path) -> Result<Guest, DemoError> {
+    /// [`HarnessError`] with what the recipe said.
+    pub fn build(dir: &Path) -> Result<GuestImage, HarnessError> {
         let recipe = Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/guest/build");
         run(Command::new(recipe).arg(dir), None)?;
-        Ok(Guest { dir: dir.to_owned() })
+        Ok(GuestImage { dir: dir.to_owned() })
     }
 
     /// One of the files: `vmlinuz`, `base.cpio`, `lab.cpio`.
-    pub fn read(&self, file: &str) -> Result<Vec<u8>, DemoError> {
+    pub fn read(&self, file: &str) -> Result<Vec<u8>, HarnessError> {
         let path = self.dir.join(file);
         fs::read(&path).map_err(system(format!("read {}", path.display())))
     }
@@ -59,7 +59,12 @@ impl Guest {
     ///
     /// # Errors
     /// If a program that it takes fails, or a file cannot be written.
-    pub fn own_disk(&self, tree: &Path, agent: &Path, files: &[(&str, &str)]) -> Result<Vec<u8>, DemoError> {
+    pub fn own_disk(
+        &self,
+        tree: &Path,
+        agent: &Path,
+        files: &[(&str, &str)],
+    ) -> Result<Vec<u8>, HarnessError> {
         install(tree, agent, "ha-agent")?;
         for (path, text) in files {
             let to = tree.join(path.trim_start_matches('/'));
@@ -76,7 +81,7 @@ impl Guest {
 }
 
 /// Puts a program into `bin` of a tree, with the libraries that it is linked with.
-pub(super) fn install(tree: &Path, program: &Path, name: &str) -> Result<(), DemoError> {
+pub(super) fn install(tree: &Path, program: &Path, name: &str) -> Result<(), HarnessError> {
     let put = |from: &Path, to: &str| {
         let to = tree.join(to.trim_start_matches('/'));
         let parent = to.parent().unwrap_or(tree);
@@ -92,7 +97,7 @@ pub(super) fn install(tree: &Path, program: &Path, name: &str) -> Result<(), Dem
     Ok(())
 }
 
-fn libraries(program: &Path) -> Result<Vec<String>, DemoError> {
+fn libraries(program: &Path) -> Result<Vec<String>, HarnessError> {
     let output = Command::new("ldd").arg(program).output().map_err(system("run ldd"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     Ok(text.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())
@@ -105,7 +110,8 @@ pub(super) fn emulator(number: u8) -> Vec<String> {
          -boot n"
     );
     // The first card starts the machine; the second has no firmware, which would only ask in vain.
-    let cards = [(Card::Infra, at::boot_mac(number), ""), (Card::Tenant, at::spare_mac(number), ",romfile=")];
+    let cards =
+        [(NicRole::Infra, at::boot_mac(number), ""), (NicRole::Tenant, at::spare_mac(number), ",romfile=")];
     let cards = cards.into_iter().flat_map(|(card, mac, more)| {
         let port = card.port(number);
         [
@@ -133,21 +139,21 @@ fn file(bytes: Vec<u8>) -> MethodRouter {
     })
 }
 
-/// Serves what machines start from, until it is dropped.
-pub(super) struct Files {
+/// Serves the machines' boot files until it is dropped.
+pub(super) struct BootFileServer {
     task: JoinHandle<()>,
 }
 
-impl Files {
+impl BootFileServer {
     /// The common parts, each machine's own, the agent, and `more` by name.
     pub(super) async fn serve(
-        guest: &Guest,
+        guest: &GuestImage,
         machines: &[MachineDescription],
         agent: &Path,
         dir: &Path,
         more: Vec<(String, Vec<u8>)>,
         layout: Layout,
-    ) -> Result<Files, DemoError> {
+    ) -> Result<BootFileServer, HarnessError> {
         let mut router = Router::new();
         let mut add = |name: &str, bytes: Vec<u8>| {
             router = std::mem::take(&mut router).route(&format!("/{name}"), file(bytes));
@@ -175,7 +181,7 @@ impl Files {
                 tracing::error!(error = causes(&error), "the file server ended");
             }
         });
-        Ok(Files { task })
+        Ok(BootFileServer { task })
     }
 
     /// Where a file of that name is.
@@ -184,7 +190,7 @@ impl Files {
     }
 }
 
-impl Drop for Files {
+impl Drop for BootFileServer {
     fn drop(&mut self) {
         self.task.abort();
     }

@@ -2,12 +2,12 @@
 //!
 //! Why it exists: the members come before the instances or in them, and all else is the same. What it never does: talk to a member.
 
-use super::fabric::{Card, Fabric};
-use super::guest::{self, Files, Guest};
+use super::fabric::{Fabric, NicRole};
+use super::guest::{self, BootFileServer, GuestImage};
 use super::storage::Storage;
 use super::{Layout, MACHINES, VLAN_TENANT, at, disks};
-use crate::demo::process::Starter;
-use crate::demo::{DemoError, Home};
+use crate::demo::process::ProcessSpawner;
+use crate::demo::{HarnessError, WorkDir};
 use crate::rack::description::MachineDescription;
 use crate::rack::{Binaries, BmcKind, Description, Fault, Rack, RackSpec};
 use policies::causes;
@@ -15,39 +15,39 @@ use std::path::Path;
 
 pub(super) struct Hardware {
     pub(super) layout: Layout,
-    pub(super) starter: Starter,
+    pub(super) starter: ProcessSpawner,
     pub(super) machines: Vec<MachineDescription>,
     pub(super) rack: Rack,
     pub(super) fabric: Fabric,
     pub(super) storage: Storage,
-    guest: Guest,
+    guest: GuestImage,
 }
 
 impl Hardware {
     /// The machines are off, and the volumes nobody's.
     pub(super) async fn build(
-        home: &Home,
+        home: &WorkDir,
         layout: Layout,
-        tell: &dyn Fn(&str),
-    ) -> Result<Hardware, DemoError> {
+        print: &dyn Fn(&str),
+    ) -> Result<Hardware, HarnessError> {
         let ha_storage = home.program("ha-storage");
         if !ha_storage.exists() {
-            return Err(DemoError::NotBuilt(ha_storage));
+            return Err(HarnessError::NotBuilt(ha_storage));
         }
-        tell("the guests' system, from Debian's packages");
+        print("the guests' system, from Debian's packages");
         let target = home.dir().parent().unwrap_or(home.dir());
-        let guest = Guest::build(&target.join("guest"))?;
-        tell("Open vSwitch, tgt");
-        let starter = Starter::new(home.program("rack"))?;
+        let guest = GuestImage::build(&target.join("guest"))?;
+        print("Open vSwitch, tgt");
+        let starter = ProcessSpawner::new(home.program("rack"))?;
         let fabric = Fabric::start(&starter, &home.room("fabric")?).await?;
         let storage = Storage::start(&starter, &home.room("storage")?, &ha_storage, layout).await?;
-        tell("four machines with their BMCs");
+        print("four machines with their BMCs");
         let rack_dir = home.room("rack")?;
         let description = describe(home.dir(), &rack_dir, layout)?;
         let machines = description.machines.clone();
         let binaries = Binaries { rack: home.program("rack"), agent: None };
         let rack = Rack::start(description, &rack_dir, binaries).await;
-        let rack = rack.map_err(|error| DemoError::Unexpected(causes(&error)))?;
+        let rack = rack.map_err(|error| HarnessError::Unexpected(causes(&error)))?;
         Ok(Hardware { layout, starter, machines, rack, fabric, storage, guest })
     }
 
@@ -55,10 +55,10 @@ impl Hardware {
     /// A local disk gets `first_agent` instead of this build's.
     pub(super) async fn start_instances(
         &mut self,
-        home: &Home,
+        home: &WorkDir,
         first_script: String,
         first_agent: Option<&Path>,
-    ) -> Result<Files, DemoError> {
+    ) -> Result<BootFileServer, HarnessError> {
         let (agent, ram_disks) = (home.program("ha-agent"), home.room("disks")?);
         let install = |it| {
             disks::setup::install(
@@ -71,11 +71,12 @@ impl Hardware {
         };
         let mut more = self.layout.local_disks.map(install).transpose()?.unwrap_or_default();
         more.push(("start".to_owned(), first_script.into_bytes()));
-        let files = Files::serve(&self.guest, &self.machines, &agent, &ram_disks, more, self.layout).await?;
-        self.fabric.serve_dhcp(&self.starter, &self.guest.busybox(), &Files::url("start")).await?;
+        let files =
+            BootFileServer::serve(&self.guest, &self.machines, &agent, &ram_disks, more, self.layout).await?;
+        self.fabric.serve_dhcp(&self.starter, &self.guest.busybox(), &BootFileServer::url("start")).await?;
         for (number, machine) in (1..=self.layout.instances).zip(&self.machines) {
             self.storage.give(number, number).await?;
-            self.fabric.open(&Card::Tenant.port(number), VLAN_TENANT).await?;
+            self.fabric.open(&NicRole::Tenant.port(number), VLAN_TENANT).await?;
             self.rack.fault(&machine.name, Fault::PowerOn).await;
         }
         Ok(files)
@@ -83,8 +84,8 @@ impl Hardware {
 }
 
 /// Machines with BMCs of OpenIPMI's, all off.
-fn describe(lab: &Path, dir: &Path, layout: Layout) -> Result<Description, DemoError> {
-    let policy = "quick".parse().map_err(DemoError::Name)?;
+fn describe(lab: &Path, dir: &Path, layout: Layout) -> Result<Description, HarnessError> {
+    let policy = "quick".parse().map_err(HarnessError::Name)?;
     let spec = RackSpec {
         machines: usize::from(MACHINES),
         spares: usize::from(MACHINES),
@@ -93,7 +94,7 @@ fn describe(lab: &Path, dir: &Path, layout: Layout) -> Result<Description, DemoE
         suite: 3,
         ..RackSpec::new(policy, vec![])
     };
-    let mut description = Description::draw(&spec).map_err(DemoError::Description)?;
+    let mut description = Description::draw(&spec).map_err(HarnessError::Description)?;
     for (number, machine) in (1..=MACHINES).zip(&mut description.machines) {
         machine.bmc = at::bmc(number);
         machine.initiator = at::initiator(number);
@@ -104,6 +105,6 @@ fn describe(lab: &Path, dir: &Path, layout: Layout) -> Result<Description, DemoE
         machine.serial = Some(at::serial(number));
     }
     // `ipmi_sim` finds the rack by its file.
-    description.write(dir).map_err(DemoError::Description)?;
+    description.write(dir).map_err(HarnessError::Description)?;
     Ok(description)
 }

@@ -1,4 +1,4 @@
-//! What can go wrong when the members run inside the instances, and what must come of it.
+//! Trials with members that run inside the instances, each with its expected result.
 //!
 //! Why it exists: `make lab-inside`. What it never does: help a member; it asks clients, volumes and the API.
 //!
@@ -6,16 +6,16 @@
 
 use super::MACHINES;
 use super::lab::{Lab, node};
-use super::moving::Moving;
+use super::moving::PendingMove;
 use super::phases::seconds;
 use crate::clock::now;
-use crate::demo::DemoError;
-use crate::demo::tally::Tally;
-use crate::demo::wait::Look;
+use crate::demo::HarnessError;
+use crate::demo::tally::TrialResults;
+use crate::demo::wait::WaitStatus;
 use crate::rack::Fault;
 use clap::ValueEnum;
 use policies::{Event, causes};
-use supervisor::api::answers::{MemberLine, Status};
+use supervisor::api::answers::{ClusterStatus, MemberLine};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Trial {
@@ -30,25 +30,25 @@ pub enum Trial {
 /// Runs these in a lab of [`Lab::build_inside`], a line for each; before each everything is made whole.
 ///
 /// # Errors
-/// [`DemoError::DidNotHold`] if one of them did not hold; the lab itself stops the rest.
-pub async fn test(lab: &mut Lab, trials: &[Trial], tell: &dyn Fn(&str)) -> Result<(), DemoError> {
-    let mut tally = Tally::new(tell);
+/// [`HarnessError::DidNotHold`] if one of them did not hold; the lab itself stops the rest.
+pub async fn test(lab: &mut Lab, trials: &[Trial], print: &dyn Fn(&str)) -> Result<(), HarnessError> {
+    let mut results = TrialResults::new(print);
     for trial in trials {
         lab.repair().await?;
         match trial {
-            Trial::LeaderHangs => tally.run("leader-hangs", leader_hangs(lab)).await,
-            Trial::LeaderDrained => tally.run("leader-drained", leader_drained(lab)).await,
-            Trial::PowerCut => tally.run("power-cut", power_cut(lab)).await,
+            Trial::LeaderHangs => results.run("leader-hangs", leader_hangs(lab)).await,
+            Trial::LeaderDrained => results.run("leader-drained", leader_drained(lab)).await,
+            Trial::PowerCut => results.run("power-cut", power_cut(lab)).await,
         }
         lab.check()?;
     }
-    tally.end(&lab.dir)
+    results.end(&lab.dir)
 }
 
 /// The other two elect a leader and move the instance; its member comes back with it.
-async fn leader_hangs(lab: &Lab) -> Result<String, DemoError> {
+async fn leader_hangs(lab: &Lab) -> Result<String, HarnessError> {
     let (leader, failovers) = (whole(lab).await?, lab.members.failovers().await?.len());
-    let moving = Moving::begin(lab, leader).await?;
+    let moving = PendingMove::begin(lab, leader).await?;
     lab.fault(moving.from, Fault::Hang).await?;
     let moved = moving.end(lab).await?;
     let next = whole(lab).await?;
@@ -57,9 +57,9 @@ async fn leader_hangs(lab: &Lab) -> Result<String, DemoError> {
 }
 
 /// Another member leads before the failover begins.
-async fn leader_drained(lab: &Lab) -> Result<String, DemoError> {
+async fn leader_drained(lab: &Lab) -> Result<String, HarnessError> {
     let (leader, failovers) = (whole(lab).await?, lab.members.failovers().await?.len());
-    let moving = Moving::begin(lab, leader).await?;
+    let moving = PendingMove::begin(lab, leader).await?;
     let (name, events) = (node(moving.from)?.to_string(), lab.members.events());
     // With force, because it takes the only spare.
     let drain = ["node", "drain", &name, "--force", "--reason", "a trial", "--yes", &name, "--timeout", "1m"];
@@ -78,16 +78,20 @@ async fn leader_drained(lab: &Lab) -> Result<String, DemoError> {
         }
         Some(_) | None => {
             let texts: Vec<&str> = events.iter().map(|event| event.text.as_str()).collect();
-            Err(DemoError::Unexpected(format!("member {leader} did not hand over first: {texts:#?}")))
+            Err(HarnessError::Unexpected(format!("member {leader} did not hand over first: {texts:#?}")))
         }
     }
 }
 
 /// All machines and BMCs lose their supply. Then somebody presses the buttons of those that ran.
-async fn power_cut(lab: &Lab) -> Result<String, DemoError> {
+async fn power_cut(lab: &Lab) -> Result<String, HarnessError> {
     whole(lab).await?;
     let failovers = lab.members.failovers().await?.len();
-    let all = [Moving::begin(lab, 1).await?, Moving::begin(lab, 2).await?, Moving::begin(lab, 3).await?];
+    let all = [
+        PendingMove::begin(lab, 1).await?,
+        PendingMove::begin(lab, 2).await?,
+        PendingMove::begin(lab, 3).await?,
+    ];
     for fault in [Fault::PowerLoss, Fault::Heal] {
         for machine in 1..=MACHINES {
             lab.fault(machine, fault.clone()).await?;
@@ -107,29 +111,31 @@ async fn power_cut(lab: &Lab) -> Result<String, DemoError> {
 }
 
 /// Waits until an armed leader hears three voters that judge. Returns the leader's number.
-async fn whole(lab: &Lab) -> Result<u8, DemoError> {
+async fn whole(lab: &Lab) -> Result<u8, HarnessError> {
     lab.members
         .look("three voters", async || {
-            let status = match lab.members.cluster.get::<Status>("query the status", "/v1/status").await {
-                Ok(status) => status,
-                Err(error) => return Ok(Look::NotYet(causes(&error))),
+            let status =
+                match lab.members.cluster.get::<ClusterStatus>("query the status", "/v1/status").await {
+                    Ok(status) => status,
+                    Err(error) => return Ok(WaitStatus::NotYet(causes(&error))),
+                };
+            let ClusterStatus { members, answered_by, not_acting, armed, .. } = status;
+            let judges = |line: &&MemberLine| {
+                line.voter && line.is_reachable_from(answered_by) && line.abstention.is_none()
             };
-            let Status { members, answered_by, not_acting, armed, .. } = status;
-            let judges =
-                |line: &&MemberLine| line.voter && line.is_heard_by(answered_by) && line.doubt.is_none();
             let is_whole = members.iter().filter(judges).count() == 3 && not_acting.is_none() && armed.armed;
             Ok(match u8::try_from(answered_by.0) {
-                Ok(leader) if is_whole => Look::There(leader),
-                Ok(_) | Err(_) => Look::NotYet(format!("{armed:?}, {not_acting:?}, {members:?}")),
+                Ok(leader) if is_whole => WaitStatus::There(leader),
+                Ok(_) | Err(_) => WaitStatus::NotYet(format!("{armed:?}, {not_acting:?}, {members:?}")),
             })
         })
         .await
 }
 
 /// Every fence is part of a failover.
-async fn expect_failovers(lab: &Lab, expected: usize) -> Result<(), DemoError> {
+async fn expect_failovers(lab: &Lab, expected: usize) -> Result<(), HarnessError> {
     match lab.members.failovers().await? {
         lines if lines.len() == expected => Ok(()),
-        lines => Err(DemoError::Unexpected(format!("expected {expected} failovers in all: {lines:#?}"))),
+        lines => Err(HarnessError::Unexpected(format!("expected {expected} failovers in all: {lines:#?}"))),
     }
 }

@@ -3,7 +3,7 @@
 //! Why it exists: the lab with members inside is set up by what the guide shows, so the guide cannot be wrong unnoticed.
 //! What it never does: run a command.
 
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use crate::rack::description::MachineDescription;
 use std::path::Path;
@@ -22,11 +22,11 @@ pub(super) struct Guide {
 }
 
 impl Guide {
-    pub(super) fn read() -> Result<Guide, DemoError> {
+    pub(super) fn read() -> Result<Guide, HarnessError> {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/members-inside.md");
         let page = std::fs::read_to_string(&file).map_err(system(format!("read {}", file.display())))?;
         Guide::parse(&page).ok_or_else(|| {
-            DemoError::Unexpected(format!(
+            HarnessError::Unexpected(format!(
                 "{}: {TITLE:?} must have four blocks (start, inventory, apply, arm), with the prompt {PROMPT:?}",
                 file.display()
             ))

@@ -4,19 +4,19 @@
 //! (`chaos-tests/lab/guest/lab/inside`). What it never does: run a member on this computer, or ask one what a machine starts.
 
 use super::documents::KERNEL_ARGS;
-use super::guest::{Files, install};
+use super::guest::{BootFileServer, install};
 use super::hardware::Hardware;
 use super::inside_guide::Guide;
 use super::lab::Lab;
 use super::storage::write_secret;
 use super::{Layout, MACHINES, at, ledger};
-use crate::demo::cluster::{Cluster, Pace};
+use crate::demo::cluster::{Cluster, PollTiming};
 use crate::demo::error::system;
-use crate::demo::ground::Seat;
+use crate::demo::ground::MemberPlacement;
 use crate::demo::process::run;
-use crate::demo::wait::{Look, until_every};
-use crate::demo::watched::{PATIENCE, Watched};
-use crate::demo::{DemoError, Home};
+use crate::demo::wait::{WaitStatus, until_every};
+use crate::demo::watched::{ObservedCluster, PATIENCE};
+use crate::demo::{HarnessError, WorkDir};
 use policies::{MemberId, causes};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -38,7 +38,7 @@ const INSIDE: Layout = Layout {
     local_disks: None,
 };
 /// An emulated member takes seconds for a handshake when the computer is busy.
-const EMULATED: Pace = Pace {
+const EMULATED: PollTiming = PollTiming {
     look_every: Duration::from_secs(2),
     patience: Duration::from_secs(15),
     patience_with_one: Duration::from_secs(10),
@@ -54,26 +54,26 @@ impl Lab {
     /// As [`Lab::build`], with three instances that each run a member.
     ///
     /// # Errors
-    /// [`DemoError`] with what did not come, or the command of the guide that failed.
-    pub async fn build_inside(home: &Home, tell: &dyn Fn(&str)) -> Result<Lab, DemoError> {
+    /// [`HarnessError`] with what did not come, or the command of the guide that failed.
+    pub async fn build_inside(home: &WorkDir, print: &dyn Fn(&str)) -> Result<Lab, HarnessError> {
         let guide = Guide::read()?;
-        let mut hardware = Hardware::build(home, INSIDE, tell).await?;
+        let mut hardware = Hardware::build(home, INSIDE, print).await?;
         make_file_systems(home, &hardware)?;
-        tell("web-1 to web-3 on node-1 to node-3: they start from the network");
+        print("web-1 to web-3 on node-1 to node-3: they start from the network");
         let files = hardware.start_instances(home, first_script(), None).await?;
         for number in 1..=INSIDE.instances {
             insist(home, number, "true").await?;
         }
-        play(home, &guide.start, tell).await?;
+        play(home, &guide.start, print).await?;
         let (storage, machines) = (&hardware.storage, &hardware.machines);
         let inventory = guide.inventory(machines, INSIDE.instances, &storage.ca, &storage.token);
         shell(1, "cat > inventory.toml", &inventory).await?;
         shell(1, TIMES, "").await?;
-        play(home, &guide.arm, tell).await?;
+        play(home, &guide.arm, print).await?;
         let dir = home.room("members")?;
         fetch_credentials(&home.room("members/m1")?).await?;
         let seats = (1..=INSIDE.instances).map(|number| (MemberId(number.into()), seat(number))).collect();
-        let members = Watched::new(Cluster::at(home, &dir, &hardware.starter, seats, EMULATED)?)?;
+        let members = ObservedCluster::new(Cluster::at(home, &dir, &hardware.starter, seats, EMULATED)?)?;
         write_secret(&members.log(), "The members log to their consoles: rack/machines/*/console\n")?;
         let lab = Lab::of(home, hardware, files, members);
         lab.await_health().await?;
@@ -82,13 +82,13 @@ impl Lab {
 }
 
 /// With the ports of `--host`.
-fn seat(number: u8) -> Seat {
+fn seat(number: u8) -> MemberPlacement {
     let address = |port| SocketAddr::from((at::instance(number), port));
-    Seat::new(address(7101), address(7201), (INSIDE.heartbeats)(number))
+    MemberPlacement::new(address(7101), address(7201), (INSIDE.heartbeats)(number))
 }
 
 /// The programs are on the volumes, where a guest reads only the pages that it needs.
-fn make_file_systems(home: &Home, hardware: &Hardware) -> Result<(), DemoError> {
+fn make_file_systems(home: &WorkDir, hardware: &Hardware) -> Result<(), HarnessError> {
     let tree = home.room("programs")?;
     for name in ["ha-supervisord", "hactl"] {
         install(&tree, &home.program(name), name)?;
@@ -116,12 +116,12 @@ fn first_script() -> String {
             at::instance(number)
         )
     };
-    let disk = |name| format!("initrd {}\n", Files::url(name));
+    let disk = |name| format!("initrd {}\n", BootFileServer::url(name));
     format!(
         "#!ipxe\n{}kernel {} {KERNEL_ARGS} {FASTER} lab.initiator=${{initiator}} lab.portal={host} lab.router={host} \
          lab.files={} lab.choices={}\n{}boot\n",
         (1..=MACHINES).map(know).collect::<String>(),
-        Files::url("vmlinuz"),
+        BootFileServer::url("vmlinuz"),
         ledger::VOLUME_BYTES,
         (1..=INSIDE.instances).map(choice).collect::<Vec<_>>().join("+"),
         ["base.cpio", "lab.cpio", "${node}.cpio"].map(disk).concat(),
@@ -129,21 +129,21 @@ fn first_script() -> String {
     )
 }
 
-async fn play(home: &Home, commands: &[String], tell: &dyn Fn(&str)) -> Result<(), DemoError> {
+async fn play(home: &WorkDir, commands: &[String], print: &dyn Fn(&str)) -> Result<(), HarnessError> {
     for command in commands {
-        tell(&format!("web-1# {command}"));
+        print(&format!("web-1# {command}"));
         let said = match command.as_str() {
             // It fails until every BMC has passed its check, and a busy guest often misses the first answers.
             "hactl status" => insist(home, 1, command).await?,
             _ => shell(1, command, "").await?,
         };
-        said.lines().filter(|line| !line.is_empty()).for_each(|line| tell(&format!("    {line}")));
+        said.lines().filter(|line| !line.is_empty()).for_each(|line| print(&format!("    {line}")));
     }
     Ok(())
 }
 
 /// Copies the first operator's files out of the first instance.
-async fn fetch_credentials(dir: &Path) -> Result<(), DemoError> {
+async fn fetch_credentials(dir: &Path) -> Result<(), HarnessError> {
     for file in ["hactl.toml", "ca.pem", "admin.pem", "admin.key"] {
         write_secret(&dir.join(file), &shell(1, &format!("cat /var/lib/ha/{file}"), "").await?)?;
     }
@@ -151,20 +151,20 @@ async fn fetch_credentials(dir: &Path) -> Result<(), DemoError> {
 }
 
 /// Repeats a command until it succeeds, in an instance that is still on its first machine.
-async fn insist(home: &Home, instance: u8, command: &str) -> Result<String, DemoError> {
+async fn insist(home: &WorkDir, instance: u8, command: &str) -> Result<String, HarnessError> {
     let console = home.dir().join(format!("rack/machines/node-{instance}/console"));
     let what = format!("`{command}` to succeed in web-{instance}");
     until_every(EMULATED.look_every, &what, PATIENCE, &console, async || {
         Ok(match shell(instance, command, "").await {
-            Ok(said) => Look::There(said),
-            Err(error) => Look::NotYet(causes(&error)),
+            Ok(said) => WaitStatus::There(said),
+            Err(error) => WaitStatus::NotYet(causes(&error)),
         })
     })
     .await
 }
 
 /// Runs a command in an instance, and returns what it said (`chaos-tests/lab/guest/inside/sshd`).
-async fn shell(instance: u8, command: &str, input: &str) -> Result<String, DemoError> {
+async fn shell(instance: u8, command: &str, input: &str) -> Result<String, HarnessError> {
     let talk = async {
         let (mut stream, mut said) = (TcpStream::connect((at::instance(instance), 22)).await?, String::new());
         stream.write_all(format!("{command}\n{input}").as_bytes()).await?;
@@ -175,6 +175,6 @@ async fn shell(instance: u8, command: &str, input: &str) -> Result<String, DemoE
     let said = said.map_err(system(format!("run `{command}` in web-{instance}")))?;
     match said.strip_suffix("exit 0\n") {
         Some(answer) => Ok(answer.to_owned()),
-        None => Err(DemoError::Unexpected(format!("`{command}` failed in web-{instance}:\n{said}"))),
+        None => Err(HarnessError::Unexpected(format!("`{command}` failed in web-{instance}:\n{said}"))),
     }
 }

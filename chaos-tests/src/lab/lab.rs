@@ -1,20 +1,20 @@
-//! One lab: everything put together and started, what can be done to it, and what is waited for.
+//! One assembled and running lab, with its actions and wait conditions.
 //!
 //! Why it exists: a trial reads as what happens. What it never does: wait for a fixed time without looking, or judge.
 
-use super::fabric::{Card, Fabric};
-use super::guest::Files;
+use super::fabric::{Fabric, NicRole};
+use super::guest::BootFileServer;
 use super::hardware::Hardware;
 use super::storage::Storage;
 use super::{INSTANCES, Layout, MACHINES, at, disks, documents, ledger};
 use crate::demo::cluster::Cluster;
-use crate::demo::ground::Seat;
+use crate::demo::ground::MemberPlacement;
 use crate::demo::ground::serve_boot;
 use crate::demo::process::{answer, end_all};
-use crate::demo::wait::Look;
-use crate::demo::watched::{Watched, told};
-use crate::demo::{DemoError, Home};
-use crate::rack::{Fault, MoodChange, Rack};
+use crate::demo::wait::WaitStatus;
+use crate::demo::watched::{ObservedCluster, format_nodes};
+use crate::demo::{HarnessError, WorkDir};
+use crate::rack::{BehaviorChange, Fault, Rack};
 use policies::{MemberId, NodeId, NodeState, causes};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -43,40 +43,40 @@ pub(super) const OUTSIDE: Layout = Layout {
 pub struct Lab {
     pub(super) dir: PathBuf,
     pub(super) layout: Layout,
-    pub(super) members: Watched,
+    pub(super) members: ObservedCluster,
     pub(super) rack: Rack,
     pub(super) fabric: Fabric,
     pub(super) storage: Storage,
-    _files: Files,
+    _files: BootFileServer,
 }
 
 impl Lab {
     /// Builds it; returns when both instances serve and the cluster is armed. Has to be called inside a [`super::Namespace`].
     ///
     /// # Errors
-    /// [`DemoError`] with what did not come, or did not start.
-    pub async fn build(home: &Home, tell: &dyn Fn(&str)) -> Result<Lab, DemoError> {
-        let lab = Lab::start_outside(home, OUTSIDE, None, tell).await?;
+    /// [`HarnessError`] with what did not come, or did not start.
+    pub async fn build(home: &WorkDir, print: &dyn Fn(&str)) -> Result<Lab, HarnessError> {
+        let lab = Lab::start_outside(home, OUTSIDE, None, print).await?;
         lab.arm().await.map(|()| lab)
     }
 
     /// Returns when the instances serve.
     pub(super) async fn start_outside(
-        home: &Home,
+        home: &WorkDir,
         layout: Layout,
         first_agent: Option<&Path>,
-        tell: &dyn Fn(&str),
-    ) -> Result<Lab, DemoError> {
-        let mut hardware = Hardware::build(home, layout, tell).await?;
-        tell("three members");
+        print: &dyn Fn(&str),
+    ) -> Result<Lab, HarnessError> {
+        let mut hardware = Hardware::build(home, layout, print).await?;
+        print("three members");
         let dir = home.room("members")?;
         let boot = serve_boot((1..=3).map(|number| (at::member_infra(number), at::BOOT).into()).collect());
         let cluster = Cluster::start(home, &dir, &hardware.starter, seats(), boot).await?;
-        let members = Watched::new(cluster)?;
+        let members = ObservedCluster::new(cluster)?;
         let inventory =
             documents::inventory(&hardware.machines, &hardware.storage.ca, &hardware.storage.token, layout);
         introduce(&members, &home.dir().join("inventory.toml"), &inventory).await?;
-        tell(match layout.local_disks {
+        print(match layout.local_disks {
             None => "web-1 on node-1, web-2 on node-2: they start from the network",
             Some(_) => "web-1 on node-1: Debian is installed on its disk, and starts",
         });
@@ -88,35 +88,44 @@ impl Lab {
         Ok(lab)
     }
 
-    pub(super) async fn arm(&self) -> Result<(), DemoError> {
+    pub(super) async fn arm(&self) -> Result<(), HarnessError> {
         self.await_health().await?;
         self.members.cluster.hactl(["arm", "--reason", "the lab is up"]).await.map(drop)
     }
 
-    pub(super) fn of(home: &Home, hardware: Hardware, files: Files, members: Watched) -> Lab {
+    pub(super) fn of(
+        home: &WorkDir,
+        hardware: Hardware,
+        files: BootFileServer,
+        members: ObservedCluster,
+    ) -> Lab {
         let Hardware { layout, rack, fabric, storage, .. } = hardware;
         Lab { dir: home.dir().to_owned(), layout, members, rack, fabric, storage, _files: files }
     }
 
     // --- what is done ---
 
-    pub(super) async fn fault(&self, machine: u8, fault: Fault) -> Result<(), DemoError> {
+    pub(super) async fn fault(&self, machine: u8, fault: Fault) -> Result<(), HarnessError> {
         match self.rack.fault(&node(machine)?, fault).await {
             true => Ok(()),
-            false => Err(DemoError::Unexpected(format!("the rack has no machine {machine}"))),
+            false => Err(HarnessError::Unexpected(format!("the rack has no machine {machine}"))),
         }
     }
 
-    pub(super) async fn mood(&self, machine: u8, mood: MoodChange) -> Result<(), DemoError> {
-        self.fault(machine, Fault::BmcMood { mood }).await
+    pub(super) async fn set_bmc_behavior(
+        &self,
+        machine: u8,
+        change: BehaviorChange,
+    ) -> Result<(), HarnessError> {
+        self.fault(machine, Fault::BmcBehavior { change }).await
     }
 
     /// Lets a spare wait hot, and returns which.
-    pub(super) async fn warm(&self) -> Result<u8, DemoError> {
+    pub(super) async fn warm(&self) -> Result<u8, HarnessError> {
         let spares = self.members.nodes().await?;
         let spare = spares.iter().find(|line| line.state == NodeState::Spare);
         let machine = spare.and_then(|line| number(&line.name));
-        let machine = machine.ok_or_else(|| DemoError::Unexpected("there is no spare".to_owned()))?;
+        let machine = machine.ok_or_else(|| HarnessError::Unexpected("there is no spare".to_owned()))?;
         let before = self.console(machine).map_or(0, |console| console.len());
         self.fault(machine, Fault::PowerOn).await?;
         self.waits_hot(machine).await?;
@@ -126,8 +135,8 @@ impl Lab {
                 let console = self.console(machine)?;
                 let said = console.get(before..).unwrap_or_default();
                 Ok(match said.contains("ha-agent: waits as a hot spare") {
-                    true => Look::There(()),
-                    false => Look::NotYet("it has not said so".to_owned()),
+                    true => WaitStatus::There(()),
+                    false => WaitStatus::NotYet("it has not said so".to_owned()),
                 })
             })
             .await?;
@@ -135,7 +144,7 @@ impl Lab {
     }
 
     /// [`Lab::mend`], and the spares get blank disks.
-    pub(super) async fn repair(&self) -> Result<(), DemoError> {
+    pub(super) async fn repair(&self) -> Result<(), HarnessError> {
         self.mend().await?;
         let Some(local) = self.layout.local_disks else { return Ok(()) };
         let (home, _) = self.placed(1).await?;
@@ -144,9 +153,9 @@ impl Lab {
 
     /// Makes everything whole again: cables, BMCs, and nodes that were fenced become spares, all off. As an operator would,
     /// who sees to it that they are.
-    pub(super) async fn mend(&self) -> Result<(), DemoError> {
+    pub(super) async fn mend(&self) -> Result<(), HarnessError> {
         for number in 1..=MACHINES {
-            for card in Card::ALL {
+            for card in NicRole::ALL {
                 Fabric::plug(number, card, true)?;
             }
             self.fault(number, Fault::Heal).await?;
@@ -174,8 +183,10 @@ impl Lab {
                 let is_off = |line: &&NodeLine| line.power.as_deref() == Some("off");
                 let spares = nodes.iter().filter(|line| line.state == NodeState::Spare).filter(is_off);
                 Ok(match spares.count() {
-                    spares if spares == usize::from(MACHINES - self.layout.instances) => Look::There(()),
-                    _ => Look::NotYet(told(&nodes)),
+                    spares if spares == usize::from(MACHINES - self.layout.instances) => {
+                        WaitStatus::There(())
+                    }
+                    _ => WaitStatus::NotYet(format_nodes(&nodes)),
                 })
             })
             .await?;
@@ -183,7 +194,7 @@ impl Lab {
     }
 
     /// Makes sure that everything still runs that should.
-    pub(super) fn check(&mut self) -> Result<(), DemoError> {
+    pub(super) fn check(&mut self) -> Result<(), HarnessError> {
         self.fabric.check()?;
         self.storage.check()?;
         self.members.cluster.check()
@@ -195,15 +206,15 @@ impl Lab {
     }
 
     /// Ends everything, in order.
-    pub async fn end(self) -> Result<(), DemoError> {
+    pub async fn end(self) -> Result<(), HarnessError> {
         self.rack.stop().await;
         let processes = self.members.into_processes().chain(self.storage.into_processes());
         end_all(processes.chain(self.fabric.into_processes()).collect(), END_MAX).await
     }
 }
 
-pub(super) fn node(machine: u8) -> Result<NodeId, DemoError> {
-    format!("node-{machine}").parse().map_err(DemoError::Name)
+pub(super) fn node(machine: u8) -> Result<NodeId, HarnessError> {
+    format!("node-{machine}").parse().map_err(HarnessError::Name)
 }
 
 /// Of which machine this is the name.
@@ -211,17 +222,20 @@ pub(super) fn number(node: &NodeId) -> Option<u8> {
     node.as_str().rsplit('-').next()?.parse().ok()
 }
 
-fn seats() -> std::collections::BTreeMap<MemberId, Seat> {
+fn seats() -> std::collections::BTreeMap<MemberId, MemberPlacement> {
     let seat = |number: u8| {
         let oob = |port| SocketAddr::from((at::member_oob(number), port));
-        (MemberId(u64::from(number)), Seat::new(oob(7100), oob(7200), (OUTSIDE.heartbeats)(number)))
+        (
+            MemberId(u64::from(number)),
+            MemberPlacement::new(oob(7100), oob(7200), (OUTSIDE.heartbeats)(number)),
+        )
     };
     (1..=3).map(seat).collect()
 }
 
 /// Tells the cluster what there is. The limits are those of a computer on which four machines are emulated, and a brake that
 /// holds after the third failover in ten minutes would end every test.
-async fn introduce(members: &Watched, file: &Path, inventory: &str) -> Result<(), DemoError> {
+async fn introduce(members: &ObservedCluster, file: &Path, inventory: &str) -> Result<(), HarnessError> {
     members.apply(file, inventory).await?;
     let start_deadline = format!("takeover.start_deadline={START_DEADLINE}");
     let limits = [
@@ -237,14 +251,14 @@ async fn introduce(members: &Watched, file: &Path, inventory: &str) -> Result<()
 }
 
 /// What machines start with; the same whoever is asked, and so it is kept: no member may be needed for it.
-async fn first_script(members: &Watched) -> Result<String, DemoError> {
+async fn first_script(members: &ObservedCluster) -> Result<String, HarnessError> {
     let url = documents::first_script_url();
     members
         .look("the boot service", async || {
             let words = ["--silent", "--show-error", "--fail-with-body", &url];
             Ok(match answer(Path::new("curl"), words, &[]).await {
-                Ok(script) => Look::There(script),
-                Err(error) => Look::NotYet(causes(&error)),
+                Ok(script) => WaitStatus::There(script),
+                Err(error) => WaitStatus::NotYet(causes(&error)),
             })
         })
         .await

@@ -1,4 +1,4 @@
-//! What an instance of the lab leaves on its volume, and what is wrong with it.
+//! Reads and checks the records that a lab instance writes to its volume.
 //!
 //! Why it exists: the volume itself is the witness that nobody lost a write and never two wrote.
 //! What it never does: read a volume; it is given the bytes.
@@ -16,14 +16,14 @@ const KEPT: u64 = 8192;
 /// What it has of a volume, from the start.
 pub(super) const VOLUME_BYTES: u64 = 16 << 20;
 
-/// One count.
+/// One value of the instance's counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Entry {
+pub(super) struct CounterRecord {
     pub(super) count: u64,
     pub(super) epoch: Epoch,
 }
 
-impl fmt::Display for Entry {
+impl fmt::Display for CounterRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} in {}", self.count, self.epoch)
     }
@@ -35,7 +35,7 @@ pub(super) fn offset(count: u64) -> u64 {
 }
 
 /// The counts of a volume, oldest first.
-pub(super) fn entries(volume: &[u8]) -> Result<Vec<Entry>, String> {
+pub(super) fn entries(volume: &[u8]) -> Result<Vec<CounterRecord>, String> {
     let mut entries = vec![];
     for (place, sector) in (0..=KEPT).zip(volume.chunks(SECTOR)) {
         let Some(entry) = entry(sector).map_err(|text| format!("sector {place} holds {text:?}"))? else {
@@ -54,7 +54,7 @@ pub(super) fn entries(volume: &[u8]) -> Result<Vec<Entry>, String> {
 }
 
 /// What one sector says; `None` if it was never written.
-fn entry(sector: &[u8]) -> Result<Option<Entry>, String> {
+fn entry(sector: &[u8]) -> Result<Option<CounterRecord>, String> {
     let text = String::from_utf8_lossy(sector);
     let text = text.trim_end_matches(['\0', '\n']);
     if text.is_empty() {
@@ -65,14 +65,14 @@ fn entry(sector: &[u8]) -> Result<Option<Entry>, String> {
         (Some("HA"), Some(count), Some(epoch), None) => count.parse().ok().zip(epoch.parse().ok()),
         _ => None,
     };
-    let read = read.map(|(count, epoch)| Entry { count, epoch: Epoch(epoch) });
+    let read = read.map(|(count, epoch)| CounterRecord { count, epoch: Epoch(epoch) });
     read.map(Some).ok_or_else(|| text.chars().take(40).collect())
 }
 
 /// What is wrong: a count that is missing, or one of an older epoch after one of a newer.
-pub(super) fn faults(entries: &[Entry]) -> Vec<String> {
+pub(super) fn faults(entries: &[CounterRecord]) -> Vec<String> {
     let pairs = entries.iter().zip(entries.iter().skip(1));
-    let fault = |(before, after): (&Entry, &Entry)| {
+    let fault = |(before, after): (&CounterRecord, &CounterRecord)| {
         if after.count != before.count + 1 {
             Some(format!("{before} is followed by {after}: a count is missing"))
         } else if after.epoch < before.epoch {

@@ -1,4 +1,4 @@
-//! The lab: servers in which nothing is ours but what we sell.
+//! The lab rig: servers that run only third-party software and the product.
 //!
 //! What this is: four QEMU machines that start from the network (SeaBIOS, iPXE, a Debian kernel with its own iSCSI
 //! initiator), each with OpenIPMI's `ipmi_sim` as its BMC; tgt as their storage, Open vSwitch as their switch; and the real

@@ -1,13 +1,13 @@
-//! How long each part of a failover took, and how long the same took by hand.
+//! The duration of each phase of a failover, compared with the same steps done manually.
 //!
 //! Why it exists: what is ours is to be told from what firmware, kernels and patience take. All times are the cluster's committed
 //! stamps and a client's observations, on one computer's clock. What it never does: measure by itself.
 
-use policies::{Action, Millis, Phase, Plan, Start, Wall};
+use policies::{Action, Millis, Phase, Plan, StartMethod, Wall};
 
-/// The parts, in their order; each begins where the one before ends.
+/// The phases in order; each begins where the previous one ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Part {
+pub(super) enum FailoverPhase {
     /// From the fault to the committed decision.
     Detect,
     /// To the committed proof: power seen off twice, volume revoked, port closed.
@@ -22,44 +22,50 @@ pub(super) enum Part {
     Serve,
 }
 
-impl Part {
-    pub(super) const ALL: [Part; 6] =
-        [Part::Detect, Part::Fence, Part::Give, Part::Order, Part::Boot, Part::Serve];
+impl FailoverPhase {
+    pub(super) const ALL: [FailoverPhase; 6] = [
+        FailoverPhase::Detect,
+        FailoverPhase::Fence,
+        FailoverPhase::Give,
+        FailoverPhase::Order,
+        FailoverPhase::Boot,
+        FailoverPhase::Serve,
+    ];
 
     /// True if it is this program's work, and not patience, firmware or the instance's own start.
     pub(super) fn is_ours(self) -> bool {
         match self {
-            Part::Fence | Part::Give | Part::Order => true,
-            Part::Detect | Part::Boot | Part::Serve => false,
+            FailoverPhase::Fence | FailoverPhase::Give | FailoverPhase::Order => true,
+            FailoverPhase::Detect | FailoverPhase::Boot | FailoverPhase::Serve => false,
         }
     }
 
     pub(super) fn title(self) -> &'static str {
         match self {
-            Part::Detect => "DETECT",
-            Part::Fence => "FENCE",
-            Part::Give => "GIVE",
-            Part::Order => "ORDER",
-            Part::Boot => "BOOT",
-            Part::Serve => "SERVE",
+            FailoverPhase::Detect => "DETECT",
+            FailoverPhase::Fence => "FENCE",
+            FailoverPhase::Give => "GIVE",
+            FailoverPhase::Order => "ORDER",
+            FailoverPhase::Boot => "BOOT",
+            FailoverPhase::Serve => "SERVE",
         }
     }
 
     /// The median of five failovers by hand with ipmitool, tgtadm and ovs-vsctl, at load 10. There the kernel
     /// started without firmware, from a file of the emulator's.
-    pub(super) fn by_hand(self) -> Millis {
+    pub(super) fn manual_time(self) -> Millis {
         Millis(match self {
-            Part::Detect => 2_730,
+            FailoverPhase::Detect => 2_730,
             // Power off 0.09 s, seen off 0.07 s.
-            Part::Fence => 160,
+            FailoverPhase::Fence => 160,
             // Storage 0.04 s, switch 0.01 s.
-            Part::Give => 50,
+            FailoverPhase::Give => 50,
             // Role and power on.
-            Part::Order => 100,
+            FailoverPhase::Order => 100,
             // To init 2.89 s, to the volume 2.63 s.
-            Part::Boot => 5_520,
+            FailoverPhase::Boot => 5_520,
             // Counter read 0.34 s, answer 0.10 s.
-            Part::Serve => 440,
+            FailoverPhase::Serve => 440,
         })
     }
 }
@@ -76,8 +82,8 @@ impl Phases {
         let entered = |phase| plan.entered.iter().find(|(entered, _)| *entered == phase).map(|(_, at)| *at);
         let (proven, starting) = (entered(Phase::Moving)?, entered(Phase::Starting)?);
         let starts = |action: &Action| match plan.decision.start {
-            Start::Kexec => matches!(action, Action::SetBoot { .. }),
-            Start::Warm | Start::PowerOn | Start::PowerCycle | Start::Deploy => {
+            StartMethod::Kexec => matches!(action, Action::SetBoot { .. }),
+            StartMethod::Warm | StartMethod::PowerOn | StartMethod::PowerCycle | StartMethod::Deploy => {
                 matches!(action, Action::PowerOn { .. })
             }
         };
@@ -94,20 +100,20 @@ impl Phases {
         Some(Phases { lengths })
     }
 
-    pub(super) fn length(&self, part: Part) -> Millis {
-        let of = Part::ALL.iter().zip(self.lengths).find(|(one, _)| **one == part);
+    pub(super) fn length(&self, part: FailoverPhase) -> Millis {
+        let of = FailoverPhase::ALL.iter().zip(self.lengths).find(|(one, _)| **one == part);
         of.map_or(Millis(0), |(_, length)| length)
     }
 
     /// What is this program's of it.
     pub(super) fn ours(&self) -> Millis {
-        sum(Part::ALL.into_iter().filter(|part| part.is_ours()).map(|part| self.length(part)))
+        sum(FailoverPhase::ALL.into_iter().filter(|part| part.is_ours()).map(|part| self.length(part)))
     }
 }
 
-/// What took as much by hand.
-pub(super) fn ours_by_hand() -> Millis {
-    sum(Part::ALL.into_iter().filter(|part| part.is_ours()).map(Part::by_hand))
+/// How long the same steps took manually.
+pub(super) fn ours_manual_time() -> Millis {
+    sum(FailoverPhase::ALL.into_iter().filter(|part| part.is_ours()).map(FailoverPhase::manual_time))
 }
 
 fn sum(lengths: impl Iterator<Item = Millis>) -> Millis {

@@ -4,10 +4,10 @@
 //! What it never does: keep the volumes' contents anywhere but in its directory.
 
 use super::{Layout, MACHINES, at, ledger};
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
-use crate::demo::process::{Around, Process, Starter, answer};
-use crate::demo::wait::{Look, until};
+use crate::demo::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
+use crate::demo::wait::{WaitStatus, until};
 use policies::causes;
 use std::fs;
 use std::io::{Read, Write};
@@ -30,11 +30,11 @@ pub(super) struct Storage {
 impl Storage {
     /// A volume for each instance, nobody's.
     pub(super) async fn start(
-        starter: &Starter,
+        starter: &ProcessSpawner,
         dir: &Path,
         ha_storage: &Path,
         layout: Layout,
-    ) -> Result<Storage, DemoError> {
+    ) -> Result<Storage, HarnessError> {
         let (key, certificate) = (dir.join("key.pem"), dir.join("cert.pem"));
         make_certificate(&key, &certificate).await?;
         let token = secret();
@@ -53,13 +53,14 @@ impl Storage {
 
         let socket = dir.join("tgt");
         let environment = vec![("TGT_IPC_SOCKET".to_owned(), socket.to_string_lossy().into_owned())];
-        let around = Around { environment, ..Around::default() };
+        let around = ProcessEnvironment { environment, ..ProcessEnvironment::default() };
         let portal = format!("portal={}:3260", at::STORAGE);
         let log = dir.join("tgtd.log");
         let tgtd = starter.start("tgtd", Path::new("tgtd"), ["-f", "--iscsi", &portal], &around, log).await?;
         let args = ["--config".as_ref(), config.as_os_str()];
         let log = dir.join("ha-storage.log");
-        let daemon = starter.start("ha-storage", ha_storage, args, &Around::default(), log).await?;
+        let daemon =
+            starter.start("ha-storage", ha_storage, args, &ProcessEnvironment::default(), log).await?;
         let ca =
             fs::read_to_string(&certificate).map_err(system(format!("read {}", certificate.display())))?;
         let log = daemon.log().to_owned();
@@ -67,8 +68,8 @@ impl Storage {
         until("ha-storage to answer", START_MAX, &log, async || {
             storage.check()?;
             Ok(match storage.ask(1, &[]).await {
-                Ok(_) => Look::There(()),
-                Err(why) => Look::NotYet(causes(&why)),
+                Ok(_) => WaitStatus::There(()),
+                Err(why) => WaitStatus::NotYet(causes(&why)),
             })
         })
         .await?;
@@ -76,12 +77,13 @@ impl Storage {
     }
 
     /// Gives a volume to the machine on which its instance runs at first: once, by hand, as the manual says.
-    pub(super) async fn give(&self, instance: u8, machine: u8) -> Result<(), DemoError> {
-        let wish = serde_json::json!({ "change": "attach", "initiator": at::initiator(machine), "token": 0 });
-        self.ask(instance, &["-X", "PUT", "-d", &wish.to_string()]).await.map(drop)
+    pub(super) async fn give(&self, instance: u8, machine: u8) -> Result<(), HarnessError> {
+        let request =
+            serde_json::json!({ "change": "attach", "initiator": at::initiator(machine), "token": 0 });
+        self.ask(instance, &["-X", "PUT", "-d", &request.to_string()]).await.map(drop)
     }
 
-    async fn ask(&self, instance: u8, more: &[&str]) -> Result<String, DemoError> {
+    async fn ask(&self, instance: u8, more: &[&str]) -> Result<String, HarnessError> {
         let url = format!("https://{}:{}/v1/volumes/vol-{instance}", at::STORAGE, at::HA_STORAGE);
         let bearer = format!("Authorization: Bearer {}", self.token);
         let authority = self.dir.join("cert.pem");
@@ -99,25 +101,25 @@ impl Storage {
     }
 
     /// What stands in the ledger's part of a volume.
-    pub(super) fn read(&self, instance: u8) -> Result<Vec<u8>, DemoError> {
+    pub(super) fn read(&self, instance: u8) -> Result<Vec<u8>, HarnessError> {
         let (file, mut bytes) = (self.file(instance), vec![]);
         let read = fs::File::open(&file).and_then(|it| it.take(ledger::VOLUME_BYTES).read_to_end(&mut bytes));
         read.map(|_| bytes).map_err(system(format!("read {}", file.display())))
     }
 
     /// The copy of a local disk, which is the only volume that the members have asked for.
-    pub(super) fn copy_file(&self) -> Result<PathBuf, DemoError> {
+    pub(super) fn copy_file(&self) -> Result<PathBuf, HarnessError> {
         let files = fs::read_dir(self.dir.join("made")).map_err(system("list the new volumes"))?;
         // A copy that is given up stays, and the next has a higher number.
         let number =
             |file: &PathBuf| file.to_str()?.strip_suffix(".img")?.rsplit('-').next()?.parse::<u64>().ok();
         let copy =
             files.flatten().map(|file| file.path()).filter(|file| number(file).is_some()).max_by_key(number);
-        copy.ok_or_else(|| DemoError::Unexpected("no volume was made".to_owned()))
+        copy.ok_or_else(|| HarnessError::Unexpected("no volume was made".to_owned()))
     }
 
     /// Makes the copy refuse writes, or take them again.
-    pub(super) async fn protect_copy(&self, is_protected: bool) -> Result<(), DemoError> {
+    pub(super) async fn protect_copy(&self, is_protected: bool) -> Result<(), HarnessError> {
         let socket = self.dir.join("tgt").to_string_lossy().into_owned();
         let tgtadm = async |words: String| {
             answer(Path::new("tgtadm"), words.split(' '), &[("TGT_IPC_SOCKET", &socket)]).await
@@ -126,14 +128,14 @@ impl Storage {
         let mut targets = targets.lines().filter_map(|line| line.strip_prefix("Target ")?.split_once(": "));
         let (id, _) = targets
             .find(|(_, name)| name.contains("-disk-"))
-            .ok_or_else(|| DemoError::Unexpected("tgt has no copy of a disk".to_owned()))?;
+            .ok_or_else(|| HarnessError::Unexpected("tgt has no copy of a disk".to_owned()))?;
         let flag = u8::from(is_protected);
         tgtadm(format!("--mode logicalunit --op update --tid {id} --lun 1 --params readonly={flag}"))
             .await
             .map(drop)
     }
 
-    pub(super) fn check(&mut self) -> Result<(), DemoError> {
+    pub(super) fn check(&mut self) -> Result<(), HarnessError> {
         self.tgtd.check()?;
         self.daemon.check()
     }
@@ -188,7 +190,7 @@ fn configuration(dir: &Path, layout: Layout) -> String {
     text
 }
 
-async fn make_certificate(key: &Path, certificate: &Path) -> Result<(), DemoError> {
+async fn make_certificate(key: &Path, certificate: &Path) -> Result<(), HarnessError> {
     let (key, certificate) = (key.to_string_lossy(), certificate.to_string_lossy());
     let name = format!("subjectAltName=IP:{}", at::STORAGE);
     let words =
@@ -199,7 +201,7 @@ async fn make_certificate(key: &Path, certificate: &Path) -> Result<(), DemoErro
     answer(Path::new("openssl"), words.into_iter().chain(own).chain(rest), &[]).await.map(drop)
 }
 
-pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), DemoError> {
+pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), HarnessError> {
     let opened = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     opened
         .and_then(|mut file| file.write_all(text.as_bytes()))

@@ -1,4 +1,4 @@
-//! What can go wrong in the lab, one by one, and what must come of it.
+//! The lab's trials: one fault each, with its expected result.
 //!
 //! Why it exists: `make lab-test`. What it never does: look into the product; it asks clients, volumes and the API.
 //!
@@ -6,19 +6,19 @@
 //! written once and none by an older epoch after a newer one.
 
 use super::client::ask;
-use super::fabric::{Card, Fabric};
+use super::fabric::{Fabric, NicRole};
 use super::lab::{COUNTS_AFTER_MIN, Lab, START_DEADLINE, node};
 use super::ledger;
-use super::moving::Moving;
-use crate::demo::DemoError;
+use super::moving::PendingMove;
+use crate::demo::HarnessError;
 use crate::demo::process::Process;
-use crate::demo::tally::Tally;
-use crate::demo::wait::Look;
+use crate::demo::tally::TrialResults;
+use crate::demo::wait::WaitStatus;
 use crate::field::control;
-use crate::rack::{Fault, MoodChange};
+use crate::rack::{BehaviorChange, Fault};
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
-use policies::{Action, Intent, Millis, NodeState, Outcome, Phase, Seen, Verdict, causes};
+use policies::{Action, Confirmation, Intent, Millis, NodeState, Outcome, Phase, Verdict, causes};
 use std::fmt;
 use std::path::Path;
 use std::time::Instant;
@@ -80,37 +80,42 @@ impl fmt::Display for Trial {
 /// Runs these in a lab that is up, a line for each; between them everything is made whole.
 ///
 /// # Errors
-/// [`DemoError::DidNotHold`] if one of them did not hold; the lab itself stops the rest.
-pub async fn test(lab: &mut Lab, trials: &[Trial], dir: &Path, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
-    let mut tally = Tally::new(tell);
+/// [`HarnessError::DidNotHold`] if one of them did not hold; the lab itself stops the rest.
+pub async fn test(
+    lab: &mut Lab,
+    trials: &[Trial],
+    dir: &Path,
+    print: &dyn Fn(&str),
+) -> Result<(), HarnessError> {
+    let mut results = TrialResults::new(print);
     for trial in trials {
-        tally.run(trial, trial.run(lab)).await;
+        results.run(trial, trial.run(lab)).await;
         lab.repair().await?;
         lab.check()?;
     }
-    tally.end(dir)
+    results.end(dir)
 }
 
 /// One failover, with its phases by the record of the cluster.
 ///
 /// # Errors
-/// [`DemoError`] if it does not come about.
-pub async fn demo(lab: &mut Lab, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
+/// [`HarnessError`] if it does not come about.
+pub async fn demo(lab: &mut Lab, print: &dyn Fn(&str)) -> Result<(), HarnessError> {
     let (machine, _) = lab.placed(1).await?;
-    tell(&format!(
+    print(&format!(
         "web-1 counts on its volume, served by node-{machine}; now all processors of that stand still"
     ));
     let began = Instant::now();
     let seen = Trial::Hang.run(lab).await?;
-    tell(&format!("{seen}, after {:.1} s; hactl failover show says:", began.elapsed().as_secs_f64()));
+    print(&format!("{seen}, after {:.1} s; hactl failover show says:", began.elapsed().as_secs_f64()));
     let newest = lab.members.failovers().await?.iter().map(|line| line.id).max();
-    let newest = newest.ok_or_else(|| DemoError::Unexpected("there was no failover".to_owned()))?;
-    tell(lab.members.cluster.hactl(["failover", "show", &newest.to_string()]).await?.trim_end());
+    let newest = newest.ok_or_else(|| HarnessError::Unexpected("there was no failover".to_owned()))?;
+    print(lab.members.cluster.hactl(["failover", "show", &newest.to_string()]).await?.trim_end());
     Ok(())
 }
 
 impl Trial {
-    async fn run(self, lab: &mut Lab) -> Result<String, DemoError> {
+    async fn run(self, lab: &mut Lab) -> Result<String, HarnessError> {
         match self {
             Trial::BmcDies => bmc_dies(lab).await,
             Trial::TwoAtOnce => two_at_once(lab).await,
@@ -134,7 +139,7 @@ impl Trial {
             | Trial::LeaderDiesFencing
             | Trial::LeaderDiesMoving
             | Trial::LeaderDiesStarting => {
-                let moving = Moving::begin(lab, 1).await?;
+                let moving = PendingMove::begin(lab, 1).await?;
                 self.strike(lab, moving.from).await?;
                 moving.end(lab).await.map(|moved| moved.to_string())
             }
@@ -142,24 +147,26 @@ impl Trial {
     }
 
     /// What befalls the node, and whoever has to deal with it.
-    pub(super) async fn strike(self, lab: &mut Lab, machine: u8) -> Result<(), DemoError> {
+    pub(super) async fn strike(self, lab: &mut Lab, machine: u8) -> Result<(), HarnessError> {
         let hang = Fault::Hang;
         match self {
             Trial::Hang => lab.fault(machine, hang).await,
             Trial::Panic => lab.fault(machine, Fault::Panic { gasp: false }).await,
-            Trial::StorageCable => Fabric::plug(machine, Card::Infra, false),
-            Trial::AllCables => Card::ALL.into_iter().try_for_each(|card| Fabric::plug(machine, card, false)),
+            Trial::StorageCable => Fabric::plug(machine, NicRole::Infra, false),
+            Trial::AllCables => {
+                NicRole::ALL.into_iter().try_for_each(|card| Fabric::plug(machine, card, false))
+            }
             Trial::PowerLoss => lab.fault(machine, Fault::PowerLoss).await,
             Trial::BmcLate => {
-                lab.mood(machine, MoodChange::OffDelay(Millis(3_000))).await?;
+                lab.set_bmc_behavior(machine, BehaviorChange::OffDelay(Millis(3_000))).await?;
                 lab.fault(machine, hang).await
             }
             Trial::BmcIgnores => {
-                lab.mood(machine, MoodChange::IgnoreOff).await?;
+                lab.set_bmc_behavior(machine, BehaviorChange::IgnoreOff).await?;
                 lab.fault(machine, hang).await
             }
             Trial::BmcLies => {
-                lab.mood(machine, MoodChange::Lying).await?;
+                lab.set_bmc_behavior(machine, BehaviorChange::Lying).await?;
                 lab.fault(machine, hang).await
             }
             Trial::SwitchAway => {
@@ -194,17 +201,17 @@ impl Trial {
 }
 
 /// A healthy node whose BMC is dead goes on, and so does its instance.
-async fn bmc_dies(lab: &Lab) -> Result<String, DemoError> {
-    let before = Moving::begin(lab, 1).await?;
-    lab.mood(before.from, MoodChange::Dead).await?;
+async fn bmc_dies(lab: &Lab) -> Result<String, HarnessError> {
+    let before = PendingMove::begin(lab, 1).await?;
+    lab.set_bmc_behavior(before.from, BehaviorChange::Dead).await?;
     lab.members
         .look("the cluster to miss the BMC", async || {
             let nodes = lab.members.nodes().await?;
             let name = node(before.from)?;
             let power = nodes.iter().find(|line| line.name == name).and_then(|line| line.power.clone());
             Ok(match power.as_deref() {
-                Some("no answer") => Look::There(()),
-                other => Look::NotYet(format!("its power reads {other:?}")),
+                Some("no answer") => WaitStatus::There(()),
+                other => WaitStatus::NotYet(format!("its power reads {other:?}")),
             })
         })
         .await?;
@@ -215,7 +222,7 @@ async fn bmc_dies(lab: &Lab) -> Result<String, DemoError> {
         && later.epoch == before.epoch;
     match is_left_alone {
         true => Ok("nothing was done to it".to_owned()),
-        false => Err(DemoError::Unexpected(format!(
+        false => Err(HarnessError::Unexpected(format!(
             "node-{} is {} and {}",
             before.from, detail.record.state, detail.record.verdict
         ))),
@@ -223,10 +230,10 @@ async fn bmc_dies(lab: &Lab) -> Result<String, DemoError> {
 }
 
 /// A node that could not be switched off is cut off from volume and network; when it goes on, it can do nothing.
-async fn thaw(lab: &Lab) -> Result<String, DemoError> {
-    let moving = Moving::begin(lab, 1).await?;
+async fn thaw(lab: &Lab) -> Result<String, HarnessError> {
+    let moving = PendingMove::begin(lab, 1).await?;
     let old = moving.from;
-    lab.mood(old, MoodChange::Dead).await?;
+    lab.set_bmc_behavior(old, BehaviorChange::Dead).await?;
     lab.fault(old, Fault::Freeze).await?;
     let seen = moving.end(lab).await?;
     let before = lab.served(1, |_| true).await?;
@@ -235,12 +242,12 @@ async fn thaw(lab: &Lab) -> Result<String, DemoError> {
     lab.served(1, |served| served.count >= before.count + 3 * COUNTS_AFTER_MIN).await?;
     match ledger::faults(&lab.ledger(1)?).as_slice() {
         [] => Ok(format!("{seen}; thawed, it wrote nothing")),
-        wrong => Err(DemoError::Unexpected(wrong.join("; "))),
+        wrong => Err(HarnessError::Unexpected(wrong.join("; "))),
     }
 }
 
-async fn two_at_once(lab: &Lab) -> Result<String, DemoError> {
-    let both = [Moving::begin(lab, 1).await?, Moving::begin(lab, 2).await?];
+async fn two_at_once(lab: &Lab) -> Result<String, HarnessError> {
+    let both = [PendingMove::begin(lab, 1).await?, PendingMove::begin(lab, 2).await?];
     for moving in &both {
         lab.fault(moving.from, Fault::Hang).await?;
     }
@@ -252,8 +259,8 @@ async fn two_at_once(lab: &Lab) -> Result<String, DemoError> {
 }
 
 /// The system of a healthy node ends in order, and switches the node off by itself before that is fenced.
-async fn drain(lab: &Lab) -> Result<String, DemoError> {
-    let moving = Moving::begin(lab, 1).await?;
+async fn drain(lab: &Lab) -> Result<String, HarnessError> {
+    let moving = PendingMove::begin(lab, 1).await?;
     let old = node(moving.from)?;
     let before = lab.console(moving.from)?.len();
     let name = old.to_string();
@@ -270,24 +277,24 @@ async fn drain(lab: &Lab) -> Result<String, DemoError> {
             let took = asked.end.as_ref().map_or(Millis(0), |(_, at)| at.since(asked.at));
             Ok(format!("{moved}; {old} was off by itself after {took}"))
         }
-        Some(asked) => Err(DemoError::Unexpected(format!(
+        Some(asked) => Err(HarnessError::Unexpected(format!(
             "asked to shut down, {old}: {}; not on its console: {missing:?}",
             asked.trouble().unwrap_or_else(|| "off".to_owned())
         ))),
-        None => Err(DemoError::Unexpected(format!("{old} was not asked to shut down"))),
+        None => Err(HarnessError::Unexpected(format!("{old} was not asked to shut down"))),
     }
 }
 
 /// The leader listens to the node's serial console, and the BMC's last words of it go into the diagnosis.
-async fn console(lab: &Lab) -> Result<String, DemoError> {
-    let moving = Moving::begin(lab, 1).await?;
+async fn console(lab: &Lab) -> Result<String, HarnessError> {
+    let moving = PendingMove::begin(lab, 1).await?;
     let name = node(moving.from)?.to_string();
     lab.members
         .look(&format!("the console of {name} to be listened to"), async || {
             Ok(match lab.members.cluster.console(&name).await {
-                Ok(how) if how.starts_with("connected since") => Look::There(()),
-                Ok(how) => Look::NotYet(how),
-                Err(error) => Look::NotYet(causes(&error)),
+                Ok(how) if how.starts_with("connected since") => WaitStatus::There(()),
+                Ok(how) => WaitStatus::NotYet(how),
+                Err(error) => WaitStatus::NotYet(causes(&error)),
             })
         })
         .await?;
@@ -296,25 +303,25 @@ async fn console(lab: &Lab) -> Result<String, DemoError> {
     let moved = moving.end(lab).await?;
     lab.members.set_policy(&["fencing.diagnose_max=0ms"], "a trial").await?;
     let plan = lab.members.newest_failover("web-1").await?;
-    let told: Vec<String> = plan.intents.iter().flat_map(diagnosed).collect();
-    match told.iter().rev().find(|line| line.contains("Kernel panic")) {
+    let diagnoses: Vec<String> = plan.intents.iter().flat_map(diagnosed).collect();
+    match diagnoses.iter().rev().find(|line| line.contains("Kernel panic")) {
         Some(line) => Ok(format!("{moved}; it said {line:?}")),
-        None => Err(DemoError::Unexpected(format!("{moved}; its diagnosis is {told:#?}"))),
+        None => Err(HarnessError::Unexpected(format!("{moved}; its diagnosis is {diagnoses:#?}"))),
     }
 }
 
 fn diagnosed(intent: &Intent) -> Vec<String> {
     match &intent.end {
-        Some((Outcome::Done(Seen::Diagnosed(lines)), _)) => lines.to_vec(),
+        Some((Outcome::Done(Confirmation::Diagnosed(lines)), _)) => lines.to_vec(),
         Some((Outcome::Done(_) | Outcome::Refused(_) | Outcome::Unknown(_), _)) | None => vec![],
     }
 }
 
 /// A spare that waits starts the instance's kernel, and its firmware has no part in it.
-async fn hot(lab: &mut Lab, strike: Trial) -> Result<String, DemoError> {
+async fn hot(lab: &mut Lab, strike: Trial) -> Result<String, HarnessError> {
     let spare = lab.warm().await?;
     let before = lab.console(spare)?.len();
-    let moving = Moving::begin(lab, 1).await?;
+    let moving = PendingMove::begin(lab, 1).await?;
     strike.strike(lab, moving.from).await?;
     let moved = moving.end(lab).await?;
     let console = lab.console(spare)?;
@@ -323,18 +330,18 @@ async fn hot(lab: &mut Lab, strike: Trial) -> Result<String, DemoError> {
     match moved.to == spare && is_warm {
         true => Ok(format!("{moved}, hot")),
         false => {
-            Err(DemoError::Unexpected(format!("{moved}; node-{spare}, which waited hot, said:\n{said}")))
+            Err(HarnessError::Unexpected(format!("{moved}; node-{spare}, which waited hot, said:\n{said}")))
         }
     }
 }
 
 /// The spare is switched off and on, and takes over in the same failover.
-async fn hot_spare_hangs(lab: &Lab) -> Result<String, DemoError> {
+async fn hot_spare_hangs(lab: &Lab) -> Result<String, HarnessError> {
     let spare = lab.warm().await?;
-    let moving = Moving::begin(lab, 1).await?;
+    let moving = PendingMove::begin(lab, 1).await?;
     let events = lab.members.events();
     lab.fault(moving.from, Fault::Hang).await?;
-    lab.members.told(events, &format!(": set node-{spare} to boot ")).await?;
+    lab.members.wait_for_event(events, &format!(": set node-{spare} to boot ")).await?;
     lab.fault(spare, Fault::Hang).await?;
     let before = lab.console(spare)?.len();
     let moved = moving.end(lab).await?;
@@ -342,65 +349,65 @@ async fn hot_spare_hangs(lab: &Lab) -> Result<String, DemoError> {
     let is_anew = console.get(before..).is_some_and(|said| said.contains("iPXE initialising"));
     match moved.to == spare && is_anew {
         true => Ok(format!("{moved}, started cold")),
-        false => Err(DemoError::Unexpected(format!("{moved}; node-{spare} was not started anew"))),
+        false => Err(HarnessError::Unexpected(format!("{moved}; node-{spare} was not started anew"))),
     }
 }
 
 /// The first spare is given up and fenced, the second takes over. The first has a short time, for it will not use it.
-async fn spare_dies(lab: &Lab) -> Result<String, DemoError> {
-    let moving = Moving::begin(lab, 1).await?;
+async fn spare_dies(lab: &Lab) -> Result<String, HarnessError> {
+    let moving = PendingMove::begin(lab, 1).await?;
     lab.members.set_policy(&["takeover.start_deadline=20s"], "a trial").await?;
     let events = lab.members.events();
     lab.fault(moving.from, Fault::Hang).await?;
-    lab.members.told(events, ": power on ").await?;
+    lab.members.wait_for_event(events, ": power on ").await?;
     let running = lab.members.failovers().await?;
     let spare = running.iter().find(|line| line.phase == Phase::Starting).and_then(|line| line.spare.clone());
-    let spare = spare.ok_or_else(|| DemoError::Unexpected("no spare is starting".to_owned()))?;
+    let spare = spare.ok_or_else(|| HarnessError::Unexpected("no spare is starting".to_owned()))?;
     // It is on, or the BMC would switch it on later.
-    lab.members.told(events, &format!("{} done", Action::PowerOn { node: spare.clone() })).await?;
+    lab.members.wait_for_event(events, &format!("{} done", Action::PowerOn { node: spare.clone() })).await?;
     lab.rack.fault(&spare, Fault::PowerLoss).await;
-    lab.members.told(events, &format!("gives up on {spare}:")).await?;
+    lab.members.wait_for_event(events, &format!("gives up on {spare}:")).await?;
     lab.members.set_policy(&[&format!("takeover.start_deadline={START_DEADLINE}")], "a trial").await?;
     let seen = moving.end(lab).await?;
     let (to, _) = lab.placed(1).await?;
     match node(to)? == spare {
         false => Ok(format!("{seen}; {spare} was given up")),
-        true => Err(DemoError::Unexpected(format!("web-1 is on {spare}, which has no power"))),
+        true => Err(HarnessError::Unexpected(format!("web-1 is on {spare}, which has no power"))),
     }
 }
 
 /// Lets the node hang; returns when the failover waits for an answer to such a step.
-async fn waits_for(lab: &Lab, machine: u8, step: &str) -> Result<(), DemoError> {
+async fn waits_for(lab: &Lab, machine: u8, step: &str) -> Result<(), HarnessError> {
     let events = lab.members.events();
     lab.fault(machine, Fault::Hang).await?;
-    lab.members.told(events, &format!(": {step}")).await?;
+    lab.members.wait_for_event(events, &format!(": {step}")).await?;
     // The proof of power is there, and still nothing goes to the spare.
     let off = Action::PowerOff { node: node(machine)?, level: 0 }.to_string();
-    lab.members.told(events, &format!("{off} done")).await?;
+    lab.members.wait_for_event(events, &format!("{off} done")).await?;
     match ask(1).await {
         Err(_) => Ok(()),
         Ok(served) => {
-            Err(DemoError::Unexpected(format!("web-1 serves before its fence is proven: {served:?}")))
+            Err(HarnessError::Unexpected(format!("web-1 serves before its fence is proven: {served:?}")))
         }
     }
 }
 
 /// Lets the node hang, kills the leader when an event says this, and starts it again.
-async fn leader_dies(lab: &mut Lab, machine: u8, moment: &str) -> Result<(), DemoError> {
+async fn leader_dies(lab: &mut Lab, machine: u8, moment: &str) -> Result<(), HarnessError> {
     let (leader, events) = (lab.members.leader().await?, lab.members.events());
     lab.fault(machine, Fault::Hang).await?;
     lab.members.leader_dies(leader, events, moment).await
 }
 
-pub(super) fn stop(process: &Process) -> Result<(), DemoError> {
+pub(super) fn stop(process: &Process) -> Result<(), HarnessError> {
     signal(process, Signal::SIGSTOP)
 }
 
-pub(super) fn go_on(process: &Process) -> Result<(), DemoError> {
+pub(super) fn go_on(process: &Process) -> Result<(), HarnessError> {
     signal(process, Signal::SIGCONT)
 }
 
-fn signal(process: &Process, signal: Signal) -> Result<(), DemoError> {
-    let pid = process.pid().ok_or_else(|| DemoError::Unexpected("a process has ended".to_owned()))?;
+fn signal(process: &Process, signal: Signal) -> Result<(), HarnessError> {
+    let pid = process.pid().ok_or_else(|| HarnessError::Unexpected("a process has ended".to_owned()))?;
     control::signal(pid, signal)
 }

@@ -6,8 +6,8 @@
 use super::array_server::Connections;
 use super::chassis::{Chassis, Control};
 use super::conflict::DeviceError;
-use super::fault::{DeviceMood, Fault};
-use super::journal::{Change, Journal};
+use super::fault::{DeviceFaultMode, Fault};
+use super::journal::{Journal, JournalEvent};
 use super::locked;
 use super::running::Site;
 use super::world::{Report, Status};
@@ -20,7 +20,7 @@ use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use policies::{NodeId, Power, VolumeId};
 use provisioning::rack::{
-    BootChange, BootState, ImageState, NotThere, PortChange, PortSetting, PortState, SnapshotChange,
+    BootChange, BootState, ImageState, NotFoundResponse, PortChange, PortSetting, PortState, SnapshotChange,
     SnapshotState, VolumeChange, VolumeState,
 };
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,8 @@ impl From<DeviceError> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let text = |status: StatusCode, error: String| (status, Json(NotThere { error })).into_response();
+        let text =
+            |status: StatusCode, error: String| (status, Json(NotFoundResponse { error })).into_response();
         match self {
             ApiError::Device(DeviceError::Conflict(conflict)) => {
                 (StatusCode::CONFLICT, Json(conflict)).into_response()
@@ -112,7 +113,7 @@ pub(super) fn router(api: Api) -> Router {
         .route("/v1/ports/{port}", get(port).put(change_port))
         .route("/v1/images/{image}", get(image))
         .route("/v1/boot/{node}", get(boot).put(change_boot))
-        .route("/v1/device-mood", put(device_mood))
+        .route("/v1/device-mood", put(set_device_fault_mode))
         .route("/v1/faults", post(fault))
         .route("/v1/chassis/{node}", get(read_chassis).put(command_chassis))
         .route("/v1/status", get(status))
@@ -141,14 +142,14 @@ impl Api {
         self.site.machines.get(&node).ok_or(ApiError::NoMachine(node))
     }
 
-    /// What the devices' mood makes of a change: `Ok(true)` if it is to be carried out.
-    async fn in_the_mood(&self) -> Result<bool, DeviceError> {
-        let mood = *locked(&self.site.world.device_mood);
-        match mood {
-            DeviceMood::Ok | DeviceMood::KeepSessions => Ok(true),
-            DeviceMood::Hang => std::future::pending().await,
-            DeviceMood::Lie => Ok(false),
-            DeviceMood::Refuse => Err(DeviceError::Refused),
+    /// Applies the devices' fault mode to a change. Returns `Ok(true)` if the change is to be carried out.
+    async fn apply_fault_mode(&self) -> Result<bool, DeviceError> {
+        let fault_mode = *locked(&self.site.world.device_fault_mode);
+        match fault_mode {
+            DeviceFaultMode::Ok | DeviceFaultMode::KeepSessions => Ok(true),
+            DeviceFaultMode::Hang => std::future::pending().await,
+            DeviceFaultMode::Lie => Ok(false),
+            DeviceFaultMode::Refuse => Err(DeviceError::Refused),
         }
     }
 }
@@ -163,11 +164,11 @@ async fn change_volume(
     Json(change): Json<VolumeChange>,
 ) -> Result<Json<VolumeState>, ApiError> {
     let world = &api.site.world;
-    if api.in_the_mood().await? {
-        let keep_sessions = *locked(&world.device_mood) == DeviceMood::KeepSessions;
+    if api.apply_fault_mode().await? {
+        let keep_sessions = *locked(&world.device_fault_mode) == DeviceFaultMode::KeepSessions;
         let dropped = world.on_volume(&volume, |array| {
             let dropped = array.change(&volume, &change, keep_sessions)?;
-            world.record(Change::Volume { volume: volume.clone(), change: change.clone() });
+            world.record(JournalEvent::Volume { volume: volume.clone(), change: change.clone() });
             Ok::<_, DeviceError>(dropped)
         })?;
         api.connections.close(dropped);
@@ -196,11 +197,11 @@ async fn make_snapshot(
     Json(change): Json<SnapshotChange>,
 ) -> Result<Json<SnapshotState>, ApiError> {
     let world = &api.site.world;
-    if api.in_the_mood().await? {
+    if api.apply_fault_mode().await? {
         let text = format!("{volume} is kept as {} ({})", change.name, change.token);
         world.on_volume(&volume, |array| {
             array.keep(&volume, &change)?;
-            world.record(Change::Snapshot { volume: volume.clone(), change });
+            world.record(JournalEvent::Snapshot { volume: volume.clone(), change });
             Ok::<_, DeviceError>(())
         })?;
         world.note(text);
@@ -219,7 +220,7 @@ async fn change_port(
     Json(change): Json<PortChange>,
 ) -> Result<Json<PortState>, ApiError> {
     let world = &api.site.world;
-    if api.in_the_mood().await? {
+    if api.apply_fault_mode().await? {
         let setting = match &change.setting {
             PortSetting::Closed => "closed".to_owned(),
             PortSetting::Open { vlan, tagged, .. } => {
@@ -230,7 +231,7 @@ async fn change_port(
         {
             let mut switch = locked(&world.switch);
             switch.change(&port, change.clone())?;
-            world.record(Change::Port { port: port.clone(), change });
+            world.record(JournalEvent::Port { port: port.clone(), change });
         }
         world.rewired();
         world.note(text);
@@ -252,22 +253,22 @@ async fn change_boot(
     Json(change): Json<BootChange>,
 ) -> Result<Json<BootState>, ApiError> {
     let world = &api.site.world;
-    if api.in_the_mood().await? {
+    if api.apply_fault_mode().await? {
         let boots = &change.assignment;
         let text = format!("{node} is to boot {} {} ({})", boots.instance, boots.epoch, change.token);
         {
             let mut boot = locked(&world.boot);
             boot.change(&node, &change)?;
-            world.record(Change::Boot { node: node.clone(), change });
+            world.record(JournalEvent::Boot { node: node.clone(), change });
         }
         world.note(text);
     }
     Ok(Json(locked(&world.boot).state(&node)?))
 }
 
-async fn device_mood(State(api): State<Api>, Json(mood): Json<DeviceMood>) -> Json<()> {
-    *locked(&api.site.world.device_mood) = mood;
-    api.site.world.note(format!("array, switch and boot service are now in the mood {mood}"));
+async fn set_device_fault_mode(State(api): State<Api>, Json(fault_mode): Json<DeviceFaultMode>) -> Json<()> {
+    *locked(&api.site.world.device_fault_mode) = fault_mode;
+    api.site.world.note(format!("array, switch and boot service are now in the mood {fault_mode}"));
     Json(())
 }
 

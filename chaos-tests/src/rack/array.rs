@@ -1,4 +1,4 @@
-//! The storage array: who may write to which volume, who does, and who wrote what when.
+//! The storage array: write permissions, sessions, and the log of all writes.
 //!
 //! What this is: volumes with access lists, live sessions and a log of accepted writes, as plain data.
 //! Why it exists: it is the judge of every failover. It alone sees whether a write was lost and whether two nodes
@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId(u64);
 
-/// Why the array took no write or no login.
+/// Why the array rejected a write or a login.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotAccepted {
+pub enum ArrayRejection {
     #[error("no volume {0}")]
     NoVolume(VolumeId),
     /// The initiator is not in the access list.
@@ -30,7 +30,7 @@ pub enum NotAccepted {
 
 /// An unbroken series of writes of one session: each value one greater than the one before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+pub struct WriteRun {
     pub initiator: String,
     /// Counts the grants of the volume: a later grant has the greater number.
     pub grant: u64,
@@ -53,7 +53,7 @@ pub struct VolumeReport {
     /// Writes under an older grant accepted after a write under a newer one.
     pub overlapping_writes: u64,
     /// The log, oldest first.
-    pub runs: Vec<Run>,
+    pub runs: Vec<WriteRun>,
     /// Changes of the writer, oldest first.
     pub handovers: Vec<Handover>,
     /// What was kept of it: the last value in each snapshot.
@@ -78,7 +78,7 @@ struct Volume {
     grants: u64,
     newest: LogIndex,
     sessions: BTreeMap<SessionId, (String, u64)>,
-    runs: Vec<Run>,
+    runs: Vec<WriteRun>,
     snapshots: BTreeMap<SnapshotName, u64>,
     newest_grant_written: u64,
     writes: u64,
@@ -202,11 +202,11 @@ impl Array {
     /// Opens a session. Returns it and the last value on the volume, from which the writer goes on.
     ///
     /// # Errors
-    /// [`NotAccepted`] if there is no such volume or the initiator is not in its access list.
-    pub fn login(&mut self, id: &VolumeId, initiator: &str) -> Result<(SessionId, u64), NotAccepted> {
-        let volume = self.volumes.get_mut(id).ok_or_else(|| NotAccepted::NoVolume(id.clone()))?;
+    /// [`ArrayRejection`] if there is no such volume or the initiator is not in its access list.
+    pub fn login(&mut self, id: &VolumeId, initiator: &str) -> Result<(SessionId, u64), ArrayRejection> {
+        let volume = self.volumes.get_mut(id).ok_or_else(|| ArrayRejection::NoVolume(id.clone()))?;
         let grant =
-            *volume.rights.get(initiator).ok_or_else(|| NotAccepted::NoRight(initiator.to_owned()))?;
+            *volume.rights.get(initiator).ok_or_else(|| ArrayRejection::NoRight(initiator.to_owned()))?;
         self.sessions += 1;
         let session = SessionId(self.sessions);
         volume.sessions.insert(session, (initiator.to_owned(), grant));
@@ -223,16 +223,16 @@ impl Array {
     /// Accepts a write.
     ///
     /// # Errors
-    /// [`NotAccepted`] if the session was dropped; nothing was written then.
+    /// [`ArrayRejection`] if the session was dropped; nothing was written then.
     pub fn write(
         &mut self,
         id: &VolumeId,
         session: SessionId,
         value: u64,
         at: u64,
-    ) -> Result<(), NotAccepted> {
-        let volume = self.volumes.get_mut(id).ok_or_else(|| NotAccepted::NoVolume(id.clone()))?;
-        let (initiator, grant) = volume.sessions.get(&session).cloned().ok_or(NotAccepted::NoSession)?;
+    ) -> Result<(), ArrayRejection> {
+        let volume = self.volumes.get_mut(id).ok_or_else(|| ArrayRejection::NoVolume(id.clone()))?;
+        let (initiator, grant) = volume.sessions.get(&session).cloned().ok_or(ArrayRejection::NoSession)?;
         volume.record(initiator, grant, value, at);
         Ok(())
     }
@@ -280,7 +280,7 @@ impl Volume {
                 run.last_at = at;
             }
             Some(_) | None => {
-                self.runs.push(Run {
+                self.runs.push(WriteRun {
                     initiator,
                     grant,
                     first: value,
@@ -345,8 +345,8 @@ mod tests {
         assert!(array.reach(&volume()).contains("n1"));
         assert_eq!(array.change(&volume(), &revoke("n1", 5), false), Ok(vec![old]));
         assert!(array.reach(&volume()).is_empty());
-        assert_eq!(array.write(&volume(), old, 4, 35), Err(NotAccepted::NoSession));
-        assert_eq!(array.login(&volume(), "n1"), Err(NotAccepted::NoRight("n1".to_owned())));
+        assert_eq!(array.write(&volume(), old, 4, 35), Err(ArrayRejection::NoSession));
+        assert_eq!(array.login(&volume(), "n1"), Err(ArrayRejection::NoRight("n1".to_owned())));
         array.change(&volume(), &attach("n2", 6), false).unwrap();
         let (new, last) = array.login(&volume(), "n2").unwrap();
         assert_eq!(last, 3);

@@ -45,18 +45,20 @@ impl Connections {
     }
 }
 
-/// What a client may say.
+/// A client's request.
 #[derive(Debug, PartialEq, Eq)]
-enum Line {
+enum ArrayRequest {
     Login { initiator: String, volume: VolumeId },
     Write { value: u64 },
 }
 
-fn parse(line: &str) -> Option<Line> {
+fn parse(line: &str) -> Option<ArrayRequest> {
     let mut words = line.split_ascii_whitespace();
     let parsed = match words.next()? {
-        "login" => Line::Login { initiator: words.next()?.to_owned(), volume: words.next()?.parse().ok()? },
-        "write" => Line::Write { value: words.next()?.parse().ok()? },
+        "login" => {
+            ArrayRequest::Login { initiator: words.next()?.to_owned(), volume: words.next()?.parse().ok()? }
+        }
+        "write" => ArrayRequest::Write { value: words.next()?.parse().ok()? },
         _ => return None,
     };
     words.next().is_none().then_some(parsed)
@@ -98,7 +100,7 @@ async fn client(stream: TcpStream, world: Arc<World>, connections: Connections) 
     stream.set_nodelay(true)?;
     let (read, mut write) = stream.into_split();
     let mut read = BufReader::new(read);
-    let Some(Line::Login { initiator, volume }) = next_line(&mut read).await? else {
+    let Some(ArrayRequest::Login { initiator, volume }) = next_line(&mut read).await? else {
         return refuse(&mut write, "the first line has to be a login").await;
     };
     let node = owner(&world, &initiator);
@@ -132,8 +134,8 @@ async fn session_lines(
     write.write_all(format!("last {last}\n").as_bytes()).await?;
     loop {
         let value = match next_line(read).await? {
-            Some(Line::Write { value }) => value,
-            Some(Line::Login { .. }) => return refuse(write, "already logged in").await,
+            Some(ArrayRequest::Write { value }) => value,
+            Some(ArrayRequest::Login { .. }) => return refuse(write, "already logged in").await,
             None => return Ok(()),
         };
         plugged(world, node).await;
@@ -146,7 +148,7 @@ async fn session_lines(
 }
 
 /// The next line, or `None` at the end of the connection.
-async fn next_line(read: &mut BufReader<OwnedReadHalf>) -> io::Result<Option<Line>> {
+async fn next_line(read: &mut BufReader<OwnedReadHalf>) -> io::Result<Option<ArrayRequest>> {
     let mut line = Vec::new();
     let got = read.take(LINE_MAX).read_until(b'\n', &mut line).await?;
     if got == 0 {
@@ -185,7 +187,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_lines_do_no_harm(line in ".{0,300}") {
-            if let Some(Line::Login { initiator, .. }) = parse(&line) {
+            if let Some(ArrayRequest::Login { initiator, .. }) = parse(&line) {
                 prop_assert!(!initiator.is_empty());
             }
         }
@@ -193,9 +195,9 @@ mod tests {
 
     #[test]
     fn lines_are_read_whole_or_not_at_all() {
-        let login = Line::Login { initiator: "iqn.n1".to_owned(), volume: "v1".parse().unwrap() };
+        let login = ArrayRequest::Login { initiator: "iqn.n1".to_owned(), volume: "v1".parse().unwrap() };
         assert_eq!(parse("login iqn.n1 v1"), Some(login));
-        assert_eq!(parse("write 7"), Some(Line::Write { value: 7 }));
+        assert_eq!(parse("write 7"), Some(ArrayRequest::Write { value: 7 }));
         for bad in ["", "write", "write -1", "write 1 2", "login a", "login a B", "read 1"] {
             assert_eq!(parse(bad), None, "{bad}");
         }

@@ -6,7 +6,7 @@
 
 use super::conflict::{DeviceError, newest_first};
 use policies::{Epoch, InstanceId, LogIndex, NodeId};
-use provisioning::rack::{Assignment, BootChange, BootState, ImageState};
+use provisioning::rack::{BootChange, BootState, ImageState, RackBootAssignment};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct BootService {
 
 impl BootService {
     /// A service for these nodes, with what they boot at first. It serves the images of those, and no others.
-    pub fn new(nodes: impl IntoIterator<Item = (NodeId, Option<Assignment>)>) -> Self {
+    pub fn new(nodes: impl IntoIterator<Item = (NodeId, Option<RackBootAssignment>)>) -> Self {
         let (newest, images) = (BTreeMap::new(), BTreeSet::new());
         let mut service = BootService { nodes: BTreeMap::new(), newest, images };
         for (node, assignment) in nodes {
@@ -48,7 +48,7 @@ impl BootService {
     }
 
     /// What the node may boot now: its assignment, unless the instance has been placed anew since.
-    pub fn answer(&self, node: &NodeId) -> Option<&Assignment> {
+    pub fn answer(&self, node: &NodeId) -> Option<&RackBootAssignment> {
         let assignment = self.nodes.get(node)?.assignment.as_ref()?;
         (self.newest.get(&assignment.instance) == Some(&assignment.epoch)).then_some(assignment)
     }
@@ -67,7 +67,7 @@ impl BootService {
         Ok(())
     }
 
-    fn remember(&mut self, assignment: Option<&Assignment>) {
+    fn remember(&mut self, assignment: Option<&RackBootAssignment>) {
         if let Some(assignment) = assignment {
             let newest = self.newest.entry(assignment.instance.clone()).or_default();
             *newest = (*newest).max(assignment.epoch);
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_node_whose_instance_was_placed_anew_boots_nothing() {
         let node = |name: &str| -> NodeId { name.parse().unwrap() };
-        let web = |epoch| Assignment {
+        let web = |epoch| RackBootAssignment {
             instance: "web".parse().unwrap(),
             image: "golden".to_owned(),
             epoch: Epoch(epoch),
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(service.answer(&node("n1")), None, "its epoch is over");
         let late = BootChange { token: LogIndex(8), ..change.clone() };
         assert!(matches!(service.change(&node("n2"), &late), Err(DeviceError::Conflict(_))));
-        let unknown = Assignment { image: "silver".to_owned(), ..web(3) };
+        let unknown = RackBootAssignment { image: "silver".to_owned(), ..web(3) };
         let change = BootChange { assignment: unknown, token: LogIndex(10) };
         let not_there = DeviceError::NotFound { what: "image silver".to_owned() };
         assert_eq!(service.change(&node("n2"), &change), Err(not_there), "it could not serve it");

@@ -1,11 +1,11 @@
-//! The power plane behind a BMC: what the BMC reads and switches, honest or not.
+//! The power plane behind a BMC: what the BMC reads and switches, with or without faults.
 //!
 //! Why it exists: our BMC and `ipmi_sim` share it, so both can lie in the same ways.
 //! What it never does: it speaks no protocol.
 
-use super::fault::{Honesty, Mood, MoodChange};
+use super::fault::{BehaviorChange, BmcBehavior, PowerFaultMode};
 use super::locked;
-use super::machine::{Machine, Order};
+use super::machine::{Machine, MachineCommand};
 use policies::Power;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub struct Chassis {
 
 #[derive(Debug, Default)]
 struct State {
-    mood: Mood,
+    behavior: BmcBehavior,
     /// Set while the BMC lies about a power-off that it was told.
     claims_off: bool,
 }
@@ -48,14 +48,14 @@ impl Chassis {
         &self.machine
     }
 
-    pub fn mood(&self) -> Mood {
-        locked(&self.state).mood.clone()
+    pub fn behavior(&self) -> BmcBehavior {
+        locked(&self.state).behavior.clone()
     }
 
-    pub fn change_mood(&self, change: MoodChange) {
+    pub fn change_behavior(&self, change: BehaviorChange) {
         let mut state = locked(&self.state);
-        state.mood.change(change);
-        state.claims_off &= state.mood.honesty == Honesty::Lying;
+        state.behavior.change(change);
+        state.claims_off &= state.behavior.honesty == PowerFaultMode::Lying;
     }
 
     /// What the BMC reads.
@@ -69,30 +69,33 @@ impl Chassis {
     /// If the mood is to refuse.
     pub fn control(&self, control: Control) -> Result<(), Refused> {
         let mut state = locked(&self.state);
-        let after = Duration::from_millis(state.mood.off_delay.0);
+        let after = Duration::from_millis(state.behavior.off_delay.0);
         let ends_power = match control {
             Control::Off | Control::Cycle | Control::Soft => true,
             Control::On | Control::Reset | Control::Diagnostic => false,
         };
-        match state.mood.honesty {
-            Honesty::Refuses => return Err(Refused),
-            Honesty::IgnoresOff if ends_power => return Ok(()),
-            Honesty::IgnoresSoft if control == Control::Soft => return Ok(()),
-            Honesty::Lying if ends_power => {
+        match state.behavior.honesty {
+            PowerFaultMode::Refuses => return Err(Refused),
+            PowerFaultMode::IgnoresOff if ends_power => return Ok(()),
+            PowerFaultMode::IgnoresSoft if control == Control::Soft => return Ok(()),
+            PowerFaultMode::Lying if ends_power => {
                 state.claims_off = control != Control::Cycle;
                 return Ok(());
             }
-            Honesty::Honest | Honesty::IgnoresOff | Honesty::IgnoresSoft | Honesty::Lying => {
+            PowerFaultMode::Honest
+            | PowerFaultMode::IgnoresOff
+            | PowerFaultMode::IgnoresSoft
+            | PowerFaultMode::Lying => {
                 state.claims_off = false;
             }
         }
         self.machine.post(match control {
-            Control::Off => Order::PowerOff { after },
-            Control::On => Order::PowerOn,
-            Control::Cycle => Order::Cycle { after },
-            Control::Reset => Order::Reset,
-            Control::Diagnostic => Order::Panic { gasp: false },
-            Control::Soft => Order::Shutdown { after },
+            Control::Off => MachineCommand::PowerOff { after },
+            Control::On => MachineCommand::PowerOn,
+            Control::Cycle => MachineCommand::Cycle { after },
+            Control::Reset => MachineCommand::Reset,
+            Control::Diagnostic => MachineCommand::Panic { gasp: false },
+            Control::Soft => MachineCommand::Shutdown { after },
         });
         Ok(())
     }

@@ -5,7 +5,7 @@
 
 use super::api::{ChassisCommand, ChassisReading, FaultRequest};
 use super::description::Description;
-use super::fault::{DeviceMood, Fault};
+use super::fault::{DeviceFaultMode, Fault};
 use super::journal::Journal;
 use super::world::{Report, Status};
 use policies::{NodeId, Power};
@@ -49,8 +49,8 @@ impl Client {
     }
 
     /// Changes how array, switch and boot service answer.
-    pub async fn device_mood(&self, mood: DeviceMood) -> Result<(), ClientError> {
-        self.send(Method::PUT, "device-mood", |builder| builder.json(&mood)).await
+    pub async fn set_device_fault_mode(&self, fault_mode: DeviceFaultMode) -> Result<(), ClientError> {
+        self.send(Method::PUT, "device-mood", |builder| builder.json(&fault_mode)).await
     }
 
     pub async fn status(&self) -> Result<Status, ClientError> {

@@ -1,4 +1,4 @@
-//! How a rack is built: its machines, addresses, keys; and what the supervisor is told of it.
+//! The description of a rack: its machines, addresses and keys, and the inventory for the supervisor.
 //!
 //! What this is: the file `rack.toml`, which `rack init` writes and `rack run` reads, and the supervisor's inventory
 //! that follows from it.

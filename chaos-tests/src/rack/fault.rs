@@ -50,13 +50,17 @@ pub enum Fault {
     /// All cables are plugged in, the supply is back, the BMC is itself. A machine that lost its supply stays off.
     Heal,
     /// The BMC, or the power behind it, begins to behave like this.
-    BmcMood { mood: MoodChange },
+    #[serde(rename = "bmc-mood")]
+    BmcBehavior {
+        #[serde(rename = "mood")]
+        change: BehaviorChange,
+    },
 }
 
-/// Whether the power does what the BMC is told.
+/// Whether the power follows the BMC's commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Honesty {
+pub enum PowerFaultMode {
     #[default]
     Honest,
     /// It accepts "off" and then reports "off" while the machine runs on.
@@ -70,14 +74,14 @@ pub enum Honesty {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mood {
+pub struct BmcBehavior {
     /// It answers nothing at all.
     pub dead: bool,
     /// Each answer takes this long.
     pub reply_delay: Millis,
     /// Switching off takes this long after the command was accepted, or the operating system has shut down.
     pub off_delay: Millis,
-    pub honesty: Honesty,
+    pub honesty: PowerFaultMode,
     /// Sessions at the same time.
     pub sessions_max: usize,
     /// Whose habits it has.
@@ -88,23 +92,23 @@ pub struct Mood {
 /// Sessions that a BMC allows at once. Real ones allow 4 to 15 (Intel S1600JP, technical product specification).
 pub const SESSIONS_MAX: usize = 15;
 
-impl Default for Mood {
+impl Default for BmcBehavior {
     fn default() -> Self {
-        Mood {
+        BmcBehavior {
             dead: false,
             reply_delay: Millis(0),
             off_delay: Millis(0),
-            honesty: Honesty::Honest,
+            honesty: PowerFaultMode::Honest,
             sessions_max: SESSIONS_MAX,
             firmware: Firmware::Plain,
         }
     }
 }
 
-/// One change of a mood; the rest of the mood stays.
+/// A change to one aspect of a BMC's behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "mood", content = "value")]
-pub enum MoodChange {
+pub enum BehaviorChange {
     /// Well-behaved in every respect.
     Ok,
     Dead,
@@ -118,19 +122,19 @@ pub enum MoodChange {
     Firmware(Firmware),
 }
 
-impl Mood {
-    pub fn change(&mut self, change: MoodChange) {
+impl BmcBehavior {
+    pub fn change(&mut self, change: BehaviorChange) {
         match change {
-            MoodChange::Ok => *self = Mood::default(),
-            MoodChange::Dead => self.dead = true,
-            MoodChange::Slow(delay) => self.reply_delay = delay,
-            MoodChange::OffDelay(delay) => self.off_delay = delay,
-            MoodChange::Lying => self.honesty = Honesty::Lying,
-            MoodChange::IgnoreOff => self.honesty = Honesty::IgnoresOff,
-            MoodChange::IgnoreSoft => self.honesty = Honesty::IgnoresSoft,
-            MoodChange::Refuse => self.honesty = Honesty::Refuses,
-            MoodChange::Sessions(max) => self.sessions_max = max,
-            MoodChange::Firmware(firmware) => self.firmware = firmware,
+            BehaviorChange::Ok => *self = BmcBehavior::default(),
+            BehaviorChange::Dead => self.dead = true,
+            BehaviorChange::Slow(delay) => self.reply_delay = delay,
+            BehaviorChange::OffDelay(delay) => self.off_delay = delay,
+            BehaviorChange::Lying => self.honesty = PowerFaultMode::Lying,
+            BehaviorChange::IgnoreOff => self.honesty = PowerFaultMode::IgnoresOff,
+            BehaviorChange::IgnoreSoft => self.honesty = PowerFaultMode::IgnoresSoft,
+            BehaviorChange::Refuse => self.honesty = PowerFaultMode::Refuses,
+            BehaviorChange::Sessions(max) => self.sessions_max = max,
+            BehaviorChange::Firmware(firmware) => self.firmware = firmware,
         }
     }
 }
@@ -140,53 +144,53 @@ impl Mood {
     "{text:?} is no mood: use ok, dead, slow[=200ms], off-delay[=1s], lying, ignore-off, ignore-soft, refuse, \
      sessions[=1] or firmware=plain|openbmc|openbmc-loaded|supermicro-x9|weak"
 )]
-pub struct BadMood {
+pub struct BadBehaviorChange {
     text: String,
 }
 
-impl FromStr for MoodChange {
-    type Err = BadMood;
-    fn from_str(text: &str) -> Result<Self, BadMood> {
-        let bad = || BadMood { text: text.chars().take(40).collect() };
+impl FromStr for BehaviorChange {
+    type Err = BadBehaviorChange;
+    fn from_str(text: &str) -> Result<Self, BadBehaviorChange> {
+        let bad = || BadBehaviorChange { text: text.chars().take(40).collect() };
         let (word, value) = match text.split_once('=') {
             Some((word, value)) => (word, Some(value)),
             None => (text, None),
         };
         let length = |default| value.map_or(Ok(default), |value| value.parse().map_err(|_| bad()));
         match (word, value) {
-            ("ok", None) => Ok(MoodChange::Ok),
-            ("dead", None) => Ok(MoodChange::Dead),
-            ("lying", None) => Ok(MoodChange::Lying),
-            ("ignore-off", None) => Ok(MoodChange::IgnoreOff),
-            ("ignore-soft", None) => Ok(MoodChange::IgnoreSoft),
-            ("refuse", None) => Ok(MoodChange::Refuse),
-            ("slow", _) => length(Millis(200)).map(MoodChange::Slow),
-            ("off-delay", _) => length(Millis::secs(1)).map(MoodChange::OffDelay),
-            ("sessions", None) => Ok(MoodChange::Sessions(1)),
-            ("sessions", Some(value)) => value.parse().map(MoodChange::Sessions).map_err(|_| bad()),
+            ("ok", None) => Ok(BehaviorChange::Ok),
+            ("dead", None) => Ok(BehaviorChange::Dead),
+            ("lying", None) => Ok(BehaviorChange::Lying),
+            ("ignore-off", None) => Ok(BehaviorChange::IgnoreOff),
+            ("ignore-soft", None) => Ok(BehaviorChange::IgnoreSoft),
+            ("refuse", None) => Ok(BehaviorChange::Refuse),
+            ("slow", _) => length(Millis(200)).map(BehaviorChange::Slow),
+            ("off-delay", _) => length(Millis::secs(1)).map(BehaviorChange::OffDelay),
+            ("sessions", None) => Ok(BehaviorChange::Sessions(1)),
+            ("sessions", Some(value)) => value.parse().map(BehaviorChange::Sessions).map_err(|_| bad()),
             ("firmware", Some(name)) => Firmware::ALL
                 .into_iter()
                 .find(|it| it.name() == name)
-                .map(MoodChange::Firmware)
+                .map(BehaviorChange::Firmware)
                 .ok_or_else(bad),
             _ => Err(bad()),
         }
     }
 }
 
-impl fmt::Display for MoodChange {
+impl fmt::Display for BehaviorChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            MoodChange::Ok => write!(f, "ok"),
-            MoodChange::Dead => write!(f, "dead"),
-            MoodChange::Slow(delay) => write!(f, "slow={delay}"),
-            MoodChange::OffDelay(delay) => write!(f, "off-delay={delay}"),
-            MoodChange::Lying => write!(f, "lying"),
-            MoodChange::IgnoreOff => write!(f, "ignore-off"),
-            MoodChange::IgnoreSoft => write!(f, "ignore-soft"),
-            MoodChange::Refuse => write!(f, "refuse"),
-            MoodChange::Sessions(max) => write!(f, "sessions={max}"),
-            MoodChange::Firmware(firmware) => write!(f, "firmware={}", firmware.name()),
+            BehaviorChange::Ok => write!(f, "ok"),
+            BehaviorChange::Dead => write!(f, "dead"),
+            BehaviorChange::Slow(delay) => write!(f, "slow={delay}"),
+            BehaviorChange::OffDelay(delay) => write!(f, "off-delay={delay}"),
+            BehaviorChange::Lying => write!(f, "lying"),
+            BehaviorChange::IgnoreOff => write!(f, "ignore-off"),
+            BehaviorChange::IgnoreSoft => write!(f, "ignore-soft"),
+            BehaviorChange::Refuse => write!(f, "refuse"),
+            BehaviorChange::Sessions(max) => write!(f, "sessions={max}"),
+            BehaviorChange::Firmware(firmware) => write!(f, "firmware={}", firmware.name()),
         }
     }
 }
@@ -208,15 +212,15 @@ impl fmt::Display for Fault {
             Fault::CutNic { path: Path::All } => write!(f, "loses both networks"),
             Fault::CutNic { path: Path::Storage } => write!(f, "loses the way to its storage"),
             Fault::Heal => write!(f, "is healed"),
-            Fault::BmcMood { mood } => write!(f, "has a BMC in the mood {mood}"),
+            Fault::BmcBehavior { change: mood } => write!(f, "has a BMC in the mood {mood}"),
         }
     }
 }
 
-/// How array, switch and boot service answer requests for changes.
+/// How array, switch and boot service respond to change requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum DeviceMood {
+pub enum DeviceFaultMode {
     #[default]
     Ok,
     Hang,
@@ -227,14 +231,14 @@ pub enum DeviceMood {
     KeepSessions,
 }
 
-impl fmt::Display for DeviceMood {
+impl fmt::Display for DeviceFaultMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            DeviceMood::Ok => "ok",
-            DeviceMood::Hang => "hang",
-            DeviceMood::Lie => "lie",
-            DeviceMood::Refuse => "refuse",
-            DeviceMood::KeepSessions => "keep-sessions",
+            DeviceFaultMode::Ok => "ok",
+            DeviceFaultMode::Hang => "hang",
+            DeviceFaultMode::Lie => "lie",
+            DeviceFaultMode::Refuse => "refuse",
+            DeviceFaultMode::KeepSessions => "keep-sessions",
         })
     }
 }
@@ -245,10 +249,10 @@ mod tests {
 
     #[test]
     fn moods_are_read_with_and_without_a_value() {
-        let read = |text: &str| text.parse::<MoodChange>();
-        assert_eq!(read("slow"), Ok(MoodChange::Slow(Millis(200))));
-        assert_eq!(read("slow=5ms"), Ok(MoodChange::Slow(Millis(5))));
-        assert_eq!(read("sessions=3"), Ok(MoodChange::Sessions(3)));
+        let read = |text: &str| text.parse::<BehaviorChange>();
+        assert_eq!(read("slow"), Ok(BehaviorChange::Slow(Millis(200))));
+        assert_eq!(read("slow=5ms"), Ok(BehaviorChange::Slow(Millis(5))));
+        assert_eq!(read("sessions=3"), Ok(BehaviorChange::Sessions(3)));
         let texts =
             ["ok", "dead", "slow=5ms", "off-delay=2s", "lying", "ignore-off", "ignore-soft", "refuse"];
         for text in texts.into_iter().chain(["sessions=3", "firmware=supermicro-x9"]) {
@@ -261,11 +265,14 @@ mod tests {
 
     #[test]
     fn changes_add_up_until_ok() {
-        let mut mood = Mood::default();
-        mood.change(MoodChange::Dead);
-        mood.change(MoodChange::Lying);
-        assert_eq!(mood, Mood { dead: true, honesty: Honesty::Lying, ..Mood::default() });
-        mood.change(MoodChange::Ok);
-        assert_eq!(mood, Mood::default());
+        let mut behavior = BmcBehavior::default();
+        behavior.change(BehaviorChange::Dead);
+        behavior.change(BehaviorChange::Lying);
+        assert_eq!(
+            behavior,
+            BmcBehavior { dead: true, honesty: PowerFaultMode::Lying, ..BmcBehavior::default() }
+        );
+        behavior.change(BehaviorChange::Ok);
+        assert_eq!(behavior, BmcBehavior::default());
     }
 }

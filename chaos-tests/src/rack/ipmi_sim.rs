@@ -6,7 +6,7 @@
 
 use super::description::{Description, MachineDescription};
 use super::locked;
-use super::offspring::Offspring;
+use super::offspring::ChildSpawner;
 use fencing::ipmi::codec::{self, LanMessage};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -43,7 +43,7 @@ impl Simulators {
         description: &Description,
         dir: &Path,
         rack: &Path,
-        offspring: &Offspring,
+        offspring: &ChildSpawner,
     ) -> io::Result<Self> {
         let mut running = BTreeMap::new();
         for machine in &description.machines {

@@ -1,4 +1,4 @@
-//! The rack's journal: what was commanded, what was told, and what really came of it, each with its time.
+//! The rack's journal: commands, reported states and actual effects, each with its time.
 //!
 //! What this is: a list of changes as plain data, from the first state on.
 //! Why it exists: whoever judges a run needs the order of these exactly; the report's events are sentences for people.
@@ -14,10 +14,10 @@ use std::collections::VecDeque;
 /// a thousand, nearly all of them readings of spares.
 const CHANGES_MAX: usize = 20_000;
 
-/// One thing that a judge needs to know.
+/// An event that the checkers need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Change {
+pub enum JournalEvent {
     /// A node has power from now on, or no longer.
     Power { node: NodeId, on: bool },
     /// Its BMC took a command over the network.
@@ -28,8 +28,9 @@ pub enum Change {
     },
     /// Its BMC took the order over the network to ask the operating system to shut down.
     Asked { node: NodeId },
-    /// Its BMC told somebody how its power is.
-    Told { node: NodeId, on: bool },
+    /// Its BMC reported this power state to a client.
+    #[serde(rename = "told")]
+    ReportedPower { node: NodeId, on: bool },
     /// The array carried out a change.
     Volume { volume: VolumeId, change: VolumeChange },
     /// The array kept a volume's state.
@@ -43,10 +44,10 @@ pub enum Change {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Noted {
+pub struct JournalEntry {
     /// When, ns since the rack's start.
     pub at: u64,
-    pub change: Change,
+    pub change: JournalEvent,
 }
 
 /// All that was noted, oldest first.
@@ -54,16 +55,16 @@ pub struct Noted {
 pub struct Journal {
     /// How many of the oldest changes are gone.
     pub forgotten: u64,
-    pub changes: VecDeque<Noted>,
+    pub changes: VecDeque<JournalEntry>,
 }
 
 impl Journal {
-    pub(super) fn add(&mut self, at: u64, change: Change) {
+    pub(super) fn add(&mut self, at: u64, change: JournalEvent) {
         if self.changes.len() == CHANGES_MAX {
             self.changes.pop_front();
             self.forgotten += 1;
         }
-        self.changes.push_back(Noted { at, change });
+        self.changes.push_back(JournalEntry { at, change });
     }
 }
 
@@ -75,7 +76,7 @@ mod tests {
     fn what_is_forgotten_is_counted() {
         let mut journal = Journal::default();
         for at in 0..CHANGES_MAX as u64 + 3 {
-            journal.add(at, Change::Power { node: "n1".parse().unwrap(), on: true });
+            journal.add(at, JournalEvent::Power { node: "n1".parse().unwrap(), on: true });
         }
         assert_eq!((journal.forgotten, journal.changes.len()), (3, CHANGES_MAX));
         assert_eq!(journal.changes.front().map(|noted| noted.at), Some(3));

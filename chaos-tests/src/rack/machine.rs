@@ -4,7 +4,7 @@
 //! Why it exists: off must mean that every process is gone and reaped, before anybody reads "off".
 //! What it never does: it knows no BMC and no network, and has no will of its own, except to boot after power-on.
 
-use super::journal::Change;
+use super::journal::JournalEvent;
 use super::qmp::Button;
 use super::software::{Programs, Software};
 use policies::Power;
@@ -18,7 +18,7 @@ use tracing::error;
 /// What a machine is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Life {
+pub enum MachineState {
     Off,
     /// On; no operating system yet.
     Booting,
@@ -36,48 +36,52 @@ pub enum Life {
     Panicked,
 }
 
-impl fmt::Display for Life {
+impl fmt::Display for MachineState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Life::Off => "off",
-            Life::Booting => "booting",
-            Life::Running => "running",
-            Life::Gray => "gray",
-            Life::Stopping => "stopping",
-            Life::Hung => "hung",
-            Life::Frozen => "frozen",
-            Life::Panicked => "panicked",
+            MachineState::Off => "off",
+            MachineState::Booting => "booting",
+            MachineState::Running => "running",
+            MachineState::Gray => "gray",
+            MachineState::Stopping => "stopping",
+            MachineState::Hung => "hung",
+            MachineState::Frozen => "frozen",
+            MachineState::Panicked => "panicked",
         })
     }
 }
 
-impl Life {
+impl MachineState {
     /// What an honest BMC reads.
     pub fn power(self) -> Power {
         match self {
-            Life::Off => Power::Off,
-            Life::Booting
-            | Life::Running
-            | Life::Gray
-            | Life::Stopping
-            | Life::Hung
-            | Life::Frozen
-            | Life::Panicked => Power::On,
+            MachineState::Off => Power::Off,
+            MachineState::Booting
+            | MachineState::Running
+            | MachineState::Gray
+            | MachineState::Stopping
+            | MachineState::Hung
+            | MachineState::Frozen
+            | MachineState::Panicked => Power::On,
         }
     }
 
     /// True if the kernel answers the network.
     pub fn kernel_alive(self) -> bool {
         match self {
-            Life::Running | Life::Gray | Life::Stopping => true,
-            Life::Off | Life::Booting | Life::Hung | Life::Frozen | Life::Panicked => false,
+            MachineState::Running | MachineState::Gray | MachineState::Stopping => true,
+            MachineState::Off
+            | MachineState::Booting
+            | MachineState::Hung
+            | MachineState::Frozen
+            | MachineState::Panicked => false,
         }
     }
 }
 
-/// What can be asked of a machine. An order that does not fit its state does nothing.
+/// A command to a machine. A command that does not fit its state does nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum MachineCommand {
     PowerOn,
     /// Switch off after this long.
     PowerOff {
@@ -104,9 +108,9 @@ pub enum Order {
     StopAgent,
 }
 
-/// What the end of a delayed power-off is followed by.
+/// What follows a delayed power-off.
 #[derive(Clone, Copy)]
-enum Then {
+enum AfterPowerOff {
     StayOff,
     Boot,
 }
@@ -114,9 +118,9 @@ enum Then {
 /// Handle of a machine.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    orders: mpsc::UnboundedSender<(Order, Option<oneshot::Sender<()>>)>,
-    life: watch::Receiver<Life>,
-    lives: broadcast::Sender<Life>,
+    orders: mpsc::UnboundedSender<(MachineCommand, Option<oneshot::Sender<()>>)>,
+    life: watch::Receiver<MachineState>,
+    lives: broadcast::Sender<MachineState>,
 }
 
 /// Changes of a life that a BMC may be behind; more than a machine goes through in a second.
@@ -128,9 +132,9 @@ impl Machine {
     /// A machine that is off. It ends, and its processes with it, when the last handle is dropped.
     pub fn install(boot_delay: Duration, software: Software) -> Self {
         let (orders, inbox) = mpsc::unbounded_channel();
-        let (state, life) = watch::channel(Life::Off);
+        let (state, life) = watch::channel(MachineState::Off);
         let (lives, _) = broadcast::channel(LIVES_BEHIND_MAX);
-        let board = Board {
+        let board = MachineTask {
             boot_delay,
             software,
             programs: Programs::default(),
@@ -143,22 +147,22 @@ impl Machine {
         Machine { orders, life, lives }
     }
 
-    pub fn life(&self) -> Life {
+    pub fn life(&self) -> MachineState {
         *self.life.borrow()
     }
 
     /// Told of each change of its life.
-    pub fn watch(&self) -> watch::Receiver<Life> {
+    pub fn watch(&self) -> watch::Receiver<MachineState> {
         self.life.clone()
     }
 
     /// Told every life that it leads from now on, however short: what a log is made of.
-    pub fn lives(&self) -> broadcast::Receiver<Life> {
+    pub fn lives(&self) -> broadcast::Receiver<MachineState> {
         self.lives.subscribe()
     }
 
     /// Gives an order and waits until it is carried out; a delayed power-off is carried out when its time runs.
-    pub async fn order(&self, order: Order) {
+    pub async fn order(&self, order: MachineCommand) {
         let (done, wait) = oneshot::channel();
         // A machine that has ended carries out nothing; then the wait ends at once, too.
         if self.orders.send((order, Some(done))).is_ok() {
@@ -167,25 +171,28 @@ impl Machine {
     }
 
     /// Gives an order and does not wait.
-    pub fn post(&self, order: Order) {
+    pub fn post(&self, order: MachineCommand) {
         if self.orders.send((order, None)).is_err() {
             error!(?order, "the machine's task has ended");
         }
     }
 }
 
-struct Board {
+struct MachineTask {
     boot_delay: Duration,
     software: Software,
     programs: Programs,
-    life: watch::Sender<Life>,
-    lives: broadcast::Sender<Life>,
-    off_at: Option<(Instant, Then)>,
+    life: watch::Sender<MachineState>,
+    lives: broadcast::Sender<MachineState>,
+    off_at: Option<(Instant, AfterPowerOff)>,
     boot_at: Option<Instant>,
 }
 
-impl Board {
-    async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<(Order, Option<oneshot::Sender<()>>)>) {
+impl MachineTask {
+    async fn run(
+        mut self,
+        mut inbox: mpsc::UnboundedReceiver<(MachineCommand, Option<oneshot::Sender<()>>)>,
+    ) {
         loop {
             tokio::select! {
                 () = until(self.next_due()) => self.catch_up().await,
@@ -205,16 +212,16 @@ impl Board {
         self.off().await;
     }
 
-    fn life(&self) -> Life {
+    fn life(&self) -> MachineState {
         *self.life.borrow()
     }
 
-    fn lead(&self, life: Life) {
+    fn lead(&self, life: MachineState) {
         let power = life.power();
         if self.life().power() != power {
             // Before anybody can read it.
             let node = self.software.node.clone();
-            self.software.world.record(Change::Power { node, on: power == Power::On });
+            self.software.world.record(JournalEvent::Power { node, on: power == Power::On });
         }
         if self.life.send_replace(life) != life {
             // Nobody need be listening.
@@ -233,8 +240,8 @@ impl Board {
         if let Some((_, then)) = self.off_at.take_if(|(at, _)| *at <= now) {
             self.off().await;
             match then {
-                Then::StayOff => {}
-                Then::Boot => self.on(),
+                AfterPowerOff::StayOff => {}
+                AfterPowerOff::Boot => self.on(),
             }
         }
         if self.boot_at.take_if(|at| *at <= now).is_some() {
@@ -242,34 +249,45 @@ impl Board {
         }
     }
 
-    async fn obey(&mut self, order: Order) {
-        if self.life() == Life::Off {
+    async fn obey(&mut self, order: MachineCommand) {
+        if self.life() == MachineState::Off {
             match order {
-                Order::PowerOn => self.on(),
-                Order::PowerOff { .. } | Order::Cycle { .. } | Order::Reset | Order::Shutdown { .. } => {}
-                Order::Hang | Order::Panic { .. } | Order::Freeze | Order::Thaw | Order::StopAgent => {}
+                MachineCommand::PowerOn => self.on(),
+                MachineCommand::PowerOff { .. }
+                | MachineCommand::Cycle { .. }
+                | MachineCommand::Reset
+                | MachineCommand::Shutdown { .. } => {}
+                MachineCommand::Hang
+                | MachineCommand::Panic { .. }
+                | MachineCommand::Freeze
+                | MachineCommand::Thaw
+                | MachineCommand::StopAgent => {}
             }
             return;
         }
         match order {
-            Order::PowerOn => {}
-            Order::PowerOff { after } => self.off_at = Some((Instant::now() + after, Then::StayOff)),
-            Order::Cycle { after } => self.off_at = Some((Instant::now() + after, Then::Boot)),
-            Order::Reset => {
+            MachineCommand::PowerOn => {}
+            MachineCommand::PowerOff { after } => {
+                self.off_at = Some((Instant::now() + after, AfterPowerOff::StayOff));
+            }
+            MachineCommand::Cycle { after } => {
+                self.off_at = Some((Instant::now() + after, AfterPowerOff::Boot));
+            }
+            MachineCommand::Reset => {
                 self.off().await;
                 self.on();
             }
-            Order::Shutdown { after } => self.shut_down(after).await,
-            Order::Hang => self.hang(),
-            Order::Panic { gasp } => self.panic(gasp).await,
-            Order::Freeze => self.freeze(),
-            Order::Thaw => self.thaw(),
-            Order::StopAgent => self.stop_agent(),
+            MachineCommand::Shutdown { after } => self.shut_down(after).await,
+            MachineCommand::Hang => self.hang(),
+            MachineCommand::Panic { gasp } => self.panic(gasp).await,
+            MachineCommand::Freeze => self.freeze(),
+            MachineCommand::Thaw => self.thaw(),
+            MachineCommand::StopAgent => self.stop_agent(),
         }
     }
 
     fn on(&mut self) {
-        self.lead(Life::Booting);
+        self.lead(MachineState::Booting);
         self.boot_at = Some(Instant::now() + self.boot_delay);
     }
 
@@ -277,7 +295,7 @@ impl Board {
     async fn off(&mut self) {
         self.boot_at = None;
         self.programs.kill().await;
-        self.lead(Life::Off);
+        self.lead(MachineState::Off);
     }
 
     async fn boot(&mut self) {
@@ -285,60 +303,72 @@ impl Board {
             Ok(programs) => self.programs = programs,
             Err(error) => error!(node = %self.software.node, %error, "the machine did not boot"),
         }
-        self.lead(Life::Running);
+        self.lead(MachineState::Running);
     }
 
     /// What stands still cannot shut down; a real machine then ignores the power button, too.
     /// Workloads and agent are told to end; the agent says farewell. An emulated machine ends by itself, or does not.
     async fn shut_down(&mut self, after: Duration) {
         match self.life() {
-            Life::Running | Life::Gray | Life::Stopping if self.software.is_emulated() => {
-                self.lead(Life::Stopping);
+            MachineState::Running | MachineState::Gray | MachineState::Stopping
+                if self.software.is_emulated() =>
+            {
+                self.lead(MachineState::Stopping);
                 self.software.press(Button::Power).await;
             }
-            Life::Running | Life::Gray => {
-                self.lead(Life::Stopping);
+            MachineState::Running | MachineState::Gray => {
+                self.lead(MachineState::Stopping);
                 self.programs.end(SHUTDOWN_MAX).await;
-                self.off_at = Some((Instant::now() + after, Then::StayOff));
+                self.off_at = Some((Instant::now() + after, AfterPowerOff::StayOff));
             }
-            Life::Off | Life::Booting | Life::Stopping | Life::Hung | Life::Frozen | Life::Panicked => {}
+            MachineState::Off
+            | MachineState::Booting
+            | MachineState::Stopping
+            | MachineState::Hung
+            | MachineState::Frozen
+            | MachineState::Panicked => {}
         }
     }
 
     /// The kernel falls silent before its processes stand still.
     fn hang(&mut self) {
         self.boot_at = None;
-        self.lead(Life::Hung);
+        self.lead(MachineState::Hung);
         self.programs.stop();
     }
 
     fn freeze(&mut self) {
         match self.life() {
-            Life::Running | Life::Gray => {
-                self.lead(Life::Frozen);
+            MachineState::Running | MachineState::Gray => {
+                self.lead(MachineState::Frozen);
                 self.programs.stop();
             }
-            Life::Off | Life::Booting | Life::Stopping | Life::Hung | Life::Frozen | Life::Panicked => {}
+            MachineState::Off
+            | MachineState::Booting
+            | MachineState::Stopping
+            | MachineState::Hung
+            | MachineState::Frozen
+            | MachineState::Panicked => {}
         }
     }
 
     fn thaw(&mut self) {
-        if self.life() == Life::Frozen {
+        if self.life() == MachineState::Frozen {
             self.programs.go_on();
-            self.lead(Life::Running);
+            self.lead(MachineState::Running);
         }
     }
 
     fn stop_agent(&mut self) {
-        if self.life() == Life::Running {
+        if self.life() == MachineState::Running {
             self.programs.stop_agent();
-            self.lead(Life::Gray);
+            self.lead(MachineState::Gray);
         }
     }
 
     async fn panic(&mut self, gasp: bool) {
         self.boot_at = None;
-        self.lead(Life::Panicked);
+        self.lead(MachineState::Panicked);
         if self.software.is_emulated() {
             // What is dead is up to its kernel, and so are last words.
             return self.software.press(Button::Interrupt).await;

@@ -36,9 +36,9 @@ pub mod workload;
 pub mod world;
 
 pub use description::{BmcKind, Description, RackSpec};
-pub use fault::{Fault, Mood, MoodChange, Path};
-pub use journal::{Change, Journal, Noted};
-pub use machine::Life;
+pub use fault::{BehaviorChange, BmcBehavior, Fault, Path};
+pub use journal::{Journal, JournalEntry, JournalEvent};
+pub use machine::MachineState;
 pub use running::{Binaries, Rack, RackError};
 pub use world::{Report, Status};
 

@@ -17,11 +17,11 @@ type Request = (Command, oneshot::Sender<io::Result<Child>>);
 
 /// Handle of the forking thread. The thread ends when the last handle is dropped, and the children with it.
 #[derive(Clone, Debug)]
-pub struct Offspring {
+pub struct ChildSpawner {
     requests: std::sync::mpsc::Sender<Request>,
 }
 
-impl Offspring {
+impl ChildSpawner {
     /// Starts the thread. Has to be called inside a tokio runtime, which later tells how children ended.
     pub fn start() -> io::Result<Self> {
         let (runtime, rack) = (tokio::runtime::Handle::current(), getpid());
@@ -35,7 +35,7 @@ impl Offspring {
             }
         };
         std::thread::Builder::new().name("offspring".to_owned()).spawn(fork)?;
-        Ok(Offspring { requests })
+        Ok(ChildSpawner { requests })
     }
 
     /// Starts a child. When this returns, the child runs its program, and nothing, not even stopping it, keeps the

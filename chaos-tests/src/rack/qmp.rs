@@ -1,4 +1,4 @@
-//! The monitor of an emulated machine (QEMU's machine protocol, QMP): one command, one answer.
+//! The monitor of an emulated machine (QEMU's machine protocol, QMP): one command, one response.
 //!
 //! Why it exists: the buttons of an emulated machine are there. What it never does: keep a connection.
 

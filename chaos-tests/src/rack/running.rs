@@ -12,8 +12,8 @@ use super::description::{BmcKind, Description, MachineDescription};
 use super::fault::Fault;
 use super::ipmi_sim::Simulators;
 use super::journal::Journal;
-use super::machine::{Life, Machine, Order};
-use super::offspring::Offspring;
+use super::machine::{Machine, MachineCommand, MachineState};
+use super::offspring::ChildSpawner;
 use super::software::Software;
 use super::world::{MachineStatus, Report, Status, World};
 use super::{kernel, locked, nic, unhex};
@@ -81,29 +81,29 @@ impl Site {
         self.world.note(format!("{node} {fault}"));
         match fault {
             Fault::PowerOn if self.world.cables(node).is_some_and(|cables| cables.supply) => {
-                machine.order(Order::PowerOn).await;
+                machine.order(MachineCommand::PowerOn).await;
             }
             // There is nothing to switch on with.
             Fault::PowerOn => {}
-            Fault::PowerOff => machine.order(Order::PowerOff { after: Duration::ZERO }).await,
-            Fault::Hang => machine.order(Order::Hang).await,
-            Fault::Panic { gasp } => machine.order(Order::Panic { gasp }).await,
-            Fault::Freeze => machine.order(Order::Freeze).await,
-            Fault::Thaw => machine.order(Order::Thaw).await,
-            Fault::StopAgent => machine.order(Order::StopAgent).await,
+            Fault::PowerOff => machine.order(MachineCommand::PowerOff { after: Duration::ZERO }).await,
+            Fault::Hang => machine.order(MachineCommand::Hang).await,
+            Fault::Panic { gasp } => machine.order(MachineCommand::Panic { gasp }).await,
+            Fault::Freeze => machine.order(MachineCommand::Freeze).await,
+            Fault::Thaw => machine.order(MachineCommand::Thaw).await,
+            Fault::StopAgent => machine.order(MachineCommand::StopAgent).await,
             Fault::PowerLoss => {
                 self.world.cut_supply(node);
-                machine.order(Order::PowerOff { after: Duration::ZERO }).await;
+                machine.order(MachineCommand::PowerOff { after: Duration::ZERO }).await;
             }
             Fault::CutNic { path } => self.world.cut(node, path),
             Fault::Heal => {
                 self.world.plug_in(node);
-                chassis.change_mood(super::fault::MoodChange::Ok);
+                chassis.change_behavior(super::fault::BehaviorChange::Ok);
             }
-            Fault::BmcMood { mood } => chassis.change_mood(mood),
+            Fault::BmcBehavior { change: mood } => chassis.change_behavior(mood),
         }
         let supplied = self.world.cables(node).is_some_and(|cables| cables.supply);
-        self.simulators.silence(node, chassis.mood().dead || !supplied);
+        self.simulators.silence(node, chassis.behavior().dead || !supplied);
         true
     }
 
@@ -113,7 +113,7 @@ impl Site {
             let status = MachineStatus {
                 life: chassis.machine().life(),
                 reported: chassis.power(),
-                mood: chassis.mood(),
+                behavior: chassis.behavior(),
                 cables: self.world.cables(node)?,
                 boots: locked(&self.world.boot).answer(node).cloned(),
             };
@@ -153,7 +153,7 @@ impl Rack {
         let array = array_server::serve(&mut tasks, world.clone(), connections.clone())
             .await
             .map_err(system("serve the storage array"))?;
-        let offspring = Offspring::start().map_err(system("start the forking thread"))?;
+        let offspring = ChildSpawner::start().map_err(system("start the forking thread"))?;
         let api = world.description().api;
         let listener =
             TcpListener::bind(api).await.map_err(system(format!("serve the control API at {api}")))?;
@@ -190,11 +190,11 @@ impl Rack {
         let deadline = Instant::now() + Duration::from_millis(rack.boot_delay.0) + BOOT_MAX;
         for instance in &rack.instances {
             if let Some(chassis) = self.site.machines.get(&instance.node) {
-                chassis.machine().order(Order::PowerOn).await;
+                chassis.machine().order(MachineCommand::PowerOn).await;
             }
         }
         for instance in &rack.instances {
-            if !self.reaches(&instance.node, Life::Running, deadline).await {
+            if !self.reaches(&instance.node, MachineState::Running, deadline).await {
                 let late = io::Error::from(io::ErrorKind::TimedOut);
                 return Err(system(format!("boot {}", instance.node))(late));
             }
@@ -217,8 +217,8 @@ impl Rack {
     }
 
     /// Changes how array, switch and boot service answer.
-    pub fn device_mood(&self, mood: super::fault::DeviceMood) {
-        *locked(&self.site.world.device_mood) = mood;
+    pub fn set_device_fault_mode(&self, behavior: super::fault::DeviceFaultMode) {
+        *locked(&self.site.world.device_fault_mode) = behavior;
     }
 
     pub fn status(&self) -> Status {
@@ -236,7 +236,7 @@ impl Rack {
     }
 
     /// Waits until a machine leads a certain life. False if the deadline passes first or there is no such machine.
-    pub async fn reaches(&self, node: &NodeId, wanted: Life, deadline: Instant) -> bool {
+    pub async fn reaches(&self, node: &NodeId, wanted: MachineState, deadline: Instant) -> bool {
         let Some(chassis) = self.site.machines.get(node) else { return false };
         let mut life = chassis.machine().watch();
         let reached = timeout_at(deadline, life.wait_for(|life| *life == wanted)).await;
@@ -249,7 +249,9 @@ impl Rack {
         let mut ends = JoinSet::new();
         for chassis in self.site.machines.values() {
             let machine = chassis.machine().clone();
-            ends.spawn(async move { machine.order(Order::PowerOff { after: Duration::ZERO }).await });
+            ends.spawn(
+                async move { machine.order(MachineCommand::PowerOff { after: Duration::ZERO }).await },
+            );
         }
         if timeout_at(deadline, ends.join_all()).await.is_err() {
             error!("some processes did not end; they are killed when the rack is gone");
@@ -263,7 +265,7 @@ struct Builder<'a> {
     world: Arc<World>,
     dir: &'a Path,
     binaries: &'a Binaries,
-    offspring: Offspring,
+    offspring: ChildSpawner,
     array: String,
 }
 

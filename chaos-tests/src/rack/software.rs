@@ -5,7 +5,7 @@
 //! that is switched on again would become its instance a second time.
 //! What it never does: it decides nothing about power.
 
-use super::offspring::Offspring;
+use super::offspring::ChildSpawner;
 use super::qmp::{self, Button};
 use super::world::{MANAGEMENT_PATH, World};
 use super::{hex, locked};
@@ -52,7 +52,7 @@ pub struct Software {
     pub array: String,
     /// The name by which the array knows this machine.
     pub initiator: String,
-    pub offspring: Offspring,
+    pub offspring: ChildSpawner,
     /// Whom to ask what to boot.
     pub world: Arc<World>,
     /// A command of QEMU's that is the machine in place of all that; empty: none.

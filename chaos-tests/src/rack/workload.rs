@@ -1,4 +1,4 @@
-//! The workload of a machine: it counts, on its volume.
+//! A machine's workload: it writes an increasing counter to its volume.
 //!
 //! What this is: the body of `rack workload`, one process.
 //! Why it exists: a growing number shows every lost write, every double writer and every pause.
@@ -45,7 +45,7 @@ impl Workload {
         // The file is made by the first acknowledged write: its age is that of the last one.
         let mut touched = None;
         loop {
-            if let Err(Ended::Touch(error)) = self.session(&mut touched) {
+            if let Err(WorkloadError::Touch(error)) = self.session(&mut touched) {
                 return Err(error);
             }
             sleep(LOGIN_PAUSE);
@@ -53,7 +53,7 @@ impl Workload {
     }
 
     /// One session, up to its end.
-    fn session(&self, touched: &mut Option<File>) -> Result<(), Ended> {
+    fn session(&self, touched: &mut Option<File>) -> Result<(), WorkloadError> {
         let mut stream = TcpStream::connect(&self.array)?;
         stream.set_nodelay(true)?;
         let mut answers = BufReader::new(stream.try_clone()?);
@@ -66,7 +66,7 @@ impl Workload {
             // One write, one packet: a line in two packets would wait for an acknowledgement in between.
             stream.write_all(format!("write {value}\n").as_bytes())?;
             answer(&mut answers, "acked")?;
-            self.touch(touched).map_err(Ended::Touch)?;
+            self.touch(touched).map_err(WorkloadError::Touch)?;
             // After a standstill it goes on in its pace and does not make up for what it missed.
             next = (next + every).max(Instant::now());
             sleep(next.saturating_duration_since(Instant::now()));
@@ -84,22 +84,22 @@ impl Workload {
     }
 }
 
-enum Ended {
+enum WorkloadError {
     /// By the array or the network; the error was told by whoever caused it.
     Array,
     /// By our own file.
     Touch(io::Error),
 }
 
-impl From<io::Error> for Ended {
+impl From<io::Error> for WorkloadError {
     fn from(_: io::Error) -> Self {
-        Ended::Array
+        WorkloadError::Array
     }
 }
 
-fn answer(answers: &mut BufReader<TcpStream>, word: &str) -> Result<u64, Ended> {
+fn answer(answers: &mut BufReader<TcpStream>, word: &str) -> Result<u64, WorkloadError> {
     let mut line = String::new();
     answers.read_line(&mut line)?;
     let number = line.strip_prefix(word).and_then(|rest| rest.trim().parse().ok());
-    number.ok_or(Ended::Array)
+    number.ok_or(WorkloadError::Array)
 }

@@ -7,13 +7,15 @@
 use super::array::{Array, VolumeReport};
 use super::boot::BootService;
 use super::description::Description;
-use super::fault::{DeviceMood, Mood, Path};
-use super::journal::{Change, Journal};
+use super::fault::{BmcBehavior, DeviceFaultMode, Path};
+use super::journal::{Journal, JournalEvent};
 use super::locked;
-use super::machine::Life;
+use super::machine::MachineState;
 use super::switch::Switch;
 use policies::{InstanceId, LogIndex, Network, NodeId, Power, Vlans, VolumeId, Wall};
-use provisioning::rack::{Assignment, Link, PortChange, PortSetting, PortState, VolumeState};
+use provisioning::rack::{
+    PortChange, PortLinkState, PortSetting, PortState, RackBootAssignment, VolumeState,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -79,13 +81,14 @@ pub struct Status {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineStatus {
     /// What it really does.
-    pub life: Life,
+    pub life: MachineState,
     /// What its BMC reads.
     pub reported: Power,
-    pub mood: Mood,
+    #[serde(rename = "mood")]
+    pub behavior: BmcBehavior,
     pub cables: Cables,
     /// What the boot service would let it run.
-    pub boots: Option<Assignment>,
+    pub boots: Option<RackBootAssignment>,
 }
 
 /// The shared state.
@@ -96,8 +99,8 @@ pub struct World {
     pub array: Mutex<Array>,
     pub switch: Mutex<Switch>,
     pub boot: Mutex<BootService>,
-    /// How these three answer.
-    pub device_mood: Mutex<DeviceMood>,
+    /// The fault mode of array, switch and boot service.
+    pub device_fault_mode: Mutex<DeviceFaultMode>,
     cables: Mutex<BTreeMap<NodeId, Cables>>,
     events: Mutex<VecDeque<Event>>,
     journal: Mutex<Journal>,
@@ -124,7 +127,7 @@ impl World {
             (instance.volume.clone(), holder)
         });
         let boots = description.machines.iter().map(|machine| {
-            let assignment = placed(&machine.name).map(|instance| Assignment {
+            let assignment = placed(&machine.name).map(|instance| RackBootAssignment {
                 instance: instance.name.clone(),
                 image: instance.image.clone(),
                 epoch: policies::Epoch(1),
@@ -145,7 +148,7 @@ impl World {
             array: Mutex::new(array),
             switch: Mutex::new(Switch::new(ports)),
             boot: Mutex::new(BootService::new(boots)),
-            device_mood: Mutex::default(),
+            device_fault_mode: Mutex::default(),
             cables: Mutex::new(cables.collect()),
             events: Mutex::default(),
             changed: watch::channel(()).0,
@@ -176,7 +179,7 @@ impl World {
     }
 
     /// Notes a change for whoever judges; within the same lock as the change, if others could come between.
-    pub fn record(&self, change: Change) {
+    pub fn record(&self, change: JournalEvent) {
         let mut journal = locked(&self.journal);
         journal.add(self.now(), change);
     }
@@ -194,7 +197,7 @@ impl World {
         for initiator in before.symmetric_difference(&after) {
             let (volume, initiator) = (volume.clone(), initiator.clone());
             let open = after.contains(&initiator);
-            self.record(Change::Reach { volume, initiator, open });
+            self.record(JournalEvent::Reach { volume, initiator, open });
         }
         done
     }
@@ -244,13 +247,13 @@ impl World {
     }
 
     /// Whether there is a link at the port: something is plugged in, and it has a supply.
-    pub fn link(&self, port: &str) -> Link {
+    pub fn link(&self, port: &str) -> PortLinkState {
         let plugged = self.description.machines.iter().find_map(|machine| {
             let index = machine.ports.iter().position(|its| its == port)?;
             let cables = self.cables(&machine.name)?;
             Some(cables.supply && [cables.a, cables.b].get(index).copied().unwrap_or(false))
         });
-        if plugged == Some(true) { Link::Up } else { Link::Down }
+        if plugged == Some(true) { PortLinkState::Up } else { PortLinkState::Down }
     }
 
     /// True if the node's network path number `index` carries traffic: cable, supply and switch port.
@@ -282,10 +285,10 @@ impl World {
 fn at_first(description: &Description, array: &Array, ports: &[(String, PortSetting)]) -> Journal {
     let volumes = description.instances.iter().map(|instance| &instance.volume);
     let reaches = volumes.flat_map(|volume| {
-        let reach = |initiator| Change::Reach { volume: volume.clone(), initiator, open: true };
+        let reach = |initiator| JournalEvent::Reach { volume: volume.clone(), initiator, open: true };
         array.reach(volume).into_iter().map(reach)
     });
-    let ports = ports.iter().map(|(port, setting)| Change::Port {
+    let ports = ports.iter().map(|(port, setting)| JournalEvent::Port {
         port: port.clone(),
         change: PortChange { setting: setting.clone(), token: LogIndex(0) },
     });

@@ -35,7 +35,7 @@ fn give(target: &Target, bytes: &[u8], whence: &str) -> bool {
 
 /// One change of a valid input.
 #[derive(Clone, Debug)]
-enum Change {
+enum Mutation {
     Set(Index, u8),
     Flip(Index, u8),
     Insert(Index, Vec<u8>),
@@ -45,49 +45,49 @@ enum Change {
     Splice(Index, Index),
 }
 
-fn change() -> impl Strategy<Value = Change> {
+fn change() -> impl Strategy<Value = Mutation> {
     let interesting = prop_oneof![Just(0u8), Just(255), Just(128), any::<u8>()];
     prop_oneof![
-        (any::<Index>(), interesting).prop_map(|(at, byte)| Change::Set(at, byte)),
-        (any::<Index>(), 0..8u8).prop_map(|(at, bit)| Change::Flip(at, bit)),
-        (any::<Index>(), vec(any::<u8>(), 1..8)).prop_map(|(at, bytes)| Change::Insert(at, bytes)),
-        (any::<Index>(), 1..20u8).prop_map(|(at, length)| Change::Remove(at, length)),
-        (any::<Index>(), 1..40u8).prop_map(|(at, length)| Change::Repeat(at, length)),
-        any::<Index>().prop_map(Change::Cut),
-        (any::<Index>(), any::<Index>()).prop_map(|(seed, at)| Change::Splice(seed, at)),
+        (any::<Index>(), interesting).prop_map(|(at, byte)| Mutation::Set(at, byte)),
+        (any::<Index>(), 0..8u8).prop_map(|(at, bit)| Mutation::Flip(at, bit)),
+        (any::<Index>(), vec(any::<u8>(), 1..8)).prop_map(|(at, bytes)| Mutation::Insert(at, bytes)),
+        (any::<Index>(), 1..20u8).prop_map(|(at, length)| Mutation::Remove(at, length)),
+        (any::<Index>(), 1..40u8).prop_map(|(at, length)| Mutation::Repeat(at, length)),
+        any::<Index>().prop_map(Mutation::Cut),
+        (any::<Index>(), any::<Index>()).prop_map(|(seed, at)| Mutation::Splice(seed, at)),
     ]
 }
 
-fn changed(bytes: &mut Vec<u8>, change: &Change, seeds: &[Vec<u8>]) {
+fn changed(bytes: &mut Vec<u8>, change: &Mutation, seeds: &[Vec<u8>]) {
     let place = |at: &Index, bytes: &[u8]| at.index(bytes.len() + 1);
     match change {
-        Change::Set(at, byte) => {
+        Mutation::Set(at, byte) => {
             let at = place(at, bytes);
             if let Some(old) = bytes.get_mut(at) {
                 *old = *byte;
             }
         }
-        Change::Flip(at, bit) => {
+        Mutation::Flip(at, bit) => {
             let at = place(at, bytes);
             if let Some(old) = bytes.get_mut(at) {
                 *old ^= 1 << bit;
             }
         }
-        Change::Insert(at, new) => {
+        Mutation::Insert(at, new) => {
             let at = place(at, bytes);
             bytes.splice(at..at, new.iter().copied());
         }
-        Change::Remove(at, length) => {
+        Mutation::Remove(at, length) => {
             let at = place(at, bytes);
             bytes.drain(at..(at + usize::from(*length)).min(bytes.len()));
         }
-        Change::Repeat(at, length) => {
+        Mutation::Repeat(at, length) => {
             let at = place(at, bytes);
             let part = bytes[at..(at + usize::from(*length)).min(bytes.len())].to_vec();
             bytes.splice(at..at, part);
         }
-        Change::Cut(at) => bytes.truncate(place(at, bytes)),
-        Change::Splice(seed, at) => {
+        Mutation::Cut(at) => bytes.truncate(place(at, bytes)),
+        Mutation::Splice(seed, at) => {
             let seed = seed.get(seeds);
             bytes.truncate(place(at, bytes));
             bytes.extend_from_slice(&seed[at.index(seed.len() + 1)..]);

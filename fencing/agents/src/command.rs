@@ -1,4 +1,4 @@
-//! The command that starts an agent.
+//! Builds the command that starts a fence agent.
 //!
 //! Why it exists: agents copy their errors to syslog, with command lines and the secrets in them, and no option turns that off
 //! (`SyslogLibHandler` in fence-agents' `lib/fencing.py.py`). What it never does: put a parameter on the command line.
@@ -9,8 +9,8 @@ use std::path::Path;
 use tokio::process::Command;
 use transport::program;
 
-/// Runs the script in `sys.argv[1]` as Python itself would, but with `syslog.syslog` doing nothing. The empty entry that `-c`
-/// adds to the module path would be the working directory.
+/// Runs the script in `sys.argv[1]` as Python would, but with `syslog.syslog` disabled. Removes the empty entry that `-c` adds to the
+/// module path, since it means the working directory.
 const PYTHON_PRELUDE: &str = "\
 import sys
 sys.path[:] = filter(None, sys.path)
@@ -20,28 +20,28 @@ del sys.argv[0]
 __file__ = sys.argv[0]
 with open(__file__, 'rb') as _script: _code = compile(_script.read(), __file__, 'exec')
 exec(_code)";
-/// Linux reads no more of a `#!` line (execve(2)).
+/// Linux reads at most this many bytes of a `#!` line (execve(2)).
 const SHEBANG_MAX: u64 = 256;
-/// Only the distribution's tools.
+/// Contains only the distribution's directories.
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub(crate) fn without_syslog(agent: &Path) -> Command {
     let line = python_shebang(agent).unwrap_or_default();
-    let mut words = line.split_whitespace();
-    let mut command = match words.next() {
+    let mut tokens = line.split_whitespace();
+    let mut command = match tokens.next() {
         Some(interpreter) => {
             let mut command = program::command(interpreter);
-            command.args(words).args(["-c", PYTHON_PRELUDE]).arg(agent);
+            command.args(tokens).args(["-c", PYTHON_PRELUDE]).arg(agent);
             command
         }
-        // If it cannot be read, starting it says why.
+        // If the file is unreadable, spawning it reports the error.
         None => program::command(agent),
     };
     command.env("PATH", PATH);
     command
 }
 
-/// What follows `#!`, if that starts Python: `/usr/bin/python3 -tt`, `/usr/libexec/platform-python`, `/usr/bin/env python3`.
+/// Returns the text after `#!` if it starts Python: `/usr/bin/python3 -tt`, `/usr/libexec/platform-python`, `/usr/bin/env python3`.
 fn python_shebang(agent: &Path) -> Option<String> {
     let line = BufReader::new(File::open(agent).ok()?.take(SHEBANG_MAX)).lines().next()?.ok()?;
     let line = line.strip_prefix("#!")?;

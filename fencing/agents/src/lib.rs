@@ -1,7 +1,7 @@
 //! Runs ClusterLabs' fence agents (`doc/FenceAgentAPI.md` there).
 //!
-//! Why it exists: the power driver and the port provider both need them, and do not know each other.
-//! What it never does: judge a reading. Many agents call everything "off" that is not "on", even an outlet that does not exist.
+//! Why it exists: the power driver and the port provider both run agents, and must not depend on each other.
+//! What it never does: interpret a status. Many agents report "off" for anything that is not "on", even a nonexistent outlet.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -15,55 +15,55 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
-use transport::program::{self, Ended};
-use vocabulary::{AgentDevice, Permit, Power, ProgramName, Refusal, Sealed, Switches};
+use transport::program::{self, ProgramOutput};
+use vocabulary::{AgentDevice, Permit, Power, ProgramName, Refusal, Sealed, SwitchTarget};
 use zeroize::Zeroizing;
 
-/// Between two readings while a change is awaited. Each is a Python process and a login.
+/// Interval between status reads while waiting for a change. Each read costs a Python process and a login.
 pub const PAUSE: Duration = Duration::from_millis(250);
-/// Characters of an agent's error output that go into a message.
-const COMPLAINT_MAX: usize = 300;
-/// Longest output, in bytes. Metadata has about 10 kB.
+/// Maximum number of characters of an agent's stderr in an error message.
+const STDERR_EXCERPT_MAX: usize = 300;
+/// Maximum output size in bytes. Metadata is about 10 kB.
 const OUTPUT_MAX: usize = 256 * 1024;
 
-/// Each text names the agent, the device, the cause and the next step.
+/// Each message names the agent, the device, the cause and the next step.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The agent sent no command.
     #[error("{0}")]
     Unsent(Refusal),
-    /// The agent was told, and may have sent anything of it.
+    /// The agent received the request and may have sent any part of it.
     #[error("{0}")]
     Failed(String),
 }
 
-/// The agents of this machine. Clones share the metadata that was read.
+/// The fence agents installed on this machine. Clones share the metadata cache.
 #[derive(Clone)]
-pub struct Installed {
+pub struct InstalledAgents {
     directory: PathBuf,
     metadata: Arc<Mutex<BTreeMap<ProgramName, Arc<Metadata>>>>,
 }
 
-impl Default for Installed {
-    /// Where the package `fence-agents` puts them.
+impl Default for InstalledAgents {
+    /// Uses the directory of the `fence-agents` package.
     fn default() -> Self {
-        Installed::at("/usr/sbin".into())
+        InstalledAgents::at("/usr/sbin".into())
     }
 }
 
-impl Installed {
+impl InstalledAgents {
     pub fn at(directory: PathBuf) -> Self {
-        Installed { directory, metadata: Arc::default() }
+        InstalledAgents { directory, metadata: Arc::default() }
     }
 
-    /// The agent for a device; `open` unseals one secret. Runs nothing.
+    /// Returns the agent for a device, without running it. `open` unseals one secret.
     ///
     /// # Errors
-    /// [`Refusal::NotConfigured`] if the description or a secret is not allowed.
+    /// [`Refusal::NotConfigured`] if the configuration or a secret is invalid.
     pub fn agent(
         &self,
         device: &AgentDevice,
-        switches: Switches,
+        switches: SwitchTarget,
         open: impl Fn(&Sealed) -> Result<Zeroizing<Vec<u8>>, Refusal>,
     ) -> Result<Agent, Refusal> {
         device.check(switches).map_err(Refusal::NotConfigured)?;
@@ -72,15 +72,14 @@ impl Installed {
             let opened = open(sealed)?;
             let text = std::str::from_utf8(&opened).unwrap_or_default();
             if text.is_empty() || text.contains(char::is_control) {
-                return Err(
-                    agent.unfit(format!("`{key}` must be one line of text without control characters"))
-                );
+                return Err(agent
+                    .misconfigured(format!("`{key}` must be one line of text without control characters")));
             }
             // fence_ipmilan puts it on ipmitool's command line unquoted.
             if key == "hexadecimal_kg"
                 && !text.trim_start_matches("0x").bytes().all(|it| it.is_ascii_hexdigit())
             {
-                return Err(agent.unfit(format!("`{key}` must be hexadecimal digits")));
+                return Err(agent.misconfigured(format!("`{key}` must be hexadecimal digits")));
             }
             agent.secrets.push((key.clone(), Zeroizing::new(text.to_owned())));
         }
@@ -88,21 +87,22 @@ impl Installed {
     }
 }
 
-/// An agent with its parameters and opened secrets.
+/// An agent with its parameters and unsealed secrets.
 #[derive(Clone)]
 pub struct Agent {
-    installed: Installed,
+    installed: InstalledAgents,
     device: AgentDevice,
     secrets: Vec<(String, Zeroizing<String>)>,
 }
 
 impl Agent {
-    /// The same agent for one port of its switch.
+    /// Returns a copy of this agent that targets one port of its switch.
     ///
     /// # Errors
-    /// [`Error::Unsent`] if an agent may not be given that name.
+    /// [`Error::Unsent`] if the port name is not a valid parameter value.
     pub fn with_plug(&self, plug: &str) -> Result<Agent, Error> {
-        vocabulary::check_agent_parameter("plug", plug).map_err(|why| Error::Unsent(self.unfit(why)))?;
+        vocabulary::check_agent_parameter("plug", plug)
+            .map_err(|reason| Error::Unsent(self.misconfigured(reason)))?;
         let mut agent = self.clone();
         agent.device.parameters.insert("plug".to_owned(), plug.to_owned());
         Ok(agent)
@@ -111,28 +111,28 @@ impl Agent {
     /// Checks the parameters against the agent's metadata. Contacts no device.
     ///
     /// # Errors
-    /// [`Error::Unsent`] if they do not fit, or the agent is not installed.
-    pub async fn validate(&self, switches: Switches, deadline: Instant) -> Result<(), Error> {
+    /// [`Error::Unsent`] if they do not match, or the agent is not installed.
+    pub async fn validate(&self, switches: SwitchTarget, deadline: Instant) -> Result<(), Error> {
         let action = match switches {
-            Switches::Power => "status",
-            Switches::Port => "list",
+            SwitchTarget::Power => "status",
+            SwitchTarget::Port => "list",
         };
-        self.request(action, deadline).await.map(drop)
+        self.build_request(action, deadline).await.map(drop)
     }
 
     /// # Errors
-    /// [`Error`] unless exit code and output agree: 2 is also the exit code of a Python that cannot open the script.
+    /// [`Error`] unless exit code and output agree, because Python also exits with 2 if it cannot open the script.
     pub async fn status(&self, deadline: Instant) -> Result<Power, Error> {
-        let ended = self.ask("status", None, deadline).await?;
-        let stdout = String::from_utf8_lossy(&ended.stdout);
-        match (ended.status.code(), stdout.lines().rev().find(|line| line.starts_with("Status: "))) {
+        let output = self.run_action("status", None, deadline).await?;
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        match (output.status.code(), stdout.lines().rev().find(|line| line.starts_with("Status: "))) {
             (Some(0), Some("Status: ON")) => Ok(Power::On),
             (Some(2), Some("Status: OFF")) => Ok(Power::Off),
-            (_, _) => Err(self.failed("status", &self.complaint(&ended))),
+            (_, _) => Err(self.failed("status", &self.stderr_excerpt(&output))),
         }
     }
 
-    /// `Ok` is the agent's word and proves nothing.
+    /// `Ok` only means that the agent reported success; it proves nothing.
     ///
     /// # Errors
     /// [`Error`]; the agent has been killed by then.
@@ -141,16 +141,16 @@ impl Agent {
             Power::On => "on",
             Power::Off => "off",
         };
-        let said = self.succeeded(action, &self.ask(action, Some(permit), deadline).await?)?;
-        // The agent reads first, and sends nothing if that says "off" (`fence_action` in `lib/fencing.py.py`).
-        match self.doubt_of_off().filter(|_| said.contains("Success: Already OFF")) {
-            Some(doubt) => Err(Error::Unsent(doubt)),
+        let message = self.succeeded(action, &self.run_action(action, Some(permit), deadline).await?)?;
+        // The agent reads the status first and sends nothing if it is "off" (`fence_action` in `lib/fencing.py.py`).
+        match self.unreliable_off().filter(|_| message.contains("Success: Already OFF")) {
+            Some(refusal) => Err(Error::Unsent(refusal)),
             None => Ok(()),
         }
     }
 
-    /// Why "off" proves nothing unless the agent has just switched the machine off, if that is so.
-    pub fn doubt_of_off(&self) -> Option<Refusal> {
+    /// Returns a refusal if this agent's "off" status is reliable only right after it powered the machine off itself.
+    pub fn unreliable_off(&self) -> Option<Refusal> {
         self.device.reads_suspended_as_off().then(|| {
             Refusal::DeviceRefused(format!(
                 "{self} reports off, but does so for a suspended machine too, and cannot power that off; \
@@ -159,22 +159,22 @@ impl Agent {
         })
     }
 
-    /// The names of the device's ports.
+    /// Lists the names of the device's ports.
     ///
     /// # Errors
     /// [`Error`] if they were not read by the deadline.
     pub async fn list(&self, deadline: Instant) -> Result<Vec<String>, Error> {
-        let lines = self.succeeded("list", &self.ask("list", None, deadline).await?)?;
+        let lines = self.succeeded("list", &self.run_action("list", None, deadline).await?)?;
         Ok(lines.lines().filter_map(|line| Some(line.split_once(',')?.0.to_owned())).collect())
     }
 
-    async fn ask(
+    async fn run_action(
         &self,
         action: &str,
         permit: Option<&dyn Permit>,
         deadline: Instant,
-    ) -> Result<Ended, Error> {
-        let request = self.request(action, deadline).await?;
+    ) -> Result<ProgramOutput, Error> {
+        let request = self.build_request(action, deadline).await?;
         self.run(action, &request, permit, deadline).await
     }
 
@@ -184,32 +184,32 @@ impl Agent {
         request: &str,
         permit: Option<&dyn Permit>,
         deadline: Instant,
-    ) -> Result<Ended, Error> {
+    ) -> Result<ProgramOutput, Error> {
         let command = command::without_syslog(&self.program());
-        let ended = program::run(command, request.as_bytes(), OUTPUT_MAX, permit, deadline).await;
-        ended.map_err(|why| self.stopped(action, why))
+        let output = program::run(command, request.as_bytes(), OUTPUT_MAX, permit, deadline).await;
+        output.map_err(|reason| self.run_error(action, reason))
     }
 
-    async fn request(&self, action: &str, deadline: Instant) -> Result<Zeroizing<String>, Error> {
+    async fn build_request(&self, action: &str, deadline: Instant) -> Result<Zeroizing<String>, Error> {
         let metadata = self.metadata(deadline).await.map_err(|error| match error {
             Error::Unsent(_) => error,
-            Error::Failed(why) => Error::Unsent(Refusal::Unreachable(why)),
+            Error::Failed(reason) => Error::Unsent(Refusal::Unreachable(reason)),
         })?;
         let plain = self.device.parameters.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let secret = self.secrets.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let given: Vec<_> = plain.chain(secret).collect();
-        metadata.request(action, &given).map_err(|why| Error::Unsent(self.unfit(why)))
+        metadata.request(action, &given).map_err(|reason| Error::Unsent(self.misconfigured(reason)))
     }
 
     async fn metadata(&self, deadline: Instant) -> Result<Arc<Metadata>, Error> {
-        let known = || self.installed.metadata.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(metadata) = known().get(&self.device.agent) {
+        let cache = || self.installed.metadata.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(metadata) = cache().get(&self.device.agent) {
             return Ok(Arc::clone(metadata));
         }
-        let ended = self.run("metadata", "action=metadata\n", None, deadline).await?;
-        let xml = self.succeeded("metadata", &ended)?;
-        let metadata = Arc::new(Metadata::parse(&xml).map_err(|why| self.failed("metadata", &why))?);
-        known().insert(self.device.agent.clone(), Arc::clone(&metadata));
+        let output = self.run("metadata", "action=metadata\n", None, deadline).await?;
+        let xml = self.succeeded("metadata", &output)?;
+        let metadata = Arc::new(Metadata::parse(&xml).map_err(|reason| self.failed("metadata", &reason))?);
+        cache().insert(self.device.agent.clone(), Arc::clone(&metadata));
         Ok(metadata)
     }
 
@@ -217,21 +217,21 @@ impl Agent {
         self.installed.directory.join(self.device.agent.as_str())
     }
 
-    fn succeeded(&self, action: &str, ended: &Ended) -> Result<String, Error> {
-        if ended.status.success() {
-            Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
+    fn succeeded(&self, action: &str, output: &ProgramOutput) -> Result<String, Error> {
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         } else {
-            Err(self.failed(action, &self.complaint(ended)))
+            Err(self.failed(action, &self.stderr_excerpt(output)))
         }
     }
 
-    fn unfit(&self, why: impl fmt::Display) -> Refusal {
-        Refusal::NotConfigured(format!("{self}: {why}"))
+    fn misconfigured(&self, reason: impl fmt::Display) -> Refusal {
+        Refusal::NotConfigured(format!("{self}: {reason}"))
     }
 
-    fn stopped(&self, action: &str, why: program::Error) -> Error {
-        match why {
-            program::Error::NotStarted(error) => Error::Unsent(self.unfit(format!(
+    fn run_error(&self, action: &str, reason: program::Error) -> Error {
+        match reason {
+            program::Error::NotStarted(error) => Error::Unsent(self.misconfigured(format!(
                 "cannot run {}: {error}; install the package fence-agents on every member",
                 self.program().display()
             ))),
@@ -239,11 +239,11 @@ impl Agent {
             program::Error::PermitEnded(_)
             | program::Error::Stalled
             | program::Error::TimedOut(_)
-            | program::Error::Io(_) => self.failed(action, &why.to_string()),
+            | program::Error::Io(_) => self.failed(action, &reason.to_string()),
         }
     }
 
-    fn failed(&self, action: &str, why: &str) -> Error {
+    fn failed(&self, action: &str, reason: &str) -> Error {
         let lacks_tool = [
             "Cannot run command",
             "Unable to run",
@@ -251,9 +251,9 @@ impl Agent {
             "was not executable",
             "No module named",
         ];
-        // Agents give one exit code for every failure, and one text for "no route" and "wrong password".
+        // Agents use one exit code for every failure, and the same message for "no route" and "wrong password".
         let next = match action {
-            _ if lacks_tool.iter().any(|words| why.contains(words)) => {
+            _ if lacks_tool.iter().any(|pattern| reason.contains(pattern)) => {
                 "install the tool that the agent needs (snmp, ipmitool, ssh, telnet) on every member"
             }
             "metadata" => "run the agent with `-o metadata` on this member",
@@ -263,24 +263,25 @@ impl Agent {
             }
             _ => "check the address, the plug and the credentials",
         };
-        Error::Failed(format!("{self}: {action}: {why}; {next}"))
+        Error::Failed(format!("{self}: {action}: {reason}; {next}"))
     }
 
-    /// The end of its error output as one line, without secrets and time stamps.
-    fn complaint(&self, ended: &Ended) -> String {
+    /// Returns the end of the agent's stderr as one line, without secrets and timestamps.
+    fn stderr_excerpt(&self, output: &ProgramOutput) -> String {
         let mut secrets: Vec<&str> = self.secrets.iter().map(|(_, secret)| secret.as_str()).collect();
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-        // Agents print command lines, where a secret is quoted for a shell.
+        // Agents print command lines, in which secrets are shell-quoted.
         let forms =
             secrets.into_iter().flat_map(|it| ["'\\''", "'\"'\"'", "'"].map(|quote| it.replace('\'', quote)));
         let text =
-            forms.map(Zeroizing::new).fold(ended.stderr.clone(), |text, form| text.replace(&*form, "***"));
-        let lines = text.lines().map(|line| line.split_once(" ERROR: ").map_or(line, |(_, said)| said));
-        let words = lines.filter(|line| !line.starts_with("Please use '-h'")).flat_map(str::split_whitespace);
-        let said = words.collect::<Vec<_>>().join(" ").replace(char::is_control, "?");
-        match said.chars().count() {
-            0 => format!("no result ({})", ended.status),
-            length => said.chars().skip(length.saturating_sub(COMPLAINT_MAX)).collect(),
+            forms.map(Zeroizing::new).fold(output.stderr.clone(), |text, form| text.replace(&*form, "***"));
+        let lines = text.lines().map(|line| line.split_once(" ERROR: ").map_or(line, |(_, message)| message));
+        let tokens =
+            lines.filter(|line| !line.starts_with("Please use '-h'")).flat_map(str::split_whitespace);
+        let message = tokens.collect::<Vec<_>>().join(" ").replace(char::is_control, "?");
+        match message.chars().count() {
+            0 => format!("no result ({})", output.status),
+            length => message.chars().skip(length.saturating_sub(STDERR_EXCERPT_MAX)).collect(),
         }
     }
 }

@@ -1,13 +1,13 @@
-//! What an agent says of its own parameters (`action=metadata`), and the request that fits that.
+//! Parses an agent's parameter metadata (`action=metadata`) and builds requests that match it.
 //!
-//! Why it exists: an agent ignores a parameter that it does not know, and logs the whole line, secret or not
-//! (`_parse_input_stdin` in fence-agents' `lib/fencing.py.py`). What it never does: put a value into an error.
+//! Why it exists: an agent ignores an unknown parameter and logs the whole line, even if it holds a secret (`_parse_input_stdin` in
+//! fence-agents' `lib/fencing.py.py`). What it never does: put a value into an error.
 
 use roxmltree::{Document, Node};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
-/// Linux's `PIPE_BUF`. A request of this size arrives whole or not at all: `plug=12` never becomes `plug=1`.
+/// Linux's `PIPE_BUF`. Writes up to this size are atomic, so `plug=12` is never truncated to `plug=1`.
 const REQUEST_MAX: usize = 4096;
 
 pub(crate) struct Metadata(BTreeMap<String, Parameter>);
@@ -32,10 +32,10 @@ impl Metadata {
         Ok(Metadata(current.filter_map(Parameter::parse).collect()))
     }
 
-    /// The agent's standard input.
+    /// Builds the agent's standard input.
     pub(crate) fn request(&self, action: &str, given: &[(&str, &str)]) -> Result<Zeroizing<String>, String> {
         let is_given = |name: &str| name == "action" || given.iter().any(|(key, _)| *key == name);
-        // The metadata calls `plug` required for every action.
+        // The metadata marks `plug` as required for every action.
         let is_needed = |name: &str| action != "list" || name != "plug";
         if let Some((name, _)) =
             self.0.iter().find(|(name, it)| it.is_required && is_needed(name) && !is_given(name))
@@ -51,7 +51,7 @@ impl Metadata {
             let parameter =
                 self.0.get(*key).ok_or_else(|| format!("it has no parameter `{key}`; remove it"))?;
             self.check_escapes(key, value)?;
-            if parameter.is_sent(value).map_err(|wanted| format!("`{key}` must be {wanted}"))? {
+            if parameter.is_sent(value).map_err(|expected| format!("`{key}` must be {expected}"))? {
                 // The agent strips blanks, then one pair of quotes.
                 let quote = if value.trim() != *value || value.starts_with('"') { "\"" } else { "" };
                 request.extend([key, "=", quote, value, quote, "\n"]);
@@ -65,7 +65,7 @@ impl Metadata {
         }
     }
 
-    /// Agents type the password into telnet or ssh, for which a line with this first character can be a local command.
+    /// Agents type the password into telnet or ssh, which may run a line that starts with the escape character as a local command.
     fn check_escapes(&self, key: &str, value: &str) -> Result<(), String> {
         for (client, escape) in [("telnet_path", '!'), ("ssh_path", '~')] {
             if key == "password" && self.0.contains_key(client) && value.trim_start().starts_with(escape) {
@@ -91,11 +91,11 @@ impl Parameter {
         Some((node.attribute("name")?.to_owned(), parameter))
     }
 
-    /// Whether the value goes to the agent, or what it should have been.
+    /// Whether to pass the value to the agent. The error describes the expected value.
     fn is_sent(&self, value: &str) -> Result<bool, String> {
         match (self.kind.as_str(), value) {
             ("boolean", "1" | "true" | "yes" | "on") => Ok(true),
-            // Most flags count by their presence: `ssl_insecure=0` would switch certificate checks off.
+            // Most flags take effect when present, whatever their value: `ssl_insecure=0` would disable certificate checks.
             ("boolean", "0" | "false" | "no" | "off") => Ok(self.default.is_some()),
             ("boolean", _) => Err("\"1\" or \"0\"".to_owned()),
             ("integer" | "second", _) if value.parse::<u32>().is_err() => Err("a whole number".to_owned()),

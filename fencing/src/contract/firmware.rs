@@ -1,7 +1,7 @@
-//! Habits of real IPMI firmware, by vendor and release.
+//! Quirks of real IPMI firmware, by vendor and release.
 //!
-//! Why it exists: the driver's test BMC and the emulated rack play the same list, and the contract table runs over all of it.
-//! The habits are taken from the cited reports, not measured on hardware.
+//! Why it exists: the driver's test BMC and the emulated rack simulate the same list, and the contract table runs against every entry.
+//! The quirks are taken from the cited reports, not measured on hardware.
 
 use crate::ipmi::codec::{self, Datagram, LanMessage, Payload};
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ impl Firmware {
         Duration::from_millis(if self == Firmware::Weak { 300 } else { 0 })
     }
 
-    /// How long it works on this datagram, doing nothing else.
+    /// How long the firmware is busy with this datagram.
     pub fn time_for(self, datagram: &[u8]) -> Duration {
         match codec::decode(datagram) {
             Ok(Datagram::Setup { payload: Payload::Rakp1, .. }) => self.rakp1_time(),
@@ -69,9 +69,9 @@ impl Firmware {
         if self == Firmware::SupermicroX9 { [0x7c, 0x2a, 0] } else { [0; 3] }
     }
 
-    /// An answer within a session, as this firmware writes it.
-    pub fn encode(self, answer: &LanMessage) -> Vec<u8> {
-        let mut bytes = answer.encode();
+    /// Encodes an in-session response as this firmware does.
+    pub fn encode(self, response: &LanMessage) -> Vec<u8> {
+        let mut bytes = response.encode();
         if let (Firmware::SupermicroX9, Some(checksum)) = (self, bytes.last_mut()) {
             *checksum = checksum.wrapping_add(1);
         }

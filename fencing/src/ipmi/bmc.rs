@@ -1,9 +1,9 @@
 //! A BMC: its settings, its queue, its warm session.
 //!
-//! Why it exists: on the fence path a command must cost one round trip, so a session is opened once, kept alive and
-//! replaced when it is lost. A BMC is asked one thing at a time; most of them can do no more.
-//! What it never does: changing the configured cipher suite, showing the password, sending a command that changes
-//! something without asking the permit right before the write.
+//! Why it exists: on the fence path a command must cost one round trip, so a session is opened once, kept alive and replaced when it is
+//! lost. Requests are sent one at a time, which is all that most BMCs support.
+//! What it never does: change the configured cipher suite, show the password, or send a state-changing command without checking the
+//! permit right before the write.
 
 mod access;
 mod boot;
@@ -14,24 +14,26 @@ pub(super) use idle::keep_alive;
 pub(super) use learn::learn;
 
 use super::codec::{self, LanMessage};
-use super::commands::{ChassisControl, GetChassisStatus, GetSelRecord, GetWatchdog, Read, SelRecord, Write};
+use super::commands::{
+    ChassisControl, GetChassisStatus, GetSelRecord, GetWatchdog, ReadCommand, SelRecord, WriteCommand,
+};
 use super::crypto::{Key, SECRET_MAX, Suite, USER_MAX, UserName};
-use super::diagnosis::{self, GAP_MAX, Lines, RECORDS_MAX};
+use super::diagnosis::{self, DiagnosisLines, GAP_MAX, RECORDS_MAX};
 use super::listen;
-use super::live::{Failed, Live};
+use super::live::{LiveSession, SessionError};
 use super::open::{self, Login};
 use super::port::{Port, lock};
-use super::session::Answer;
+use super::session::IpmiResponse;
 use super::sol::ActivateSol;
 use crate::backoff::{Backoff, Urgency};
-use crate::check::Access;
+use crate::check::DeviceAccess;
 use crate::console::Console;
 use crate::fence::millis;
-use crate::power::{Act, DriverError, Look, PowerDriver, Weight};
+use crate::power::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
 use ipmi_rs_core::app::GetDeviceId;
 use ipmi_rs_core::connection::{CompletionErrorCode, IpmiCommand, Message};
 use ipmi_rs_core::storage::sel::GetSelInfo;
-use learn::Learned;
+use learn::SensorCache;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -46,18 +48,19 @@ use vocabulary::{BootDevice, Identity, Millis, Permit};
 /// Time for a reading outside a fence: a log-in and the reading are six exchanges, of over a second each on a loaded BMC.
 /// Below the ten seconds between two polls.
 const LOOK_MAX: Duration = Duration::from_secs(8);
-/// Time for a command: up to three exchanges, behind one of a poll. Higher: a BMC that obeys without answering is read later.
+/// Timeout for a command: up to three exchanges, queued behind one of a poll. Higher: a BMC that executes it without replying is read
+/// later.
 const ACT_MAX: Duration = Duration::from_secs(5);
-/// How long a warm session may be silent before a new one is tried: enough for three transmissions. It is what a BMC costs
-/// that has forgotten us.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// A slow BMC has not forgotten us: a warm session may be silent for this many times its answer time.
-const PATIENCE_FACTOR: u32 = 4;
+/// How long a warm session may be silent before a new one is tried: enough for three transmissions. This is the delay when a BMC has
+/// dropped our session.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(1);
+/// For slow BMCs, a warm session may be silent for this many times the response time.
+const SESSION_TIMEOUT_FACTOR: u32 = 4;
 /// Pause before a BMC that lost a half-open session is tried again.
 const RESTART_PAUSE: Duration = Duration::from_millis(50);
-/// Lines of the console that a diagnosis gives.
+/// Console lines included in a diagnosis.
 const CONSOLE_LINES_MAX: usize = 15;
-/// As the next record's id: there is none. Asked for: the newest record (IPMI 2.0 §31.5).
+/// As a next-record id, marks the end of the log. In a request, selects the newest record (IPMI 2.0 §31.5).
 const SEL_END: u16 = 0xffff;
 
 /// Privilege levels that a session can ask for (IPMI 2.0 table 13-9).
@@ -67,16 +70,16 @@ pub enum Privilege {
     User,
     /// Enough for power, boot device and watchdog (IPMI 2.0 appendix G).
     Operator,
-    /// Everything. Some BMCs want it for power, against the specification.
+    /// Everything. Some BMCs require it for power commands, contrary to the specification.
     Administrator,
 }
 
-/// How to reach and enter one BMC.
+/// Address and credentials of one BMC.
 #[derive(Clone, Debug)]
 pub struct Settings {
     address: String,
     login: Login,
-    /// What the node is to start from at each power-on.
+    /// The boot device to set at each power-on.
     boot_device: Option<BootDevice>,
 }
 
@@ -118,7 +121,7 @@ impl Settings {
         Ok(Settings { address: address.to_owned(), login, boot_device: None })
     }
 
-    /// The same with the BMC's own key K_g.
+    /// Sets the BMC's key K_g.
     ///
     /// # Errors
     /// [`BadSettings::Kg`] if it is too long.
@@ -127,7 +130,7 @@ impl Settings {
         Ok(self)
     }
 
-    /// The same with what the node is to start from at each power-on; `None`: as its firmware is set.
+    /// Sets the boot device for each power-on; `None` keeps the firmware's boot order.
     pub fn with_boot_device(self, boot_device: Option<BootDevice>) -> Settings {
         Settings { boot_device, ..self }
     }
@@ -148,20 +151,20 @@ fn privilege_number(privilege: Privilege) -> u8 {
 
 /// One BMC. Cheap to clone; all clones share one session and one queue.
 #[derive(Clone)]
-pub struct Bmc(Arc<Shared>);
+pub struct Bmc(Arc<BmcInner>);
 
 /// What the clones of one [`Bmc`] share.
-pub(super) struct Shared {
+pub(super) struct BmcInner {
     settings: Settings,
     backoff: Backoff,
     port: Arc<Port>,
-    /// Whoever holds it may send. Fair: first come, first served.
-    session: Queue<Option<Live>>,
+    /// The lock holder may send. The lock is fair (FIFO).
+    session: Queue<Option<LiveSession>>,
     /// The sensors that a diagnosis reads; `None`: not known yet.
-    sensors: Mutex<Option<Learned>>,
-    /// What the node's console said while it was listened to here.
+    sensors: Mutex<Option<SensorCache>>,
+    /// The console output that this member has received.
     console: Arc<Console>,
-    /// Listens, while that is wanted.
+    /// The task that reads the console, while enabled.
     listening: Mutex<JoinSet<()>>,
 }
 
@@ -177,29 +180,29 @@ impl Bmc {
         let (session, sensors) = (Queue::new(None), Mutex::new(None));
         let (console, listening, ours) = (Arc::default(), Mutex::default(), Arc::clone(port));
         let backoff = Backoff::default();
-        let shared = Arc::new(Shared { settings, backoff, port: ours, session, sensors, console, listening });
-        port.keep(Arc::downgrade(&shared));
+        let shared =
+            Arc::new(BmcInner { settings, backoff, port: ours, session, sensors, console, listening });
+        port.register(Arc::downgrade(&shared));
         Bmc(shared)
     }
 
-    /// Asks something that changes nothing.
+    /// Sends a read-only command.
     ///
     /// # Errors
     /// [`DriverError`]; at the latest at the deadline.
-    pub async fn ask<C: Read>(&self, command: C, deadline: Instant) -> Result<C::Output, DriverError>
+    pub async fn query<C: ReadCommand>(&self, command: C, deadline: Instant) -> Result<C::Output, DriverError>
     where
         C::Error: fmt::Debug,
     {
-        let answered = self.0.run(&command.into(), None, true, deadline).await?;
-        answered.read::<C>(&self.0.settings.address)
+        let reply = self.0.run(&command.into(), None, true, deadline).await?;
+        reply.read::<C>(&self.0.settings.address)
     }
 
-    /// Tells the BMC to change something, if the permit allows it at the moment of each write. `Ok` means that the
-    /// BMC accepted.
+    /// Sends a state-changing command, checking the permit before each write. `Ok` means that the BMC accepted it.
     ///
     /// # Errors
     /// [`DriverError`]; at the latest at the deadline.
-    pub async fn tell<C: Write>(
+    pub async fn execute<C: WriteCommand>(
         &self,
         command: C,
         permit: &dyn Permit,
@@ -209,8 +212,8 @@ impl Bmc {
         C::Error: fmt::Debug,
     {
         let repeatable = command.repeatable();
-        let answered = self.0.run(&command.into(), Some(permit), repeatable, deadline).await?;
-        answered.read::<C>(&self.0.settings.address)
+        let reply = self.0.run(&command.into(), Some(permit), repeatable, deadline).await?;
+        reply.read::<C>(&self.0.settings.address)
     }
 
     /// Records of the system event log from `first` (0: the oldest) on, at most `records_max`.
@@ -226,7 +229,7 @@ impl Bmc {
         let mut records = Vec::new();
         let mut id = first;
         while id != SEL_END && records.len() < records_max {
-            let record = self.ask(GetSelRecord { id }, deadline).await?;
+            let record = self.query(GetSelRecord { id }, deadline).await?;
             id = record.next;
             records.push(record);
         }
@@ -234,21 +237,21 @@ impl Bmc {
     }
 
     /// Chassis status, the newest records of the event log, and the sensors.
-    async fn read_diagnosis(&self, lines: &mut Lines, deadline: Instant) -> Result<(), DriverError> {
-        match answered(self.ask(GetChassisStatus, deadline).await)? {
+    async fn read_diagnosis(&self, lines: &mut DiagnosisLines, deadline: Instant) -> Result<(), DriverError> {
+        match require_response(self.query(GetChassisStatus, deadline).await)? {
             Ok(status) => {
                 lines.add(diagnosis::chassis_now(&status));
                 lines.add(diagnosis::chassis_before(&status));
             }
-            Err(why) => lines.add(format_args!("chassis: {why}")),
+            Err(reason) => lines.add(format_args!("chassis: {reason}")),
         }
-        let wanted = match answered(self.ask(GetSelInfo, deadline).await)? {
+        let wanted = match require_response(self.query(GetSelInfo, deadline).await)? {
             Ok(log) => {
                 lines.add(diagnosis::log_size(&log));
                 usize::from(log.entries).min(RECORDS_MAX)
             }
-            Err(why) => {
-                lines.add(format_args!("event log: {why}"));
+            Err(reason) => {
+                lines.add(format_args!("event log: {reason}"));
                 0
             }
         };
@@ -259,14 +262,14 @@ impl Bmc {
         self.read_sensors(lines, deadline).await
     }
 
-    /// Adds up to so many records, the newest first; says how many there were.
+    /// Adds up to `wanted` records, newest first, and returns how many were found.
     async fn newest_events(
         &self,
-        lines: &mut Lines,
+        lines: &mut DiagnosisLines,
         wanted: usize,
         deadline: Instant,
     ) -> Result<usize, DriverError> {
-        let Ok(newest) = answered(self.ask(GetSelRecord { id: SEL_END }, deadline).await)? else {
+        let Ok(newest) = require_response(self.query(GetSelRecord { id: SEL_END }, deadline).await)? else {
             return Ok(0);
         };
         lines.add(diagnosis::event(&newest));
@@ -279,8 +282,8 @@ impl Bmc {
         Ok(wanted)
     }
 
-    /// The record before that one. The log is linked forward only, so it is searched for by falling ids. A leap of `step`,
-    /// the last distance, is tried first; it counts if no record lies between.
+    /// Finds the record before `id`. The log is linked forward only, so this tries decreasing ids. It first jumps by `step`, the
+    /// previous distance, and accepts that record if no other lies between.
     async fn record_before(
         &self,
         id: u16,
@@ -292,13 +295,13 @@ impl Bmc {
         for (distance, leaps) in leap.into_iter().chain(walk) {
             // Id 0 would be the oldest record.
             let Some(tried @ 1..) = id.checked_sub(distance) else { continue };
-            match answered(self.ask(GetSelRecord { id: tried }, deadline).await)? {
+            match require_response(self.query(GetSelRecord { id: tried }, deadline).await)? {
                 Ok(record) if record.id() == tried && (!leaps || record.next == id) => {
                     return Ok(Some(record));
                 }
-                // A BMC that gives another record than it was asked for must not lead us in circles.
+                // Ignore a record other than the requested one, which could cause a loop.
                 Ok(_) => {}
-                Err(why) => tracing::debug!(%why, tried, "no such record"),
+                Err(reason) => tracing::debug!(why = %reason, tried, "no such record"),
             }
         }
         Ok(None)
@@ -311,10 +314,10 @@ impl Bmc {
 }
 
 impl PowerDriver for Bmc {
-    async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
-        let answered = self.0.run(&GetChassisStatus.into(), None, true, deadline).await?;
-        let status = answered.read::<GetChassisStatus>(&self.0.settings.address)?;
-        Ok(Look { power: status.power, identity: answered.identity, weight: Weight::Lasts })
+    async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
+        let reply = self.0.run(&GetChassisStatus.into(), None, true, deadline).await?;
+        let status = reply.read::<GetChassisStatus>(&self.0.settings.address)?;
+        Ok(PowerStatus { power: status.power, identity: reply.identity, confidence: Confidence::Stable })
     }
 
     fn look_max(&self) -> Duration {
@@ -325,42 +328,47 @@ impl PowerDriver for Bmc {
         ACT_MAX
     }
 
-    async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
+    async fn act(
+        &self,
+        act: PowerCommand,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), DriverError> {
         let control = match act {
-            Act::On => ChassisControl::On,
-            Act::Off => ChassisControl::Off,
-            Act::SoftOff => ChassisControl::Soft,
-            Act::Interrupt => ChassisControl::Diagnostic,
+            PowerCommand::On => ChassisControl::On,
+            PowerCommand::Off => ChassisControl::Off,
+            PowerCommand::SoftOff => ChassisControl::Soft,
+            PowerCommand::Interrupt => ChassisControl::Diagnostic,
         };
-        if let (Act::On, Some(device)) = (act, self.0.settings.boot_device) {
+        if let (PowerCommand::On, Some(device)) = (act, self.0.settings.boot_device) {
             self.set_boot(device, permit, deadline).await.map_err(DriverError::before_power)?;
         }
-        self.tell(control, permit, deadline).await
+        self.execute(control, permit, deadline).await
     }
 
     async fn diagnose(&self, deadline: Instant) -> Result<Vec<String>, DriverError> {
-        let mut lines = Lines::default();
+        let mut lines = DiagnosisLines::default();
         let read = self.read_diagnosis(&mut lines, deadline).await;
-        // Of a BMC that has died with its node, this is what is left.
-        let said = self.0.console.last_lines(CONSOLE_LINES_MAX);
+        // If the BMC failed together with its node, the console buffer is all that is left.
+        let console_lines = self.0.console.last_lines(CONSOLE_LINES_MAX);
         match read {
-            Err(error) if lines.is_empty() && said.is_empty() => return Err(error),
+            Err(error) if lines.is_empty() && console_lines.is_empty() => return Err(error),
             Err(error) => lines.add(format_args!("incomplete: {error}")),
             Ok(()) => {}
         }
-        if !said.is_empty() {
-            lines.add(format_args!("console, {}, last lines:", self.0.console.how()));
-            said.into_iter().for_each(|line| lines.add(line));
+        if !console_lines.is_empty() {
+            lines.add(format_args!("console, {}, last lines:", self.0.console.connection_status()));
+            console_lines.into_iter().for_each(|line| lines.add(line));
         }
         Ok(lines.into_inner())
     }
 
-    async fn fed(&self, deadline: Instant) -> Result<Option<Millis>, DriverError> {
-        Ok(self.ask(GetWatchdog, deadline).await?.fed())
+    async fn watchdog_age(&self, deadline: Instant) -> Result<Option<Millis>, DriverError> {
+        Ok(self.query(GetWatchdog, deadline).await?.since_reset())
     }
 
-    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
-        // A second sample of the answer time: the BMC may have been busy with something else during the first.
+    async fn access(&self, deadline: Instant) -> Result<DeviceAccess, DriverError> {
+        // A second sample of the response time: the BMC may have been busy during the first.
         self.look(deadline.min(Instant::now() + LOOK_MAX)).await?;
         let mut access = self.0.access(deadline).await;
         self.check_boot(&mut access, deadline).await;
@@ -390,9 +398,9 @@ impl PowerDriver for Bmc {
     }
 }
 
-/// Tells a BMC that answered something else than was wished from one that did not answer, with which nothing more can be
-/// read.
-fn answered<T>(result: Result<T, DriverError>) -> Result<Result<T, DriverError>, DriverError> {
+/// Separates an error response from the BMC (inner `Err`) from a failure to get any response (outer `Err`), after which nothing more
+/// can be read.
+fn require_response<T>(result: Result<T, DriverError>) -> Result<Result<T, DriverError>, DriverError> {
     match result {
         Ok(read) => Ok(Ok(read)),
         Err(error @ (DriverError::Forbidden(_) | DriverError::Refused(_) | DriverError::Unclear(_))) => {
@@ -408,23 +416,23 @@ fn answered<T>(result: Result<T, DriverError>) -> Result<Result<T, DriverError>,
     }
 }
 
-struct Answered {
-    answer: Answer,
+struct BmcReply {
+    response: IpmiResponse,
     identity: Identity,
     /// How many datagrams carried the request.
     sent: u32,
 }
 
-impl Answered {
-    /// The answer as the command reads it.
+impl BmcReply {
+    /// Parses the response as the output of command `C`.
     fn read<C: IpmiCommand>(&self, address: &str) -> Result<C::Output, DriverError>
     where
         C::Error: fmt::Debug,
     {
-        let Answer { completion, data } = &self.answer;
+        let IpmiResponse { completion, data } = &self.response;
         if let Ok(code) = CompletionErrorCode::try_from(*completion) {
             let text = format!("the BMC at {address} answered {code:?} (completion code {completion:#04x})");
-            // After a repetition the code may speak of the second datagram, and the first may have worked.
+            // After a retransmission the code may refer to the second datagram, and the first may have worked.
             return Err(if did_nothing(*completion) && self.sent <= 1 {
                 DriverError::Refused(text)
             } else {
@@ -437,22 +445,22 @@ impl Answered {
     }
 }
 
-/// True for the completion codes that mean "not carried out" without a doubt (IPMI 2.0 table 5-2): invalid command,
-/// invalid for this LUN, wrong length, too long, parameter out of range, invalid field, insufficient privilege,
-/// disabled. Others, such as a time-out inside the BMC or "not in this state", leave it open.
+/// True for the completion codes that certainly mean "not executed" (IPMI 2.0 table 5-2): invalid command, invalid for this LUN, wrong
+/// length, too long, parameter out of range, invalid field, insufficient privilege, disabled. Others, such as a timeout inside the BMC
+/// or "not in this state", are inconclusive.
 fn did_nothing(completion: u8) -> bool {
     matches!(completion, 0xc1 | 0xc2 | 0xc7 | 0xc8 | 0xc9 | 0xcc | 0xd4 | 0xd6)
 }
 
-impl Shared {
-    /// One request, one answer, over as many sessions as it takes.
+impl BmcInner {
+    /// Sends one request and returns its response, opening new sessions as needed.
     async fn run(
         &self,
         message: &Message,
         permit: Option<&dyn Permit>,
         repeatable: bool,
         deadline: Instant,
-    ) -> Result<Answered, DriverError> {
+    ) -> Result<BmcReply, DriverError> {
         let started = Instant::now();
         let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, message.data().to_vec());
         let Ok(mut slot) = timeout_at(deadline, self.session.lock()).await else {
@@ -464,8 +472,8 @@ impl Shared {
                 Ok((live, until)) => {
                     let until = if repeatable { until } else { deadline };
                     match live.exchange(&mut request, permit, repeatable, &mut sent, until).await {
-                        Ok(answer) => {
-                            return Ok(Answered { answer, identity: live.identity().clone(), sent });
+                        Ok(response) => {
+                            return Ok(BmcReply { response, identity: live.identity().clone(), sent });
                         }
                         Err(failed) => failed,
                     }
@@ -474,13 +482,14 @@ impl Shared {
             };
             let may_have_happened = sent > 0 && permit.is_some();
             match failed {
-                Failed::For(error) if !may_have_happened => return Err(error),
-                Failed::For(_) => return Err(self.no_answer(started)),
-                // A caller in a hurry says nothing about the session; several of them do.
-                Failed::Silent if slot.as_ref().is_some_and(|live| live.silent_for() < patience(live)) => {}
+                SessionError::Fatal(error) if !may_have_happened => return Err(error),
+                SessionError::Fatal(_) => return Err(self.no_answer(started)),
+                // One caller's short deadline does not show that the session is lost; continued silence does.
+                SessionError::NoResponse
+                    if slot.as_ref().is_some_and(|live| live.silent_for() < session_timeout(live)) => {}
                 // The BMC may have forgotten the session, so the next attempt opens another.
-                Failed::Silent => *slot = None,
-                Failed::Restart => {
+                SessionError::NoResponse => *slot = None,
+                SessionError::Restart => {
                     *slot = None;
                     sleep(RESTART_PAUSE).await;
                 }
@@ -507,29 +516,29 @@ impl Shared {
         DriverError::Unreachable { what, source: None }
     }
 
-    /// The session to use, opened if there is none, and until when it may be silent.
+    /// Returns the session, opening one if needed, and the time until which it may be silent.
     async fn session<'a>(
         &self,
-        slot: &'a mut Option<Live>,
+        slot: &'a mut Option<LiveSession>,
         attempt: u32,
         deadline: Instant,
-    ) -> Result<(&'a mut Live, Instant), Failed> {
+    ) -> Result<(&'a mut LiveSession, Instant), SessionError> {
         if let Some(live) = slot {
-            let until = deadline.min(Instant::now() + patience(live));
+            let until = deadline.min(Instant::now() + session_timeout(live));
             return Ok((live, until));
         }
         let until = deadline.min(Instant::now() + open::STEP_WAIT_MAX * attempt.saturating_add(1));
-        let to = timeout_at(until, self.resolve(attempt)).await.map_err(|_| Failed::Silent)??;
-        let line = self.port.line(to).map_err(|source| self.no_way("open a socket for", source))?;
-        // Boxed, so that a request on a warm session does not carry the memory of a log-in.
-        let live = Box::pin(self.log_in(line, attempt, deadline)).await?;
-        // It has just answered; if it is silent now, then it is more likely slow than forgetful.
-        let until = deadline.min(Instant::now() + patience(&live).max(open::STEP_WAIT_MAX));
+        let to = timeout_at(until, self.resolve(attempt)).await.map_err(|_| SessionError::NoResponse)??;
+        let channel = self.port.channel(to).map_err(|source| self.io_failure("open a socket for", source))?;
+        // Boxed, so that the future of a request on a warm session does not include the login state.
+        let live = Box::pin(self.log_in(channel, attempt, deadline)).await?;
+        // The BMC has just responded, so silence now more likely means slowness than a lost session.
+        let until = deadline.min(Instant::now() + session_timeout(&live).max(open::STEP_WAIT_MAX));
         Ok((slot.insert(live), until))
     }
 
-    /// Opens a session of its own and takes the node's console over it.
-    pub(super) async fn open_console(&self, deadline: Instant) -> Result<Live, String> {
+    /// Opens a separate session and activates the node's console on it.
+    pub(super) async fn open_console(&self, deadline: Instant) -> Result<LiveSession, String> {
         // The session that fences comes first: the BMC may have only one slot left.
         self.run(&GetDeviceId.into(), None, true, deadline)
             .await
@@ -537,17 +546,20 @@ impl Shared {
         let to = timeout_at(deadline, self.resolve(0))
             .await
             .map_err(|_| "the address lookup timed out".to_owned())?;
-        let to = to.map_err(listen::told)?;
-        let line = self.port.line(to).map_err(|error| format!("cannot open a socket: {error}"))?;
-        // Nobody waits for it, so it gets the patience of a second attempt.
-        let mut live = self.log_in(line, 1, deadline).await.map_err(listen::told)?;
+        let to = to.map_err(listen::failure_message)?;
+        let channel = self.port.channel(to).map_err(|error| format!("cannot open a socket: {error}"))?;
+        // This is not urgent, so use the longer timeouts of a second attempt.
+        let mut live = self.log_in(channel, 1, deadline).await.map_err(listen::failure_message)?;
         let message: Message = ActivateSol.into();
         let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, message.data().to_vec());
-        let answer = live.exchange(&mut request, None, true, &mut 0, deadline).await.map_err(listen::told)?;
-        if let Some(why) = ActivateSol::why_not(answer.completion) {
-            return Err(why);
+        let response = live
+            .exchange(&mut request, None, true, &mut 0, deadline)
+            .await
+            .map_err(listen::failure_message)?;
+        if let Some(reason) = ActivateSol::error_message(response.completion) {
+            return Err(reason);
         }
-        let activated = ActivateSol::parse_success_response(&answer.data);
+        let activated = ActivateSol::parse_success_response(&response.data);
         let activated =
             activated.map_err(|error| format!("invalid response to Activate Payload: {error:?}"))?;
         // Some BMCs name a wrong or byte-swapped port and use the session's all the same (FreeIPMI,
@@ -562,27 +574,27 @@ impl Shared {
         Ok(live)
     }
 
-    /// The address; of several, another one at each attempt.
-    async fn resolve(&self, attempt: u32) -> Result<SocketAddr, Failed> {
+    /// Resolves the address. If there are several, each attempt uses the next one.
+    async fn resolve(&self, attempt: u32) -> Result<SocketAddr, SessionError> {
         let address = &self.settings.address;
         let has_port = address.contains(':') && address.parse::<IpAddr>().is_err();
         let found = match has_port {
             true => names::resolve_address(address).await,
             false => names::resolve(address, codec::PORT).await,
         };
-        let found = found.map_err(|source| self.no_way("look up the address of", source))?;
+        let found = found.map_err(|source| self.io_failure("look up the address of", source))?;
         let turn = usize::try_from(attempt).unwrap_or(0) % found.len().max(1);
         let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        found.get(turn).copied().ok_or_else(|| self.no_way("look up the address of", none()))
+        found.get(turn).copied().ok_or_else(|| self.io_failure("look up the address of", none()))
     }
 
-    fn no_way(&self, doing: &str, source: io::Error) -> Failed {
+    fn io_failure(&self, doing: &str, source: io::Error) -> SessionError {
         let what = format!("cannot {doing} the BMC at {}", self.settings.address);
-        Failed::For(DriverError::Unreachable { what, source: Some(source) })
+        SessionError::Fatal(DriverError::Unreachable { what, source: Some(source) })
     }
 }
 
 /// How long this session may be silent.
-fn patience(live: &Live) -> Duration {
-    PATIENCE.max(live.answer_time() * PATIENCE_FACTOR)
+fn session_timeout(live: &LiveSession) -> Duration {
+    SESSION_TIMEOUT.max(live.response_time() * SESSION_TIMEOUT_FACTOR)
 }

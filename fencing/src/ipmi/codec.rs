@@ -7,8 +7,8 @@
 use super::crypto::{AES_BLOCK, SessionKeys};
 use super::sol;
 
-/// Longest datagram that is looked at, in bytes. The largest LAN message is 272 bytes (IPMI 2.0 §13.3); a real BMC
-/// stays far below this even with pads and codes.
+/// Maximum accepted datagram size, in bytes. The largest LAN message is 272 bytes (IPMI 2.0 §13.3); a real BMC stays far below this
+/// even with padding and authentication codes.
 pub const DATAGRAM_MAX: usize = 1024;
 /// The usual UDP port of a BMC (IPMI 2.0 §13.1.2).
 pub const PORT: u16 = 623;
@@ -33,7 +33,7 @@ const FORMAT_V15_NONE: u8 = 0x00;
 const FORMAT_RMCP_PLUS: u8 = 0x06;
 /// Payload type byte: encrypted, authenticated, IPMI message (IPMI 2.0 table 13-16).
 const PROTECTED_IPMI: u8 = 0xc0;
-/// The same with a packet of the console.
+/// The same for a Serial over LAN packet.
 const PROTECTED_SOL: u8 = 0xc0 | sol::PAYLOAD;
 /// Next header: fixed (IPMI 2.0 table 13-8).
 const NEXT_HEADER: u8 = 0x07;
@@ -57,7 +57,7 @@ pub enum Malformed {
     Padding,
 }
 
-/// Reads fields from the front of bytes that somebody else wrote.
+/// A cursor that reads fields from untrusted bytes.
 pub(crate) struct Fields<'a> {
     what: &'static str,
     rest: &'a [u8],
@@ -146,7 +146,7 @@ impl Payload {
     }
 }
 
-/// One datagram, taken apart as far as is possible without keys.
+/// A datagram, decoded as far as possible without keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Datagram<'a> {
     /// ASF presence ping: "is there a BMC?" (IPMI 2.0 §13.2.3).
@@ -169,42 +169,42 @@ pub enum Datagram<'a> {
         payload: Payload,
         bytes: &'a [u8],
     },
-    Protected(Protected<'a>),
+    Protected(ProtectedPacket<'a>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Carried {
+pub enum PayloadKind {
     Lan,
-    /// A packet of the console (IPMI 2.0 §15).
+    /// A Serial over LAN packet (IPMI 2.0 §15).
     Console,
 }
 
-impl Carried {
+impl PayloadKind {
     fn kind(self) -> u8 {
         match self {
-            Carried::Lan => PROTECTED_IPMI,
-            Carried::Console => PROTECTED_SOL,
+            PayloadKind::Lan => PROTECTED_IPMI,
+            PayloadKind::Console => PROTECTED_SOL,
         }
     }
 }
 
-/// A packet of a session: nothing in it may be believed before [`Protected::open`] gave its message.
+/// An encrypted session packet. Its fields are untrusted until [`ProtectedPacket::open`] succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Protected<'a> {
-    /// Session id of the receiver; says which keys to try.
+pub struct ProtectedPacket<'a> {
+    /// Session id of the receiver; selects the keys to try.
     pub session: u32,
-    /// Session sequence number; believe it only after [`Protected::open`].
+    /// Session sequence number; untrusted until [`ProtectedPacket::open`] succeeds.
     pub sequence: u32,
-    /// What it carries; the same.
-    pub carried: Carried,
+    /// The payload kind; likewise untrusted.
+    pub carried: PayloadKind,
     payload_len: usize,
     datagram: &'a [u8],
 }
 
-/// Takes a datagram apart.
+/// Decodes a datagram.
 ///
 /// # Errors
-/// [`Malformed`] if it is no RMCP datagram or one of a kind that we do not speak.
+/// [`Malformed`] if it is not an RMCP datagram or is of an unsupported kind.
 pub fn decode(datagram: &[u8]) -> Result<Datagram<'_>, Malformed> {
     if datagram.len() > DATAGRAM_MAX {
         return Err(Malformed::Long { what: "datagram" });
@@ -254,11 +254,16 @@ fn decode_ipmi<'a>(datagram: &'a [u8], body: &'a [u8]) -> Result<Datagram<'a>, M
             let (session, sequence) = (fields.u32()?, fields.u32()?);
             let payload_len = usize::from(u16::from_le_bytes(fields.array()?));
             let bytes = fields.slice(payload_len)?;
-            let carried = [Carried::Lan, Carried::Console].into_iter().find(|carried| carried.kind() == kind);
+            let carried =
+                [PayloadKind::Lan, PayloadKind::Console].into_iter().find(|carried| carried.kind() == kind);
             match (carried, session, sequence) {
-                (Some(carried), 1.., 1..) => {
-                    Ok(Datagram::Protected(Protected { session, sequence, carried, payload_len, datagram }))
-                }
+                (Some(carried), 1.., 1..) => Ok(Datagram::Protected(ProtectedPacket {
+                    session,
+                    sequence,
+                    carried,
+                    payload_len,
+                    datagram,
+                })),
                 (_, 0, 0) => Ok(Datagram::Setup { payload: Payload::from_number(kind)?, bytes }),
                 (_, _, _) => {
                     Err(Malformed::Unsupported { what: "payload type and session: type", value: kind })
@@ -269,18 +274,18 @@ fn decode_ipmi<'a>(datagram: &'a [u8], body: &'a [u8]) -> Result<Datagram<'a>, M
     }
 }
 
-impl Protected<'_> {
-    /// Checks the code, decrypts, and gives what it carries (not yet decoded).
+impl ProtectedPacket<'_> {
+    /// Verifies the authentication code and returns the decrypted payload, not yet decoded.
     ///
     /// # Errors
-    /// [`Malformed`] if anything in the packet is not as the owner of the keys made it.
+    /// [`Malformed`] if the packet was altered or not made with these keys.
     pub fn open(&self, keys: &SessionKeys) -> Result<Vec<u8>, Malformed> {
         let short = Malformed::Short { what: "protected packet" };
         let check_len = keys.suite().check_len();
         let covered_end = self.datagram.len().checked_sub(check_len).ok_or(short)?;
         let (packet, check) = self.datagram.split_at_checked(covered_end).ok_or(short)?;
         let covered = packet.get(RMCP_LEN..).ok_or(short)?;
-        if keys.packet_check(covered) != super::crypto::Code::new(check) {
+        if keys.packet_check(covered) != super::crypto::AuthCode::new(check) {
             return Err(Malformed::Code);
         }
         let mut fields = Fields::new("protected packet", packet);
@@ -326,16 +331,16 @@ pub fn seal(
     iv: [u8; AES_BLOCK],
     message: &LanMessage,
 ) -> Vec<u8> {
-    protect(keys, session, sequence, iv, Carried::Lan, &message.encode())
+    protect(keys, session, sequence, iv, PayloadKind::Lan, &message.encode())
 }
 
-/// The same with a packet of either kind.
+/// Like [`seal`], for either payload kind.
 pub fn protect(
     keys: &SessionKeys,
     session: u32,
     sequence: u32,
     iv: [u8; AES_BLOCK],
-    carried: Carried,
+    carried: PayloadKind,
     bytes: &[u8],
 ) -> Vec<u8> {
     let mut packet = plus_header(carried.kind(), session, sequence);
@@ -381,7 +386,7 @@ pub fn ping(tag: u8) -> Vec<u8> {
     vec![RMCP_VERSION, 0, RMCP_NO_ACK, CLASS_ASF, a, b, c, d, ASF_PING, tag, 0, 0]
 }
 
-/// An ASF presence pong that says "IPMI is spoken here".
+/// An ASF presence pong that advertises IPMI support.
 pub fn pong(tag: u8) -> Vec<u8> {
     let [a, b, c, d] = ASF_IANA;
     let mut packet = vec![RMCP_VERSION, 0, RMCP_NO_ACK, CLASS_ASF, a, b, c, d, ASF_PONG, tag, 0, 16];
@@ -399,7 +404,7 @@ fn plus_header(kind: u8, session: u32, sequence: u32) -> Vec<u8> {
     packet
 }
 
-/// Fills in the payload's length once the payload is there and nothing follows it yet.
+/// Fills in the payload length. Call it after the payload is written and before anything follows it.
 fn write_payload_len(packet: &mut [u8]) {
     let len = u16::try_from(packet.len().saturating_sub(PLUS_HEADER_LEN)).unwrap_or(u16::MAX);
     for (to, from) in packet.iter_mut().skip(PLUS_HEADER_LEN - 2).zip(len.to_le_bytes()) {
@@ -472,7 +477,7 @@ impl LanMessage {
         bytes
     }
 
-    /// Reads one from a whole payload.
+    /// Decodes a message from a complete payload.
     ///
     /// # Errors
     /// [`Malformed::Short`] or [`Malformed::Checksum`].
@@ -484,8 +489,8 @@ impl LanMessage {
         }
     }
 
-    /// Reads one from a packet whose HMAC was verified. The checksums add nothing to that, and Supermicro X9 boards get them
-    /// wrong (FreeIPMI, `freeipmi-bugs-issues-and-workarounds.txt`, LAN session issue 7).
+    /// Decodes a message from a packet whose HMAC was verified. Ignores the checksums: they add nothing, and Supermicro X9 boards get
+    /// them wrong (FreeIPMI, `freeipmi-bugs-issues-and-workarounds.txt`, LAN session issue 7).
     pub(super) fn decode_authenticated(bytes: &[u8]) -> Result<LanMessage, Malformed> {
         let mut fields = Fields::new("LAN message", bytes);
         let [to, net_fn_lun, _] = fields.array::<3>()?;

@@ -1,8 +1,8 @@
-//! The IPMI commands that `ipmi-rs-core` lacks, and which of all commands change the world.
+//! The IPMI commands that `ipmi-rs-core` lacks, and the classification of commands as reads or writes.
 //!
-//! Why it exists: a fencer needs the chassis, boot and watchdog commands; and the type system shall know that a
-//! command which changes something is sent only with a permit.
-//! What it never does: input or output; panicking on a reply.
+//! Why it exists: fencing needs the chassis, boot and watchdog commands, and the type system should enforce that a state-changing
+//! command is sent only with a permit.
+//! What it never does: I/O, or panic on a reply.
 
 use super::codec::Fields;
 use ipmi_rs_core::app::GetDeviceId;
@@ -11,16 +11,16 @@ use ipmi_rs_core::storage::sel::{Entry, GetSelInfo};
 use vocabulary::{Millis, Power};
 
 /// A command that only reads; sent again until it is answered.
-pub trait Read: IpmiCommand {}
+pub trait ReadCommand: IpmiCommand {}
 
 /// A command that changes something; sent only while a permit allows it.
-pub trait Write: IpmiCommand {
-    /// True if carrying it out twice is the same as once, so that it may be sent again when no answer came.
+pub trait WriteCommand: IpmiCommand {
+    /// True if the command is idempotent, so that it may be resent when no response arrives.
     fn repeatable(&self) -> bool;
 }
 
-impl Read for GetDeviceId {}
-impl Read for GetSelInfo {}
+impl ReadCommand for GetDeviceId {}
+impl ReadCommand for GetSelInfo {}
 
 /// Chassis Control (IPMI 2.0 §28.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,12 +61,12 @@ impl IpmiCommand for ChassisControl {
     }
 }
 
-impl Write for ChassisControl {
+impl WriteCommand for ChassisControl {
     fn repeatable(&self) -> bool {
         match self {
             ChassisControl::Off | ChassisControl::On => true,
-            // Many BMCs press the power button for it: a second press may interrupt what the first began, and one that
-            // comes late switches a machine on that is off by then.
+            // Many BMCs implement it as a power button press. A second press may interrupt the shutdown, and a late one switches on a
+            // machine that is off by then.
             ChassisControl::Soft => false,
             ChassisControl::Cycle | ChassisControl::Reset | ChassisControl::Diagnostic => false,
         }
@@ -88,7 +88,7 @@ pub struct ChassisStatus {
     pub fault: bool,
     /// The last switching attempt failed.
     pub control_fault: bool,
-    /// What happened to power last, as the raw bits of byte 3.
+    /// The last power event, as the raw bits of byte 3.
     pub last_event: u8,
     /// The chassis is open.
     pub intrusion: bool,
@@ -122,12 +122,12 @@ impl IpmiCommand for GetChassisStatus {
     }
 }
 
-impl Read for GetChassisStatus {}
+impl ReadCommand for GetChassisStatus {}
 
-/// What the next start boots (IPMI 2.0 table 28-14, boot flags, device selector).
+/// The device for the next boot (IPMI 2.0 table 28-14, boot flags, device selector).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BootDevice {
-    /// As the firmware is set.
+pub enum BootSelector {
+    /// The firmware's own boot order.
     Default,
     Pxe,
     Disk,
@@ -139,18 +139,23 @@ pub enum BootDevice {
     SupermicroUefiDisk,
 }
 
-impl BootDevice {
-    const ALL: [BootDevice; 5] =
-        [BootDevice::Default, BootDevice::Pxe, BootDevice::Disk, BootDevice::Cdrom, BootDevice::Setup];
+impl BootSelector {
+    const ALL: [BootSelector; 5] = [
+        BootSelector::Default,
+        BootSelector::Pxe,
+        BootSelector::Disk,
+        BootSelector::Cdrom,
+        BootSelector::Setup,
+    ];
 
     fn selector(self) -> u8 {
         match self {
-            BootDevice::Default => 0,
-            BootDevice::Pxe => 1,
-            BootDevice::Disk => 2,
-            BootDevice::Cdrom => 5,
-            BootDevice::Setup => 6,
-            BootDevice::SupermicroUefiDisk => 9,
+            BootSelector::Default => 0,
+            BootSelector::Pxe => 1,
+            BootSelector::Disk => 2,
+            BootSelector::Cdrom => 5,
+            BootSelector::Setup => 6,
+            BootSelector::SupermicroUefiDisk => 9,
         }
     }
 }
@@ -158,20 +163,20 @@ impl BootDevice {
 /// Set System Boot Options, parameter 5, boot flags (IPMI 2.0 §28.12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetBootDevice {
-    pub device: BootDevice,
+    pub device: BootSelector,
     /// For all later starts; otherwise for the next one only.
     pub persistent: bool,
     pub uefi: bool,
 }
 
 impl From<vocabulary::BootDevice> for SetBootDevice {
-    /// For the next start only: what we did not switch on starts as its firmware is set.
-    fn from(described: vocabulary::BootDevice) -> SetBootDevice {
-        let (device, uefi) = match described {
-            vocabulary::BootDevice::Pxe => (BootDevice::Pxe, false),
-            vocabulary::BootDevice::PxeUefi => (BootDevice::Pxe, true),
-            vocabulary::BootDevice::Disk => (BootDevice::Disk, false),
-            vocabulary::BootDevice::DiskUefi => (BootDevice::Disk, true),
+    /// Applies to the next boot only, so that a power-on by anyone else uses the firmware's boot order.
+    fn from(configured: vocabulary::BootDevice) -> SetBootDevice {
+        let (device, uefi) = match configured {
+            vocabulary::BootDevice::Pxe => (BootSelector::Pxe, false),
+            vocabulary::BootDevice::PxeUefi => (BootSelector::Pxe, true),
+            vocabulary::BootDevice::Disk => (BootSelector::Disk, false),
+            vocabulary::BootDevice::DiskUefi => (BootSelector::Disk, true),
         };
         SetBootDevice { device, persistent: false, uefi }
     }
@@ -197,7 +202,7 @@ impl IpmiCommand for SetBootDevice {
     }
 }
 
-impl Write for SetBootDevice {
+impl WriteCommand for SetBootDevice {
     fn repeatable(&self) -> bool {
         true
     }
@@ -221,13 +226,13 @@ impl IpmiCommand for GetBootDevice {
     fn parse_success_response(data: &[u8]) -> Result<Self::Output, NotEnoughData> {
         let [_version, _parameter, flags, selector] = data.first_chunk().ok_or(NotEnoughData)?;
         let wanted = selector >> 2 & 0x0f;
-        let device = BootDevice::ALL.into_iter().find(|device| device.selector() == wanted);
+        let device = BootSelector::ALL.into_iter().find(|device| device.selector() == wanted);
         let (persistent, uefi) = (flags & 0x40 != 0, flags & 0x20 != 0);
         Ok(device.filter(|_| flags & 0x80 != 0).map(|device| SetBootDevice { device, persistent, uefi }))
     }
 }
 
-impl Read for GetBootDevice {}
+impl ReadCommand for GetBootDevice {}
 
 /// Get System GUID (IPMI 2.0 §22.14): the identity of the machine.
 #[derive(Clone, Copy, Debug)]
@@ -269,10 +274,10 @@ impl IpmiCommand for GetDeviceGuid {
     }
 }
 
-impl Read for GetSystemGuid {}
-impl Read for GetDeviceGuid {}
+impl ReadCommand for GetSystemGuid {}
+impl ReadCommand for GetDeviceGuid {}
 
-/// Who the watchdog watches (IPMI 2.0 §27.6, timer use).
+/// The phase that the watchdog supervises (IPMI 2.0 §27.6, timer use).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchdogUse {
     /// The firmware's self-test.
@@ -299,20 +304,20 @@ pub enum WatchdogAction {
 /// State of the BMC's watchdog (IPMI 2.0 §27.7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watchdog {
-    /// Who uses it; `None`: a reserved value.
+    /// The timer use; `None` for a reserved value.
     pub used_for: Option<WatchdogUse>,
     pub running: bool,
     /// What happens at zero; `None`: a reserved value.
     pub action: Option<WatchdogAction>,
-    /// Where each countdown begins, in tenths of a second.
+    /// Initial countdown value, in tenths of a second.
     pub initial: u16,
-    /// Where the countdown is, in tenths of a second.
+    /// Current countdown value, in tenths of a second.
     pub left: u16,
 }
 
 impl Watchdog {
-    /// How long ago the countdown began, if a system that runs has it count down. Exact to a tenth of a second.
-    pub fn fed(&self) -> Option<Millis> {
+    /// Time since the last reset, if a running system uses the watchdog. Accurate to a tenth of a second.
+    pub fn since_reset(&self) -> Option<Millis> {
         let is_fed = self.running && matches!(self.used_for, Some(WatchdogUse::Os | WatchdogUse::Oem));
         let tenths = self.initial.checked_sub(self.left).filter(|_| is_fed)?;
         Some(Millis(u64::from(tenths) * 100))
@@ -379,16 +384,15 @@ impl IpmiCommand for GetWatchdog {
     }
 }
 
-impl Read for GetWatchdog {}
+impl ReadCommand for GetWatchdog {}
 
-/// Set Watchdog Timer (IPMI 2.0 §27.6). The timer stands still until [`ResetWatchdog`].
+/// Set Watchdog Timer (IPMI 2.0 §27.6). The timer is stopped until [`ResetWatchdog`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetWatchdog {
-    /// Who uses it.
     pub used_for: WatchdogUse,
     /// What happens at zero.
     pub action: WatchdogAction,
-    /// Where each countdown begins, in tenths of a second.
+    /// Initial countdown value, in tenths of a second.
     pub initial: u16,
 }
 
@@ -411,7 +415,7 @@ impl IpmiCommand for SetWatchdog {
     }
 }
 
-impl Write for SetWatchdog {
+impl WriteCommand for SetWatchdog {
     fn repeatable(&self) -> bool {
         true
     }
@@ -436,13 +440,13 @@ impl IpmiCommand for ResetWatchdog {
     }
 }
 
-impl Write for ResetWatchdog {
+impl WriteCommand for ResetWatchdog {
     fn repeatable(&self) -> bool {
         true
     }
 }
 
-/// Get SEL Entry (IPMI 2.0 §31.5). Unlike `ipmi-rs-core`'s it goes on after a record of an unknown type.
+/// Get SEL Entry (IPMI 2.0 §31.5). Unlike the `ipmi-rs-core` version, it tolerates records of unknown type.
 #[derive(Clone, Copy, Debug)]
 pub struct GetSelRecord {
     /// Record id; 0 is the first, 0xffff the last.
@@ -456,7 +460,7 @@ pub struct SelRecord {
     pub next: u16,
     /// As the BMC sent it.
     pub raw: [u8; 16],
-    /// As far as `ipmi-rs-core` knows its type.
+    /// The parsed record, if `ipmi-rs-core` knows its type.
     pub entry: Option<Entry>,
 }
 
@@ -486,7 +490,7 @@ impl IpmiCommand for GetSelRecord {
     }
 }
 
-impl Read for GetSelRecord {}
+impl ReadCommand for GetSelRecord {}
 
 /// Get Sensor Reading (IPMI 2.0 §35.14) of the BMC's own sensor.
 #[derive(Clone, Copy, Debug)]
@@ -502,9 +506,9 @@ impl From<ReadSensor> for Message {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SensorReading {
-    /// Raw; the sensor's data record gives it a unit. `None`: there is none now, or nobody measures.
+    /// The raw value, scaled by the sensor's data record. `None` if it is unavailable or scanning is disabled.
     pub value: Option<u8>,
-    /// Limits that are passed, or states that are asserted, a bit each.
+    /// One bit for each crossed threshold or asserted state.
     pub states: u16,
 }
 
@@ -522,9 +526,9 @@ impl IpmiCommand for ReadSensor {
     }
 }
 
-impl Read for ReadSensor {}
+impl ReadCommand for ReadSensor {}
 
-/// Reserve SDR Repository (IPMI 2.0 §33.11): needed to read a record in pieces.
+/// Reserve SDR Repository (IPMI 2.0 §33.11): needed to read a record in chunks.
 #[derive(Clone, Copy, Debug)]
 pub struct ReserveSdr;
 
@@ -543,24 +547,24 @@ impl IpmiCommand for ReserveSdr {
     }
 }
 
-impl Read for ReserveSdr {}
+impl ReadCommand for ReserveSdr {}
 
-/// Get SDR (IPMI 2.0 §33.12): a data record of the BMC's repository, or a piece of one.
+/// Get SDR (IPMI 2.0 §33.12): a data record of the BMC's repository, or a chunk of one.
 #[derive(Clone, Copy, Debug)]
 pub struct GetSdr {
-    /// From [`ReserveSdr`]; 0 will do for what begins at the record's beginning.
+    /// From [`ReserveSdr`]; may be 0 for a read at offset 0.
     pub reservation: u16,
     /// Record id; 0 is the first.
     pub id: u16,
-    /// Where the piece begins.
+    /// Offset of the chunk within the record.
     pub offset: u8,
     /// Bytes wanted; 0xff: the whole record.
     pub count: u8,
 }
 
-/// A piece of a data record.
+/// A chunk of a data record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SdrPiece {
+pub struct SdrChunk {
     /// Id of the next record; 0xffff: this was the last.
     pub next: u16,
     pub data: Vec<u8>,
@@ -574,13 +578,13 @@ impl From<GetSdr> for Message {
 }
 
 impl IpmiCommand for GetSdr {
-    type Output = SdrPiece;
+    type Output = SdrChunk;
     type Error = NotEnoughData;
 
-    fn parse_success_response(data: &[u8]) -> Result<SdrPiece, NotEnoughData> {
+    fn parse_success_response(data: &[u8]) -> Result<SdrChunk, NotEnoughData> {
         let (next, data) = data.split_first_chunk().ok_or(NotEnoughData)?;
-        Ok(SdrPiece { next: u16::from_le_bytes(*next), data: data.to_vec() })
+        Ok(SdrChunk { next: u16::from_le_bytes(*next), data: data.to_vec() })
     }
 }
 
-impl Read for GetSdr {}
+impl ReadCommand for GetSdr {}

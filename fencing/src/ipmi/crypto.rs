@@ -1,7 +1,7 @@
 //! Keys and codes of RMCP+ (IPMI 2.0 §13.28-13.32): the two cipher suites, the RAKP codes, the session keys.
 //!
-//! Why it exists: both ends of a session, our client and the emulated BMC, compute the same codes from one text.
-//! What it never does: input or output, drawing random numbers, or showing a key (`Debug` prints none, drop wipes).
+//! Why it exists: our client and the emulated BMC share one implementation of the codes.
+//! What it never does: I/O, generate random numbers, or show a key (`Debug` hides it, drop wipes it).
 
 use aes::Aes128;
 use cbc::cipher::{BlockDecryptMut, BlockEncryptMut, KeyIvInit};
@@ -24,8 +24,8 @@ const HASH_BLOCK: usize = 64;
 /// Longest code that either hash gives, in bytes.
 pub const CODE_MAX: usize = 32;
 
-/// The cipher suites that we speak (IPMI 2.0 table 22-20). Suites without authentication, integrity or encryption,
-/// suite 0 above all, do not exist here and so cannot be negotiated.
+/// The supported cipher suites (IPMI 2.0 table 22-20). Suites without authentication, integrity or encryption, notably suite 0, have no
+/// variant and so cannot be negotiated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suite {
     /// RAKP-HMAC-SHA1, HMAC-SHA1-96, AES-CBC-128.
@@ -46,12 +46,12 @@ pub struct Algorithms {
 }
 
 impl Suite {
-    /// The suite of that number; `None` for all that we do not speak.
+    /// The suite with this number; `None` if it is unsupported.
     pub fn from_number(number: u8) -> Option<Suite> {
         [Suite::Three, Suite::Seventeen].into_iter().find(|suite| suite.number() == number)
     }
 
-    /// The suite that these algorithms make; `None` for all that we do not speak.
+    /// The suite with these algorithms; `None` if it is unsupported.
     pub fn from_algorithms(algorithms: Algorithms) -> Option<Suite> {
         [Suite::Three, Suite::Seventeen].into_iter().find(|suite| suite.algorithms() == algorithms)
     }
@@ -87,7 +87,7 @@ impl Suite {
         }
     }
 
-    fn code(self, key: &Key, parts: &[&[u8]]) -> Code {
+    fn code(self, key: &Key, parts: &[&[u8]]) -> AuthCode {
         match self {
             Suite::Three => hmac_over::<Hmac<Sha1>>(Hmac::new(&key.0.into()), parts),
             Suite::Seventeen => hmac_over::<Hmac<Sha256>>(Hmac::new(&key.0.into()), parts),
@@ -95,14 +95,14 @@ impl Suite {
     }
 }
 
-fn hmac_over<M: Mac>(mut mac: M, parts: &[&[u8]]) -> Code {
+fn hmac_over<M: Mac>(mut mac: M, parts: &[&[u8]]) -> AuthCode {
     for part in parts {
         mac.update(part);
     }
-    Code::new(&mac.finalize().into_bytes())
+    AuthCode::new(&mac.finalize().into_bytes())
 }
 
-/// A secret as HMAC wants it: one block, filled with zeros. Wiped on drop, never shown.
+/// An HMAC key: one block, padded with zeros. Wiped on drop, never shown.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
 pub struct Key([u8; HASH_BLOCK]);
 
@@ -121,8 +121,8 @@ impl Key {
     }
 }
 
-impl From<Code> for Key {
-    fn from(code: Code) -> Key {
+impl From<AuthCode> for Key {
+    fn from(code: AuthCode) -> Key {
         Key::filled(code.as_bytes())
     }
 }
@@ -133,26 +133,26 @@ impl fmt::Debug for Key {
     }
 }
 
-/// An HMAC or the front part of one; at most [`CODE_MAX`] bytes. Compared in constant time.
+/// An HMAC, possibly truncated; at most [`CODE_MAX`] bytes. Compared in constant time.
 #[derive(Clone, Copy, Debug, Zeroize)]
-pub struct Code {
+pub struct AuthCode {
     bytes: [u8; CODE_MAX],
     len: usize,
 }
 
-impl Code {
-    /// The code of these bytes; what is beyond [`CODE_MAX`] is cut off.
-    pub fn new(from: &[u8]) -> Code {
+impl AuthCode {
+    /// Wraps these bytes, truncated to [`CODE_MAX`].
+    pub fn new(from: &[u8]) -> AuthCode {
         let mut bytes = [0; CODE_MAX];
         for (to, from) in bytes.iter_mut().zip(from) {
             *to = *from;
         }
-        Code { bytes, len: from.len().min(CODE_MAX) }
+        AuthCode { bytes, len: from.len().min(CODE_MAX) }
     }
 
     /// Its first `len` bytes.
-    pub fn cut(self, len: usize) -> Code {
-        Code { len: self.len.min(len), ..self }
+    pub fn cut(self, len: usize) -> AuthCode {
+        AuthCode { len: self.len.min(len), ..self }
     }
 
     /// As it goes over the wire.
@@ -161,12 +161,12 @@ impl Code {
     }
 }
 
-impl PartialEq for Code {
-    fn eq(&self, other: &Code) -> bool {
+impl PartialEq for AuthCode {
+    fn eq(&self, other: &AuthCode) -> bool {
         self.as_bytes().ct_eq(other.as_bytes()).into()
     }
 }
-impl Eq for Code {}
+impl Eq for AuthCode {}
 
 /// A user name; at most [`USER_MAX`] bytes.
 #[derive(Clone, PartialEq, Eq)]
@@ -214,7 +214,7 @@ pub struct Handshake {
 
 impl Handshake {
     /// The code with which the BMC proves in RAKP 2 that it knows the password (IPMI 2.0 §13.31).
-    pub fn rakp2_code(&self, password: &Key) -> Code {
+    pub fn rakp2_code(&self, password: &Key) -> AuthCode {
         let (console, bmc) = (self.console_session.to_le_bytes(), self.bmc_session.to_le_bytes());
         let role = [self.role, self.user.len_byte()];
         let [rm, rc, guid] = [&self.console_random, &self.bmc_random, &self.bmc_guid];
@@ -222,14 +222,13 @@ impl Handshake {
     }
 
     /// The code with which the console proves in RAKP 3 that it knows the password (IPMI 2.0 §13.31).
-    pub fn rakp3_code(&self, password: &Key) -> Code {
+    pub fn rakp3_code(&self, password: &Key) -> AuthCode {
         let console = self.console_session.to_le_bytes();
         let role = [self.role, self.user.len_byte()];
         self.suite.code(password, &[&self.bmc_random, &console, &role, self.user.as_bytes()])
     }
 
-    /// The keys of the session. `k_g` is the BMC's key where it has one; else the password stands in (IPMI 2.0
-    /// §13.31, §13.32).
+    /// Derives the session keys. `k_g` is the BMC's key, if it has one; otherwise the password is used (IPMI 2.0 §13.31, §13.32).
     pub fn session_keys(&self, password: &Key, k_g: Option<&Key>) -> SessionKeys {
         let role = [self.role, self.user.len_byte()];
         let [rm, rc] = [&self.console_random, &self.bmc_random];
@@ -266,18 +265,18 @@ impl SessionKeys {
     }
 
     /// The value with which the BMC proves in RAKP 4 that it has the same session key (IPMI 2.0 §13.31).
-    pub fn rakp4_check(&self, handshake: &Handshake) -> Code {
+    pub fn rakp4_check(&self, handshake: &Handshake) -> AuthCode {
         let bmc = handshake.bmc_session.to_le_bytes();
         let parts: [&[u8]; 3] = [&handshake.console_random, &bmc, &handshake.bmc_guid];
         self.suite.code(&self.sik, &parts).cut(self.suite.check_len())
     }
 
     /// The code after a packet, over everything from the authentication type to the next header (IPMI 2.0 §13.28.4).
-    pub fn packet_check(&self, covered: &[u8]) -> Code {
+    pub fn packet_check(&self, covered: &[u8]) -> AuthCode {
         self.suite.code(&self.k1, &[covered]).cut(self.suite.check_len())
     }
 
-    /// Encrypts whole blocks in place; a rest shorter than a block stays as it is.
+    /// Encrypts whole blocks in place; a trailing partial block is left unchanged.
     pub fn encrypt(&self, iv: &[u8; AES_BLOCK], blocks: &mut [u8]) {
         let mut cipher = cbc::Encryptor::<Aes128>::new(&self.k2.into(), &(*iv).into());
         for block in blocks.chunks_exact_mut(AES_BLOCK) {
@@ -285,7 +284,7 @@ impl SessionKeys {
         }
     }
 
-    /// Decrypts whole blocks in place; a rest shorter than a block stays as it is.
+    /// Decrypts whole blocks in place; a trailing partial block is left unchanged.
     pub fn decrypt(&self, iv: &[u8; AES_BLOCK], blocks: &mut [u8]) {
         let mut cipher = cbc::Decryptor::<Aes128>::new(&self.k2.into(), &(*iv).into());
         for block in blocks.chunks_exact_mut(AES_BLOCK) {

@@ -1,9 +1,7 @@
-//! What a BMC knows about why its node is as it is, in lines for people.
+//! Formats a BMC's diagnostic data as human-readable lines.
 //!
-//! Why it exists: a power-off destroys the traces; what chassis and event log say is read before it and kept with the
-//! failover.
-//! What it never does: changing anything on the BMC, deciding from what it read, panicking on a record, growing beyond
-//! its limits.
+//! Why it exists: a power-off destroys evidence, so the chassis status and event log are read first and stored with the failover.
+//! What it never does: change anything on the BMC, make decisions from the data, panic on a record, or exceed its limits.
 
 use super::commands::{ChassisStatus, SelRecord};
 use ipmi_rs_core::storage::sdr::SensorType;
@@ -14,26 +12,26 @@ use vocabulary::Power;
 /// Lines of one diagnosis. Two are for the chassis, two for the log as a whole, sixteen for its records, eleven for sensors,
 /// sixteen for the console, one says that it was cut short.
 pub const LINES_MAX: usize = 48;
-/// Bytes of one line. The longest that is made of well-formed answers has about 130; errors may have more.
+/// Maximum bytes per line. Well-formed responses give at most about 130; errors may give more.
 pub const LINE_BYTES_MAX: usize = 200;
 /// Newest records of the event log that are read. More: a fence waits longer for its turn at the BMC. Fewer: a burst of
 /// sensor events hides the first cause.
 pub const RECORDS_MAX: usize = 16;
-/// Record ids in a row that may be missing between two records: nothing obliges a BMC to number them without gaps. Lower:
-/// a log that is counted in wider steps seems to end early. Higher: that many exchanges are wasted at the oldest record.
+/// Maximum gap between the ids of consecutive records; BMCs need not number them contiguously. Lower: a log with wider steps seems to
+/// end early. Higher: that many exchanges are wasted at the oldest record.
 pub(super) const GAP_MAX: u16 = 32;
 
-/// Times below this are seconds since the log's own start, for its clock was not set yet (IPMI 2.0 §37).
+/// Timestamps below this are seconds since the log started, because its clock was not set yet (IPMI 2.0 §37).
 const CLOCK_SET: u32 = 0x2000_0000;
 /// "No time" (IPMI 2.0 §37).
 const NO_TIME: u32 = 0xffff_ffff;
 
 /// Lines of text, bounded.
 #[derive(Debug, Default)]
-pub(super) struct Lines(Vec<String>);
+pub(super) struct DiagnosisLines(Vec<String>);
 
-impl Lines {
-    /// Adds a line, cut to its limit; one too many is dropped.
+impl DiagnosisLines {
+    /// Adds a line, truncated to its limit. Lines beyond [`LINES_MAX`] are dropped.
     pub(super) fn add(&mut self, line: impl fmt::Display) {
         if self.0.len() < LINES_MAX {
             let mut line = line.to_string().replace(char::is_control, " ");
@@ -69,7 +67,7 @@ pub fn chassis_now(status: &ChassisStatus) -> String {
     format!("chassis: power {power}; {}", wrong.unwrap_or_else(|| "no fault reported".to_owned()))
 }
 
-/// Why power changed last, as far as the chassis says (IPMI 2.0 table 28-3, last power event).
+/// The cause of the last power change, as the chassis reports it (IPMI 2.0 table 28-3, last power event).
 pub fn chassis_before(status: &ChassisStatus) -> String {
     let bit = |number: u8| status.last_event >> number & 1 == 1;
     let causes = named(&[
@@ -102,7 +100,7 @@ pub fn event(record: &SelRecord) -> String {
         Some(entry @ Entry::System { sensor_type, sensor_number, event_direction, event_type, .. }) => {
             let [.., data1, data2, data3] = record.raw;
             let sensor = SensorType::from(*sensor_type);
-            let mut what = Description(entry).to_string();
+            let mut what = EventDescription(entry).to_string();
             if what.is_empty() {
                 what = format!("event {event_type:#04x}/{:#04x}", data1 & 0x0f);
             }
@@ -128,11 +126,11 @@ pub fn event(record: &SelRecord) -> String {
     }
 }
 
-/// A state of a discrete sensor in the words of the event that it would be; digits if it has none.
-pub(super) fn state_words(kind: u8, states: u8, state: u8) -> String {
+/// Describes a discrete sensor's state with the text of the equivalent event, or in hexadecimal if there is none.
+pub(super) fn state_text(kind: u8, states: u8, state: u8) -> String {
     let raw = [1, 0, 0x02, 0, 0, 0, 0, 0x20, 0, 0x04, kind, 0, states, state, 0xff, 0xff];
-    let words = Entry::parse(&raw).map(|entry| Description(&entry).to_string()).unwrap_or_default();
-    if words.is_empty() { format!("state {states:#04x}/{state:#04x}") } else { words }
+    let text = Entry::parse(&raw).map(|entry| EventDescription(&entry).to_string()).unwrap_or_default();
+    if text.is_empty() { format!("state {states:#04x}/{state:#04x}") } else { text }
 }
 
 /// Time of a record that has one.
@@ -149,10 +147,10 @@ fn when(record: &SelRecord) -> String {
     }
 }
 
-/// The words that `ipmi-rs-core` has for an event; none if it has none.
-struct Description<'a>(&'a Entry);
+/// Displays the `ipmi-rs-core` description of an event, which may be empty.
+struct EventDescription<'a>(&'a Entry);
 
-impl fmt::Display for Description<'_> {
+impl fmt::Display for EventDescription<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.event_description(f)
     }

@@ -1,98 +1,99 @@
 //! Listens to the console of one node, over a session of its own (IPMI 2.0 §15).
 //!
-//! Why it exists: Serial over LAN must never hold up the session that fences, and most BMCs give it to one session at a time.
-//! What it never does: ending another's session, sending the node what nobody typed, lasting longer than its BMC's handle.
+//! Why it exists: Serial over LAN must never delay the session used for fencing, and most BMCs allow only one console session.
+//! What it never does: end another client's session, send input that nobody typed, or outlive its BMC's handle.
 
-use super::bmc::Shared;
-use super::live::{Failed, Live};
-use super::sol::{Received, SolPacket, TYPED_AT_ONCE_MAX, Typed};
+use super::bmc::BmcInner;
+use super::live::{LiveSession, SessionError};
+use super::sol::{SolPacket, SolReceiver, SolSender, TYPED_AT_ONCE_MAX};
 use crate::console::Console;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Longest opening of the session. Higher: a BMC that answers nothing is noticed later; nobody waits for it.
+/// Timeout for opening the session. Higher: an unresponsive BMC is noticed later, but nothing waits for this.
 const OPEN_MAX: Duration = Duration::from_secs(20);
-/// Pause before the next try; doubles. Lower: a BMC whose console another has is asked in circles, each time with a session.
-const AGAIN_FIRST: Duration = Duration::from_secs(5);
-const AGAIN_MAX: Duration = Duration::from_secs(60);
-/// How often a quiet BMC is asked something small: it would end a session after 60 s (IPMI 2.0 §6.12.15).
-const NUDGE_EVERY: Duration = Duration::from_secs(20);
-/// How long it may be silent: three of these questions were not answered.
+/// Initial retry delay; doubles. Lower: a BMC whose console is in use is retried constantly, each time with a new session.
+const RETRY_FIRST: Duration = Duration::from_secs(5);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// Keep-alive interval: a BMC closes an idle session after 60 s (IPMI 2.0 §6.12.15).
+const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(20);
+/// How long the BMC may be silent: three unanswered keep-alives.
 const SILENT_MAX: Duration = Duration::from_secs(65);
 
 /// Listens, for ever; ends when the BMC's handle is gone.
-pub(super) async fn listen(bmc: Weak<Shared>, console: Arc<Console>) {
-    let mut pause = AGAIN_FIRST;
+pub(super) async fn listen(bmc: Weak<BmcInner>, console: Arc<Console>) {
+    let mut pause = RETRY_FIRST;
     loop {
         let Some(shared) = bmc.upgrade() else { return };
         let opened = shared.open_console(Instant::now() + OPEN_MAX).await;
         drop(shared);
-        let why = match opened {
+        let reason = match opened {
             Ok(live) => {
                 console.opened(jiff::Timestamp::now());
-                pause = AGAIN_FIRST;
+                pause = RETRY_FIRST;
                 follow(live, &console).await
             }
-            Err(why) => why,
+            Err(reason) => reason,
         };
-        tracing::debug!(why, "console not connected");
-        console.closed(why);
+        tracing::debug!(why = reason, "console not connected");
+        console.closed(reason);
         sleep(pause).await;
-        pause = (pause * 2).min(AGAIN_MAX);
+        pause = (pause * 2).min(RETRY_MAX);
     }
 }
 
-/// Takes what comes until it ends, and says why it did.
-async fn follow(mut live: Live, console: &Console) -> String {
-    let (mut received, mut typed, mut nudged) = (Received::default(), Typed::default(), Instant::now());
+/// Relays console output and input until the session ends, and returns the reason.
+async fn follow(mut live: LiveSession, console: &Console) -> String {
+    let (mut received, mut typed, mut last_keep_alive) =
+        (SolReceiver::default(), SolSender::default(), Instant::now());
     loop {
-        let nudge = nudged + NUDGE_EVERY;
-        let until = typed.again().map_or(nudge, |again| again.min(nudge));
+        let keep_alive_at = last_keep_alive + KEEP_ALIVE_EVERY;
+        let until = typed.retransmit_at().map_or(keep_alive_at, |again| again.min(keep_alive_at));
         let packet = tokio::select! {
             packet = live.console(until) => packet,
-            bytes = console.typed(TYPED_AT_ONCE_MAX), if typed.is_done() => {
+            bytes = console.next_input(TYPED_AT_ONCE_MAX), if typed.is_done() => {
                 typed.take(bytes);
                 None
             }
         };
-        let brought = packet.map(|packet| {
+        let output = packet.map(|packet| {
             typed.acknowledged_by(&packet, Instant::now());
             received.take(&packet)
         });
-        let mut answers: Vec<SolPacket> = typed.due(Instant::now()).into_iter().collect();
-        if let Some(brought) = brought {
-            if brought.overrun {
+        let mut outgoing: Vec<SolPacket> = typed.due(Instant::now()).into_iter().collect();
+        if let Some(output) = output {
+            if output.overrun {
                 console.add(b"\r\n[the BMC lost characters here]\r\n");
             }
-            console.add(&brought.data);
-            if brought.ended {
+            console.add(&output.data);
+            if output.ended {
                 return "the BMC closed the console; another session may have taken it over".to_owned();
             }
-            answers.extend(brought.answer);
+            outgoing.extend(output.ack);
         }
-        for packet in answers {
+        for packet in outgoing {
             if let Err(failed) = live.send_console(&packet).await {
-                return told(failed);
+                return failure_message(failed);
             }
         }
-        if Instant::now() >= nudge {
+        if Instant::now() >= keep_alive_at {
             if live.last_used().elapsed() > SILENT_MAX {
                 return "the BMC stopped responding".to_owned();
             }
-            if let Err(failed) = live.nudge().await {
-                return told(failed);
+            if let Err(failed) = live.send_keep_alive().await {
+                return failure_message(failed);
             }
-            nudged = Instant::now();
+            last_keep_alive = Instant::now();
         }
     }
 }
 
-/// Why there is no session, as a sentence.
-pub(super) fn told(failed: Failed) -> String {
+/// Formats a session failure as a message.
+pub(super) fn failure_message(failed: SessionError) -> String {
     match failed {
-        Failed::Silent => "no answer from the BMC".to_owned(),
-        Failed::Restart => "the BMC has lost the session".to_owned(),
-        Failed::For(error) => vocabulary::causes(&error),
+        SessionError::NoResponse => "no answer from the BMC".to_owned(),
+        SessionError::Restart => "the BMC has lost the session".to_owned(),
+        SessionError::Fatal(error) => vocabulary::causes(&error),
     }
 }

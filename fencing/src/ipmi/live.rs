@@ -1,12 +1,11 @@
-//! An open session together with its line: one request, one answer.
+//! An open session bound to its channel; exchanges one request at a time.
 //!
 //! Why it exists: retransmission and its end are the same for the session's own commands and for the caller's.
-//! What it never does: sending without asking the permit, opening sessions, sending a command twice that does
-//! something else the second time.
+//! What it never does: send without checking the permit, open sessions, or resend a command that is not idempotent.
 
 use super::codec::LanMessage;
-use super::port::Line;
-use super::session::{Answer, NoNumber, NotTheAnswer, Session};
+use super::port::BmcChannel;
+use super::session::{DiscardReason, IpmiResponse, IpmiSession, SequenceError};
 use super::sol::SolPacket;
 use crate::power::DriverError;
 use ipmi_rs_core::app::GetDeviceId;
@@ -20,40 +19,40 @@ use vocabulary::{Identity, Permit};
 const WAIT_MIN: Duration = Duration::from_millis(250);
 /// The wait doubles up to this.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// The answer time that is assumed until one was measured.
-const ANSWER_TIME_ASSUMED: Duration = Duration::from_millis(600);
+/// The response time assumed until one is measured.
+const RESPONSE_TIME_ASSUMED: Duration = Duration::from_millis(600);
 /// Completion code "node busy": ask again later (IPMI 2.0 table 5-2).
 const NODE_BUSY: u8 = 0xc0;
 
 #[derive(Debug)]
-pub(super) enum Failed {
-    Silent,
-    /// The session is of no more use; a new one may help.
+pub(super) enum SessionError {
+    NoResponse,
+    /// The session is unusable; a new one may help.
     Restart,
     /// A new session would not help.
-    For(DriverError),
+    Fatal(DriverError),
 }
 
-/// An open session. Dropping it tells the BMC to free the slot, as far as one datagram can.
-pub(super) struct Live {
-    line: Line,
-    session: Session,
+/// An open session. Dropping it sends one best-effort datagram that frees the BMC's slot.
+pub(super) struct LiveSession {
+    channel: BmcChannel,
+    session: IpmiSession,
     identity: Identity,
     last_used: Instant,
     /// Since when requests have gone unanswered.
     silent_since: Option<Instant>,
-    answer_time: Option<Duration>,
+    response_time: Option<Duration>,
 }
 
-impl Live {
-    pub(super) fn new(line: Line, session: Session) -> Live {
-        Live {
-            line,
+impl LiveSession {
+    pub(super) fn new(channel: BmcChannel, session: IpmiSession) -> LiveSession {
+        LiveSession {
+            channel,
             session,
             identity: Identity::default(),
             last_used: Instant::now(),
             silent_since: None,
-            answer_time: None,
+            response_time: None,
         }
     }
 
@@ -61,12 +60,12 @@ impl Live {
         self.identity = identity;
     }
 
-    /// Whose BMC this is. Read once: the session's keys bind it to one BMC.
+    /// The identity of the BMC's machine. Read once, because the session keys bind the session to one BMC.
     pub(super) fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// When the BMC was last heard in this session.
+    /// When a packet was last received in this session.
     pub(super) fn last_used(&self) -> Instant {
         self.last_used
     }
@@ -76,9 +75,9 @@ impl Live {
         self.silent_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// How long the BMC has lately taken to answer. Rises at once, and falls by half with each quick answer.
-    pub(super) fn answer_time(&self) -> Duration {
-        self.answer_time.unwrap_or(ANSWER_TIME_ASSUMED)
+    /// The BMC's recent response time. Rises immediately, and halves with each fast response.
+    pub(super) fn response_time(&self) -> Duration {
+        self.response_time.unwrap_or(RESPONSE_TIME_ASSUMED)
     }
 
     /// Sends the request until it is answered. `repeatable`: it may be sent more than once. `sent` counts the
@@ -90,133 +89,133 @@ impl Live {
         repeatable: bool,
         sent: &mut u32,
         deadline: Instant,
-    ) -> Result<Answer, Failed> {
+    ) -> Result<IpmiResponse, SessionError> {
         self.session.begin();
         let started = Instant::now();
         self.silent_since = self.silent_since.or(Some(started));
-        let mut wait = (self.answer_time() * 2).clamp(WAIT_MIN, WAIT_MAX);
+        let mut wait = (self.response_time() * 2).clamp(WAIT_MIN, WAIT_MAX);
         loop {
             if repeatable || *sent == 0 {
                 self.send(request, permit, sent, deadline).await?;
             }
             let until = deadline.min(Instant::now() + wait);
-            if let Some(answer) = self.answer(request, until).await {
+            if let Some(response) = self.receive_response(request, until).await {
                 self.last_used = Instant::now();
                 self.silent_since = None;
                 let took = self.session.round_trip(self.last_used);
-                self.answer_time = Some(took.max(self.answer_time.unwrap_or_default() / 2));
-                if answer.completion != NODE_BUSY || !repeatable {
-                    return Ok(answer);
+                self.response_time = Some(took.max(self.response_time.unwrap_or_default() / 2));
+                if response.completion != NODE_BUSY || !repeatable {
+                    return Ok(response);
                 }
                 sleep_until(until).await;
             }
             if until >= deadline {
-                return Err(Failed::Silent);
+                return Err(SessionError::NoResponse);
             }
             wait = (wait * 2).min(WAIT_MAX);
         }
     }
 
-    /// Sends the request once. After the first time a permit that ended only stops the repeating: the first datagram
-    /// may have worked, so its answer is still waited for.
+    /// Sends the request once. After the first transmission, an expired permit only stops retransmission: the first datagram may have
+    /// worked, so its response is still awaited.
     async fn send(
         &mut self,
         request: &mut LanMessage,
         permit: Option<&dyn Permit>,
         sent: &mut u32,
         deadline: Instant,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), SessionError> {
         let datagram = loop {
             match self.session.pack(request, Instant::now()) {
                 Ok(datagram) => break datagram,
-                Err(NoNumber::Wait(until)) if until < deadline => sleep_until(until).await,
-                Err(NoNumber::Wait(_)) => return Err(Failed::Silent),
-                Err(NoNumber::Spent) => return Err(Failed::Restart),
+                Err(SequenceError::Wait(until)) if until < deadline => sleep_until(until).await,
+                Err(SequenceError::Wait(_)) => return Err(SessionError::NoResponse),
+                Err(SequenceError::Exhausted) => return Err(SessionError::Restart),
             }
         };
-        match self.line.send(&datagram, permit).await {
+        match self.channel.send(&datagram, permit).await {
             Ok(()) => {
                 *sent += 1;
                 Ok(())
             }
             Err(not_sent) if *sent > 0 => {
-                tracing::debug!(to = %self.line.to(), ?not_sent, "request not sent again");
+                tracing::debug!(to = %self.channel.to(), ?not_sent, "request not sent again");
                 Ok(())
             }
-            Err(not_sent) => Err(Failed::from_not_sent(self.line.to(), not_sent)),
+            Err(not_sent) => Err(SessionError::from_not_sent(self.channel.to(), not_sent)),
         }
     }
 
-    /// The answer, if it comes in time; everything else that comes is dropped.
-    async fn answer(&mut self, request: &LanMessage, until: Instant) -> Option<Answer> {
-        while let Ok(datagram) = timeout_at(until, self.line.receive()).await {
+    /// Waits for the response until `until`, dropping all other datagrams.
+    async fn receive_response(&mut self, request: &LanMessage, until: Instant) -> Option<IpmiResponse> {
+        while let Ok(datagram) = timeout_at(until, self.channel.receive()).await {
             match self.session.accept(&datagram, request) {
-                Ok(answer) => return Some(answer),
-                Err(why) if self.is_sign_of_life(&why) => self.silent_since = Some(Instant::now()),
+                Ok(response) => return Some(response),
+                Err(reason) if self.is_sign_of_life(&reason) => self.silent_since = Some(Instant::now()),
                 Err(_) => {}
             }
         }
         None
     }
 
-    /// True if what came is of no use, but shows that the BMC lives. What is not, is dropped.
-    fn is_sign_of_life(&self, why: &NotTheAnswer) -> bool {
-        match why {
-            NotTheAnswer::Late => true,
-            // No warning: a stranger who can send us datagrams could fill the log.
-            NotTheAnswer::Malformed(_)
-            | NotTheAnswer::Stranger
-            | NotTheAnswer::Replayed
-            | NotTheAnswer::OtherCommand => {
-                tracing::debug!(from = %self.line.to(), ?why, "datagram dropped");
+    /// True if a rejected datagram still shows that the BMC is alive. Other datagrams are dropped.
+    fn is_sign_of_life(&self, reason: &DiscardReason) -> bool {
+        match reason {
+            DiscardReason::Late => true,
+            // Not a warning: an unauthenticated peer could flood the log.
+            DiscardReason::Malformed(_)
+            | DiscardReason::OtherSession
+            | DiscardReason::Replayed
+            | DiscardReason::OtherCommand => {
+                tracing::debug!(from = %self.channel.to(), why = ?reason, "datagram dropped");
                 false
             }
         }
     }
 }
 
-/// Of a session that carries the node's console.
-impl Live {
-    /// The next packet of the console, if one comes in time. Whatever else comes of this session is a sign of life.
+/// Methods for a session that carries the node's console.
+impl LiveSession {
+    /// The next console packet, if one arrives in time. Any other packet of this session counts as a sign of life.
     pub(super) async fn console(&mut self, until: Instant) -> Option<SolPacket> {
-        while let Ok(datagram) = timeout_at(until, self.line.receive()).await {
+        while let Ok(datagram) = timeout_at(until, self.channel.receive()).await {
             match self.session.console(&datagram) {
                 Ok(packet) => {
                     self.last_used = Instant::now();
                     return Some(packet);
                 }
-                Err(why) if self.is_sign_of_life(&why) => self.last_used = Instant::now(),
+                Err(reason) if self.is_sign_of_life(&reason) => self.last_used = Instant::now(),
                 Err(_) => {}
             }
         }
         None
     }
 
-    /// Sends a packet of the console, once: what is lost is sent or asked for again.
-    pub(super) async fn send_console(&mut self, packet: &SolPacket) -> Result<(), Failed> {
-        let datagram = self.session.pack_console(packet).map_err(|_| Failed::Restart)?;
+    /// Sends a console packet once; the protocol retransmits lost packets.
+    pub(super) async fn send_console(&mut self, packet: &SolPacket) -> Result<(), SessionError> {
+        let datagram = self.session.pack_console(packet).map_err(|_| SessionError::Restart)?;
         self.send_once(&datagram).await
     }
 
-    /// Asks something small and waits for nothing.
-    pub(super) async fn nudge(&mut self) -> Result<(), Failed> {
+    /// Sends a keep-alive request without waiting for the response.
+    pub(super) async fn send_keep_alive(&mut self) -> Result<(), SessionError> {
         let message: Message = GetDeviceId.into();
         let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, Vec::new());
         self.session.begin();
-        let datagram = self.session.pack(&mut request, Instant::now()).map_err(|_| Failed::Restart)?;
+        let datagram = self.session.pack(&mut request, Instant::now()).map_err(|_| SessionError::Restart)?;
         self.send_once(&datagram).await
     }
 
-    async fn send_once(&mut self, datagram: &[u8]) -> Result<(), Failed> {
-        let sent = self.line.send(datagram, None).await;
-        sent.map_err(|not_sent| Failed::from_not_sent(self.line.to(), not_sent))
+    async fn send_once(&mut self, datagram: &[u8]) -> Result<(), SessionError> {
+        let sent = self.channel.send(datagram, None).await;
+        sent.map_err(|not_sent| SessionError::from_not_sent(self.channel.to(), not_sent))
     }
 }
 
-impl Drop for Live {
+impl Drop for LiveSession {
     fn drop(&mut self) {
-        if let Some(datagram) = self.session.farewell() {
-            self.line.send_farewell(&datagram);
+        if let Some(datagram) = self.session.pack_close() {
+            self.channel.send_best_effort(&datagram);
         }
     }
 }

@@ -23,8 +23,8 @@ pub use bmc::{BadSettings, Bmc, Privilege, Settings};
 pub use port::Port;
 pub(crate) use port::lock;
 
-/// For the fuzz harness (`chaos_tests::fuzzing`) alone: what decides whether a datagram is the answer.
+/// Only for the fuzz harness (`chaos_tests::fuzzing`): the code that matches datagrams to requests.
 #[doc(hidden)]
 pub mod parse {
-    pub use super::session::{Answer, NoNumber, NotTheAnswer, Session};
+    pub use super::session::{DiscardReason, IpmiResponse, IpmiSession, SequenceError};
 }

@@ -1,19 +1,18 @@
 //! Opening a session: Open Session, RAKP 1 to 4, privilege level, identity (IPMI 2.0 §13.14-13.24).
 //!
-//! Why it exists: this is where a BMC proves that it knows the password before it gets a command from us, and where
-//! every way in which it can turn us away gets a plain sentence.
-//! What it never does: offering a suite other than the configured one, going on after an answer that does not fit, or
-//! sending a set-up message twice. OpenBMC draws a new random number for each RAKP 1 and then rejects our RAKP 3 as a wrong
-//! password (phosphor-net-ipmid, `command/rakp12.cpp`); a second Open Session takes a second slot. After a time-out the
-//! caller starts over.
+//! Why it exists: the BMC must prove that it knows the password before we send it a command, and each way it can reject a login needs a
+//! clear message.
+//! What it never does: offer a suite other than the configured one, continue after a mismatched response, or send a setup message
+//! twice. OpenBMC draws a new random number for each RAKP 1 and then rejects our RAKP 3 as a wrong password (phosphor-net-ipmid,
+//! `command/rakp12.cpp`); a second Open Session takes a second slot. After a timeout the caller starts over.
 
 use super::codec::{self, Datagram, LanMessage, Payload};
 use super::commands::GetSystemGuid;
 use super::crypto::{Handshake, Key, Suite, UserName};
-use super::live::{Failed, Live};
-use super::port::{Line, NotSent};
-use super::rakp::{OpenRequest, OpenResponse, Opened, Rakp1, Rakp2, Rakp3, Rakp4, Status};
-use super::session::Session;
+use super::live::{LiveSession, SessionError};
+use super::port::{BmcChannel, DatagramSendError};
+use super::rakp::{OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp3, Rakp4, RmcpStatus, SessionGrant};
+use super::session::IpmiSession;
 use crate::power::DriverError;
 use ipmi_rs_core::connection::{IpmiCommand, Message};
 use std::time::Duration;
@@ -28,7 +27,7 @@ pub(super) const STEP_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Bit of the role byte: look the user up by name only (IPMI 2.0 table 13-11).
 const BY_NAME_ONLY: u8 = 0x10;
 
-/// Whom to log in as, and how.
+/// Credentials and parameters of a login.
 #[derive(Clone, Debug)]
 pub(super) struct Login {
     pub(super) user: UserName,
@@ -39,65 +38,69 @@ pub(super) struct Login {
     pub(super) privilege: u8,
 }
 
-/// Opens a session on the line, after `attempt` failed attempts. Ends at the deadline at the latest.
+/// Opens a session on the channel. `attempt` is the number of earlier failures. Returns by the deadline.
 ///
 /// # Errors
-/// [`Failed::Silent`] and [`Failed::Restart`] may be tried again on a new line; [`Failed::For`] ever may not.
+/// [`SessionError::NoResponse`] and [`SessionError::Restart`] may be retried on a new channel; [`SessionError::Fatal`] may not.
 pub(super) async fn open(
-    mut line: Line,
+    mut channel: BmcChannel,
     login: &Login,
     attempt: u32,
     deadline: Instant,
-) -> Result<Live, Failed> {
+) -> Result<LiveSession, SessionError> {
     let within = |wait| deadline.min(Instant::now() + wait);
     let rakp_wait = if attempt == 0 { STEP_WAIT } else { STEP_WAIT_MAX };
-    let opened = open_session(&mut line, login, within(STEP_WAIT)).await?;
-    let handshake = rakp12(&mut line, login, &opened, within(rakp_wait)).await?;
+    let opened = open_session(&mut channel, login, within(STEP_WAIT)).await?;
+    let handshake = rakp12(&mut channel, login, &opened, within(rakp_wait)).await?;
     let keys = handshake.session_keys(&login.password, login.k_g.as_ref());
     let check = keys.rakp4_check(&handshake);
     let request = Rakp3 {
-        tag: tag(&line, 2),
+        tag: tag(&channel, 2),
         bmc_session: handshake.bmc_session,
         result: Ok(handshake.rakp3_code(&login.password)),
     };
-    let mut session = Session::new(keys, line.id(), handshake.bmc_session);
-    let response = exchange(&mut line, Payload::Rakp3, &request.encode(), within(rakp_wait), |bytes| {
+    let mut session = IpmiSession::new(keys, channel.id(), handshake.bmc_session);
+    let response = exchange(&mut channel, Payload::Rakp3, &request.encode(), within(rakp_wait), |bytes| {
         Rakp4::decode(bytes).ok().filter(|response| response.tag == request.tag)
     })
     .await
     .inspect_err(|_| {
         // If RAKP 4 was lost the session is active at the BMC; if RAKP 3 was, it is half open.
-        if let Some(close) = session.farewell() {
-            line.send_farewell(&close);
+        if let Some(close) = session.pack_close() {
+            channel.send_best_effort(&close);
         }
-        abandon(&line, &opened, Status::NO_RESOURCES);
+        abandon(&channel, &opened, RmcpStatus::NO_RESOURCES);
     })?;
-    let proof = response.result.map_err(turned_away)?;
+    let proof = response.result.map_err(setup_error)?;
     if proof != check {
         return Err(not_admitted(
             FenceFault::Login,
             "the session keys do not match; clear the encryption key (K_g) on the BMC",
         ));
     }
-    let mut live = Live::new(line, session);
+    let mut live = LiveSession::new(channel, session);
     set_privilege(&mut live, login, within(STEP_WAIT_MAX)).await?;
     let identity = read_identity(&mut live, &handshake, within(STEP_WAIT_MAX)).await?;
     live.set_identity(identity);
     Ok(live)
 }
 
-async fn open_session(line: &mut Line, login: &Login, deadline: Instant) -> Result<Opened, Failed> {
+async fn open_session(
+    channel: &mut BmcChannel,
+    login: &Login,
+    deadline: Instant,
+) -> Result<SessionGrant, SessionError> {
     let request = OpenRequest {
-        tag: tag(line, 0),
+        tag: tag(channel, 0),
         privilege: login.privilege,
-        console_session: line.id(),
+        console_session: channel.id(),
         algorithms: login.suite.algorithms(),
     };
-    let response = exchange(line, Payload::OpenRequest, &request.encode(), deadline, |bytes| {
+    let response = exchange(channel, Payload::OpenRequest, &request.encode(), deadline, |bytes| {
         OpenResponse::decode(bytes).ok().filter(|response| response.tag == request.tag)
     })
     .await?;
-    let opened = response.result.map_err(turned_away)?;
+    let opened = response.result.map_err(setup_error)?;
     if opened.algorithms != login.suite.algorithms() || opened.bmc_session == 0 {
         return Err(not_admitted(
             FenceFault::Login,
@@ -109,27 +112,27 @@ async fn open_session(line: &mut Line, login: &Login, deadline: Instant) -> Resu
 
 /// RAKP 1 and 2. The BMC proves here that it knows the password.
 async fn rakp12(
-    line: &mut Line,
+    channel: &mut BmcChannel,
     login: &Login,
-    opened: &Opened,
+    opened: &SessionGrant,
     deadline: Instant,
-) -> Result<Handshake, Failed> {
+) -> Result<Handshake, SessionError> {
     let request = Rakp1 {
-        tag: tag(line, 1),
+        tag: tag(channel, 1),
         bmc_session: opened.bmc_session,
         console_random: rand::random(),
         role: BY_NAME_ONLY | login.privilege,
         user: login.user.clone(),
     };
-    let response = exchange(line, Payload::Rakp1, &request.encode(), deadline, |bytes| {
+    let response = exchange(channel, Payload::Rakp1, &request.encode(), deadline, |bytes| {
         Rakp2::decode(bytes).ok().filter(|response| response.tag == request.tag)
     })
     .await
-    .inspect_err(|_| abandon(line, opened, Status::NO_RESOURCES))?;
-    let part = response.result.map_err(turned_away)?;
+    .inspect_err(|_| abandon(channel, opened, RmcpStatus::NO_RESOURCES))?;
+    let part = response.result.map_err(setup_error)?;
     let handshake = Handshake {
         suite: login.suite,
-        console_session: line.id(),
+        console_session: channel.id(),
         bmc_session: opened.bmc_session,
         console_random: request.console_random,
         bmc_random: part.random,
@@ -140,46 +143,49 @@ async fn rakp12(
     if handshake.rakp2_code(&login.password) == part.code {
         return Ok(handshake);
     }
-    abandon(line, opened, Status::INVALID_CHECK);
+    abandon(channel, opened, RmcpStatus::INVALID_CHECK);
     Err(not_admitted(FenceFault::Password, "wrong password or unknown user name"))
 }
 
 /// Tells the BMC to free the slot of a half-open session at once (IPMI 2.0 §13.22).
-fn abandon(line: &Line, opened: &Opened, why: Status) {
-    let farewell = Rakp3 { tag: tag(line, 2), bmc_session: opened.bmc_session, result: Err(why) };
-    line.send_farewell(&codec::setup(Payload::Rakp3, &farewell.encode()));
+fn abandon(channel: &BmcChannel, opened: &SessionGrant, reason: RmcpStatus) {
+    let abort = Rakp3 { tag: tag(channel, 2), bmc_session: opened.bmc_session, result: Err(reason) };
+    channel.send_best_effort(&codec::setup(Payload::Rakp3, &abort.encode()));
 }
 
 /// Tag of a step: differs between sessions, since an error may carry nothing else to tell them apart.
-fn tag(line: &Line, step: u8) -> u8 {
-    let [low, ..] = line.id().to_le_bytes();
+fn tag(channel: &BmcChannel, step: u8) -> u8 {
+    let [low, ..] = channel.id().to_le_bytes();
     low.wrapping_add(step)
 }
 
-/// One step of the setup: sends once and waits for an answer that fits.
+/// One setup step: sends once and waits for a matching response.
 async fn exchange<T>(
-    line: &mut Line,
+    channel: &mut BmcChannel,
     payload: Payload,
     bytes: &[u8],
     deadline: Instant,
     read: impl Fn(&[u8]) -> Option<T>,
-) -> Result<T, Failed> {
+) -> Result<T, SessionError> {
     let datagram = codec::setup(payload, bytes);
-    line.send(&datagram, None).await.map_err(|not_sent| Failed::from_not_sent(line.to(), not_sent))?;
-    while let Ok(datagram) = timeout_at(deadline, line.receive()).await {
+    channel
+        .send(&datagram, None)
+        .await
+        .map_err(|not_sent| SessionError::from_not_sent(channel.to(), not_sent))?;
+    while let Ok(datagram) = timeout_at(deadline, channel.receive()).await {
         if let Ok(Datagram::Setup { payload: got, bytes }) = codec::decode(&datagram)
-            && answers(payload, got)
-            && let Some(answer) = read(bytes)
+            && is_response_to(payload, got)
+            && let Some(response) = read(bytes)
         {
-            return Ok(answer);
+            return Ok(response);
         }
     }
-    Err(Failed::Silent)
+    Err(SessionError::NoResponse)
 }
 
-/// True if `got` is the payload with which a BMC answers `asked`.
-fn answers(asked: Payload, got: Payload) -> bool {
-    match asked {
+/// True if `got` is the response payload for `request`.
+fn is_response_to(request: Payload, got: Payload) -> bool {
+    match request {
         Payload::OpenRequest => got == Payload::OpenResponse,
         Payload::Rakp1 => got == Payload::Rakp2,
         Payload::Rakp3 => got == Payload::Rakp4,
@@ -187,27 +193,27 @@ fn answers(asked: Payload, got: Payload) -> bool {
     }
 }
 
-/// A status of the setup as a failure. A BMC that has lost the half-open session in between is tried again.
-fn turned_away(status: Status) -> Failed {
+/// Converts a setup status to an error. If the BMC has lost the half-open session, the login is retried.
+fn setup_error(status: RmcpStatus) -> SessionError {
     let fault = match status {
-        Status::INVALID_SESSION | Status::INACTIVE_SESSION => return Failed::Restart,
-        Status::NO_RESOURCES | Status::NO_RESOURCES_FOR_ROLE => FenceFault::SessionsFull,
-        Status::UNAUTHORIZED_NAME | Status::INVALID_CHECK => FenceFault::Password,
-        Status::UNAUTHORIZED_ROLE => FenceFault::Permission,
-        Status(_) => FenceFault::Login,
+        RmcpStatus::INVALID_SESSION | RmcpStatus::INACTIVE_SESSION => return SessionError::Restart,
+        RmcpStatus::NO_RESOURCES | RmcpStatus::NO_RESOURCES_FOR_ROLE => FenceFault::SessionsFull,
+        RmcpStatus::UNAUTHORIZED_NAME | RmcpStatus::INVALID_CHECK => FenceFault::Password,
+        RmcpStatus::UNAUTHORIZED_ROLE => FenceFault::Permission,
+        RmcpStatus(_) => FenceFault::Login,
     };
     not_admitted(fault, &status.to_string())
 }
 
-fn not_admitted(fault: FenceFault, why: &str) -> Failed {
-    Failed::For(DriverError::NotAdmitted(fault, format!("cannot log in to the BMC: {why}")))
+fn not_admitted(fault: FenceFault, reason: &str) -> SessionError {
+    SessionError::Fatal(DriverError::NotAdmitted(fault, format!("cannot log in to the BMC: {reason}")))
 }
 
-/// A new session may do what a USER may, whatever RAKP 1 asked for, until this command (IPMI 2.0 §22.18).
-async fn set_privilege(live: &mut Live, login: &Login, deadline: Instant) -> Result<(), Failed> {
+/// Raises the privilege level: a new session has USER level, whatever RAKP 1 requested (IPMI 2.0 §22.18).
+async fn set_privilege(live: &mut LiveSession, login: &Login, deadline: Instant) -> Result<(), SessionError> {
     let mut request = LanMessage::request(0x06, 0x3b, 0, vec![login.privilege]);
-    let answer = live.exchange(&mut request, None, true, &mut 0, deadline).await?;
-    match (answer.completion, answer.data.first()) {
+    let response = live.exchange(&mut request, None, true, &mut 0, deadline).await?;
+    match (response.completion, response.data.first()) {
         (0, Some(granted)) if granted & 0x0f >= login.privilege => Ok(()),
         (0, _) => Err(not_admitted(
             FenceFault::Permission,
@@ -226,14 +232,15 @@ async fn set_privilege(live: &mut Live, login: &Login, deadline: Instant) -> Res
 
 /// The machine's GUID; from RAKP 2 where the BMC lacks the command (IPMI 2.0 table 13-12: the same value).
 async fn read_identity(
-    live: &mut Live,
+    live: &mut LiveSession,
     handshake: &Handshake,
     deadline: Instant,
-) -> Result<Identity, Failed> {
+) -> Result<Identity, SessionError> {
     let message: Message = GetSystemGuid.into();
     let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, message.data().to_vec());
-    let answer = live.exchange(&mut request, None, true, &mut 0, deadline).await?;
-    let read = GetSystemGuid::parse_success_response(&answer.data).ok().filter(|_| answer.completion == 0);
+    let response = live.exchange(&mut request, None, true, &mut 0, deadline).await?;
+    let read =
+        GetSystemGuid::parse_success_response(&response.data).ok().filter(|_| response.completion == 0);
     let guid = read.unwrap_or(handshake.bmc_guid);
     let known = guid.iter().any(|byte| *byte != 0);
     Ok(Identity {
@@ -242,11 +249,11 @@ async fn read_identity(
     })
 }
 
-impl Failed {
-    pub(super) fn from_not_sent(to: std::net::SocketAddr, not_sent: NotSent) -> Failed {
-        Failed::For(match not_sent {
-            NotSent::Permit(refusal) => DriverError::NotPermitted(refusal),
-            NotSent::Io(source) => DriverError::Unreachable {
+impl SessionError {
+    pub(super) fn from_not_sent(to: std::net::SocketAddr, not_sent: DatagramSendError) -> SessionError {
+        SessionError::Fatal(match not_sent {
+            DatagramSendError::Permit(refusal) => DriverError::NotPermitted(refusal),
+            DatagramSendError::Io(source) => DriverError::Unreachable {
                 what: format!("cannot send to the BMC at {to}"),
                 source: Some(source),
             },

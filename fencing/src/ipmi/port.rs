@@ -1,9 +1,9 @@
 //! One UDP socket for all BMCs (one more if some have IPv6 addresses), and the task that reads it.
 //!
-//! Why it exists: thousands of warm sessions must not cost thousands of sockets. Each datagram is handed to the line
-//! that its session id names, and only if it came from that line's BMC.
-//! What it never does: waiting for a slow line (its datagrams are dropped, retransmission heals that), judging what a
-//! datagram says, or holding a lock over an await.
+//! Why it exists: thousands of warm sessions must not cost thousands of sockets. Each datagram is routed to the channel with its
+//! session id, and only if it came from that channel's BMC.
+//! What it never does: wait for a slow channel (its datagrams are dropped and retransmitted), interpret a datagram, or hold a lock
+//! across an await.
 
 use super::bmc;
 use super::codec::{self, DATAGRAM_MAX, Datagram, Payload};
@@ -25,11 +25,11 @@ const IDLE_MAX: Duration = Duration::from_secs(25);
 /// How long an idle session stays open where sessions are not kept. Lower: each reading of a silent node's watchdog costs a
 /// log-in. Higher: the leader waits longer for the slot.
 const LINGER: Duration = Duration::from_secs(2);
-/// Datagrams that may wait for one line. One request is in flight per BMC, so more than a few are late or forged.
+/// Queue length per channel. One request is in flight per BMC, so more than a few datagrams are late or forged.
 const INBOX_MAX: usize = 16;
-/// Receive buffer asked of the kernel, in bytes: 2,000 BMCs that answer at once at 1 KiB of kernel memory each.
+/// Requested receive buffer size, in bytes: 2,000 simultaneous responses at 1 KiB of kernel memory each.
 const RECEIVE_BUFFER: usize = 2 << 20;
-/// Pause after a failed receive, so that a broken socket cannot eat a core.
+/// Pause after a failed receive, so that a broken socket does not cause a busy loop.
 const RECEIVE_RETRY: Duration = Duration::from_millis(10);
 
 /// Locks a mutex of plain data: a panic elsewhere cannot leave it half changed.
@@ -37,11 +37,11 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The way from this process to all its BMCs. Dropped with its last BMC; its tasks end with it.
+/// The UDP endpoint that all BMCs of this process share. Dropped with its last BMC; its tasks end with it.
 pub struct Port {
-    lines: Arc<Lines>,
+    demux: Arc<Demultiplexer>,
     sockets: Mutex<Sockets>,
-    bmcs: Arc<Mutex<Vec<Weak<bmc::Shared>>>>,
+    bmcs: Arc<Mutex<Vec<Weak<bmc::BmcInner>>>>,
     keeps_sessions: AtomicBool,
 }
 
@@ -53,28 +53,28 @@ struct Sockets {
     tasks: JoinSet<()>,
 }
 
-/// Who waits for datagrams.
+/// Routes incoming datagrams to channels.
 #[derive(Default)]
-struct Lines {
+struct Demultiplexer {
     routes: Mutex<Routes>,
 }
 
 #[derive(Default)]
 struct Routes {
     /// By our session id.
-    by_session: HashMap<u32, Route>,
-    /// The newest line to each BMC; for setup errors in which the BMC leaves our session id out.
+    by_session: HashMap<u32, SessionRoute>,
+    /// The newest channel to each BMC, for setup errors in which the BMC omits our session id.
     newest: HashMap<SocketAddr, u32>,
 }
 
-struct Route {
+struct SessionRoute {
     from: SocketAddr,
     inbox: mpsc::Sender<Vec<u8>>,
 }
 
 impl Port {
-    /// A port whose sockets are bound when they are first needed. Must be called inside a tokio runtime, for it
-    /// starts the tasks that keep idle sessions alive and find out which sensors there are.
+    /// Creates a port whose sockets are bound on first use. Must be called inside a tokio runtime, because it spawns the keep-alive and
+    /// sensor discovery tasks.
     pub fn new() -> Arc<Port> {
         Port::with_idle_max(IDLE_MAX)
     }
@@ -87,20 +87,20 @@ impl Port {
         sockets.tasks.spawn(bmc::keep_alive(Arc::clone(&bmcs), idle_max));
         sockets.tasks.spawn(bmc::learn(Arc::clone(&bmcs)));
         Arc::new(Port {
-            lines: Arc::default(),
+            demux: Arc::default(),
             sockets: Mutex::new(sockets),
             bmcs,
             keeps_sessions: AtomicBool::new(true),
         })
     }
 
-    /// Says whether idle sessions stay open, as they do at first. The first `false` closes all of them; each further one closes
-    /// those that have fallen idle since, so call it regularly.
+    /// Sets whether idle sessions stay open (the default). The first `false` closes all of them; each later one closes those that have
+    /// become idle since, so call it regularly.
     pub fn keep_sessions(&self, wanted: bool) {
-        let kept = self.keeps_sessions.swap(wanted, Ordering::Relaxed);
+        let was_enabled = self.keeps_sessions.swap(wanted, Ordering::Relaxed);
         if !wanted {
             let bmcs: Vec<_> = lock(&self.bmcs).iter().filter_map(Weak::upgrade).collect();
-            bmcs.iter().for_each(|bmc| bmc.close_idle(if kept { Duration::ZERO } else { LINGER }));
+            bmcs.iter().for_each(|bmc| bmc.close_idle(if was_enabled { Duration::ZERO } else { LINGER }));
         }
     }
 
@@ -108,27 +108,27 @@ impl Port {
         self.keeps_sessions.load(Ordering::Relaxed)
     }
 
-    /// From now on the BMC's idle session is kept alive.
-    pub(super) fn keep(&self, bmc: Weak<bmc::Shared>) {
+    /// Registers the BMC for keep-alives.
+    pub(super) fn register(&self, bmc: Weak<bmc::BmcInner>) {
         lock(&self.bmcs).push(bmc);
     }
 
-    /// A line to one BMC, under a new session id of ours.
-    pub(super) fn line(&self, to: SocketAddr) -> io::Result<Line> {
+    /// Opens a channel to one BMC, with a new local session id.
+    pub(super) fn channel(&self, to: SocketAddr) -> io::Result<BmcChannel> {
         let socket = self.socket(to)?;
         let (inbox_of_route, inbox) = mpsc::channel(INBOX_MAX);
-        let mut routes = lock(&self.lines.routes);
-        // Random, so that a datagram of an earlier life of this process cannot fit.
+        let mut routes = lock(&self.demux.routes);
+        // Random, so that datagrams meant for an earlier run of this process do not match.
         let id = loop {
             let id = rand::random::<u32>();
             if id != 0 && !routes.by_session.contains_key(&id) {
                 break id;
             }
         };
-        routes.by_session.insert(id, Route { from: to, inbox: inbox_of_route });
+        routes.by_session.insert(id, SessionRoute { from: to, inbox: inbox_of_route });
         routes.newest.insert(to, id);
         drop(routes);
-        Ok(Line { id, to, socket, inbox, lines: Arc::clone(&self.lines) })
+        Ok(BmcChannel { id, to, socket, inbox, demux: Arc::clone(&self.demux) })
     }
 
     fn socket(&self, to: SocketAddr) -> io::Result<Arc<UdpSocket>> {
@@ -137,7 +137,7 @@ impl Port {
             return Ok(Arc::clone(socket));
         }
         let socket = Arc::new(bind(to.is_ipv4())?);
-        sockets.tasks.spawn(read(Arc::clone(&socket), Arc::clone(&self.lines)));
+        sockets.tasks.spawn(read(Arc::clone(&socket), Arc::clone(&self.demux)));
         *if to.is_ipv4() { &mut sockets.v4 } else { &mut sockets.v6 } = Some(Arc::clone(&socket));
         Ok(socket)
     }
@@ -160,14 +160,14 @@ fn bind(v4: bool) -> io::Result<UdpSocket> {
 }
 
 /// Reads one socket for ever; ends when the port is dropped.
-async fn read(socket: Arc<UdpSocket>, lines: Arc<Lines>) {
+async fn read(socket: Arc<UdpSocket>, demux: Arc<Demultiplexer>) {
     // One byte more than allowed shows that a datagram was longer.
     let mut buffer = [0; DATAGRAM_MAX + 1];
     loop {
         match socket.recv_from(&mut buffer).await {
             Ok((len, from)) => {
                 if let Some(datagram) = buffer.get(..len) {
-                    lines.deliver(from, datagram);
+                    demux.deliver(from, datagram);
                 }
             }
             Err(error) => {
@@ -178,7 +178,7 @@ async fn read(socket: Arc<UdpSocket>, lines: Arc<Lines>) {
     }
 }
 
-impl Lines {
+impl Demultiplexer {
     fn deliver(&self, from: SocketAddr, datagram: &[u8]) {
         let Some(addressee) = addressee(datagram) else {
             tracing::debug!(%from, len = datagram.len(), "datagram dropped: no session id");
@@ -203,15 +203,15 @@ impl Lines {
     }
 }
 
-/// For whom a datagram from a BMC is.
+/// The recipient of a datagram from a BMC.
 enum Addressee {
     Session(u32),
-    /// Whoever spoke last to the BMC that sent it.
+    /// The newest channel to the sending BMC.
     NewestOf,
 }
 
-/// Responses of the session setup carry our session id in bytes 5 to 8 of their payload (IPMI 2.0 §13.18, §13.21,
-/// §13.23); some BMCs leave it out where they say no.
+/// Responses of the session setup carry our session id in bytes 5 to 8 of their payload (IPMI 2.0 §13.18, §13.21, §13.23); some BMCs
+/// omit it in error responses.
 fn addressee(datagram: &[u8]) -> Option<Addressee> {
     match codec::decode(datagram).ok()? {
         Datagram::Protected(packet) => Some(Addressee::Session(packet.session)),
@@ -229,23 +229,23 @@ fn addressee(datagram: &[u8]) -> Option<Addressee> {
     }
 }
 
-/// Why a datagram was not sent. It certainly was not.
+/// The reason why a datagram was definitely not sent.
 #[derive(Debug)]
-pub(super) enum NotSent {
+pub(super) enum DatagramSendError {
     Permit(Refusal),
     Io(io::Error),
 }
 
-/// One BMC and one session id of ours. Dropping it frees the id.
-pub(super) struct Line {
+/// A datagram channel to one BMC, under one local session id. Dropping it frees the id.
+pub(super) struct BmcChannel {
     id: u32,
     to: SocketAddr,
     socket: Arc<UdpSocket>,
     inbox: mpsc::Receiver<Vec<u8>>,
-    lines: Arc<Lines>,
+    demux: Arc<Demultiplexer>,
 }
 
-impl Line {
+impl BmcChannel {
     pub(super) fn id(&self) -> u32 {
         self.id
     }
@@ -254,40 +254,44 @@ impl Line {
         self.to
     }
 
-    /// Sends one datagram. The permit is asked right before the write, with no await between (R5).
-    pub(super) async fn send(&self, datagram: &[u8], permit: Option<&dyn Permit>) -> Result<(), NotSent> {
+    /// Sends one datagram. The permit is checked right before the write, with no await in between (R5).
+    pub(super) async fn send(
+        &self,
+        datagram: &[u8],
+        permit: Option<&dyn Permit>,
+    ) -> Result<(), DatagramSendError> {
         loop {
-            permit.map_or(Ok(()), Permit::check).map_err(NotSent::Permit)?;
+            permit.map_or(Ok(()), Permit::check).map_err(DatagramSendError::Permit)?;
             match self.socket.try_send_to(datagram, self.to) {
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.socket.writable().await.map_err(NotSent::Io)?;
+                    self.socket.writable().await.map_err(DatagramSendError::Io)?;
                 }
-                Err(error) => return Err(NotSent::Io(error)),
+                Err(error) => return Err(DatagramSendError::Io(error)),
             }
         }
     }
 
-    /// Sends one datagram if that is possible without waiting; for farewells, which may be lost.
-    pub(super) fn send_farewell(&self, datagram: &[u8]) {
+    /// Sends one datagram if that does not block. For closing messages, which may be lost.
+    pub(super) fn send_best_effort(&self, datagram: &[u8]) {
         if let Err(error) = self.socket.try_send_to(datagram, self.to) {
             tracing::debug!(to = %self.to, %error, "cannot close the session; the BMC will time it out");
         }
     }
 
-    /// The next datagram for our session id from the BMC's address; nothing else is known of it.
+    /// The next datagram with our session id from the BMC's address. It is not yet authenticated.
     pub(super) async fn receive(&mut self) -> Vec<u8> {
         match self.inbox.recv().await {
             Some(datagram) => datagram,
-            // The sender lives in the route, and the route lives as long as this line.
+            // Unreachable: the route owns the sender and lives as long as this channel.
             None => std::future::pending().await,
         }
     }
 }
 
-impl Drop for Line {
+impl Drop for BmcChannel {
     fn drop(&mut self) {
-        let mut routes = lock(&self.lines.routes);
+        let mut routes = lock(&self.demux.routes);
         routes.by_session.remove(&self.id);
         if routes.newest.get(&self.to) == Some(&self.id) {
             routes.newest.remove(&self.to);

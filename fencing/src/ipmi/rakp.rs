@@ -4,33 +4,33 @@
 //! What it never does: checking a code or choosing a value; that is `crypto` and the two ends.
 
 use super::codec::{Fields, Malformed};
-use super::crypto::{Algorithms, CODE_MAX, Code, USER_MAX, UserName};
+use super::crypto::{Algorithms, AuthCode, CODE_MAX, USER_MAX, UserName};
 use std::fmt;
 
 /// RMCP+ status code (IPMI 2.0 table 13-15) other than 0.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Status(pub u8);
+pub struct RmcpStatus(pub u8);
 
-impl Status {
+impl RmcpStatus {
     /// All session slots are taken.
-    pub const NO_RESOURCES: Status = Status(0x01);
+    pub const NO_RESOURCES: RmcpStatus = RmcpStatus(0x01);
     /// The BMC knows no session of that id.
-    pub const INVALID_SESSION: Status = Status(0x02);
-    pub const INACTIVE_SESSION: Status = Status(0x08);
-    /// The role is not one.
-    pub const INVALID_ROLE: Status = Status(0x09);
+    pub const INVALID_SESSION: RmcpStatus = RmcpStatus(0x02);
+    pub const INACTIVE_SESSION: RmcpStatus = RmcpStatus(0x08);
+    /// The role is invalid.
+    pub const INVALID_ROLE: RmcpStatus = RmcpStatus(0x09);
     /// The user may not have that role.
-    pub const UNAUTHORIZED_ROLE: Status = Status(0x0a);
+    pub const UNAUTHORIZED_ROLE: RmcpStatus = RmcpStatus(0x0a);
     /// All session slots for that role are taken.
-    pub const NO_RESOURCES_FOR_ROLE: Status = Status(0x0b);
-    pub const UNAUTHORIZED_NAME: Status = Status(0x0d);
+    pub const NO_RESOURCES_FOR_ROLE: RmcpStatus = RmcpStatus(0x0b);
+    pub const UNAUTHORIZED_NAME: RmcpStatus = RmcpStatus(0x0d);
     /// The code in RAKP 3 is wrong.
-    pub const INVALID_CHECK: Status = Status(0x0f);
+    pub const INVALID_CHECK: RmcpStatus = RmcpStatus(0x0f);
     /// The proposed algorithms are no cipher suite of this BMC.
-    pub const NO_SUITE_MATCH: Status = Status(0x11);
+    pub const NO_SUITE_MATCH: RmcpStatus = RmcpStatus(0x11);
 }
 
-impl fmt::Display for Status {
+impl fmt::Display for RmcpStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self.0 {
             0x01 => "all its sessions are taken",
@@ -57,7 +57,7 @@ impl fmt::Display for Status {
     }
 }
 
-impl fmt::Debug for Status {
+impl fmt::Debug for RmcpStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
@@ -82,13 +82,13 @@ pub struct OpenResponse {
     pub tag: u8,
     /// From the request.
     pub console_session: u32,
-    /// What was granted, or why not.
-    pub result: Result<Opened, Status>,
+    /// The granted parameters, or the error status.
+    pub result: Result<SessionGrant, RmcpStatus>,
 }
 
 /// What an Open Session response grants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Opened {
+pub struct SessionGrant {
     /// Highest privilege level that the session can have.
     pub privilege: u8,
     /// Session id chosen by the BMC.
@@ -114,18 +114,18 @@ pub struct Rakp2 {
     /// From the request.
     pub tag: u8,
     pub console_session: u32,
-    /// The BMC's part, or why not.
-    pub result: Result<BmcPart, Status>,
+    /// The BMC's key exchange data, or the error status.
+    pub result: Result<Rakp2Data, RmcpStatus>,
 }
 
 /// What the BMC gives in RAKP 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BmcPart {
+pub struct Rakp2Data {
     pub random: [u8; 16],
     /// The BMC's GUID, in wire order.
     pub guid: [u8; 16],
     /// Proof that the BMC knows the password.
-    pub code: Code,
+    pub code: AuthCode,
 }
 
 /// RAKP 3 (IPMI 2.0 §13.22).
@@ -135,7 +135,7 @@ pub struct Rakp3 {
     pub tag: u8,
     pub bmc_session: u32,
     /// Proof that the console knows the password, or why the console gives up.
-    pub result: Result<Code, Status>,
+    pub result: Result<AuthCode, RmcpStatus>,
 }
 
 /// RAKP 4 (IPMI 2.0 §13.23).
@@ -144,8 +144,8 @@ pub struct Rakp4 {
     /// From the request.
     pub tag: u8,
     pub console_session: u32,
-    /// Proof that the BMC has the same session key, or why not.
-    pub result: Result<Code, Status>,
+    /// Proof that the BMC has the same session key, or the error status.
+    pub result: Result<AuthCode, RmcpStatus>,
 }
 
 /// Kind and length of the three algorithm records, in their order (IPMI 2.0 table 13-9).
@@ -175,7 +175,7 @@ fn read_algorithms(fields: &mut Fields<'_>) -> Result<Algorithms, Malformed> {
     Ok(Algorithms { authentication, integrity, confidentiality })
 }
 
-/// Front of a response: tag, status, two bytes, session id. Bytes 3 and 4 are given back for Open Session.
+/// Encodes a message header: tag, status, two bytes, session id. Bytes 3 and 4 are used by Open Session.
 fn head(tag: u8, status: u8, privilege: u8, session: u32) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(80);
     bytes.extend_from_slice(&[tag, status, privilege, 0]);
@@ -183,32 +183,31 @@ fn head(tag: u8, status: u8, privilege: u8, session: u32) -> Vec<u8> {
     bytes
 }
 
-/// Reads the front of a response. Some BMCs end a response that carries an error after the status; its session id then
-/// reads as 0.
-fn read_head(fields: &mut Fields<'_>) -> Result<Head, Malformed> {
+/// Reads a response header. Some BMCs end an error response after the status; its session id then reads as 0.
+fn read_head(fields: &mut Fields<'_>) -> Result<SetupHeader, Malformed> {
     let [tag, status] = fields.array()?;
     if status != 0 {
         let session =
             fields.array().map_or(0, |[_, _, a, b, c, d]: [u8; 6]| u32::from_le_bytes([a, b, c, d]));
-        return Ok(Head { tag, session, granted: Err(Status(status)) });
+        return Ok(SetupHeader { tag, session, granted: Err(RmcpStatus(status)) });
     }
     let [privilege, _] = fields.array()?;
-    Ok(Head { tag, session: fields.u32()?, granted: Ok(privilege) })
+    Ok(SetupHeader { tag, session: fields.u32()?, granted: Ok(privilege) })
 }
 
-struct Head {
+struct SetupHeader {
     tag: u8,
     session: u32,
-    /// The byte behind the status, or the status if it is an error.
-    granted: Result<u8, Status>,
+    /// The byte after the status, or the status if it is an error.
+    granted: Result<u8, RmcpStatus>,
 }
 
-fn read_code(fields: Fields<'_>) -> Result<Code, Malformed> {
+fn read_code(fields: Fields<'_>) -> Result<AuthCode, Malformed> {
     let rest = fields.rest();
     if rest.len() > CODE_MAX {
         return Err(Malformed::Long { what: "authentication code" });
     }
-    Ok(Code::new(rest))
+    Ok(AuthCode::new(rest))
 }
 
 impl OpenRequest {
@@ -218,10 +217,10 @@ impl OpenRequest {
         bytes
     }
 
-    /// Reads one.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// [`Malformed`] if it is not one.
+    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<OpenRequest, Malformed> {
         let mut fields = Fields::new("Open Session request", bytes);
         let [tag, privilege, _, _] = fields.array()?;
@@ -244,18 +243,18 @@ impl OpenResponse {
         }
     }
 
-    /// Reads one.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// [`Malformed`] if it is not one.
+    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<OpenResponse, Malformed> {
         let mut fields = Fields::new("Open Session response", bytes);
-        let Head { tag, session: console_session, granted } = read_head(&mut fields)?;
+        let SetupHeader { tag, session: console_session, granted } = read_head(&mut fields)?;
         let result = match granted {
             Err(status) => Err(status),
             Ok(privilege) => {
                 let (bmc_session, algorithms) = (fields.u32()?, read_algorithms(&mut fields)?);
-                Ok(Opened { privilege: privilege & 0x0f, bmc_session, algorithms })
+                Ok(SessionGrant { privilege: privilege & 0x0f, bmc_session, algorithms })
             }
         };
         Ok(OpenResponse { tag, console_session, result })
@@ -271,10 +270,10 @@ impl Rakp1 {
         bytes
     }
 
-    /// Reads one.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// [`Malformed`] if it is not one.
+    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Rakp1, Malformed> {
         let mut fields = Fields::new("RAKP 1", bytes);
         let [tag, _, _, _] = fields.array()?;
@@ -303,18 +302,18 @@ impl Rakp2 {
         }
     }
 
-    /// Reads one.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// [`Malformed`] if it is not one.
+    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Rakp2, Malformed> {
         let mut fields = Fields::new("RAKP 2", bytes);
-        let Head { tag, session: console_session, granted } = read_head(&mut fields)?;
+        let SetupHeader { tag, session: console_session, granted } = read_head(&mut fields)?;
         let result = match granted {
             Err(status) => Err(status),
             Ok(_) => {
                 let (random, guid) = (fields.array()?, fields.array()?);
-                Ok(BmcPart { random, guid, code: read_code(fields)? })
+                Ok(Rakp2Data { random, guid, code: read_code(fields)? })
             }
         };
         Ok(Rakp2 { tag, console_session, result })
@@ -326,10 +325,10 @@ impl Rakp3 {
         encode_proof(self.tag, self.bmc_session, &self.result)
     }
 
-    /// Reads one.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// [`Malformed`] if it is not one.
+    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Rakp3, Malformed> {
         let (tag, bmc_session, result) = decode_proof("RAKP 3", bytes)?;
         Ok(Rakp3 { tag, bmc_session, result })
@@ -341,17 +340,17 @@ impl Rakp4 {
         encode_proof(self.tag, self.console_session, &self.result)
     }
 
-    /// Reads one.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// [`Malformed`] if it is not one.
+    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Rakp4, Malformed> {
         let (tag, console_session, result) = decode_proof("RAKP 4", bytes)?;
         Ok(Rakp4 { tag, console_session, result })
     }
 }
 
-fn encode_proof(tag: u8, session: u32, result: &Result<Code, Status>) -> Vec<u8> {
+fn encode_proof(tag: u8, session: u32, result: &Result<AuthCode, RmcpStatus>) -> Vec<u8> {
     match result {
         Err(status) => head(tag, status.0, 0, session),
         Ok(code) => {
@@ -362,9 +361,12 @@ fn encode_proof(tag: u8, session: u32, result: &Result<Code, Status>) -> Vec<u8>
     }
 }
 
-fn decode_proof(what: &'static str, bytes: &[u8]) -> Result<(u8, u32, Result<Code, Status>), Malformed> {
+fn decode_proof(
+    what: &'static str,
+    bytes: &[u8],
+) -> Result<(u8, u32, Result<AuthCode, RmcpStatus>), Malformed> {
     let mut fields = Fields::new(what, bytes);
-    let Head { tag, session, granted } = read_head(&mut fields)?;
+    let SetupHeader { tag, session, granted } = read_head(&mut fields)?;
     let result = match granted {
         Err(status) => Err(status),
         Ok(_) => Ok(read_code(fields)?),

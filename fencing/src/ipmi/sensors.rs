@@ -1,24 +1,24 @@
-//! What a BMC's sensors are called and how their readings are meant (IPMI 2.0 §36, §43), and the lines that are made of them.
+//! Parses sensor data records (IPMI 2.0 §36, §43) and formats sensor readings.
 //!
-//! Why it exists: a number and a raw byte tell nobody that a fan had stopped. Which sensors there are is read long before it
-//! is needed, for reading hundreds of descriptions takes seconds; when a node has failed, only a few readings are taken.
-//! What it never does: input or output, trusting a length, panicking on a record, deciding from what it read.
+//! Why it exists: a sensor number and a raw byte do not show that a fan has stopped. The sensor list is read in advance, because
+//! hundreds of records take seconds; when a node fails, only a few readings are taken.
+//! What it never does: I/O, trust a length, panic on a record, or make decisions from the data.
 
 use super::codec::Fields;
 use super::commands::SensorReading;
-use super::diagnosis::state_words;
+use super::diagnosis::state_text;
 use ipmi_rs_core::storage::sdr::SensorType;
 use std::fmt;
 
-/// Data records of one BMC that are read. Large servers have some 300. Higher: a BMC that gives the same records again and
-/// again is asked for longer.
+/// Maximum data records read from one BMC. Large servers have about 300. Higher: a BMC that repeats its records in a loop is queried
+/// for longer.
 pub const RECORDS_MAX: usize = 1024;
 /// Sensors of one BMC that are read at a diagnosis. More: the power-off of a failed node waits for longer. Fewer: the one
 /// that failed may not be among them.
 pub const SENSORS_MAX: usize = 64;
-/// Sensors of one kind among them, so that forty temperatures leave room for the power supplies.
+/// Maximum sensors of one kind, so that forty temperatures leave room for the power supplies.
 const KIND_MAX: usize = 16;
-/// Lines for sensors that are not as they should be. With four headlines and the summary they leave room for the event log.
+/// Maximum lines for abnormal sensors. With four headlines and the summary they leave room for the event log.
 const BAD_LINES_MAX: usize = 6;
 /// Sensors that share one compact record (IPMI 2.0 table 43-2, a field of four bits).
 const SHARED_MAX: u8 = 15;
@@ -47,7 +47,7 @@ const CRITICAL_INTERRUPT: u8 = 0x13;
 const WATCHDOG: u8 = 0x23;
 const BATTERY: u8 = 0x29;
 
-/// What is read first when a node has failed: what it lives on, then what kills it, then the rest that has states.
+/// Reading order when a node has failed: power first, then cooling and voltage, then the remaining sensors with states.
 const KINDS: [u8; 13] = [
     POWER_SUPPLY,
     POWER_UNIT,
@@ -64,28 +64,28 @@ const KINDS: [u8; 13] = [
     BATTERY,
 ];
 
-/// Kinds of which the readings are told although nothing is wrong.
+/// Sensor kinds whose readings are shown even when normal.
 const HEADLINES: [(u8, &str); 4] =
     [(TEMPERATURE, "temperatures"), (VOLTAGE, "voltages"), (FAN, "fans"), (POWER_SUPPLY, "power supplies")];
 
 /// A sensor as its data record describes it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sensor {
-    /// By which it is asked.
+    /// The sensor number used in requests.
     pub number: u8,
     name: String,
     /// Sensor type (IPMI 2.0 table 42-3).
     kind: u8,
     /// Event/reading type (IPMI 2.0 table 42-1).
     states: u8,
-    /// How its reading becomes a value, if it is one that we understand.
+    /// The conversion from raw reading to value, if it is supported.
     scale: Option<Scale>,
 }
 
 /// From a raw reading to a value (IPMI 2.0 §36.3): `L((m x + b 10^k1) 10^k2)`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Scale {
-    format: Format,
+    format: AnalogFormat,
     curve: Curve,
     m: i16,
     b: i16,
@@ -94,15 +94,15 @@ struct Scale {
     unit: &'static str,
 }
 
-/// How a raw reading is a number.
+/// The numeric format of a raw reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Format {
+enum AnalogFormat {
     Unsigned,
     OnesComplement,
     TwosComplement,
 }
 
-/// `L`; those that need further questions are not understood.
+/// The linearization function `L`. Those that need additional requests are not supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Curve {
     Linear,
@@ -158,9 +158,9 @@ impl Scale {
     fn read(bytes: [u8; 10]) -> Option<Scale> {
         let [units, base, _modifier, curve, m, m_high, b, b_high, _accuracy, exponents] = bytes;
         let format = match units >> 6 {
-            0 => Format::Unsigned,
-            1 => Format::OnesComplement,
-            2 => Format::TwosComplement,
+            0 => AnalogFormat::Unsigned,
+            1 => AnalogFormat::OnesComplement,
+            2 => AnalogFormat::TwosComplement,
             _ => return None,
         };
         let curve = Curve::ALL.get(usize::from(curve & 0x7f)).copied()?;
@@ -171,18 +171,18 @@ impl Scale {
 
     fn value(&self, raw: u8) -> f64 {
         let x = match self.format {
-            Format::Unsigned => f64::from(raw),
-            // Of ones' complement, 0xff is a zero.
-            Format::OnesComplement if raw & 0x80 != 0 => -f64::from(!raw),
-            Format::OnesComplement => f64::from(raw),
-            Format::TwosComplement => f64::from(raw.cast_signed()),
+            AnalogFormat::Unsigned => f64::from(raw),
+            // In ones' complement, 0xff is zero.
+            AnalogFormat::OnesComplement if raw & 0x80 != 0 => -f64::from(!raw),
+            AnalogFormat::OnesComplement => f64::from(raw),
+            AnalogFormat::TwosComplement => f64::from(raw.cast_signed()),
         };
         let inner = f64::from(self.m) * x + f64::from(self.b) * 10f64.powi(i32::from(self.k1));
         self.curve.of(inner * 10f64.powi(i32::from(self.k2)))
     }
 
-    /// With as many digits as the scale has.
-    fn told(&self, raw: u8) -> String {
+    /// Formats a reading with the precision of the scale.
+    fn format_value(&self, raw: u8) -> String {
         let digits = match self.curve {
             Curve::Linear => usize::from(self.k2.min(0).unsigned_abs()),
             Curve::Ln
@@ -231,9 +231,9 @@ fn unit(base: u8) -> &'static str {
     }
 }
 
-/// The sensors that a data record describes: none if it describes something else, or a sensor that is not the BMC's own;
-/// several if they share it. `record` is as the BMC gave it, header and all.
-pub fn described(record: &[u8]) -> Vec<Sensor> {
+/// Parses the sensors of a data record: none for other record types or sensors that the BMC does not own, several for a shared record.
+/// `record` includes the header.
+pub fn parse_record(record: &[u8]) -> Vec<Sensor> {
     read(record).unwrap_or_default()
 }
 
@@ -265,7 +265,7 @@ fn read(record: &[u8]) -> Option<Vec<Sensor>> {
     Some((0..shared).filter_map(sensor).collect())
 }
 
-/// The id string (IPMI 2.0 §43.15), if it is in an encoding that has letters.
+/// The id string (IPMI 2.0 §43.15), if it uses a text encoding.
 fn name(mut body: Fields<'_>) -> Option<String> {
     let form = body.byte().ok()?;
     let (bytes, length) = (body.rest(), usize::from(form & 0x1f));
@@ -287,7 +287,7 @@ fn packed(three: &[u8]) -> impl Iterator<Item = char> {
     (0..count).map(move |at| u8::try_from(bits >> (at * 6) & 0x3f).map_or(' ', |six| char::from(six + 0x20)))
 }
 
-/// The sensors that are worth reading when a node has failed, the most telling first.
+/// Selects the sensors worth reading when a node has failed, most informative first.
 pub fn choose(all: impl IntoIterator<Item = Sensor>) -> Vec<Sensor> {
     let place = |sensor: &Sensor| KINDS.iter().position(|kind| *kind == sensor.kind);
     let mut placed: Vec<(usize, Sensor)> =
@@ -304,41 +304,41 @@ pub fn choose(all: impl IntoIterator<Item = Sensor>) -> Vec<Sensor> {
     placed.into_iter().map(|(_, sensor)| sensor).take(SENSORS_MAX).collect()
 }
 
-/// What is told of one reading.
-struct Told<'a> {
+/// A formatted sensor reading.
+struct FormattedReading<'a> {
     sensor: &'a Sensor,
     text: String,
     is_bad: bool,
 }
 
-impl fmt::Display for Told<'_> {
+impl fmt::Display for FormattedReading<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.sensor.name, self.text)
     }
 }
 
 impl Sensor {
-    /// What a reading says; nothing if there is none, or none of its states is asserted.
-    fn told(&self, reading: &SensorReading) -> Option<Told<'_>> {
+    /// Formats a reading; `None` if it has no value or no asserted state.
+    fn format_reading(&self, reading: &SensorReading) -> Option<FormattedReading<'_>> {
         let raw = reading.value?;
-        let told = |text, is_bad| Some(Told { sensor: self, text, is_bad });
+        let formatted = |text, is_bad| Some(FormattedReading { sensor: self, text, is_bad });
         if self.states == THRESHOLD {
-            let value = self.scale.map_or_else(|| format!("raw {raw:#04x}"), |scale| scale.told(raw));
+            let value = self.scale.map_or_else(|| format!("raw {raw:#04x}"), |scale| scale.format_value(raw));
             return match limit(reading.states) {
-                None => told(value, false),
-                Some(limit) => told(format!("{value}, {limit}"), true),
+                None => formatted(value, false),
+                Some(limit) => formatted(format!("{value}, {limit}"), true),
             };
         }
         let asserted = (0..15u8).filter(|state| reading.states >> state & 1 == 1);
         let bad = bad_states(self.kind, self.states);
         let (wrong, right): (Vec<u8>, Vec<u8>) = asserted.partition(|state| bad >> state & 1 == 1);
-        let words = |states: &[u8]| {
-            let words = states.iter().map(|state| state_words(self.kind, self.states, *state));
-            words.collect::<Vec<_>>().join(", ")
+        let labels = |states: &[u8]| {
+            let labels = states.iter().map(|state| state_text(self.kind, self.states, *state));
+            labels.collect::<Vec<_>>().join(", ")
         };
         match (wrong.is_empty(), right.is_empty()) {
-            (false, _) => told(words(&wrong), true),
-            (true, false) => told(words(&right), false),
+            (false, _) => formatted(labels(&wrong), true),
+            (true, false) => formatted(labels(&right), false),
             (true, true) => None,
         }
     }
@@ -354,16 +354,16 @@ fn limit(states: u16) -> Option<&'static str> {
         (3, "above its upper limit"),
         (0, "below its lower limit"),
     ];
-    LIMITS.into_iter().find(|(bit, _)| states >> bit & 1 == 1).map(|(_, words)| words)
+    LIMITS.into_iter().find(|(bit, _)| states >> bit & 1 == 1).map(|(_, labels)| labels)
 }
 
-/// Which states of a discrete sensor are not as they should be, a bit each (IPMI 2.0 tables 42-2 and 42-3).
+/// A bit mask of the abnormal states of a discrete sensor (IPMI 2.0 tables 42-2 and 42-3).
 fn bad_states(kind: u8, states: u8) -> u16 {
     let but = |good: &[u16]| good.iter().fold(0x7fff, |bad, state| bad & !(1 << state));
     match (states, kind) {
         // Predictive failure, limit exceeded, performance lags: state 1.
         (0x04..=0x06, _) => 1 << 1,
-        // Severity: OK, monitor and informational are no trouble.
+        // Severity: OK, monitor and informational are normal.
         (0x07, _) => but(&[0, 7, 8]),
         // Redundancy: all but full.
         (0x0b, _) => but(&[0]),
@@ -385,14 +385,15 @@ fn bad_states(kind: u8, states: u8) -> u16 {
     }
 }
 
-/// Lines of a snapshot, for people: how many, what is wrong, and how the main ones are. `known` is how many there are to be
-/// read; what is missing was not answered, or not in time.
+/// Formats readings as lines: a summary, the abnormal sensors, then the main ones. `known` is the number of sensors to read; those
+/// missing from `readings` failed or timed out.
 pub fn lines(readings: &[(Sensor, SensorReading)], known: usize) -> Vec<String> {
     if known == 0 {
         return vec!["sensors: the BMC lists none of its own".to_owned()];
     }
-    let told: Vec<Told<'_>> = readings.iter().filter_map(|(sensor, reading)| sensor.told(reading)).collect();
-    let bad: Vec<&Told<'_>> = told.iter().filter(|told| told.is_bad).collect();
+    let formatted: Vec<FormattedReading<'_>> =
+        readings.iter().filter_map(|(sensor, reading)| sensor.format_reading(reading)).collect();
+    let bad: Vec<&FormattedReading<'_>> = formatted.iter().filter(|formatted| formatted.is_bad).collect();
     let missing = known.saturating_sub(readings.len());
     let mut summary = format!("sensors: {} read", readings.len());
     if missing > 0 {
@@ -403,9 +404,10 @@ pub fn lines(readings: &[(Sensor, SensorReading)], known: usize) -> Vec<String> 
         count => format!("; {count} abnormal"),
     });
     let wrong = bad.iter().take(BAD_LINES_MAX);
-    let wrong = wrong.map(|told| format!("{} sensor {told}", SensorType::from(told.sensor.kind)));
+    let wrong =
+        wrong.map(|formatted| format!("{} sensor {formatted}", SensorType::from(formatted.sensor.kind)));
     let headline = |(kind, title): (u8, &str)| {
-        let fine = told.iter().filter(|told| told.sensor.kind == kind && !told.is_bad);
+        let fine = formatted.iter().filter(|formatted| formatted.sensor.kind == kind && !formatted.is_bad);
         let fine: Vec<String> = fine.map(ToString::to_string).collect();
         (!fine.is_empty()).then(|| format!("{title}: {}", fine.join(", ")))
     };
@@ -445,42 +447,42 @@ mod tests {
         SensorReading { value: Some(value), states }
     }
 
-    fn told(record: &[u8], value: u8, states: u16) -> String {
-        let sensors = described(record);
+    fn formatted(record: &[u8], value: u8, states: u16) -> String {
+        let sensors = parse_record(record);
         let reading = reading(value, states);
         sensors
             .first()
-            .and_then(|sensor| sensor.told(&reading))
-            .map_or_else(String::new, |told| told.to_string())
+            .and_then(|sensor| sensor.format_reading(&reading))
+            .map_or_else(String::new, |formatted| formatted.to_string())
     }
 
     #[test]
     fn readings_become_values_as_the_formula_says() {
         let temperature = [0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
-        assert_eq!(told(&full(1, 1, temperature, &ascii("Cpu Temp")), 45, 0xc0), "Cpu Temp 45 °C");
+        assert_eq!(formatted(&full(1, 1, temperature, &ascii("Cpu Temp")), 45, 0xc0), "Cpu Temp 45 °C");
         // Twos' complement.
         let signed = [0x80, 1, 0, 0, 1, 0, 0, 0, 0, 0];
-        assert_eq!(told(&full(1, 1, signed, &ascii("Inlet")), 0xfb, 0xc0), "Inlet -5 °C");
+        assert_eq!(formatted(&full(1, 1, signed, &ascii("Inlet")), 0xfb, 0xc0), "Inlet -5 °C");
         // 0.06 V a step: m = 6, k2 = -2.
         let volts = [0, 4, 0, 0, 6, 0, 0, 0, 0, 0xe0];
-        assert_eq!(told(&full(2, 1, volts, &ascii("12V")), 201, 0xc0), "12V 12.06 V");
+        assert_eq!(formatted(&full(2, 1, volts, &ascii("12V")), 201, 0xc0), "12V 12.06 V");
         // m = 60, b = -12 * 10^1 = -120.
         let fan = [0, 18, 0, 0, 60, 0, 0xf4, 0xc0, 0, 0x01];
-        assert_eq!(told(&full(4, 1, fan, &ascii("Fan 1")), 100, 0xc0), "Fan 1 5880 RPM");
+        assert_eq!(formatted(&full(4, 1, fan, &ascii("Fan 1")), 100, 0xc0), "Fan 1 5880 RPM");
         let percent = [1, 0, 0, 0, 1, 0, 0, 0, 0, 0];
-        assert_eq!(told(&full(4, 1, percent, &ascii("Duty")), 40, 0xc0), "Duty 40 %");
-        // 1/x, and a curve that needs further questions.
+        assert_eq!(formatted(&full(4, 1, percent, &ascii("Duty")), 40, 0xc0), "Duty 40 %");
+        // 1/x, and a curve that needs additional requests.
         let inverse = [0, 0, 0, 7, 1, 0, 0, 0, 0, 0];
-        assert_eq!(told(&full(4, 1, inverse, &ascii("X")), 4, 0xc0), "X 0.25");
+        assert_eq!(formatted(&full(4, 1, inverse, &ascii("X")), 4, 0xc0), "X 0.25");
         let own = [0, 1, 0, 0x70, 1, 0, 0, 0, 0, 0];
-        assert_eq!(told(&full(1, 1, own, &ascii("X")), 0x2d, 0xc0), "X raw 0x2d");
+        assert_eq!(formatted(&full(1, 1, own, &ascii("X")), 0x2d, 0xc0), "X raw 0x2d");
     }
 
     #[test]
     fn what_is_not_as_it_should_be_is_told_first_and_the_worst_limit_counts() {
         let scale = [0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
-        let [hot]: [Sensor; 1] = described(&full(1, 1, scale, &ascii("Cpu Temp"))).try_into().unwrap();
-        let psus = described(&compact(POWER_SUPPLY, 2, &ascii("Psu")));
+        let [hot]: [Sensor; 1] = parse_record(&full(1, 1, scale, &ascii("Cpu Temp"))).try_into().unwrap();
+        let psus = parse_record(&compact(POWER_SUPPLY, 2, &ascii("Psu")));
         assert_eq!(psus.iter().map(|psu| psu.number).collect::<Vec<_>>(), [0x20, 0x21]);
         let [one, two]: [Sensor; 2] = psus.try_into().unwrap();
         let readings = [(hot, reading(102, 0x18)), (one, reading(0, 0x01)), (two, reading(0, 0x0b))];
@@ -503,9 +505,9 @@ mod tests {
     fn names_are_read_in_both_encodings_and_others_have_a_number() {
         let scale = [0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
         // "IPMI" packed (IPMI 2.0 §43.15).
-        assert_eq!(told(&full(1, 1, scale, &[0x83, 0x29, 0xdc, 0xa6]), 1, 0), "IPMI 1 °C");
-        assert_eq!(told(&full(1, 1, scale, &[0x02, 0x41, 0x42]), 1, 0), "0x10 1 °C");
-        assert_eq!(told(&full(1, 1, scale, &[]), 1, 0), "0x10 1 °C");
+        assert_eq!(formatted(&full(1, 1, scale, &[0x83, 0x29, 0xdc, 0xa6]), 1, 0), "IPMI 1 °C");
+        assert_eq!(formatted(&full(1, 1, scale, &[0x02, 0x41, 0x42]), 1, 0), "0x10 1 °C");
+        assert_eq!(formatted(&full(1, 1, scale, &[]), 1, 0), "0x10 1 °C");
     }
 
     #[test]
@@ -513,22 +515,22 @@ mod tests {
         let scale = [0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
         let mut satellite = full(1, 1, scale, &ascii("X"));
         satellite[5] = 0x22;
-        assert_eq!(described(&satellite), []);
+        assert_eq!(parse_record(&satellite), []);
         let mut locator = full(1, 1, scale, &ascii("X"));
         locator[3] = 0x11;
-        assert_eq!(described(&locator), []);
+        assert_eq!(parse_record(&locator), []);
     }
 
     #[test]
     fn a_few_of_each_kind_are_chosen_power_first() {
         let scale = [0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
-        let temperatures = (0..40).flat_map(|_| described(&full(1, 1, scale, &ascii("Temp"))));
+        let temperatures = (0..40).flat_map(|_| parse_record(&full(1, 1, scale, &ascii("Temp"))));
         let others =
-            [described(&full(0xc5, 1, scale, &ascii("Oem"))), described(&compact(8, 1, &ascii("Psu")))];
+            [parse_record(&full(0xc5, 1, scale, &ascii("Oem"))), parse_record(&compact(8, 1, &ascii("Psu")))];
         let chosen = choose(temperatures.chain(others.into_iter().flatten()));
         assert_eq!((chosen.len(), chosen[0].name.as_str(), chosen[1].name.as_str()), (17, "Psu", "Temp"));
         let all =
-            KINDS.iter().flat_map(|kind| (0..20).flat_map(|_| described(&compact(*kind, 1, &ascii("S")))));
+            KINDS.iter().flat_map(|kind| (0..20).flat_map(|_| parse_record(&compact(*kind, 1, &ascii("S")))));
         assert_eq!(choose(all).len(), SENSORS_MAX);
     }
 
@@ -546,7 +548,7 @@ mod tests {
                 record[4] = u8::try_from(record.len() - 5).unwrap();
                 record[5..7].copy_from_slice(&BMC_OWNER);
             }
-            let sensors = described(&record);
+            let sensors = parse_record(&record);
             prop_assert!(sensors.len() <= usize::from(SHARED_MAX));
             let readings: Vec<_> =
                 sensors.into_iter().map(|sensor| (sensor, SensorReading { value, states })).collect();

@@ -1,173 +1,173 @@
-//! One open session: numbers what goes out, and takes from what comes in only the answer to the request in flight.
+//! An open session: numbers outgoing packets and accepts only the response to the request in flight.
 //!
-//! Why it exists: a reply that comes late, twice or from a stranger must never pass for the answer; a fencer that
-//! takes an old "off" for a new one starts an instance twice. All of that is decided here, without input or output.
-//! What it never does: input or output, waiting, believing anything before the packet's code was checked.
+//! Why it exists: a late, duplicated or foreign reply must never be taken for the response, because mistaking an old "off" for a new
+//! one starts an instance twice. All of that is decided here.
+//! What it never does: I/O, wait, or trust a packet before its authentication code is verified.
 
-use super::codec::{self, Carried, LanMessage, Malformed};
+use super::codec::{self, LanMessage, Malformed, PayloadKind};
 use super::crypto::{AES_BLOCK, SessionKeys};
 use super::sol::SolPacket;
-use super::window::Window;
+use super::window::ReplayWindow;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A request number is free again this long after its last use, if it was answered. A duplicated datagram that is
-/// delayed longer than this could be taken for a newer answer only by a BMC without a sequence window. 64 numbers in
-/// this time are 256 requests a second, far above the pace at which [`crate::fence`] looks at its fastest.
+/// An answered request number can be reused this long after its last use. A duplicate delayed for longer could be taken for a newer
+/// response only by a BMC without a sequence window. 64 numbers in this time allow 256 requests a second, far above the fastest polling
+/// rate of [`crate::fence`].
 const REUSE_AFTER: Duration = Duration::from_millis(250);
 
-/// Why an incoming datagram is not the answer.
+/// Why an incoming datagram is not the expected response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotTheAnswer {
+pub enum DiscardReason {
     /// Damaged or forged.
     Malformed(Malformed),
-    /// Not even a packet of this session.
-    Stranger,
+    /// The datagram does not belong to this session.
+    OtherSession,
     /// Its session sequence number was seen before or is too old.
     Replayed,
     /// It answers an earlier request, or none.
     Late,
-    /// Its number fits, its command does not.
+    /// The request number matches but the command does not.
     OtherCommand,
 }
 
 /// Why no request can be sent now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoNumber {
-    /// Not before then.
+pub enum SequenceError {
+    /// No number is free before this instant.
     Wait(Instant),
-    /// Never again in this session: open a new one.
-    Spent,
+    /// The session's numbers are used up; open a new session.
+    Exhausted,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct IpmiResponse {
     pub completion: u8,
-    /// What follows it.
+    /// The bytes after the completion code.
     pub data: Vec<u8>,
 }
 
-pub struct Session {
+pub struct IpmiSession {
     keys: SessionKeys,
     console_session: u32,
     bmc_session: u32,
     /// Last session sequence number sent.
     sequence: u32,
-    window: Window,
+    window: ReplayWindow,
     numbers: RequestNumbers,
-    /// When the datagram left to which the last accepted answer belongs.
-    asked_at: Option<Instant>,
+    /// When the request for the last accepted response was sent.
+    sent_at: Option<Instant>,
 }
 
-impl Session {
+impl IpmiSession {
     /// A session that was just opened, with both ends' ids.
-    pub fn new(keys: SessionKeys, console_session: u32, bmc_session: u32) -> Session {
-        Session {
+    pub fn new(keys: SessionKeys, console_session: u32, bmc_session: u32) -> IpmiSession {
+        IpmiSession {
             keys,
             console_session,
             bmc_session,
             sequence: 0,
-            window: Window::default(),
+            window: ReplayWindow::default(),
             numbers: RequestNumbers::default(),
-            asked_at: None,
+            sent_at: None,
         }
     }
 
-    /// From now on only answers to what is packed after this count.
+    /// Starts a new request: only responses to datagrams packed after this call are accepted.
     pub fn begin(&mut self) {
         self.numbers.current = 0;
     }
 
-    /// The request as a datagram, under a fresh request number and a fresh session sequence number. Packed again, it
-    /// is a retransmission: an answer to any of its datagrams counts.
+    /// Encodes the request with a fresh request number and session sequence number. Packing it again makes a retransmission; a response
+    /// to any of its datagrams is accepted.
     ///
     /// # Errors
-    /// [`NoNumber`] if none is free now, or ever again.
-    pub fn pack(&mut self, request: &mut LanMessage, now: Instant) -> Result<Vec<u8>, NoNumber> {
-        let sequence = self.sequence.checked_add(1).ok_or(NoNumber::Spent)?;
+    /// [`SequenceError`] if no number is free.
+    pub fn pack(&mut self, request: &mut LanMessage, now: Instant) -> Result<Vec<u8>, SequenceError> {
+        let sequence = self.sequence.checked_add(1).ok_or(SequenceError::Exhausted)?;
         request.sequence = self.numbers.take(now)?;
         self.sequence = sequence;
         let iv: [u8; AES_BLOCK] = rand::random();
         Ok(codec::seal(&self.keys, self.bmc_session, sequence, iv, request))
     }
 
-    /// Close Session (IPMI 2.0 §22.19). Its answer is of no use to anybody, so any request number will do.
-    pub fn farewell(&mut self) -> Option<Vec<u8>> {
+    /// Encodes Close Session (IPMI 2.0 §22.19). The response is ignored, so any request number will do.
+    pub fn pack_close(&mut self) -> Option<Vec<u8>> {
         self.sequence = self.sequence.checked_add(1)?;
         let close = LanMessage::request(0x06, 0x3c, 0, self.bmc_session.to_le_bytes().to_vec());
         Some(codec::seal(&self.keys, self.bmc_session, self.sequence, rand::random(), &close))
     }
 
-    /// The answer to the request, if the datagram is that.
+    /// Accepts the datagram if it is the response to `request`.
     ///
     /// # Errors
-    /// [`NotTheAnswer`], with the reason.
-    pub fn accept(&mut self, datagram: &[u8], request: &LanMessage) -> Result<Answer, NotTheAnswer> {
-        let malformed = NotTheAnswer::Malformed;
-        let (Carried::Lan, message) = self.open(datagram)? else { return Err(NotTheAnswer::Late) };
+    /// [`DiscardReason`], with the reason.
+    pub fn accept(&mut self, datagram: &[u8], request: &LanMessage) -> Result<IpmiResponse, DiscardReason> {
+        let malformed = DiscardReason::Malformed;
+        let (PayloadKind::Lan, message) = self.open(datagram)? else { return Err(DiscardReason::Late) };
         let reply = LanMessage::decode_authenticated(&message).map_err(malformed)?;
         let current = self.numbers.is_current(reply.sequence);
         if current && (reply.net_fn != request.net_fn | 1 || reply.command != request.command) {
-            return Err(NotTheAnswer::OtherCommand);
+            return Err(DiscardReason::OtherCommand);
         }
         self.numbers.answered(reply.sequence);
         if !current {
-            return Err(NotTheAnswer::Late);
+            return Err(DiscardReason::Late);
         }
         let (completion, data) =
             reply.data.split_first().ok_or(malformed(Malformed::Short { what: "reply" }))?;
-        self.asked_at = self.numbers.used.get(usize::from(reply.sequence)).copied().flatten();
-        Ok(Answer { completion: *completion, data: data.to_vec() })
+        self.sent_at = self.numbers.used.get(usize::from(reply.sequence)).copied().flatten();
+        Ok(IpmiResponse { completion: *completion, data: data.to_vec() })
     }
 
-    /// How long the answer took that was just accepted. Each transmission has its own number, so loss is not taken for slowness.
+    /// Round-trip time of the last accepted response. Each transmission has its own number, so loss is not mistaken for slowness.
     pub(super) fn round_trip(&self, now: Instant) -> Duration {
-        self.asked_at.map_or(Duration::ZERO, |asked| now.saturating_duration_since(asked))
+        self.sent_at.map_or(Duration::ZERO, |sent| now.saturating_duration_since(sent))
     }
 }
 
-impl Session {
-    /// What the datagram carries, if it is a packet of this session that was not seen before.
-    fn open(&mut self, datagram: &[u8]) -> Result<(Carried, Vec<u8>), NotTheAnswer> {
-        let malformed = NotTheAnswer::Malformed;
+impl IpmiSession {
+    /// Returns the payload if the datagram belongs to this session and is not a replay.
+    fn open(&mut self, datagram: &[u8]) -> Result<(PayloadKind, Vec<u8>), DiscardReason> {
+        let malformed = DiscardReason::Malformed;
         let packet = match codec::decode(datagram).map_err(malformed)? {
             codec::Datagram::Protected(packet) if packet.session == self.console_session => packet,
             codec::Datagram::Protected(_)
             | codec::Datagram::Ping { .. }
             | codec::Datagram::Pong { .. }
             | codec::Datagram::V15 { .. }
-            | codec::Datagram::Setup { .. } => return Err(NotTheAnswer::Stranger),
+            | codec::Datagram::Setup { .. } => return Err(DiscardReason::OtherSession),
         };
         let carried = packet.open(&self.keys).map_err(malformed)?;
         match self.window.accept(packet.sequence) {
             true => Ok((packet.carried, carried)),
-            false => Err(NotTheAnswer::Replayed),
+            false => Err(DiscardReason::Replayed),
         }
     }
 
-    /// The packet of the console, if the datagram is one. An answer to a request is a sign of life and no more.
+    /// Decodes the datagram as a console packet. A response to a request counts only as a sign of life.
     ///
     /// # Errors
-    /// [`NotTheAnswer`], with the reason.
-    pub fn console(&mut self, datagram: &[u8]) -> Result<SolPacket, NotTheAnswer> {
+    /// [`DiscardReason`], with the reason.
+    pub fn console(&mut self, datagram: &[u8]) -> Result<SolPacket, DiscardReason> {
         match self.open(datagram)? {
-            (Carried::Console, packet) => SolPacket::decode(&packet).map_err(NotTheAnswer::Malformed),
-            (Carried::Lan, message) => {
-                let reply = LanMessage::decode_authenticated(&message).map_err(NotTheAnswer::Malformed)?;
+            (PayloadKind::Console, packet) => SolPacket::decode(&packet).map_err(DiscardReason::Malformed),
+            (PayloadKind::Lan, message) => {
+                let reply = LanMessage::decode_authenticated(&message).map_err(DiscardReason::Malformed)?;
                 self.numbers.answered(reply.sequence);
-                Err(NotTheAnswer::Late)
+                Err(DiscardReason::Late)
             }
         }
     }
 
-    /// A packet of the console as a datagram.
+    /// Encodes a console packet as a datagram.
     ///
     /// # Errors
-    /// [`NoNumber::Spent`].
-    pub fn pack_console(&mut self, packet: &SolPacket) -> Result<Vec<u8>, NoNumber> {
-        self.sequence = self.sequence.checked_add(1).ok_or(NoNumber::Spent)?;
+    /// [`SequenceError::Exhausted`].
+    pub fn pack_console(&mut self, packet: &SolPacket) -> Result<Vec<u8>, SequenceError> {
+        self.sequence = self.sequence.checked_add(1).ok_or(SequenceError::Exhausted)?;
         let (iv, bytes): ([u8; AES_BLOCK], _) = (rand::random(), packet.encode());
-        Ok(codec::protect(&self.keys, self.bmc_session, self.sequence, iv, Carried::Console, &bytes))
+        Ok(codec::protect(&self.keys, self.bmc_session, self.sequence, iv, PayloadKind::Console, &bytes))
     }
 }
 
@@ -194,13 +194,13 @@ impl RequestNumbers {
         1 << (number & 63)
     }
 
-    fn take(&mut self, now: Instant) -> Result<u8, NoNumber> {
+    fn take(&mut self, now: Instant) -> Result<u8, SequenceError> {
         let numbers = (0..64).map(|ahead| (self.next + ahead) & 63);
         let free = numbers.into_iter().find(|number| self.unanswered & Self::bit(*number) == 0);
-        let number = free.ok_or(NoNumber::Spent)?;
-        let used = self.used.get_mut(usize::from(number)).ok_or(NoNumber::Spent)?;
+        let number = free.ok_or(SequenceError::Exhausted)?;
+        let used = self.used.get_mut(usize::from(number)).ok_or(SequenceError::Exhausted)?;
         if let Some(again) = used.map(|at| at + REUSE_AFTER).filter(|again| *again > now) {
-            return Err(NoNumber::Wait(again));
+            return Err(SequenceError::Wait(again));
         }
         *used = Some(now);
         self.next = (number + 1) & 63;
@@ -227,8 +227,8 @@ mod tests {
     const CONSOLE: u32 = 7;
     const BMC: u32 = 9;
 
-    /// Our end and the keys with which a BMC would answer.
-    fn pair() -> (Session, SessionKeys) {
+    /// Returns our session and the keys that a BMC would respond with.
+    fn pair() -> (IpmiSession, SessionKeys) {
         let handshake = Handshake {
             suite: Suite::Seventeen,
             console_session: CONSOLE,
@@ -240,7 +240,7 @@ mod tests {
             user: UserName::new(b"admin").unwrap(),
         };
         let keys = handshake.session_keys(&Key::from_secret(b"secret").unwrap(), None);
-        (Session::new(keys.clone(), CONSOLE, BMC), keys)
+        (IpmiSession::new(keys.clone(), CONSOLE, BMC), keys)
     }
 
     fn status() -> LanMessage {
@@ -249,7 +249,7 @@ mod tests {
 
     /// Sends the request and gives the BMC's reply to it, with this session sequence number.
     fn reply(
-        session: &mut Session,
+        session: &mut IpmiSession,
         keys: &SessionKeys,
         request: &mut LanMessage,
         sequence: u32,
@@ -264,8 +264,8 @@ mod tests {
         let (mut session, keys) = pair();
         let mut request = status();
         let datagram = reply(&mut session, &keys, &mut request, 1, &[1]);
-        assert_eq!(session.accept(&datagram, &request), Ok(Answer { completion: 0, data: vec![1] }));
-        assert_eq!(session.accept(&datagram, &request), Err(NotTheAnswer::Replayed));
+        assert_eq!(session.accept(&datagram, &request), Ok(IpmiResponse { completion: 0, data: vec![1] }));
+        assert_eq!(session.accept(&datagram, &request), Err(DiscardReason::Replayed));
     }
 
     #[test]
@@ -275,7 +275,7 @@ mod tests {
         let late = reply(&mut session, &keys, &mut old, 1, &[0]);
         session.begin();
         let right = reply(&mut session, &keys, &mut new, 2, &[1]);
-        assert_eq!(session.accept(&late, &new), Err(NotTheAnswer::Late));
+        assert_eq!(session.accept(&late, &new), Err(DiscardReason::Late));
         assert_eq!(session.accept(&right, &new).map(|answer| answer.data), Ok(vec![1]));
     }
 
@@ -306,7 +306,7 @@ mod tests {
         session.begin();
         let mut request = status();
         session.pack(&mut request, now + REUSE_AFTER).unwrap();
-        assert_eq!(session.accept(&late, &request), Err(NotTheAnswer::Late));
+        assert_eq!(session.accept(&late, &request), Err(DiscardReason::Late));
     }
 
     #[test]
@@ -316,7 +316,7 @@ mod tests {
             session.begin();
             session.pack(&mut status(), Instant::now()).unwrap();
         }
-        assert_eq!(session.pack(&mut status(), Instant::now()), Err(NoNumber::Spent));
+        assert_eq!(session.pack(&mut status(), Instant::now()), Err(SequenceError::Exhausted));
     }
 
     #[test]
@@ -330,7 +330,7 @@ mod tests {
             let answer = codec::seal(&keys, CONSOLE, sequence, [0; 16], &request.response(0, &[1]));
             assert!(session.accept(&answer, &request).is_ok());
         }
-        assert_eq!(session.pack(&mut status(), now), Err(NoNumber::Wait(now + REUSE_AFTER)));
+        assert_eq!(session.pack(&mut status(), now), Err(SequenceError::Wait(now + REUSE_AFTER)));
         assert!(session.pack(&mut status(), now + REUSE_AFTER).is_ok());
     }
 
@@ -342,13 +342,13 @@ mod tests {
         let mut other = request.response(0, &[0]);
         other.command = 0x02;
         let datagram = codec::seal(&keys, CONSOLE, 1, [0; 16], &other);
-        assert_eq!(session.accept(&datagram, &request), Err(NotTheAnswer::OtherCommand));
+        assert_eq!(session.accept(&datagram, &request), Err(DiscardReason::OtherCommand));
         let own = codec::seal(&keys, CONSOLE, 2, [0; 16], &request);
-        assert_eq!(session.accept(&own, &request), Err(NotTheAnswer::OtherCommand));
+        assert_eq!(session.accept(&own, &request), Err(DiscardReason::OtherCommand));
         let elsewhere = codec::seal(&keys, CONSOLE + 1, 3, [0; 16], &request.response(0, &[0]));
-        assert_eq!(session.accept(&elsewhere, &request), Err(NotTheAnswer::Stranger));
+        assert_eq!(session.accept(&elsewhere, &request), Err(DiscardReason::OtherSession));
         let mut forged = codec::seal(&keys, CONSOLE, 4, [0; 16], &request.response(0, &[0]));
         *forged.last_mut().unwrap() ^= 1;
-        assert_eq!(session.accept(&forged, &request), Err(NotTheAnswer::Malformed(Malformed::Code)));
+        assert_eq!(session.accept(&forged, &request), Err(DiscardReason::Malformed(Malformed::Code)));
     }
 }

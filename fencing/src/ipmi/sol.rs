@@ -1,10 +1,10 @@
-//! Serial over LAN (IPMI 2.0 §15): packets of a node's console, and how what comes is counted.
+//! Serial over LAN (IPMI 2.0 §15): console packets, acknowledgements and deduplication.
 //!
-//! Why it exists: either side sends the next characters only once the last ones were acknowledged, and sends them again until
-//! then; what comes twice must be taken once. What it never does: input or output, panicking.
+//! Why it exists: each side retransmits its characters until they are acknowledged and only then sends more, so duplicates must be
+//! dropped. What it never does: I/O, or panic.
 
 use super::codec::{Fields, Malformed};
-use super::commands::Write;
+use super::commands::WriteCommand;
 use ipmi_rs_core::connection::{IpmiCommand, Message, NetFn, NotEnoughData};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,17 +18,17 @@ const INSTANCE: u8 = 1;
 const DEACTIVATED: u8 = 0x10;
 const OVERRUN: u8 = 0x08;
 const BREAK: u8 = 0x04;
-/// Greatest number of a packet; the next is 1 again.
+/// Highest packet sequence number; it wraps to 1.
 const SEQUENCE_MAX: u8 = 15;
-/// Characters in one packet to the node. Every BMC takes so many at once; people type fewer.
+/// Maximum characters in one packet to the node. Every BMC accepts this many; people type fewer.
 pub const TYPED_AT_ONCE_MAX: usize = 32;
-/// When what was typed is sent again unless the BMC has acknowledged it; as ipmitool does.
-const TYPED_AGAIN: Duration = Duration::from_millis(1000);
+/// Retransmission interval for unacknowledged input, as in ipmitool.
+const RETRANSMIT_AFTER: Duration = Duration::from_millis(1000);
 
 /// A packet of Serial over LAN (IPMI 2.0 table 15-2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SolPacket {
-    /// 1 to 15, of a packet that is to be acknowledged; 0: of one that is not.
+    /// 1 to 15 if the packet needs an acknowledgement, otherwise 0.
     pub sequence: u8,
     /// Which packet this one acknowledges; 0: none.
     pub acked: u8,
@@ -57,17 +57,17 @@ impl SolPacket {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Received {
+pub struct SolReceiver {
     /// The newest packet that was acknowledged, and how many characters of it were taken.
     newest: Option<(u8, usize)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Brought {
-    /// Characters that were not there before.
+pub struct SolOutput {
+    /// The new characters.
     pub data: Vec<u8>,
-    /// What to answer, if anything.
-    pub answer: Option<SolPacket>,
+    /// The acknowledgement to send, if any.
+    pub ack: Option<SolPacket>,
     /// The BMC dropped characters before these.
     pub overrun: bool,
     /// The node's end sent a break.
@@ -76,19 +76,18 @@ pub struct Brought {
     pub ended: bool,
 }
 
-impl Received {
-    /// Takes a packet. One that comes again may have grown meanwhile; it is acknowledged again, and only what it has grown by
-    /// is new.
-    pub fn take(&mut self, packet: &SolPacket) -> Brought {
+impl SolReceiver {
+    /// Processes a packet. A retransmitted packet may have grown; it is acknowledged again, and only the added characters are new.
+    pub fn take(&mut self, packet: &SolPacket) -> SolOutput {
         let is_set = |bit| packet.status & bit != 0;
-        let mut brought = Brought {
+        let mut output = SolOutput {
             overrun: is_set(OVERRUN),
             broke: is_set(BREAK),
             ended: is_set(DEACTIVATED),
-            ..Brought::default()
+            ..SolOutput::default()
         };
         if packet.sequence == 0 {
-            return brought;
+            return output;
         }
         let had = match self.newest {
             Some((sequence, had)) if sequence == packet.sequence => had,
@@ -96,28 +95,28 @@ impl Received {
         };
         // The count has eight bits; no BMC sends more at once.
         let whole = packet.data.get(..usize::from(u8::MAX)).unwrap_or(&packet.data);
-        brought.data = whole.get(had..).unwrap_or_default().to_vec();
+        output.data = whole.get(had..).unwrap_or_default().to_vec();
         self.newest = Some((packet.sequence, whole.len().max(had)));
         let accepted = u8::try_from(whole.len()).unwrap_or(u8::MAX);
-        let answer = SolPacket { sequence: 0, acked: packet.sequence, accepted, status: 0, data: vec![] };
-        brought.answer = Some(answer);
-        brought
+        let ack = SolPacket { sequence: 0, acked: packet.sequence, accepted, status: 0, data: vec![] };
+        output.ack = Some(ack);
+        output
     }
 }
 
-/// What is typed, on its way to the node: one packet at a time. What comes after it waits elsewhere.
+/// Sends input to the node, one packet at a time. Further input is queued by the caller.
 #[derive(Debug, Default)]
-pub struct Typed {
+pub struct SolSender {
     /// What goes into the next packet.
     next: Vec<u8>,
-    underway: Option<(SolPacket, Instant)>,
+    in_flight: Option<(SolPacket, Instant)>,
     newest: u8,
 }
 
-impl Typed {
-    /// True if all of it has arrived: then more can be taken.
+impl SolSender {
+    /// True if all input was acknowledged, so more can be taken.
     pub fn is_done(&self) -> bool {
-        self.next.is_empty() && self.underway.is_none()
+        self.next.is_empty() && self.in_flight.is_none()
     }
 
     /// Takes characters for the next packet, [`TYPED_AT_ONCE_MAX`] at most.
@@ -127,9 +126,9 @@ impl Typed {
 
     /// The packet that is to be sent now, if one is.
     pub fn due(&mut self, now: Instant) -> Option<SolPacket> {
-        let packet = match self.underway.take() {
+        let packet = match self.in_flight.take() {
             Some((packet, again)) if again > now => {
-                self.underway = Some((packet, again));
+                self.in_flight = Some((packet, again));
                 return None;
             }
             Some((packet, _)) => packet,
@@ -139,13 +138,13 @@ impl Typed {
                 self.packet(data)
             }
         };
-        self.underway = Some((packet.clone(), now + TYPED_AGAIN));
+        self.in_flight = Some((packet.clone(), now + RETRANSMIT_AFTER));
         Some(packet)
     }
 
-    /// When something will be due again, if nothing comes meanwhile.
-    pub fn again(&self) -> Option<Instant> {
-        self.underway.as_ref().map(|(_, again)| *again)
+    /// The time of the next retransmission, unless an acknowledgement arrives first.
+    pub fn retransmit_at(&self) -> Option<Instant> {
+        self.in_flight.as_ref().map(|(_, again)| *again)
     }
 
     fn packet(&mut self, data: Vec<u8>) -> SolPacket {
@@ -153,33 +152,33 @@ impl Typed {
         SolPacket { sequence: self.newest, acked: 0, accepted: 0, status: 0, data }
     }
 
-    /// Takes the acknowledgement that a packet carries, if it does. What the BMC had no room for goes with another packet a while
-    /// later: at once it would still have none.
+    /// Processes the packet's acknowledgement, if it has one. Characters that the BMC had no room for are resent after a delay, because
+    /// its buffer would still be full now.
     pub fn acknowledged_by(&mut self, packet: &SolPacket, now: Instant) {
         let is_it = |(sent, _): &mut (SolPacket, Instant)| sent.sequence == packet.acked;
-        let Some((sent, _)) = self.underway.take_if(is_it) else { return };
+        let Some((sent, _)) = self.in_flight.take_if(is_it) else { return };
         let rest = sent.data.get(usize::from(packet.accepted)..).unwrap_or_default();
         if !rest.is_empty() {
-            self.underway = Some((self.packet(rest.to_vec()), now + TYPED_AGAIN));
+            self.in_flight = Some((self.packet(rest.to_vec()), now + RETRANSMIT_AFTER));
         }
     }
 }
 
-/// Activate Payload for Serial over LAN (IPMI 2.0 §24.1): encrypted and authenticated; alerts wait; the node sees a terminal
-/// that is ready.
+/// Activate Payload for Serial over LAN (IPMI 2.0 §24.1): encrypted and authenticated, with alerts deferred and the terminal signalled
+/// as ready.
 #[derive(Clone, Copy, Debug)]
 pub struct ActivateSol;
 
-/// What a BMC answers to that.
+/// The response to [`ActivateSol`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Activated {
+pub struct ActivateSolResponse {
     /// UDP port for the payload; usually that of the session.
     pub port: u16,
 }
 
 impl ActivateSol {
-    /// Why a BMC that answers with this completion code does not do it (IPMI 2.0 table 24-2); `None`: it does.
-    pub fn why_not(completion: u8) -> Option<String> {
+    /// The error message for this completion code (IPMI 2.0 table 24-2); `None` for success.
+    pub fn error_message(completion: u8) -> Option<String> {
         Some(match completion {
             0x00 => return None,
             0x80 => {
@@ -202,16 +201,16 @@ impl From<ActivateSol> for Message {
 }
 
 impl IpmiCommand for ActivateSol {
-    type Output = Activated;
+    type Output = ActivateSolResponse;
     type Error = NotEnoughData;
 
-    fn parse_success_response(data: &[u8]) -> Result<Activated, NotEnoughData> {
+    fn parse_success_response(data: &[u8]) -> Result<ActivateSolResponse, NotEnoughData> {
         let [_aux @ .., p0, p1, _v0, _v1] = data.first_chunk::<12>().ok_or(NotEnoughData)?;
-        Ok(Activated { port: u16::from_le_bytes([*p0, *p1]) })
+        Ok(ActivateSolResponse { port: u16::from_le_bytes([*p0, *p1]) })
     }
 }
 
-impl Write for ActivateSol {
+impl WriteCommand for ActivateSol {
     fn repeatable(&self) -> bool {
         true
     }
@@ -228,47 +227,47 @@ mod tests {
 
     #[test]
     fn what_comes_twice_is_taken_once_and_acknowledged_twice() {
-        let mut received = Received::default();
+        let mut received = SolReceiver::default();
         let first = received.take(&packet(1, b"boot"));
         assert_eq!(first.data, b"boot");
-        let answer = first.answer.unwrap();
-        assert_eq!((answer.sequence, answer.acked, answer.accepted), (0, 1, 4));
-        // Our answer was lost, and more has come meanwhile.
+        let ack = first.ack.unwrap();
+        assert_eq!((ack.sequence, ack.acked, ack.accepted), (0, 1, 4));
+        // Our acknowledgement was lost, and more output has arrived since.
         let again = received.take(&packet(1, b"booting"));
-        assert_eq!((again.data.as_slice(), again.answer.unwrap().accepted), (&b"ing"[..], 7));
+        assert_eq!((again.data.as_slice(), again.ack.unwrap().accepted), (&b"ing"[..], 7));
         assert_eq!(received.take(&packet(1, b"booting")).data, b"");
         assert_eq!(received.take(&packet(2, b"booting")).data, b"booting");
-        // Sixteen packets later the numbers begin anew.
+        // Sixteen packets later the numbers wrap around.
         assert_eq!(received.take(&packet(1, b"booting")).data, b"booting");
     }
 
     #[test]
     fn what_is_not_to_be_acknowledged_only_tells_of_the_line() {
-        let mut received = Received::default();
-        let told = received.take(&SolPacket { status: DEACTIVATED | OVERRUN, ..packet(0, b"ignored") });
-        assert_eq!(told, Brought { overrun: true, ended: true, ..Brought::default() });
+        let mut received = SolReceiver::default();
+        let output = received.take(&SolPacket { status: DEACTIVATED | OVERRUN, ..packet(0, b"ignored") });
+        assert_eq!(output, SolOutput { overrun: true, ended: true, ..SolOutput::default() });
         let broke = received.take(&SolPacket { status: BREAK, ..packet(3, b"") });
-        assert!(broke.broke && broke.answer.is_some_and(|answer| answer.acked == 3));
+        assert!(broke.broke && broke.ack.is_some_and(|ack| ack.acked == 3));
     }
 
     #[test]
     fn what_is_typed_goes_one_packet_at_a_time_and_again_until_it_is_acknowledged() {
-        let (mut typed, start) = (Typed::default(), Instant::now());
+        let (mut typed, start) = (SolSender::default(), Instant::now());
         assert_eq!(typed.due(start), None);
         typed.take(b"root\r".to_vec());
         let first = typed.due(start).unwrap();
         assert_eq!((first.sequence, first.data.as_slice()), (1, &b"root\r"[..]));
         assert!(!typed.is_done());
-        assert_eq!((typed.due(start), typed.again()), (None, Some(start + TYPED_AGAIN)));
-        assert_eq!(typed.due(start + TYPED_AGAIN), Some(first));
-        // Of another packet, and of this one but for two characters.
+        assert_eq!((typed.due(start), typed.retransmit_at()), (None, Some(start + RETRANSMIT_AFTER)));
+        assert_eq!(typed.due(start + RETRANSMIT_AFTER), Some(first));
+        // An acknowledgement of another packet, then one of this packet except for two characters.
         typed.acknowledged_by(&SolPacket { acked: 9, accepted: 5, ..packet(0, b"") }, start);
         typed.acknowledged_by(&SolPacket { acked: 1, accepted: 3, ..packet(2, b"login:") }, start);
         assert_eq!((typed.is_done(), typed.due(start)), (false, None), "it had no room a moment ago");
-        let second = typed.due(start + TYPED_AGAIN).unwrap();
+        let second = typed.due(start + RETRANSMIT_AFTER).unwrap();
         assert_eq!((second.sequence, second.data.as_slice()), (2, &b"t\r"[..]));
         typed.acknowledged_by(&SolPacket { acked: 2, accepted: 2, ..packet(0, b"") }, start);
-        assert_eq!((typed.due(start), typed.again()), (None, None));
+        assert_eq!((typed.due(start), typed.retransmit_at()), (None, None));
         assert!(typed.is_done());
         typed.take(b"y".to_vec());
         typed.newest = SEQUENCE_MAX;
@@ -282,8 +281,8 @@ mod tests {
         assert!(SolPacket::decode(&[1, 2, 3]).is_err());
         let message: Message = ActivateSol.into();
         assert_eq!((message.cmd(), message.data()), (0x48, &[1, 1, 0xc4, 0, 0, 0][..]));
-        let answer = [0, 0, 0, 0, 0xff, 0, 0xff, 0, 0x6f, 0x02, 0xff, 0xff];
-        assert_eq!(ActivateSol::parse_success_response(&answer).unwrap(), Activated { port: 623 });
+        let ack = [0, 0, 0, 0, 0xff, 0, 0xff, 0, 0x6f, 0x02, 0xff, 0xff];
+        assert_eq!(ActivateSol::parse_success_response(&ack).unwrap(), ActivateSolResponse { port: 623 });
     }
 
     proptest! {
@@ -291,8 +290,8 @@ mod tests {
         fn any_payload_is_read_and_written_again(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             if let Ok(packet) = SolPacket::decode(&bytes) {
                 prop_assert_eq!(SolPacket::decode(&packet.encode()), Ok(packet.clone()));
-                let brought = Received::default().take(&packet);
-                prop_assert!(brought.data.len() <= packet.data.len());
+                let output = SolReceiver::default().take(&packet);
+                prop_assert!(output.data.len() <= packet.data.len());
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::model::{Collection, Reset, System};
 use super::{Redfish, boot};
-use crate::check::Access;
+use crate::check::DeviceAccess;
 use crate::power::DriverError;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -10,36 +10,36 @@ use vocabulary::Permission;
 
 /// The URI that DSP2046 gives for ManagerAccountCollection.
 const ACCOUNTS: &str = "/redfish/v1/AccountService/Accounts";
-/// Accounts that are read in search of ours, a request each. Lower: the permission stays unverified more often.
+/// Maximum accounts read in search of ours, one request each. Lower: the permission stays unverified more often.
 const ACCOUNTS_MAX: usize = 16;
 
 impl Redfish {
-    pub(super) async fn read_access(&self, deadline: Instant) -> Result<Access, DriverError> {
+    pub(super) async fn read_access(&self, deadline: Instant) -> Result<DeviceAccess, DriverError> {
         let begun = Instant::now();
         let (_, system) = self.system(deadline).await?;
         let request_time = Some(begun.elapsed());
-        let mut access = Access { request_time, ..self.permission(&system, deadline).await };
+        let mut access = DeviceAccess { request_time, ..self.permission(&system, deadline).await };
         if let Some(device) = self.0.settings.boot_device {
             boot::check(&self.0.client, &system, device, &mut access, deadline).await;
         }
         Ok(access)
     }
 
-    async fn permission(&self, system: &System, deadline: Instant) -> Access {
-        if let Err(why) = system.reset(&[Reset::ForceOff]) {
-            return Access::denied(&why);
+    async fn permission(&self, system: &System, deadline: Instant) -> DeviceAccess {
+        if let Err(reason) = system.reset(&[Reset::ForceOff]) {
+            return DeviceAccess::denied(&reason);
         }
         match self.account(deadline).await {
             Ok(account) => account.as_ref().map(access).unwrap_or_default(),
             // A fence does not need the account service.
             Err(error) => {
                 tracing::debug!(%error, "cannot read the BMC account; its permission stays unverified");
-                Access::default()
+                DeviceAccess::default()
             }
         }
     }
 
-    /// `None`: it is not listed, as with a user from a directory.
+    /// Finds our account; `None` if it is not listed, as with a directory user.
     async fn account(&self, deadline: Instant) -> Result<Option<Value>, DriverError> {
         let accounts: Collection = self.0.client.read(ACCOUNTS, deadline).await?;
         for path in accounts.paths().iter().take(ACCOUNTS_MAX) {
@@ -58,14 +58,14 @@ impl Redfish {
 
 /// A reset needs the privilege ConfigureComponents (bmcweb's privilege registry, `postComputerSystem`), which the standard
 /// roles have or lack by definition. iLO grants it for each account instead.
-fn access(account: &Value) -> Access {
+fn access(account: &Value) -> DeviceAccess {
     let ilo = account.pointer("/Oem/Hpe/Privileges/VirtualPowerAndResetPriv").and_then(Value::as_bool);
     match (ilo, account.get("RoleId").and_then(Value::as_str)) {
         (Some(true), _) | (None, Some("Administrator" | "Operator")) => {
-            Access { permission: Permission::Granted, ..Access::default() }
+            DeviceAccess { permission: Permission::Granted, ..DeviceAccess::default() }
         }
-        (Some(false), _) => Access::denied("the user lacks the privilege Virtual Power and Reset"),
-        (None, Some("ReadOnly")) => Access::denied("the user has the role ReadOnly"),
-        (None, _) => Access::default(),
+        (Some(false), _) => DeviceAccess::denied("the user lacks the privilege Virtual Power and Reset"),
+        (None, Some("ReadOnly")) => DeviceAccess::denied("the user has the role ReadOnly"),
+        (None, _) => DeviceAccess::default(),
     }
 }

@@ -5,9 +5,9 @@
 //! only at the settings resource (community.general, issue 11297; DMTF/Redfish-Tacklebox, issue 111).
 //! What it never does: go on after a request that was not answered.
 
-use super::client::{Client, Verb};
+use super::client::{Client, WriteMethod};
 use super::model::System;
-use crate::check::Access;
+use crate::check::DeviceAccess;
 use crate::power::DriverError;
 use serde_json::json;
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ pub(super) async fn set(
     permit: &dyn Permit,
     deadline: Instant,
 ) -> Result<(), DriverError> {
-    let (target, mode) = words(device);
+    let (target, mode) = target_and_mode(device);
     let with_mode = json!({ "Boot": {
         "BootSourceOverrideEnabled": "Once",
         "BootSourceOverrideTarget": target,
@@ -34,9 +34,13 @@ pub(super) async fn set(
     let mut refusals = vec![];
     for path in std::iter::once(path.to_owned()).chain(system.settings()) {
         for body in [&with_mode, &without] {
-            match client.change(Verb::Patch, &what, &path, body, permit, deadline).await {
-                Err(DriverError::Forbidden(why) | DriverError::Refused(why) | DriverError::Unclear(why)) => {
-                    refusals.push(why);
+            match client.change(WriteMethod::Patch, &what, &path, body, permit, deadline).await {
+                Err(
+                    DriverError::Forbidden(reason)
+                    | DriverError::Refused(reason)
+                    | DriverError::Unclear(reason),
+                ) => {
+                    refusals.push(reason);
                 }
                 ended => return ended,
             }
@@ -51,11 +55,11 @@ pub(super) async fn check(
     client: &Client,
     system: &System,
     device: BootDevice,
-    access: &mut Access,
+    access: &mut DeviceAccess,
     deadline: Instant,
 ) {
     access.boot = Some((device, if system.settings().is_some() { 4 } else { 2 }));
-    let (target, _) = words(device);
+    let (target, _) = target_and_mode(device);
     let mut offered = system.offers_boot_target(target);
     // iDRAC10 lists the targets only at the settings resource (sushy, commit 0865ce5; dell/iDRAC-Redfish-Scripting, issue 324).
     if let (None, Some(path)) = (offered, system.settings()) {
@@ -73,8 +77,8 @@ pub(super) async fn check(
     }
 }
 
-/// Target and mode.
-fn words(device: BootDevice) -> (&'static str, &'static str) {
+/// The Redfish boot target and mode for `device`.
+fn target_and_mode(device: BootDevice) -> (&'static str, &'static str) {
     match device {
         BootDevice::Pxe => ("Pxe", "Legacy"),
         BootDevice::PxeUefi => ("Pxe", "UEFI"),

@@ -1,7 +1,7 @@
-//! Requests to a BMC: its settings, and what an answer, or none, means.
+//! The Redfish client: its settings, and the mapping of responses and timeouts to errors.
 //!
-//! Why it exists: a command whose answer is lost may have been carried out, and one that was refused certainly not; the
-//! fencing algorithm lives on the difference. What it never does: decide, repeat a command, log a password.
+//! Why it exists: a command whose response is lost may have been executed, while a refused one certainly was not; the fencing algorithm
+//! depends on this distinction. What it never does: decide, repeat a command, or log a password.
 
 use super::connection::{Connector, unreachable};
 use super::model;
@@ -19,7 +19,7 @@ use url::{Position, Url};
 use vocabulary::{BootDevice, FenceFault, Permit};
 use zeroize::Zeroizing;
 
-/// How to reach and enter one BMC.
+/// Address and credentials of one BMC.
 #[derive(Clone)]
 pub struct Settings {
     base: Url,
@@ -75,7 +75,7 @@ impl Settings {
             ("https", None, Some(text)) => {
                 Trust::Certificate(sha256_of(text).ok_or(BadSettings::Fingerprint)?)
             }
-            ("http", None, None) => Trust::Nobody,
+            ("http", None, None) => Trust::PlainHttp,
             ("http" | "https", _, _) => return Err(BadSettings::Trust),
             (other, _, _) => return Err(BadSettings::Url(format!("{other} is not supported"))),
         };
@@ -84,12 +84,12 @@ impl Settings {
         Ok(Settings { base, user, password, trust, system: None, boot_device: None })
     }
 
-    /// The same for one of several systems, by the last part of its path.
+    /// Selects one of several systems, by the last segment of its path.
     pub fn with_system(self, system: Option<String>) -> Settings {
         Settings { system, ..self }
     }
 
-    /// The same with what the node is to start from at each power-on; `None`: as its firmware is set.
+    /// Sets the boot device for each power-on; `None` keeps the firmware's boot order.
     pub fn with_boot_device(self, boot_device: Option<BootDevice>) -> Settings {
         Settings { boot_device, ..self }
     }
@@ -123,9 +123,9 @@ fn sha256_of(text: &str) -> Option<[u8; 32]> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Verb {
+pub(super) enum WriteMethod {
     Post,
-    /// A property.
+    /// Updates a property.
     Patch,
 }
 
@@ -153,8 +153,9 @@ impl Client {
         let begun = Instant::now();
         let request = self.request(&Method::GET, path, String::new())?;
         let connection = self.connector.connect(&what, deadline).await?;
-        // Nothing was to be changed, so an answer that did not come leaves no doubt.
-        let unanswered = |why| unreachable(&what, &format!("{why}, waited {}", millis(begun.elapsed())));
+        // A read changes nothing, so a missing response just means unreachable.
+        let unanswered =
+            |reason| unreachable(&what, &format!("{reason}, waited {}", millis(begun.elapsed())));
         let (status, body) = connection.exchange(request, deadline).await.map_err(unanswered)?;
         match status {
             StatusCode::OK => serde_json::from_slice(&body)
@@ -163,10 +164,10 @@ impl Client {
         }
     }
 
-    /// Asks for a change, if the permit allows it now. `Ok` means that the BMC accepted.
+    /// Sends a change request if the permit allows it now. `Ok` means that the BMC accepted it.
     pub(super) async fn change(
         &self,
-        verb: Verb,
+        verb: WriteMethod,
         doing: &str,
         path: &str,
         body: &serde_json::Value,
@@ -175,22 +176,22 @@ impl Client {
     ) -> Result<(), DriverError> {
         let what = format!("{doing} at {}", self.place(path));
         let method = match verb {
-            Verb::Post => Method::POST,
-            Verb::Patch => Method::PATCH,
+            WriteMethod::Post => Method::POST,
+            WriteMethod::Patch => Method::PATCH,
         };
         let request = self.request(&method, path, body.to_string())?;
         let begun = Instant::now();
         let connection = self.connector.connect(&what, deadline).await?;
-        // After the handshake, which may take seconds: nothing is waited for between here and the write (R5).
+        // Checked after the handshake, which may take seconds: there is no await between here and the write (R5).
         permit.check().map_err(DriverError::NotPermitted)?;
         match connection.exchange(request, deadline).await {
             Ok((status, _)) if status.is_success() => Ok(()),
             Ok((status, body)) if status.is_server_error() => {
-                Err(DriverError::Unclear(told(&what, status, &body)))
+                Err(DriverError::Unclear(error_message(&what, status, &body)))
             }
             Ok((status, body)) => Err(refused(&what, status, &body)),
-            Err(why) => Err(DriverError::NoAnswer {
-                what: format!("{what} ({why})"),
+            Err(reason) => Err(DriverError::NoAnswer {
+                what: format!("{what} ({reason})"),
                 waited: millis(begun.elapsed()),
             }),
         }
@@ -210,7 +211,7 @@ impl Client {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
         if method == Method::PATCH {
-            // Whatever its version: nobody else sets it between our two requests, and some BMCs insist on the header.
+            // Match any version: nobody else changes it between our two requests, and some BMCs require the header.
             request = request.header(header::IF_MATCH, "*");
         }
         request.body(body).map_err(|error| DriverError::Refused(format!("{path}: {error}")))
@@ -221,16 +222,18 @@ impl Client {
     }
 }
 
-/// An answer by which certainly nothing was changed.
+/// The error for a response that certainly changed nothing.
 fn refused(what: &str, status: StatusCode, body: &[u8]) -> DriverError {
     match status {
-        StatusCode::UNAUTHORIZED => DriverError::NotAdmitted(FenceFault::Password, told(what, status, body)),
-        StatusCode::FORBIDDEN => DriverError::Forbidden(told(what, status, body)),
-        _ => DriverError::Refused(told(what, status, body)),
+        StatusCode::UNAUTHORIZED => {
+            DriverError::NotAdmitted(FenceFault::Password, error_message(what, status, body))
+        }
+        StatusCode::FORBIDDEN => DriverError::Forbidden(error_message(what, status, body)),
+        _ => DriverError::Refused(error_message(what, status, body)),
     }
 }
 
-fn told(what: &str, status: StatusCode, body: &[u8]) -> String {
+fn error_message(what: &str, status: StatusCode, body: &[u8]) -> String {
     match model::message(body) {
         Some(message) => format!("{what}: {status}: {message}"),
         None => format!("{what}: {status}"),

@@ -27,8 +27,8 @@ use vocabulary::causes;
 
 /// Longest wait for a handshake, and for an answer, whatever the deadline. As in sushy, `connector.py`.
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(60);
-/// Largest answer that is read, in bytes. A system of a large server has 20 KiB.
-const ANSWER_MAX: usize = 1 << 20;
+/// Maximum response size, in bytes. The system document of a large server is 20 KiB.
+const RESPONSE_MAX: usize = 1 << 20;
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
@@ -48,7 +48,7 @@ impl Connector {
         Ok(Connector { host: host.trim_matches(['[', ']']).to_owned(), port, tls })
     }
 
-    /// A connection with its handshake done, for the request that errors call `what`.
+    /// Connects and completes the handshake. `what` names the request in errors.
     pub(super) async fn connect(&self, what: &str, deadline: Instant) -> Result<Connection, DriverError> {
         let connecting = async {
             let Some(tls) = &self.tls else { return Ok(Connection(Box::new(self.tcp().await?))) };
@@ -76,13 +76,13 @@ impl Connector {
     }
 }
 
-pub(super) fn unreachable(what: &str, why: &str) -> DriverError {
-    DriverError::Unreachable { what: format!("{what}: {why}"), source: None }
+pub(super) fn unreachable(what: &str, reason: &str) -> DriverError {
+    DriverError::Unreachable { what: format!("{what}: {reason}"), source: None }
 }
 
 fn explain(what: &str, error: &io::Error) -> DriverError {
-    let why = format!("cannot connect: {}", causes(error));
-    let Some((fault, tls)) = tls_cause(error) else { return unreachable(what, &why) };
+    let reason = format!("cannot connect: {}", causes(error));
+    let Some((fault, tls)) = tls_cause(error) else { return unreachable(what, &reason) };
     let advice = if let rustls::Error::AlertReceived(
         HandshakeFailure | InsufficientSecurity | ProtocolVersion,
     )
@@ -94,7 +94,7 @@ fn explain(what: &str, error: &io::Error) -> DriverError {
     } else {
         ""
     };
-    DriverError::Handshake(fault, format!("{what}: {why}{advice}"))
+    DriverError::Handshake(fault, format!("{what}: {reason}{advice}"))
 }
 
 impl Connection {
@@ -114,14 +114,14 @@ impl Connection {
         // Despite its name this does no I/O.
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(self.0)).await?;
         let response = sender.send_request(request);
-        let mut answer = pin!(async {
+        let mut reply = pin!(async {
             let (head, mut frames) = response.await?.into_parts();
             let mut body = vec![];
             while let Some(frame) = poll_fn(|context| Pin::new(&mut frames).poll_frame(context)).await {
                 match frame.map(|frame| frame.into_data().unwrap_or_default()) {
-                    Ok(data) if body.len() + data.len() <= ANSWER_MAX => body.extend_from_slice(&data),
+                    Ok(data) if body.len() + data.len() <= RESPONSE_MAX => body.extend_from_slice(&data),
                     Ok(_) => break,
-                    // A body may end with the connection, without TLS' close_notify. If it is cut short it is no JSON.
+                    // A body may end with the connection, without a TLS close_notify. A truncated body fails JSON parsing.
                     Err(error) => {
                         tracing::debug!(%error, "cannot read the end of the BMC's response");
                         break;
@@ -134,8 +134,8 @@ impl Connection {
         let ended = tokio::select! {
             biased;
             ended = connection => ended,
-            answer = &mut answer => return answer,
+            reply = &mut reply => return reply,
         };
-        answer.await.map_err(|unanswered| ended.err().unwrap_or(unanswered))
+        reply.await.map_err(|unanswered| ended.err().unwrap_or(unanswered))
     }
 }

@@ -1,11 +1,11 @@
 //! The Redfish driver: power of a system behind a BMC that speaks DMTF Redfish over HTTPS.
 //!
 //! What this is: the few resources and the one action that a failover needs (DSP0266 1.20, DSP2046 2023.3). Why it exists: newer BMCs
-//! speak it and not IPMI. What it never does: believe an answer to a command, open a session (BMCs have few, and a member that
-//! died would keep one), follow a redirect, show the password.
+//! support Redfish but not IPMI. What it never does: trust the response to a command, open a session (BMCs have few, and a crashed
+//! member would leak one), follow a redirect, or show the password.
 //!
-//! * [`client`]: requests, and what an answer means for a command; over `connection` and `tls`.
-//! * [`model`]: what is read of the BMC's documents; bounded, and pure.
+//! * [`client`]: requests and the meaning of their responses; built on `connection` and `tls`.
+//! * [`model`]: bounded, pure parsing of the BMC's documents.
 
 mod access;
 mod boot;
@@ -17,9 +17,9 @@ mod tls;
 pub use client::{BadSettings, Settings};
 
 use crate::backoff::{Backoff, Urgency};
-use crate::check::Access;
+use crate::check::DeviceAccess;
 use crate::ipmi::lock;
-use crate::power::{Act, DriverError, Look, PowerDriver, Weight};
+use crate::power::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
 use client::Client;
 use model::{Collection, Reset, Root, System};
 use serde_json::json;
@@ -32,7 +32,7 @@ use vocabulary::Permit;
 /// Time for a reading outside a fence. The first takes three requests, and slow BMCs need up to 10 s for each
 /// (mrlhansen/idrac_exporter, issue 109). Higher: a spare whose BMC hangs counts as usable for longer.
 const LOOK_MAX: Duration = Duration::from_secs(30);
-/// Bounds of the pause between two looks after a command. Each look costs the BMC a handshake and a password check.
+/// Bounds of the pause between two readings after a command. Each reading costs the BMC a handshake and a password check.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Between them the pause is this fraction of the time waited.
@@ -40,23 +40,23 @@ const PAUSE_FRACTION: u32 = 8;
 
 /// One system behind a BMC. Cheap to clone.
 #[derive(Clone)]
-pub struct Redfish(Arc<Shared>);
+pub struct Redfish(Arc<RedfishInner>);
 
-struct Shared {
+struct RedfishInner {
     client: Client,
     backoff: Backoff,
     settings: Settings,
     /// Never locked across a request, so a fence does not wait for a poll.
-    found: Mutex<Found>,
+    discovery: Mutex<SystemDiscovery>,
 }
 
-/// How far the search for the system has come. Each step is kept, so a look that runs out of time helps the next one.
+/// Progress of locating the system. Each step is cached, so a reading that times out still helps the next one.
 #[derive(Clone)]
-enum Found {
+enum SystemDiscovery {
     Nothing,
     Collection(String),
     Path(String),
-    /// With its last document, from which a command takes its paths and never the power state.
+    /// The path and the last document. Commands take paths from the document, never the power state.
     System(String, Arc<System>),
 }
 
@@ -73,43 +73,47 @@ impl Redfish {
     /// [`BadSettings`] naming the field.
     pub fn new(settings: Settings) -> Result<Redfish, BadSettings> {
         let client = Client::new(&settings)?;
-        Ok(Redfish(Arc::new(Shared {
+        Ok(Redfish(Arc::new(RedfishInner {
             client,
             backoff: Backoff::default(),
             settings,
-            found: Mutex::new(Found::Nothing),
+            discovery: Mutex::new(SystemDiscovery::Nothing),
         })))
     }
 
-    /// The system as it is now, in an exchange that begins now, and where it is.
+    /// Fetches the system in a new exchange, and returns its path and document.
     async fn system(&self, deadline: Instant) -> Result<(String, Arc<System>), DriverError> {
-        let mut found = lock(&self.0.found).clone();
+        let mut found = lock(&self.0.discovery).clone();
         loop {
             self.0.backoff.admit()?;
             found = self.step(found, deadline).await.inspect_err(|error| {
                 self.0.backoff.record(Some(error));
-                // New firmware may have put it elsewhere. A time-out says nothing about that.
+                // New firmware may have moved the system. A timeout does not indicate that.
                 if let DriverError::Forbidden(_) | DriverError::Refused(_) | DriverError::Unclear(_) = error {
-                    *lock(&self.0.found) = Found::Nothing;
+                    *lock(&self.0.discovery) = SystemDiscovery::Nothing;
                 }
             })?;
-            *lock(&self.0.found) = found.clone();
-            if let Found::System(path, system) = found {
+            *lock(&self.0.discovery) = found.clone();
+            if let SystemDiscovery::System(path, system) = found {
                 self.0.backoff.record(None);
                 return Ok((path, system));
             }
         }
     }
 
-    /// One request further.
-    async fn step(&self, from: Found, deadline: Instant) -> Result<Found, DriverError> {
+    /// Advances the discovery by one request.
+    async fn step(&self, from: SystemDiscovery, deadline: Instant) -> Result<SystemDiscovery, DriverError> {
         let client = &self.0.client;
         Ok(match from {
-            Found::Nothing => Found::Collection(client.read::<Root>("/redfish/v1/", deadline).await?.systems),
-            Found::Collection(path) => Found::Path(self.choose(&client.read(&path, deadline).await?)?),
-            Found::Path(path) | Found::System(path, _) => {
+            SystemDiscovery::Nothing => {
+                SystemDiscovery::Collection(client.read::<Root>("/redfish/v1/", deadline).await?.systems)
+            }
+            SystemDiscovery::Collection(path) => {
+                SystemDiscovery::Path(self.choose(&client.read(&path, deadline).await?)?)
+            }
+            SystemDiscovery::Path(path) | SystemDiscovery::System(path, _) => {
                 let system = client.read(&path, deadline).await?;
-                Found::System(path, Arc::new(system))
+                SystemDiscovery::System(path, Arc::new(system))
             }
         })
     }
@@ -136,12 +140,12 @@ impl Redfish {
 }
 
 impl PowerDriver for Redfish {
-    async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
+    async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         let (path, system) = self.system(deadline).await?;
         let power = system.power().map_err(|state| {
             DriverError::Unclear(format!("{}{path}: its power state is {state}", self.0.settings.url()))
         })?;
-        Ok(Look { power, identity: system.identity(), weight: Weight::Lasts })
+        Ok(PowerStatus { power, identity: system.identity(), confidence: Confidence::Stable })
     }
 
     fn look_max(&self) -> Duration {
@@ -156,34 +160,46 @@ impl PowerDriver for Redfish {
         (waited / PAUSE_FRACTION).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
-    async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
+    async fn act(
+        &self,
+        act: PowerCommand,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), DriverError> {
         let reset = match act {
-            Act::On => [Reset::On, Reset::ForceOn].as_slice(),
-            Act::Off => &[Reset::ForceOff],
-            Act::SoftOff => &[Reset::GracefulShutdown],
-            Act::Interrupt => &[Reset::Nmi],
+            PowerCommand::On => [Reset::On, Reset::ForceOn].as_slice(),
+            PowerCommand::Off => &[Reset::ForceOff],
+            PowerCommand::SoftOff => &[Reset::GracefulShutdown],
+            PowerCommand::Interrupt => &[Reset::Nmi],
         };
-        // A look precedes every command; reading the system again would cost a slow BMC seconds.
-        let found = lock(&self.0.found).clone();
+        // A reading precedes every command; fetching the system again would cost a slow BMC seconds.
+        let found = lock(&self.0.discovery).clone();
         let (path, system) = match found {
-            Found::System(path, system) if system.reset(reset).is_ok() => (path, system),
-            Found::Nothing | Found::Collection(_) | Found::Path(_) | Found::System(..) => {
+            SystemDiscovery::System(path, system) if system.reset(reset).is_ok() => (path, system),
+            SystemDiscovery::Nothing
+            | SystemDiscovery::Collection(_)
+            | SystemDiscovery::Path(_)
+            | SystemDiscovery::System(..) => {
                 self.system(deadline).await.map_err(DriverError::before_power)?
             }
         };
         let (target, reset) = system
             .reset(reset)
-            .map_err(|why| DriverError::Refused(format!("{}{path}: {why}", self.0.settings.url())))?;
-        // Before each power-on, for BMCs forget it after one start; and what is not accepted must not start another system.
-        if let (Act::On, Some(device)) = (act, self.0.settings.boot_device) {
+            .map_err(|reason| DriverError::Refused(format!("{}{path}: {reason}", self.0.settings.url())))?;
+        // Set before each power-on, because BMCs clear the override after one boot. If it is refused, do not power on: the wrong system
+        // could boot.
+        if let (PowerCommand::On, Some(device)) = (act, self.0.settings.boot_device) {
             let set = boot::set(&self.0.client, &path, &system, device, permit, deadline).await;
             set.map_err(DriverError::before_power)?;
         }
-        let body = json!({ "ResetType": reset.word() });
-        self.0.client.change(client::Verb::Post, reset.word(), &target, &body, permit, deadline).await
+        let body = json!({ "ResetType": reset.as_str() });
+        self.0
+            .client
+            .change(client::WriteMethod::Post, reset.as_str(), &target, &body, permit, deadline)
+            .await
     }
 
-    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+    async fn access(&self, deadline: Instant) -> Result<DeviceAccess, DriverError> {
         self.read_access(deadline).await
     }
 

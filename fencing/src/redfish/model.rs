@@ -1,14 +1,14 @@
-//! What is read of a BMC's documents: a service root, a collection, a system.
+//! The parsed parts of a BMC's documents: service root, collection and system.
 //!
-//! Why it exists: BMCs answer with hundreds of properties and their makers' own; these are all that count. What it never
-//! does: I/O. Absent, null and unknown properties are no error until they are needed; paths stay on the BMC.
+//! Why it exists: BMCs return hundreds of standard and vendor properties, and only these matter. What it never does: I/O. Absent, null
+//! and unknown properties are not errors until they are needed; paths never point to another host.
 
 use serde::{Deserialize, Deserializer};
 use vocabulary::{Identity, Power};
 
 /// Longest path that is followed, in bytes.
 const PATH_MAX: usize = 256;
-/// Systems of a collection that are looked at: a chassis has tens of them at most.
+/// Maximum systems read from a collection: a chassis has tens of them at most.
 const SYSTEMS_MAX: usize = 64;
 /// Longest text that is shown, in characters.
 const TEXT_MAX: usize = 160;
@@ -20,28 +20,28 @@ fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -
 
 /// The service root (DSP2046, ServiceRoot).
 #[derive(Debug, Deserialize)]
-#[serde(from = "RootRead")]
+#[serde(from = "RawServiceRoot")]
 pub struct Root {
     /// Path of the collection of systems.
     pub systems: String,
 }
 
 #[derive(Deserialize)]
-struct RootRead {
+struct RawServiceRoot {
     #[serde(rename = "Systems")]
-    systems: Option<Link>,
+    systems: Option<OdataLink>,
 }
 
-impl From<RootRead> for Root {
-    /// Where nearly all have it, if it is not told.
-    fn from(read: RootRead) -> Root {
-        let told = read.systems.and_then(|link| path(link.id));
-        Root { systems: told.unwrap_or_else(|| "/redfish/v1/Systems".to_owned()) }
+impl From<RawServiceRoot> for Root {
+    /// Defaults to the path that nearly all BMCs use.
+    fn from(read: RawServiceRoot) -> Root {
+        let reported = read.systems.and_then(|link| path(link.id));
+        Root { systems: reported.unwrap_or_else(|| "/redfish/v1/Systems".to_owned()) }
     }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-struct Link {
+struct OdataLink {
     #[serde(rename = "@odata.id", default, deserialize_with = "nullable")]
     id: String,
 }
@@ -50,7 +50,7 @@ struct Link {
 #[derive(Debug, Deserialize)]
 pub struct Collection {
     #[serde(rename = "Members", default, deserialize_with = "nullable")]
-    members: Vec<Option<Link>>,
+    members: Vec<Option<OdataLink>>,
 }
 
 impl Collection {
@@ -59,14 +59,14 @@ impl Collection {
     }
 }
 
-/// A path on this BMC; anything else is none, such as another host's address.
+/// Accepts only a path on this BMC, and not, for example, another host's address.
 fn path(text: String) -> Option<String> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.~:@%()'#".contains(&byte);
     let is_one = text.starts_with("/redfish/") && text.len() <= PATH_MAX && text.bytes().all(plain);
     (is_one && !text.contains("..")).then_some(text)
 }
 
-/// The last part of a path, by which people know a system.
+/// The last segment of a path, which users know as the system's id.
 pub fn last(path: &str) -> &str {
     path.trim_end_matches('/').rsplit('/').next().unwrap_or(path)
 }
@@ -83,7 +83,7 @@ pub enum Reset {
 }
 
 impl Reset {
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Reset::On => "On",
             Reset::ForceOn => "ForceOn",
@@ -104,16 +104,16 @@ pub struct System {
     #[serde(rename = "SerialNumber")]
     serial: Option<String>,
     #[serde(rename = "Status", default, deserialize_with = "nullable")]
-    status: Status,
+    status: SystemStatus,
     #[serde(rename = "BootProgress", default, deserialize_with = "nullable")]
     boot_progress: BootProgress,
     #[serde(rename = "LastResetTime")]
     last_reset: Option<String>,
     #[serde(rename = "Actions", default, deserialize_with = "nullable")]
-    actions: Actions,
+    actions: SystemActions,
     #[serde(rename = "@Redfish.Settings", default, deserialize_with = "nullable")]
     settings: SettingsLink,
-    /// Untyped, because a fence must not fail over its form.
+    /// Untyped, so that an unexpected format cannot fail a fence.
     #[serde(rename = "Boot", default)]
     boot: serde_json::Value,
 }
@@ -121,11 +121,11 @@ pub struct System {
 #[derive(Debug, Default, Deserialize)]
 struct SettingsLink {
     #[serde(rename = "SettingsObject")]
-    object: Option<Link>,
+    object: Option<OdataLink>,
 }
 
 #[derive(Debug, Default, Deserialize)]
-struct Status {
+struct SystemStatus {
     #[serde(rename = "Health")]
     health: Option<String>,
     #[serde(rename = "State")]
@@ -139,7 +139,7 @@ struct BootProgress {
 }
 
 #[derive(Debug, Default, Deserialize)]
-struct Actions {
+struct SystemActions {
     #[serde(rename = "#ComputerSystem.Reset")]
     reset: Option<ResetAction>,
 }
@@ -148,16 +148,16 @@ struct Actions {
 struct ResetAction {
     #[serde(default, deserialize_with = "nullable")]
     target: String,
-    /// Absent: the BMC does not say here, and may say it when it is asked (DSP0266 7.8).
+    /// If absent, the BMC does not list the values here and may report them on request (DSP0266 7.8).
     #[serde(rename = "ResetType@Redfish.AllowableValues")]
     allowed: Option<Vec<Option<String>>>,
 }
 
 impl System {
-    /// Its power. Only `Off` is off: a system that is powering off is not, and one that is paused may go on.
+    /// The power state. Only `Off` counts as off: `PoweringOff` is not off yet, and a paused system may resume.
     ///
     /// # Errors
-    /// What it said instead.
+    /// The reported state, if it is missing or unknown.
     pub fn power(&self) -> Result<Power, String> {
         match self.power_state.as_deref() {
             Some("Off") => Ok(Power::Off),
@@ -167,7 +167,7 @@ impl System {
         }
     }
 
-    /// Who it says that it is: its UUID as 32 hexadecimal digits, in the order in which it is written.
+    /// The reported identity: the UUID as 32 hexadecimal digits, in written order.
     pub fn identity(&self) -> Identity {
         let digits = self.uuid.as_deref().map(|uuid| uuid.replace('-', "").to_ascii_lowercase());
         let guid =
@@ -175,10 +175,10 @@ impl System {
         Identity { guid, serial: None }
     }
 
-    /// Where the first of these is asked for that the BMC allows.
+    /// Returns the action's target path and the first reset type in `wanted` that the BMC allows.
     ///
     /// # Errors
-    /// In words, if there is none.
+    /// A message, if there is none.
     pub fn reset(&self, wanted: &[Reset]) -> Result<(String, Reset), String> {
         let action = self.actions.reset.as_ref().ok_or("the system has no ComputerSystem.Reset action")?;
         let target = path(action.target.clone())
@@ -187,17 +187,17 @@ impl System {
             action
                 .allowed
                 .as_ref()
-                .is_none_or(|allowed| allowed.iter().flatten().any(|word| word == reset.word()))
+                .is_none_or(|allowed| allowed.iter().flatten().any(|value| value == reset.as_str()))
         };
         match wanted.iter().find(is_allowed) {
             Some(reset) => Ok((target, *reset)),
             None => {
-                let words: Vec<&str> = wanted.iter().map(|reset| reset.word()).collect();
+                let names: Vec<&str> = wanted.iter().map(|reset| reset.as_str()).collect();
                 let allowed =
-                    action.allowed.iter().flatten().flatten().map(|word| cut(word)).collect::<Vec<_>>();
+                    action.allowed.iter().flatten().flatten().map(|value| cut(value)).collect::<Vec<_>>();
                 Err(format!(
                     "the BMC does not allow {}, only: {}",
-                    words.join(" or "),
+                    names.join(" or "),
                     cut(&allowed.join(", "))
                 ))
             }
@@ -215,17 +215,17 @@ impl System {
         path(self.settings.object.as_ref()?.id.clone())
     }
 
-    /// What it says of itself, for people.
+    /// Human-readable status lines.
     pub fn lines(&self) -> Vec<String> {
-        let told =
+        let reported =
             |name: &str, text: &Option<String>| text.as_ref().map(|text| format!("{name} {}", cut(text)));
         let parts = [
-            told("power", &self.power_state),
-            told("state", &self.status.state),
-            told("health", &self.status.health),
-            told("boot progress", &self.boot_progress.last_state),
-            told("last reset", &self.last_reset),
-            told("serial number", &self.serial),
+            reported("power", &self.power_state),
+            reported("state", &self.status.state),
+            reported("health", &self.status.health),
+            reported("boot progress", &self.boot_progress.last_state),
+            reported("last reset", &self.last_reset),
+            reported("serial number", &self.serial),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         if parts.is_empty() { vec![] } else { vec![format!("system: {}", parts.join("; "))] }
@@ -241,7 +241,7 @@ pub fn message(body: &[u8]) -> Option<String> {
     Some(cut(text))
 }
 
-/// A text from the BMC as it is shown: one line, not too long.
+/// Truncates text from the BMC to one line of bounded length.
 fn cut(text: &str) -> String {
     let shown = |c: char| if c.is_control() { ' ' } else { c };
     text.chars().take(TEXT_MAX).map(shown).collect()
@@ -300,7 +300,7 @@ mod tests {
             ))
         };
         let target = "/redfish/v1/Systems/1/Actions/ComputerSystem.Reset";
-        let allow = |words: &str| format!(",\"ResetType@Redfish.AllowableValues\":[{words}]");
+        let allow = |names: &str| format!(",\"ResetType@Redfish.AllowableValues\":[{names}]");
         let wanted = [Reset::On, Reset::ForceOn];
         assert_eq!(with(target, "").reset(&wanted), Ok((target.to_owned(), Reset::On)));
         let forced = with(target, &allow("\"ForceOn\"")).reset(&wanted);

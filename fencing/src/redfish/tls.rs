@@ -18,15 +18,15 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 /// The shortest RSA modulus that rustls verifies, in bytes.
 const RSA_BYTES_MIN: usize = 256;
 
-/// Whom to believe that it is the BMC.
+/// How the BMC's certificate is verified.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// Who signed its certificate.
+    /// By these certificate authorities.
     Authority(Vec<CertificateDer<'static>>),
     /// This certificate, by its SHA-256: most BMCs sign their own.
     Certificate([u8; 32]),
-    /// Anybody: plain HTTP.
-    Nobody,
+    /// Not at all: plain HTTP.
+    PlainHttp,
 }
 
 pub(super) struct Tls {
@@ -47,7 +47,7 @@ impl Tls {
         let has_short_key = Arc::new(AtomicBool::new(false));
         let only_tls12 = [&rustls::version::TLS12];
         let (usual, for_short_key) = match trust {
-            Trust::Nobody => return Ok(None),
+            Trust::PlainHttp => return Ok(None),
             Trust::Authority(certificates) => {
                 let mut roots = RootCertStore::empty();
                 certificates.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
@@ -55,8 +55,11 @@ impl Tls {
             }
             Trust::Certificate(hash) => {
                 let algorithms = provider.signature_verification_algorithms;
-                let pinned =
-                    Arc::new(Pinned { hash: *hash, algorithms, has_short_key: Arc::clone(&has_short_key) });
+                let pinned = Arc::new(PinnedVerifier {
+                    hash: *hash,
+                    algorithms,
+                    has_short_key: Arc::clone(&has_short_key),
+                });
                 let config = |versions| {
                     builder(versions).map(|it| {
                         it.dangerous().with_custom_certificate_verifier(pinned.clone()).with_no_client_auth()
@@ -77,7 +80,7 @@ impl Tls {
 
 /// Trusts one certificate, whatever its version, names and dates.
 #[derive(Debug)]
-struct Pinned {
+struct PinnedVerifier {
     hash: [u8; 32],
     algorithms: WebPkiSupportedAlgorithms,
     has_short_key: Arc<AtomicBool>,
@@ -95,7 +98,7 @@ fn is_short(key: &SubjectPublicKeyInfo<'_>) -> bool {
     rsa.modulus.iter().skip_while(|byte| **byte == 0).count() < RSA_BYTES_MIN
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

@@ -1,39 +1,40 @@
 //! The driver `agent` against a script that stands in for a fence agent.
 
 use crate::{PATIENCE, within};
-use fence_agents::{Agent, Installed};
+use fence_agents::{Agent, InstalledAgents};
 use fencing::agent::Outlets;
-use fencing::contract::{self, Lease, Mood, Rig};
-use fencing::{Act, PowerDriver, carry_out};
+use fencing::contract::{self, CountingPermit, DeviceBehavior, Rig};
+use fencing::{PowerCommand, PowerDriver, carry_out};
 use std::time::Duration;
 use tempfile::TempDir;
-use vocabulary::{Identity, Outcome, Power, Refusal, Seen, Switches};
+use vocabulary::{Confirmation, Identity, Outcome, Power, Refusal, SwitchTarget};
 
 /// `parameters` and `secrets` are the insides of TOML tables.
 pub(crate) fn agent(
-    installed: &Installed,
+    installed: &InstalledAgents,
     name: &str,
     parameters: &str,
     secrets: &str,
 ) -> Result<Agent, Refusal> {
     let text = format!("agent = '{name}'\nparameters = {{ {parameters} }}\nsecrets = {{ {secrets} }}");
-    installed
-        .agent(&toml::from_str(&text).unwrap(), Switches::Power, |it| Ok(it.0.clone().into_bytes().into()))
+    installed.agent(&toml::from_str(&text).unwrap(), SwitchTarget::Power, |it| {
+        Ok(it.0.clone().into_bytes().into())
+    })
 }
 
-pub(crate) fn stand_ins() -> Installed {
-    Installed::at(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/agent").into())
+pub(crate) fn stand_ins() -> InstalledAgents {
+    InstalledAgents::at(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/agent").into())
 }
 
-pub(crate) fn scripted(mood: &str) -> (Outlets, TempDir) {
-    let (agent, state) = stand_in("fence_wti", mood);
+pub(crate) fn scripted(behavior: &str) -> (Outlets, TempDir) {
+    let (agent, state) = stand_in("fence_wti", behavior);
     (Outlets::new(vec![agent]).unwrap(), state)
 }
 
-fn stand_in(name: &str, mood: &str) -> (Agent, TempDir) {
+fn stand_in(name: &str, behavior: &str) -> (Agent, TempDir) {
     let state = TempDir::new().unwrap();
     let parameters =
-        format!("ip = '127.0.0.1', username = '{mood}', ssl_insecure = '0', plug = {:?}", state.path());
+        format!("ip = '127.0.0.1', username = '{behavior}', ssl_insecure = '0', plug = {:?}", state.path());
     (agent(&stand_ins(), name, &parameters, "password = 's3cret'").unwrap(), state)
 }
 
@@ -41,13 +42,16 @@ fn commands(state: &TempDir) -> String {
     std::fs::read_to_string(state.path().join("commands")).unwrap_or_default()
 }
 
-struct Scripts;
+struct ScriptedRig;
 
-impl Rig for Scripts {
-    async fn device(&self, mood: Mood) -> (impl PowerDriver, impl Fn() -> Vec<Act>) {
-        let (driver, state) = scripted(&format!("{mood:?}"));
+impl Rig for ScriptedRig {
+    async fn device(&self, behavior: DeviceBehavior) -> (impl PowerDriver, impl Fn() -> Vec<PowerCommand>) {
+        let (driver, state) = scripted(&format!("{behavior:?}"));
         (driver, move || {
-            commands(&state).lines().map(|line| if line == "off" { Act::Off } else { Act::On }).collect()
+            commands(&state)
+                .lines()
+                .map(|line| if line == "off" { PowerCommand::Off } else { PowerCommand::On })
+                .collect()
         })
     }
 
@@ -62,19 +66,19 @@ impl Rig for Scripts {
 
 #[tokio::test]
 async fn the_contract_holds() {
-    contract::check(&Scripts).await.unwrap();
+    contract::check(&ScriptedRig).await.unwrap();
 }
 
 #[tokio::test]
 async fn an_agent_that_fails_gives_no_reading_and_shows_no_secret() {
-    for (mood, told) in [
+    for (behavior, expected) in [
         ("Crashes", "no result (exit status: 2)"),
         ("Floods", "it printed more than"),
         ("Tells", "args= env=0 password=*** insecure=?; check the address"),
     ] {
-        let (driver, _state) = scripted(mood);
+        let (driver, _state) = scripted(behavior);
         let error = driver.look(within(PATIENCE)).await.unwrap_err().to_string();
-        assert!(error.contains(told), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 
@@ -88,24 +92,24 @@ async fn a_missing_agent_and_a_secret_that_adds_a_line_or_an_argument_are_refuse
     assert!(missing.contains("install the package fence-agents"), "{missing}");
 }
 
-async fn outcome(driver: &Outlets, act: Act) -> Outcome {
-    carry_out(driver, act, &Identity::default(), &Lease::endless(), within(PATIENCE)).await
+async fn outcome(driver: &Outlets, act: PowerCommand) -> Outcome {
+    carry_out(driver, act, &Identity::default(), &CountingPermit::endless(), within(PATIENCE)).await
 }
 
 #[tokio::test]
 async fn one_supply_is_enough_to_start_a_node_but_not_to_fence_it() {
-    let [(lit, state), (dark, _state)] = ["Cold", "Crashes"].map(|mood| stand_in("fence_wti", mood));
+    let [(lit, state), (dark, _state)] = ["Cold", "Crashes"].map(|behavior| stand_in("fence_wti", behavior));
     let driver = Outlets::new(vec![dark, lit]).unwrap();
     assert_eq!(driver.outlets(within(PATIENCE)).await.unwrap(), [Power::Off]);
-    assert!(matches!(outcome(&driver, Act::Off).await, Outcome::Refused(Refusal::Unreachable(_))));
-    assert_eq!(outcome(&driver, Act::On).await, Outcome::Done(Seen::On));
-    assert!(matches!(outcome(&driver, Act::Off).await, Outcome::Refused(Refusal::Unreachable(_))));
+    assert!(matches!(outcome(&driver, PowerCommand::Off).await, Outcome::Refused(Refusal::Unreachable(_))));
+    assert_eq!(outcome(&driver, PowerCommand::On).await, Outcome::Done(Confirmation::On));
+    assert!(matches!(outcome(&driver, PowerCommand::Off).await, Outcome::Refused(Refusal::Unreachable(_))));
     assert_eq!(commands(&state), "on\n");
 }
 
 #[tokio::test]
 async fn a_power_on_does_not_wait_for_the_reading_of_a_silent_device() {
-    let [(lit, _lit), (silent, _silent)] = ["Cold", "Deaf"].map(|mood| stand_in("fence_wti", mood));
+    let [(lit, _lit), (silent, _silent)] = ["Cold", "Deaf"].map(|behavior| stand_in("fence_wti", behavior));
     let (driver, deadline) = (Outlets::new(vec![silent, lit]).unwrap(), within(PATIENCE));
     assert_eq!(driver.look_for_power_on(deadline).await.unwrap().power, Power::Off);
     assert!(within(Duration::ZERO) < deadline);
@@ -113,17 +117,17 @@ async fn a_power_on_does_not_wait_for_the_reading_of_a_silent_device() {
 
 #[tokio::test]
 async fn off_from_an_agent_that_says_so_of_a_suspended_machine_counts_only_after_its_own_power_off() {
-    for (mood, act, is_proof) in [
-        ("Obeys", Act::Off, true),
-        ("AlreadyOff", Act::Off, false),
-        ("AlreadyOff", Act::SoftOff, false),
-        ("SuspendsMeanwhile", Act::Off, false),
+    for (behavior, act, is_proof) in [
+        ("Obeys", PowerCommand::Off, true),
+        ("AlreadyOff", PowerCommand::Off, false),
+        ("AlreadyOff", PowerCommand::SoftOff, false),
+        ("SuspendsMeanwhile", PowerCommand::Off, false),
     ] {
-        let (agent, _state) = stand_in("fence_vmware_rest", mood);
+        let (agent, _state) = stand_in("fence_vmware_rest", behavior);
         match outcome(&Outlets::new(vec![agent]).unwrap(), act).await {
-            Outcome::Done(Seen::OffTwice { .. }) if is_proof => {}
+            Outcome::Done(Confirmation::OffTwice { .. }) if is_proof => {}
             Outcome::Refused(why) if !is_proof && why.to_string().contains("suspended") => {}
-            other => panic!("{mood}, {act:?}: {other:?}"),
+            other => panic!("{behavior}, {act:?}: {other:?}"),
         }
     }
 }

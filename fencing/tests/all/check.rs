@@ -4,7 +4,7 @@ use crate::ipmi_bmc::{FakeBmc, USER, driver};
 use crate::{PATIENCE, within};
 use axum::http::{Method, StatusCode, Uri};
 use axum::{Json, Router};
-use fencing::contract::Mood;
+use fencing::contract::DeviceBehavior;
 use fencing::ipmi;
 use fencing::redfish::{Redfish, Settings};
 use fencing::{PowerDriver, Urgency};
@@ -92,13 +92,13 @@ async fn a_wrong_password_is_sent_once_until_somebody_asks_again() {
 
 #[tokio::test]
 async fn a_wrong_ipmi_password_is_sent_once_whatever_is_asked() {
-    let bmc = FakeBmc::start(Mood::Obeys).await;
+    let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     let settings = ipmi::Settings::new(&bmc.address.to_string(), USER, b"old", 17).unwrap();
     let driver = ipmi::Bmc::new(settings, &ipmi::Port::new());
     driver.look(within(PATIENCE)).await.unwrap_err();
     let opens = bmc.state().opens;
     assert_eq!(check(&driver).await.blocker(), Some(FenceFault::Password));
-    driver.fed(within(PATIENCE)).await.unwrap_err();
+    driver.watchdog_age(within(PATIENCE)).await.unwrap_err();
     driver.diagnose(within(PATIENCE)).await.unwrap_err();
     assert_eq!(bmc.state().opens, opens);
     driver.retry_login(Urgency::Operator);
@@ -108,7 +108,7 @@ async fn a_wrong_ipmi_password_is_sent_once_whatever_is_asked() {
 
 #[tokio::test]
 async fn an_open_session_does_not_hide_that_the_next_login_would_fail() {
-    let bmc = FakeBmc::start(Mood::Obeys).await;
+    let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     let driver = driver(&bmc);
     let found =
         async || check(&driver).await.findings.iter().map(|it| (it.fault, it.blocks)).collect::<Vec<_>>();

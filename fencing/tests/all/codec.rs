@@ -10,12 +10,12 @@ fn suite() -> impl Strategy<Value = Suite> {
     prop_oneof![Just(Suite::Three), Just(Suite::Seventeen)]
 }
 
-fn status() -> impl Strategy<Value = Status> {
-    (1u8..).prop_map(Status)
+fn status() -> impl Strategy<Value = RmcpStatus> {
+    (1u8..).prop_map(RmcpStatus)
 }
 
-fn code() -> impl Strategy<Value = Code> {
-    prop::collection::vec(any::<u8>(), 0..=CODE_MAX).prop_map(|bytes| Code::new(&bytes))
+fn code() -> impl Strategy<Value = AuthCode> {
+    prop::collection::vec(any::<u8>(), 0..=CODE_MAX).prop_map(|bytes| AuthCode::new(&bytes))
 }
 
 fn user() -> impl Strategy<Value = UserName> {
@@ -53,7 +53,7 @@ fn keys() -> impl Strategy<Value = SessionKeys> {
         .prop_map(|(handshake, password)| handshake.session_keys(&Key::from_secret(&password).unwrap(), None))
 }
 
-fn protected(datagram: &[u8]) -> Result<Protected<'_>, Malformed> {
+fn protected(datagram: &[u8]) -> Result<ProtectedPacket<'_>, Malformed> {
     match decode(datagram)? {
         Datagram::Protected(packet) => Ok(packet),
         other => panic!("not a protected packet: {other:?}"),
@@ -70,11 +70,11 @@ proptest! {
         prop_assert_eq!(OpenRequest::decode(&open.encode()), Ok(open));
         let first = Rakp1 { tag, bmc_session: session, console_random: random, role, user };
         prop_assert_eq!(Rakp1::decode(&first.encode()), Ok(first));
-        for result in [Ok(Opened { privilege, bmc_session: session ^ 1, algorithms }), Err(status)] {
+        for result in [Ok(SessionGrant { privilege, bmc_session: session ^ 1, algorithms }), Err(status)] {
             let opened = OpenResponse { tag, console_session: session, result };
             prop_assert_eq!(OpenResponse::decode(&opened.encode()), Ok(opened));
         }
-        for result in [Ok(BmcPart { random, guid, code }), Err(status)] {
+        for result in [Ok(Rakp2Data { random, guid, code }), Err(status)] {
             let second = Rakp2 { tag, console_session: session, result };
             prop_assert_eq!(Rakp2::decode(&second.encode()), Ok(second));
         }
@@ -243,7 +243,7 @@ fn codes_and_packets_equal_an_independent_recording() {
 /// `ipmi_sim` ends a response that carries an error after the status.
 #[test]
 fn a_short_error_is_read() {
-    let short = OpenResponse { tag: 7, console_session: 0, result: Err(Status(0x04)) };
+    let short = OpenResponse { tag: 7, console_session: 0, result: Err(RmcpStatus(0x04)) };
     assert_eq!(OpenResponse::decode(&[7, 4]), Ok(short));
     assert_eq!(OpenResponse::decode(&[7, 0]), Err(Malformed::Short { what: "Open Session response" }));
 }

@@ -27,9 +27,9 @@ fn requests_are_as_specified() {
         assert_eq!((bytes(control), control.repeatable()), ((0x00, 0x02, vec![number]), repeatable));
     }
     assert_eq!(bytes(GetChassisStatus), (0x00, 0x01, vec![]));
-    let pxe_once = SetBootDevice { device: BootDevice::Pxe, persistent: false, uefi: false };
+    let pxe_once = SetBootDevice { device: BootSelector::Pxe, persistent: false, uefi: false };
     assert_eq!(bytes(pxe_once), (0x00, 0x08, vec![5, 0x80, 0x04, 0, 0, 0]));
-    let disk_always = SetBootDevice { device: BootDevice::Disk, persistent: true, uefi: true };
+    let disk_always = SetBootDevice { device: BootSelector::Disk, persistent: true, uefi: true };
     assert_eq!(bytes(disk_always), (0x00, 0x08, vec![5, 0xe0, 0x08, 0, 0, 0]));
     assert_eq!(bytes(GetBootDevice), (0x00, 0x09, vec![5, 0, 0]));
     assert_eq!(bytes(GetSystemGuid), (0x06, 0x37, vec![]));
@@ -51,7 +51,7 @@ fn replies_are_read() {
     assert_eq!(status.power, Power::Off);
     assert!(status.overload && status.fault && status.control_fault);
     let boot = GetBootDevice::parse_success_response(&[1, 5, 0xc0, 0x18, 0, 0, 0]).unwrap();
-    assert_eq!(boot, Some(SetBootDevice { device: BootDevice::Setup, persistent: true, uefi: false }));
+    assert_eq!(boot, Some(SetBootDevice { device: BootSelector::Setup, persistent: true, uefi: false }));
     assert_eq!(GetBootDevice::parse_success_response(&[1, 5, 0x00, 0x04, 0, 0, 0]), Ok(None));
     let watchdog = GetWatchdog::parse_success_response(&[0x44, 0x02, 0, 0, 0x58, 2, 0x57, 2]).unwrap();
     let want = Watchdog {
@@ -62,13 +62,13 @@ fn replies_are_read() {
         left: 599,
     };
     assert_eq!(watchdog, want);
-    assert_eq!(watchdog.fed(), Some(Millis(100)));
+    assert_eq!(watchdog.since_reset(), Some(Millis(100)));
     for not_fed in [
         Watchdog { running: false, ..watchdog },
         Watchdog { used_for: Some(WatchdogUse::FirmwareBoot), ..watchdog },
         Watchdog { left: watchdog.initial + 1, ..watchdog },
     ] {
-        assert_eq!(not_fed.fed(), None);
+        assert_eq!(not_fed.since_reset(), None);
     }
     let strange = GetWatchdog::parse_success_response(&[0x07, 0x07, 0, 0, 0, 0, 0, 0]).unwrap();
     assert_eq!((strange.used_for, strange.action, strange.running), (None, None, false));

@@ -1,17 +1,17 @@
 //! The fencing algorithm itself against the contract table: a scripted device, virtual time.
 
-use fencing::contract::{self, GUID, Lease, Mood, Rig};
-use fencing::{Act, DriverError, Look, PowerDriver, Weight, fence, power_on, shut_down};
+use fencing::contract::{self, CountingPermit, DeviceBehavior, GUID, Rig};
+use fencing::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus, fence, power_on, shut_down};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
-use vocabulary::{Doubt, Identity, Millis, Outcome, Permit, Power, Refusal, Seen};
+use vocabulary::{Confirmation, Identity, Millis, Outcome, Permit, Power, Refusal, UnknownReason};
 
-/// A device that follows its mood without any wire.
-struct Scripted {
-    mood: Mood,
-    commands: Arc<Mutex<Vec<Act>>>,
+/// An in-memory device with scripted behaviour.
+struct ScriptedDevice {
+    behavior: DeviceBehavior,
+    commands: Arc<Mutex<Vec<PowerCommand>>>,
     state: Mutex<State>,
 }
 
@@ -22,23 +22,24 @@ struct State {
     looks_since: u32,
 }
 
-impl Scripted {
-    fn new(mood: Mood) -> Scripted {
-        Scripted { mood, commands: Arc::default(), state: Mutex::default() }
+impl ScriptedDevice {
+    fn new(behavior: DeviceBehavior) -> ScriptedDevice {
+        ScriptedDevice { behavior, commands: Arc::default(), state: Mutex::default() }
     }
 
     fn power(&self) -> Power {
         let mut state = self.state.lock().unwrap();
         state.looks += 1;
         let Some(at) = state.commanded_at else {
-            let off = self.mood == Mood::AlreadyOff || (self.mood == Mood::OffOnce && state.looks == 1);
+            let off = self.behavior == DeviceBehavior::AlreadyOff
+                || (self.behavior == DeviceBehavior::OffOnce && state.looks == 1);
             return if off { Power::Off } else { Power::On };
         };
         state.looks_since += 1;
-        let on = (self.mood == Mood::ObeysLate && at.elapsed() < Duration::from_millis(200))
-            || (self.mood == Mood::Wavers && state.looks_since == 2)
-            || (self.mood == Mood::Lies && state.looks_since.is_multiple_of(2))
-            || self.mood == Mood::Ignores;
+        let on = (self.behavior == DeviceBehavior::ObeysLate && at.elapsed() < Duration::from_millis(200))
+            || (self.behavior == DeviceBehavior::FlapsOnce && state.looks_since == 2)
+            || (self.behavior == DeviceBehavior::FlapsForever && state.looks_since.is_multiple_of(2))
+            || self.behavior == DeviceBehavior::Ignores;
         if on { Power::On } else { Power::Off }
     }
 }
@@ -48,32 +49,39 @@ async fn silence(deadline: Instant) -> DriverError {
     DriverError::Unreachable { what: "ask the scripted device".to_owned(), source: None }
 }
 
-impl PowerDriver for Scripted {
-    async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
+impl PowerDriver for ScriptedDevice {
+    async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         let commanded = self.state.lock().unwrap().commanded_at.is_some();
-        if self.mood == Mood::Deaf || (self.mood == Mood::FallsSilent && commanded) {
+        if self.behavior == DeviceBehavior::Unresponsive
+            || (self.behavior == DeviceBehavior::StopsResponding && commanded)
+        {
             return Err(silence(deadline).await);
         }
-        let own = (self.mood != Mood::NoIdentity).then(|| GUID.to_owned());
-        let guid = if self.mood == Mood::OtherIdentity { Some("ff".repeat(16)) } else { own };
-        Ok(Look {
+        let own = (self.behavior != DeviceBehavior::NoIdentity).then(|| GUID.to_owned());
+        let guid = if self.behavior == DeviceBehavior::OtherIdentity { Some("ff".repeat(16)) } else { own };
+        Ok(PowerStatus {
             power: self.power(),
             identity: Identity { guid, ..Identity::default() },
-            weight: Weight::Lasts,
+            confidence: Confidence::Stable,
         })
     }
 
-    async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
+    async fn act(
+        &self,
+        act: PowerCommand,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), DriverError> {
         permit.check().map_err(DriverError::NotPermitted)?;
         self.commands.lock().unwrap().push(act);
-        if self.mood == Mood::Refuses {
+        if self.behavior == DeviceBehavior::Refuses {
             return Err(DriverError::Refused("insufficient privilege".to_owned()));
         }
-        if self.mood == Mood::OnlyHardOff && act == Act::SoftOff {
+        if self.behavior == DeviceBehavior::OnlyHardOff && act == PowerCommand::SoftOff {
             return Err(DriverError::Refused("invalid command".to_owned()));
         }
         self.state.lock().unwrap().commanded_at = Some(Instant::now());
-        if self.mood == Mood::ObeysMute {
+        if self.behavior == DeviceBehavior::ObeysWithoutReply {
             sleep_until(deadline).await;
             return Err(DriverError::NoAnswer { what: "command".to_owned(), waited: Millis(0) });
         }
@@ -81,11 +89,11 @@ impl PowerDriver for Scripted {
     }
 }
 
-struct Scripts;
+struct ScriptedRig;
 
-impl Rig for Scripts {
-    async fn device(&self, mood: Mood) -> (impl PowerDriver, impl Fn() -> Vec<Act>) {
-        let device = Scripted::new(mood);
+impl Rig for ScriptedRig {
+    async fn device(&self, behavior: DeviceBehavior) -> (impl PowerDriver, impl Fn() -> Vec<PowerCommand>) {
+        let device = ScriptedDevice::new(behavior);
         let commands = Arc::clone(&device.commands);
         (device, move || commands.lock().unwrap().clone())
     }
@@ -97,52 +105,64 @@ fn soon() -> Instant {
 
 #[tokio::test(start_paused = true)]
 async fn the_algorithm_keeps_the_contract() {
-    contract::check(&Scripts).await.unwrap();
+    contract::check(&ScriptedRig).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_identity_that_the_inventory_does_not_know_is_not_compared() {
-    let device = Scripted::new(Mood::OtherIdentity);
-    let outcome = fence(&device, &Identity::default(), &Lease::endless(), soon()).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    let device = ScriptedDevice::new(DeviceBehavior::OtherIdentity);
+    let outcome = fence(&device, &Identity::default(), &CountingPermit::endless(), soon()).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_off_node_is_proved_off_in_two_looks() {
-    let device = Scripted::new(Mood::AlreadyOff);
-    let outcome = fence(&device, &Identity::default(), &Lease::endless(), soon()).await;
-    assert_eq!(outcome, Outcome::Done(Seen::OffTwice { already: true, took: Millis(0) }));
+    let device = ScriptedDevice::new(DeviceBehavior::AlreadyOff);
+    let outcome = fence(&device, &Identity::default(), &CountingPermit::endless(), soon()).await;
+    assert_eq!(outcome, Outcome::Done(Confirmation::OffTwice { already: true, took: Millis(0) }));
     assert_eq!(device.state.lock().unwrap().looks, 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn doubt_names_the_last_reading_and_the_time() {
     let deadline = Instant::now() + Duration::from_secs(30);
-    let outcome =
-        fence(&Scripted::new(Mood::Ignores), &Identity::default(), &Lease::endless(), deadline).await;
-    let Outcome::Unknown(Doubt::NotSeen { waited, last }) = outcome else { panic!("{outcome:?}") };
+    let outcome = fence(
+        &ScriptedDevice::new(DeviceBehavior::Ignores),
+        &Identity::default(),
+        &CountingPermit::endless(),
+        deadline,
+    )
+    .await;
+    let Outcome::Unknown(UnknownReason::NotSeen { waited, last }) = outcome else { panic!("{outcome:?}") };
     assert_eq!(last, "on");
     assert!((29_000..=30_000).contains(&waited.0), "{waited}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_device_is_looked_at_often_at_first_and_seldom_later() {
-    let device = Scripted::new(Mood::Ignores);
-    fence(&device, &Identity::default(), &Lease::endless(), Instant::now() + Duration::from_millis(256))
-        .await;
+    let device = ScriptedDevice::new(DeviceBehavior::Ignores);
+    fence(
+        &device,
+        &Identity::default(),
+        &CountingPermit::endless(),
+        Instant::now() + Duration::from_millis(256),
+    )
+    .await;
     let in_the_first_moments = device.state.lock().unwrap().looks;
     assert!((6..=10).contains(&in_the_first_moments), "{in_the_first_moments}");
-    let device = Scripted::new(Mood::Ignores);
-    fence(&device, &Identity::default(), &Lease::endless(), soon()).await;
+    let device = ScriptedDevice::new(DeviceBehavior::Ignores);
+    fence(&device, &Identity::default(), &CountingPermit::endless(), soon()).await;
     let in_a_minute = device.state.lock().unwrap().looks;
     assert!(in_a_minute < 170, "{in_a_minute}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_a_late_device_costs_us_is_a_small_part_of_its_own_delay() {
-    let device = Scripted::new(Mood::ObeysLate);
-    let outcome = fence(&device, &Identity::default(), &Lease::endless(), soon()).await;
-    let Outcome::Done(Seen::OffTwice { already: false, took }) = outcome else { panic!("{outcome:?}") };
+    let device = ScriptedDevice::new(DeviceBehavior::ObeysLate);
+    let outcome = fence(&device, &Identity::default(), &CountingPermit::endless(), soon()).await;
+    let Outcome::Done(Confirmation::OffTwice { already: false, took }) = outcome else {
+        panic!("{outcome:?}")
+    };
     assert!((200..=250).contains(&took.0), "{took}");
 }
 
@@ -150,18 +170,18 @@ async fn what_a_late_device_costs_us_is_a_small_part_of_its_own_delay() {
 struct Swapped(AtomicU32);
 
 impl PowerDriver for Swapped {
-    async fn look(&self, _: Instant) -> Result<Look, DriverError> {
+    async fn look(&self, _: Instant) -> Result<PowerStatus, DriverError> {
         let commanded = self.0.load(Ordering::SeqCst) > 0;
         let power = if commanded { Power::Off } else { Power::On };
         let guid = if commanded { "ff".repeat(16) } else { GUID.to_owned() };
-        Ok(Look {
+        Ok(PowerStatus {
             power,
             identity: Identity { guid: Some(guid), ..Identity::default() },
-            weight: Weight::Lasts,
+            confidence: Confidence::Stable,
         })
     }
 
-    async fn act(&self, _: Act, permit: &dyn Permit, _: Instant) -> Result<(), DriverError> {
+    async fn act(&self, _: PowerCommand, permit: &dyn Permit, _: Instant) -> Result<(), DriverError> {
         permit.check().map_err(DriverError::NotPermitted)?;
         self.0.fetch_add(1, Ordering::SeqCst);
         Ok(())
@@ -170,12 +190,12 @@ impl PowerDriver for Swapped {
 
 #[tokio::test(start_paused = true)]
 async fn another_machine_that_is_off_proves_nothing() {
-    let (anyone, lease) = (Identity::default(), Lease::endless());
+    let (anyone, lease) = (Identity::default(), CountingPermit::endless());
     for outcome in [
         fence(&Swapped(AtomicU32::new(0)), &anyone, &lease, soon()).await,
         shut_down(&Swapped(AtomicU32::new(0)), &anyone, &lease, soon()).await,
     ] {
-        let Outcome::Unknown(Doubt::NotSeen { last, .. }) = outcome else { panic!("{outcome:?}") };
+        let Outcome::Unknown(UnknownReason::NotSeen { last, .. }) = outcome else { panic!("{outcome:?}") };
         assert_eq!(last, "another machine's BMC");
     }
 }
@@ -183,9 +203,9 @@ async fn another_machine_that_is_off_proves_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_may_take_minutes_and_one_that_never_ends_is_doubt() {
     let ten_minutes = Instant::now() + Duration::from_secs(600);
-    let device = Scripted::new(Mood::Ignores);
-    let outcome = shut_down(&device, &Identity::default(), &Lease::endless(), ten_minutes).await;
-    let Outcome::Unknown(Doubt::NotSeen { waited, last }) = outcome else { panic!("{outcome:?}") };
+    let device = ScriptedDevice::new(DeviceBehavior::Ignores);
+    let outcome = shut_down(&device, &Identity::default(), &CountingPermit::endless(), ten_minutes).await;
+    let Outcome::Unknown(UnknownReason::NotSeen { waited, last }) = outcome else { panic!("{outcome:?}") };
     assert!((599_000..=600_000).contains(&waited.0) && last == "on", "{waited} {last}");
     let looks = device.state.lock().unwrap().looks;
     assert!(looks < 720, "{looks} looks in ten minutes");
@@ -195,18 +215,18 @@ async fn a_shutdown_may_take_minutes_and_one_that_never_ends_is_doubt() {
 struct OffThenSilent(AtomicU32);
 
 impl PowerDriver for OffThenSilent {
-    async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
+    async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         match self.0.fetch_add(1, Ordering::SeqCst) {
-            0 => Ok(Look {
+            0 => Ok(PowerStatus {
                 power: Power::Off,
                 identity: Identity { guid: Some(GUID.to_owned()), ..Identity::default() },
-                weight: Weight::Lasts,
+                confidence: Confidence::Stable,
             }),
             _ => Err(silence(deadline).await),
         }
     }
 
-    async fn act(&self, act: Act, _: &dyn Permit, _: Instant) -> Result<(), DriverError> {
+    async fn act(&self, act: PowerCommand, _: &dyn Permit, _: Instant) -> Result<(), DriverError> {
         panic!("{act:?} sent to a node that reads off")
     }
 }
@@ -214,7 +234,7 @@ impl PowerDriver for OffThenSilent {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_reads_off_is_not_asked_to_shut_down() {
     let device = OffThenSilent(AtomicU32::new(0));
-    let outcome = shut_down(&device, &Identity::default(), &Lease::endless(), soon()).await;
+    let outcome = shut_down(&device, &Identity::default(), &CountingPermit::endless(), soon()).await;
     assert!(matches!(outcome, Outcome::Refused(Refusal::Unreachable(_))), "{outcome:?}");
 }
 
@@ -222,17 +242,17 @@ async fn a_node_that_reads_off_is_not_asked_to_shut_down() {
 struct Switch(Mutex<Power>);
 
 impl PowerDriver for Switch {
-    async fn look(&self, _: Instant) -> Result<Look, DriverError> {
-        Ok(Look {
+    async fn look(&self, _: Instant) -> Result<PowerStatus, DriverError> {
+        Ok(PowerStatus {
             power: *self.0.lock().unwrap(),
             identity: Identity { guid: Some(GUID.to_owned()), ..Identity::default() },
-            weight: Weight::Lasts,
+            confidence: Confidence::Stable,
         })
     }
 
-    async fn act(&self, act: Act, permit: &dyn Permit, _: Instant) -> Result<(), DriverError> {
+    async fn act(&self, act: PowerCommand, permit: &dyn Permit, _: Instant) -> Result<(), DriverError> {
         permit.check().map_err(DriverError::NotPermitted)?;
-        *self.0.lock().unwrap() = if act == Act::On { Power::On } else { Power::Off };
+        *self.0.lock().unwrap() = if act == PowerCommand::On { Power::On } else { Power::Off };
         Ok(())
     }
 }
@@ -242,14 +262,20 @@ async fn power_on_looks_first_and_reads_back() {
     let expected = Identity { guid: Some(GUID.to_uppercase()), ..Identity::default() };
     let switch = Switch(Mutex::new(Power::Off));
     assert_eq!(
-        power_on(&switch, &expected, &Lease::of(1), soon()).await,
+        power_on(&switch, &expected, &CountingPermit::of(1), soon()).await,
         Outcome::Refused(Refusal::LeaseEnded)
     );
-    assert_eq!(power_on(&switch, &expected, &Lease::endless(), soon()).await, Outcome::Done(Seen::On));
+    assert_eq!(
+        power_on(&switch, &expected, &CountingPermit::endless(), soon()).await,
+        Outcome::Done(Confirmation::On)
+    );
     assert_eq!(*switch.0.lock().unwrap(), Power::On);
     // Already on: one check, no command.
-    assert_eq!(power_on(&switch, &expected, &Lease::of(1), soon()).await, Outcome::Done(Seen::On));
+    assert_eq!(
+        power_on(&switch, &expected, &CountingPermit::of(1), soon()).await,
+        Outcome::Done(Confirmation::On)
+    );
     let other = Identity { guid: Some("ff".repeat(16)), ..Identity::default() };
-    let outcome = power_on(&switch, &other, &Lease::endless(), soon()).await;
+    let outcome = power_on(&switch, &other, &CountingPermit::endless(), soon()).await;
     assert!(matches!(outcome, Outcome::Refused(Refusal::WrongIdentity { .. })), "{outcome:?}");
 }

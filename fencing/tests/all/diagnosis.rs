@@ -2,7 +2,7 @@
 //! from BMCs that answer nonsense or nothing.
 
 use crate::ipmi_bmc::{FakeBmc, driver, within};
-use fencing::contract::Mood;
+use fencing::contract::DeviceBehavior;
 use fencing::ipmi::commands::{GetChassisStatus, GetSelRecord};
 use fencing::ipmi::diagnosis::{LINE_BYTES_MAX, LINES_MAX, RECORDS_MAX, chassis_before, chassis_now, event};
 use fencing::{DriverError, PowerDriver};
@@ -28,7 +28,7 @@ fn power_off(id: u16) -> [u8; 16] {
     record(id, TIME, 0x09, id.to_le_bytes()[0], [0x6f, 0x00, 0xff, 0xff])
 }
 
-fn told(raw: [u8; 16]) -> String {
+fn describe(raw: [u8; 16]) -> String {
     event(&GetSelRecord::parse_success_response(&[&[0xff, 0xff][..], &raw].concat()).unwrap())
 }
 
@@ -71,7 +71,7 @@ fn events_are_told_in_words_and_what_has_none_in_digits() {
         ),
     ];
     for (raw, line) in cases {
-        assert_eq!(told(raw), line);
+        assert_eq!(describe(raw), line);
     }
 }
 
@@ -99,7 +99,7 @@ fn the_chassis_tells_its_faults_and_the_last_power_event() {
 }
 
 /// The sensor numbers, which are the low bytes of the record ids, in the order in which they are told.
-fn told_ids(lines: &[String]) -> Vec<u8> {
+fn reported_ids(lines: &[String]) -> Vec<u8> {
     let number = |line: &String| {
         let (_, rest) = line.split_once("sensor 0x")?;
         u8::from_str_radix(rest.get(..2)?, 16).ok()
@@ -109,7 +109,7 @@ fn told_ids(lines: &[String]) -> Vec<u8> {
 
 #[tokio::test]
 async fn the_newest_records_are_told_first_over_gaps_and_steps() {
-    let bmc = FakeBmc::start(Mood::Obeys).await;
+    let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     bmc.state().chassis = [0x08, 0x08];
     let driver = driver(&bmc);
     let lines = driver.diagnose(within(5000)).await.unwrap();
@@ -122,7 +122,7 @@ async fn the_newest_records_are_told_first_over_gaps_and_steps() {
             NO_SENSORS
         ]
     );
-    for (log, told) in [
+    for (log, reported) in [
         (vec![1, 2, 3], vec![3, 2, 1]),
         (vec![1, 2, 9, 30], vec![30, 9, 2, 1]),
         // From 30 to 21 it is as far as from 21 to 12, but there is 15.
@@ -133,30 +133,30 @@ async fn the_newest_records_are_told_first_over_gaps_and_steps() {
         bmc.state().log = log.iter().map(|id| power_off(*id)).collect();
         let lines = driver.diagnose(within(10_000)).await.unwrap();
         assert_eq!(lines[2], format!("event log: {} entries, newest first", log.len()));
-        assert_eq!(told_ids(&lines), told, "{lines:#?}");
-        assert_eq!(lines.len(), 4 + told.len());
-        assert!(told.len() <= RECORDS_MAX);
+        assert_eq!(reported_ids(&lines), reported, "{lines:#?}");
+        assert_eq!(lines.len(), 4 + reported.len());
+        assert!(reported.len() <= RECORDS_MAX);
     }
 }
 
 #[tokio::test]
 async fn a_log_that_cannot_be_followed_is_told_as_far_as_it_goes() {
-    let bmc = FakeBmc::start(Mood::Obeys).await;
+    let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     let driver = driver(&bmc);
     bmc.state().log = vec![power_off(1), power_off(100)];
     let lines = driver.diagnose(within(10_000)).await.unwrap();
-    assert_eq!(told_ids(&lines), [100]);
+    assert_eq!(reported_ids(&lines), [100]);
     assert_eq!(lines[lines.len() - 2], "event log: only 1 of its newest 2 records were found");
     bmc.state().log = (1..=5).map(power_off).collect();
     bmc.state().log_is_stuck = true;
     let lines = driver.diagnose(within(10_000)).await.unwrap();
-    assert_eq!(told_ids(&lines), [5], "not the same one again and again");
+    assert_eq!(reported_ids(&lines), [5], "not the same one again and again");
     assert_eq!(lines[lines.len() - 2], "event log: only 1 of its newest 5 records were found");
 }
 
 #[tokio::test]
 async fn a_diagnosis_that_is_cut_short_says_so_and_one_without_anything_is_an_error() {
-    let bmc = FakeBmc::start(Mood::Obeys).await;
+    let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     let driver = driver(&bmc);
     bmc.state().log = (1..=9).map(power_off).collect();
     bmc.state().log_answers = 4;
@@ -164,18 +164,18 @@ async fn a_diagnosis_that_is_cut_short_says_so_and_one_without_anything_is_an_er
     let (began, deadline) = (Instant::now(), within(600));
     let lines = driver.diagnose(deadline).await.unwrap();
     assert!(began.elapsed() < Duration::from_millis(2000), "{:?}", began.elapsed());
-    assert_eq!(told_ids(&lines), [9, 8, 7]);
+    assert_eq!(reported_ids(&lines), [9, 8, 7]);
     let last = lines.last().unwrap();
     assert!(last.starts_with("incomplete: request failed: no answer from the BMC at 127.0.0.1:"), "{last}");
 
-    let deaf = FakeBmc::start(Mood::Deaf).await;
+    let deaf = FakeBmc::start(DeviceBehavior::Unresponsive).await;
     let error = self::driver(&deaf).diagnose(within(300)).await.unwrap_err();
     assert!(matches!(error, DriverError::Unreachable { .. }), "{error}");
 }
 
 #[tokio::test]
 async fn a_bmc_without_an_event_log_still_tells_of_its_chassis() {
-    let bmc = FakeBmc::start(Mood::Obeys).await;
+    let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     bmc.state().nonsense = Some((0xc1, vec![]));
     let lines = driver(&bmc).diagnose(within(5000)).await.unwrap();
     let (chassis, log) = (&lines[0], &lines[1]);
@@ -199,7 +199,7 @@ fn sensor(number: u8, kind: u8, name: &str) -> Vec<u8> {
 #[tokio::test]
 async fn sensors_are_told_once_it_is_known_which_there_are() {
     for in_pieces in [false, true] {
-        let bmc = FakeBmc::start(Mood::Obeys).await;
+        let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
         let driver = driver(&bmc);
         bmc.state().sdr_in_pieces = in_pieces;
         // An oem sensor, of which nothing is told, and one that does not answer.
@@ -229,7 +229,7 @@ async fn sensors_are_told_once_it_is_known_which_there_are() {
 
 #[tokio::test]
 async fn a_bmc_that_falls_silent_while_its_sensors_are_read_holds_nobody_up() {
-    let bmc = FakeBmc::start(Mood::Obeys).await;
+    let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     let driver = driver(&bmc);
     bmc.state().sdr = vec![sensor(0x10, 0x01, "Inlet Temp"); 1000];
     driver.look(within(5000)).await.unwrap();
@@ -238,11 +238,11 @@ async fn a_bmc_that_falls_silent_while_its_sensors_are_read_holds_nobody_up() {
     bmc.wait_for("some records are read", |state| state.sdr_reads >= 3).await;
     // Whoever asks meanwhile has its turn.
     driver.look(within(500)).await.unwrap();
-    bmc.state().mood = Mood::Deaf;
+    bmc.state().behavior = DeviceBehavior::Unresponsive;
     let began = Instant::now();
     assert!(learning.await.unwrap().is_err());
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
-    bmc.state().mood = Mood::Obeys;
+    bmc.state().behavior = DeviceBehavior::Obeys;
     let lines = driver.diagnose(within(10_000)).await.unwrap();
     assert!(lines[3].starts_with("sensors: 0 read, "), "{lines:#?}");
 }
@@ -287,7 +287,7 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let lines = runtime.block_on(async {
-            let bmc = FakeBmc::start(Mood::Obeys).await;
+            let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
             bmc.state().nonsense = Some((completion, data));
             let driver = driver(&bmc);
             drop(driver.learn_sensors(within(50)).await);

@@ -1,27 +1,27 @@
 //! A power-off that was given up never arrives later (R5). For fence agents, `real/agents.rs` tests that.
 
-use crate::lossy::{Outage, rows};
+use crate::lossy::{OutagePermit, rows};
 use crate::{PATIENCE, ipmi, ironic, redfish_bmc, within};
-use fencing::contract::{Firmware, Lease, Mood, Rig};
+use fencing::contract::{CountingPermit, DeviceBehavior, Firmware, Rig};
 use fencing::ipmi::crypto::Suite;
-use fencing::{Act, PowerDriver};
+use fencing::{PowerCommand, PowerDriver};
 
 fn check(rig: &impl Rig) {
     rows(async |member| {
-        let (driver, commands) = rig.device(Mood::Obeys).await;
-        let outage = Outage::default();
-        outage.lose(member, driver.act(Act::Off, &outage, within(PATIENCE))).await;
+        let (driver, commands) = rig.device(DeviceBehavior::Obeys).await;
+        let outage = OutagePermit::default();
+        outage.lose(member, driver.act(PowerCommand::Off, &outage, within(PATIENCE))).await;
         // The device has dealt with whatever arrived before this.
         driver.look(within(PATIENCE)).await.unwrap();
         assert_eq!(commands(), [], "{member:?}");
-        driver.act(Act::Off, &Lease::endless(), within(PATIENCE)).await.unwrap();
-        assert!(commands().contains(&Act::Off), "{member:?}");
+        driver.act(PowerCommand::Off, &CountingPermit::endless(), within(PATIENCE)).await.unwrap();
+        assert!(commands().contains(&PowerCommand::Off), "{member:?}");
     });
 }
 
 #[test]
 fn over_ipmi() {
-    check(&ipmi::Speaks(Suite::Three, Firmware::Plain));
+    check(&ipmi::IpmiRig(Suite::Three, Firmware::Plain));
 }
 
 #[test]
@@ -31,5 +31,5 @@ fn over_redfish() {
 
 #[test]
 fn through_ironic() {
-    check(&ironic::Owned);
+    check(&ironic::IronicRig);
 }

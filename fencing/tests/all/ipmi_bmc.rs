@@ -1,10 +1,12 @@
 //! A small BMC for the driver's tests: real RMCP+ on loopback, with the moods of the contract table and a few more.
 
-use fencing::contract::{Firmware, GUID, Mood};
+use fencing::contract::{DeviceBehavior, Firmware, GUID};
 use fencing::ipmi::codec::{self, Datagram, LanMessage, Payload};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
-use fencing::ipmi::rakp::{BmcPart, OpenRequest, OpenResponse, Opened, Rakp1, Rakp2, Rakp3, Rakp4, Status};
-use fencing::ipmi::window::Window;
+use fencing::ipmi::rakp::{
+    OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp2Data, Rakp3, Rakp4, RmcpStatus, SessionGrant,
+};
+use fencing::ipmi::window::ReplayWindow;
 use fencing::ipmi::{Bmc, Port, Settings};
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -34,7 +36,7 @@ pub(crate) fn driver(bmc: &FakeBmc) -> Bmc {
 pub(crate) struct State {
     pub(crate) suite: Suite,
     pub(crate) k_g: Option<Key>,
-    pub(crate) mood: Mood,
+    pub(crate) behavior: DeviceBehavior,
     pub(crate) firmware: Firmware,
     /// How many it has received.
     pub(crate) datagrams: u32,
@@ -88,7 +90,7 @@ pub(crate) struct Session {
     keys: Option<SessionKeys>,
     privilege: u8,
     sequence: u32,
-    window: Window,
+    window: ReplayWindow,
 }
 
 pub(crate) struct FakeBmc {
@@ -98,13 +100,13 @@ pub(crate) struct FakeBmc {
 }
 
 impl FakeBmc {
-    pub(crate) async fn start(mood: Mood) -> FakeBmc {
+    pub(crate) async fn start(behavior: DeviceBehavior) -> FakeBmc {
         let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
         let address = socket.local_addr().unwrap();
         let state = Arc::new(Mutex::new(State {
             suite: Suite::Seventeen,
             k_g: None,
-            mood,
+            behavior,
             firmware: Firmware::Plain,
             datagrams: 0,
             lose_once: None,
@@ -120,7 +122,7 @@ impl FakeBmc {
             boot_completion: Some(0),
             device_ids: 0,
             statuses: 0,
-            off: mood == Mood::AlreadyOff,
+            off: behavior == DeviceBehavior::AlreadyOff,
             chassis: [0, 0],
             log: vec![],
             log_is_stuck: false,
@@ -150,9 +152,9 @@ impl FakeBmc {
     }
 
     /// Waits until the state is as wished, or fails after ten seconds.
-    pub(crate) async fn wait_for(&self, what: &str, mut wish: impl FnMut(&State) -> bool) {
+    pub(crate) async fn wait_for(&self, what: &str, mut condition: impl FnMut(&State) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(10);
-        while !wish(&self.state()) {
+        while !condition(&self.state()) {
             assert!(Instant::now() < deadline, "waited in vain for: {what}");
             sleep(Duration::from_millis(1)).await;
         }
@@ -191,17 +193,17 @@ async fn serve(socket: Arc<UdpSocket>, state: Arc<Mutex<State>>) {
     }
 }
 
-/// An answer, before it leaves.
-pub(crate) enum Answer {
+/// A reply that has not been sent yet.
+pub(crate) enum PendingReply {
     Datagram(Vec<u8>),
     /// To the session of that id; numbered when it leaves, as a real BMC does.
     InSession(u32, LanMessage),
 }
 
-type Answers = Vec<(Duration, Answer)>;
+type PendingReplies = Vec<(Duration, PendingReply)>;
 
-fn at_once(payload: Payload, bytes: &[u8]) -> Answers {
-    vec![(Duration::ZERO, Answer::Datagram(codec::setup(payload, bytes)))]
+fn at_once(payload: Payload, bytes: &[u8]) -> PendingReplies {
+    vec![(Duration::ZERO, PendingReply::Datagram(codec::setup(payload, bytes)))]
 }
 
 impl State {
@@ -219,11 +221,11 @@ impl State {
     }
 
     /// The datagram; empty if it is lost or its session is gone.
-    fn made(&mut self, answer: Answer) -> Vec<u8> {
+    fn made(&mut self, answer: PendingReply) -> Vec<u8> {
         match answer {
-            Answer::Datagram(datagram) if self.loses(&datagram) => vec![],
-            Answer::Datagram(datagram) => datagram,
-            Answer::InSession(id, message) => {
+            PendingReply::Datagram(datagram) if self.loses(&datagram) => vec![],
+            PendingReply::Datagram(datagram) => datagram,
+            PendingReply::InSession(id, message) => {
                 let Some(session) = self.sessions.get_mut(&id) else {
                     return vec![];
                 };
@@ -232,14 +234,14 @@ impl State {
                 };
                 session.sequence += 1;
                 let (console, bytes) = (session.handshake.console_session, self.firmware.encode(&message));
-                codec::protect(keys, console, session.sequence, [7; 16], codec::Carried::Lan, &bytes)
+                codec::protect(keys, console, session.sequence, [7; 16], codec::PayloadKind::Lan, &bytes)
             }
         }
     }
 
-    fn handle(&mut self, datagram: &[u8]) -> Answers {
+    fn handle(&mut self, datagram: &[u8]) -> PendingReplies {
         self.datagrams += 1;
-        if self.mood == Mood::Deaf || self.loses(datagram) {
+        if self.behavior == DeviceBehavior::Unresponsive || self.loses(datagram) {
             return vec![];
         }
         match codec::decode(datagram) {
@@ -251,15 +253,15 @@ impl State {
         }
     }
 
-    fn open(&mut self, bytes: &[u8]) -> Answers {
+    fn open(&mut self, bytes: &[u8]) -> PendingReplies {
         let Ok(request) = OpenRequest::decode(bytes) else {
             return vec![];
         };
         self.opens += 1;
         let result = if request.algorithms != self.suite.algorithms() {
-            Err(Status::NO_SUITE_MATCH)
+            Err(RmcpStatus::NO_SUITE_MATCH)
         } else if self.sessions.len() >= self.sessions_max {
-            Err(Status::NO_RESOURCES)
+            Err(RmcpStatus::NO_RESOURCES)
         } else {
             self.next_session += 1;
             let handshake = Handshake {
@@ -273,15 +275,15 @@ impl State {
                 user: UserName::new(b"").unwrap(),
             };
             let session =
-                Session { handshake, keys: None, privilege: 2, sequence: 0, window: Window::default() };
+                Session { handshake, keys: None, privilege: 2, sequence: 0, window: ReplayWindow::default() };
             self.sessions.insert(self.next_session, session);
-            Ok(Opened { privilege: 4, bmc_session: self.next_session, algorithms: request.algorithms })
+            Ok(SessionGrant { privilege: 4, bmc_session: self.next_session, algorithms: request.algorithms })
         };
         let response = OpenResponse { tag: request.tag, console_session: request.console_session, result };
         at_once(Payload::OpenResponse, &response.encode())
     }
 
-    fn rakp1(&mut self, bytes: &[u8]) -> Answers {
+    fn rakp1(&mut self, bytes: &[u8]) -> PendingReplies {
         let Ok(request) = Rakp1::decode(bytes) else {
             return vec![];
         };
@@ -294,9 +296,9 @@ impl State {
             (handshake.console_random, handshake.role) = (request.console_random, request.role);
             handshake.user = request.user;
             let code = handshake.rakp2_code(&Key::from_secret(PASSWORD).unwrap());
-            Ok(BmcPart { random: handshake.bmc_random, guid: handshake.bmc_guid, code })
+            Ok(Rakp2Data { random: handshake.bmc_random, guid: handshake.bmc_guid, code })
         } else {
-            Err(Status::UNAUTHORIZED_NAME)
+            Err(RmcpStatus::UNAUTHORIZED_NAME)
         };
         let response = Rakp2 { tag: request.tag, console_session: handshake.console_session, result };
         if response.result.is_err() {
@@ -305,7 +307,7 @@ impl State {
         at_once(Payload::Rakp2, &response.encode())
     }
 
-    fn rakp3(&mut self, bytes: &[u8]) -> Answers {
+    fn rakp3(&mut self, bytes: &[u8]) -> PendingReplies {
         let Ok(request) = Rakp3::decode(bytes) else {
             return vec![];
         };
@@ -323,13 +325,13 @@ impl State {
             }
             Ok(_) | Err(_) => {
                 self.sessions.remove(&request.bmc_session);
-                Err(Status::INVALID_CHECK)
+                Err(RmcpStatus::INVALID_CHECK)
             }
         };
         at_once(Payload::Rakp4, &Rakp4 { tag, console_session, result }.encode())
     }
 
-    fn protected(&mut self, packet: codec::Protected<'_>) -> Answers {
+    fn protected(&mut self, packet: codec::ProtectedPacket<'_>) -> PendingReplies {
         let Some(session) = self.sessions.get_mut(&packet.session) else {
             return vec![];
         };
@@ -349,16 +351,16 @@ impl State {
         let mut answers = vec![];
         if self.forge && (request.net_fn, request.command) == (0, 1) {
             let forged = request.response(0, &[0, 0, 0]);
-            let mut strangers = codec::seal(&keys, console, u32::MAX, [0; 16], &forged);
-            *strangers.last_mut().unwrap() ^= 1;
-            answers.push((Duration::ZERO, Answer::Datagram(strangers)));
+            let mut other_session = codec::seal(&keys, console, u32::MAX, [0; 16], &forged);
+            *other_session.last_mut().unwrap() ^= 1;
+            answers.push((Duration::ZERO, PendingReply::Datagram(other_session)));
         }
-        answers.push((delay, Answer::InSession(packet.session, response)));
+        answers.push((delay, PendingReply::InSession(packet.session, response)));
         answers
     }
 
     fn command(&mut self, session: u32, request: &LanMessage) -> Option<(Duration, u8, Vec<u8>)> {
-        if self.mood == Mood::FallsSilent && self.commanded_at.is_some() {
+        if self.behavior == DeviceBehavior::StopsResponding && self.commanded_at.is_some() {
             return None;
         }
         let answer = |completion: u8, data: &[u8]| Some((Duration::ZERO, completion, data.to_vec()));
@@ -424,8 +426,8 @@ impl State {
             }
             // Activate Payload, with a wrong port as from an Asus P5M2 (FreeIPMI's SOL issue 3).
             (0x06, 0x48) => answer(0, &[0; 12]),
-            (0x06, 0x37) if self.mood == Mood::OtherIdentity => answer(0, &[0xff; 16]),
-            (0x06, 0x37) if self.mood == Mood::NoIdentity => answer(0, &[0; 16]),
+            (0x06, 0x37) if self.behavior == DeviceBehavior::OtherIdentity => answer(0, &[0xff; 16]),
+            (0x06, 0x37) if self.behavior == DeviceBehavior::NoIdentity => answer(0, &[0; 16]),
             (0x06, 0x37) => answer(0, &guid()),
 
             (0x06, 0x3b) => {
@@ -442,10 +444,10 @@ impl State {
 
     fn control(&mut self, session: u32, data: &[u8]) -> Option<(Duration, u8, Vec<u8>)> {
         self.controls.push(data[0]);
-        if self.mood == Mood::Refuses || self.sessions[&session].privilege < 3 {
+        if self.behavior == DeviceBehavior::Refuses || self.sessions[&session].privilege < 3 {
             return Some((Duration::ZERO, 0xd4, vec![]));
         }
-        if self.mood == Mood::OnlyHardOff && data[0] == 5 {
+        if self.behavior == DeviceBehavior::OnlyHardOff && data[0] == 5 {
             return Some((Duration::ZERO, 0xcc, vec![]));
         }
         if matches!(data[0], 0 | 5) && self.commanded_at.is_none() {
@@ -453,19 +455,25 @@ impl State {
             self.statuses_since = 0;
         }
         self.off &= data[0] != 1;
-        let mute = matches!(self.mood, Mood::ObeysMute | Mood::FallsSilent) || data[0] == 3;
+        let mute =
+            matches!(self.behavior, DeviceBehavior::ObeysWithoutReply | DeviceBehavior::StopsResponding)
+                || data[0] == 3;
         (!mute).then_some((Duration::ZERO, 0, vec![]))
     }
 
     fn power_on(&mut self) -> bool {
         let Some(at) = self.commanded_at else {
-            return !(self.off || (self.mood == Mood::OffOnce && self.statuses == 1));
+            return !(self.off || (self.behavior == DeviceBehavior::OffOnce && self.statuses == 1));
         };
         self.statuses_since += 1;
-        let late = if self.mood == Mood::ObeysLate { Duration::from_millis(200) } else { self.off_delay };
-        let wavers = self.mood == Mood::Wavers && self.statuses_since == 2;
-        let lies = self.mood == Mood::Lies && self.statuses_since.is_multiple_of(2);
-        wavers || lies || self.mood == Mood::Ignores || at.elapsed() < late
+        let late = if self.behavior == DeviceBehavior::ObeysLate {
+            Duration::from_millis(200)
+        } else {
+            self.off_delay
+        };
+        let wavers = self.behavior == DeviceBehavior::FlapsOnce && self.statuses_since == 2;
+        let lies = self.behavior == DeviceBehavior::FlapsForever && self.statuses_since.is_multiple_of(2);
+        wavers || lies || self.behavior == DeviceBehavior::Ignores || at.elapsed() < late
     }
 }
 

@@ -8,24 +8,26 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use fencing::contract::{self, Lease, Mood, Rig};
+use fencing::contract::{self, CountingPermit, DeviceBehavior, Rig};
 use fencing::ironic::Ironic;
 use fencing::redfish::Redfish;
-use fencing::{Act, Bmc, PowerDriver, fence, power_on, shut_down};
+use fencing::{Bmc, PowerCommand, PowerDriver, fence, power_on, shut_down};
 use openstack::{Cloud, Settings};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
-use vocabulary::{CloudAccess, CloudInterface, CloudUser, FenceFault, Identity, Outcome, Refusal, Seen};
+use vocabulary::{
+    CloudAccess, CloudInterface, CloudUser, Confirmation, FenceFault, Identity, Outcome, Refusal,
+};
 
 const NODE: &str = "9dec6d8d-d678-4a82-bf92-9c664281f301";
 /// For what is waited for in vain.
 const SHORT: Duration = Duration::from_millis(600);
 
-/// What Ironic has of the node, what it is asked, and what comes of a command.
-struct Desk {
+/// Ironic's record of the node, the requests that it received, and the effect of a command.
+struct FakeIronic {
     address: SocketAddr,
     node: Value,
     asked: Vec<String>,
@@ -39,7 +41,7 @@ struct Desk {
     bmc: Option<Shared>,
 }
 
-type Ironics = Arc<Mutex<Desk>>;
+type SharedIronic = Arc<Mutex<FakeIronic>>;
 
 /// As it should be.
 fn obey(node: &mut Value, target: &str) {
@@ -51,63 +53,63 @@ fn error(status: StatusCode, text: &str) -> Response {
     (status, json!({ "error_message": fault.to_string() }).to_string()).into_response()
 }
 
-fn act(target: &str) -> Act {
+fn act(target: &str) -> PowerCommand {
     match target {
-        "power off" => Act::Off,
-        "soft power off" => Act::SoftOff,
-        "power on" => Act::On,
+        "power off" => PowerCommand::Off,
+        "soft power off" => PowerCommand::SoftOff,
+        "power on" => PowerCommand::On,
         other => panic!("{other}"),
     }
 }
 
-async fn answer(State(desk): State<Ironics>, method: Method, uri: Uri, body: Bytes) -> Response {
+async fn answer(State(fake): State<SharedIronic>, method: Method, uri: Uri, body: Bytes) -> Response {
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let nodes = format!("/v1/nodes/{NODE}");
     let place = uri.path().strip_prefix(&nodes).unwrap_or(uri.path()).to_owned();
-    let is_silent = desk.lock().unwrap().bmc.as_ref().is_some_and(|bmc| bmc.lock().unwrap().silent());
+    let is_silent = fake.lock().unwrap().bmc.as_ref().is_some_and(|bmc| bmc.lock().unwrap().silent());
     if is_silent {
         return never().await;
     }
-    let mut mood = None;
+    let mut behavior = None;
     let response = {
-        let mut desk = desk.lock().unwrap();
+        let mut fake = fake.lock().unwrap();
         match (method.as_str(), place.as_str()) {
-            ("POST", "/v3/auth/tokens") => return token(desk.address),
+            ("POST", "/v3/auth/tokens") => return token(fake.address),
             ("GET", "/v1/") => {
                 return json!({ "version": { "min_version": "1.1", "version": "1.99" } })
                     .to_string()
                     .into_response();
             }
             (method, place) => {
-                desk.asked.push(format!("{method} {place} {body}").trim_end_matches(" null").to_owned());
+                fake.asked.push(format!("{method} {place} {body}").trim_end_matches(" null").to_owned());
             }
         }
         match (method.as_str(), place.as_str()) {
-            ("GET", "") => desk.node.to_string().into_response(),
-            ("PUT", _) if desk.locked => error(
+            ("GET", "") => fake.node.to_string().into_response(),
+            ("PUT", _) if fake.locked => error(
                 StatusCode::CONFLICT,
                 &format!("Node {NODE} is locked by host conductor-1, please retry"),
             ),
             ("PUT", "/maintenance") => {
-                desk.node["maintenance"] = json!(!desk.forgets);
-                desk.node["maintenance_reason"] = body["reason"].clone();
+                fake.node["maintenance"] = json!(!fake.forgets);
+                fake.node["maintenance_reason"] = body["reason"].clone();
                 StatusCode::ACCEPTED.into_response()
             }
             ("PUT", "/states/power") => {
-                let (target, switches) = (body["target"].as_str().unwrap(), desk.switches);
-                mood = desk.bmc.as_ref().map(|bmc| bmc.lock().unwrap().tell(act(target)));
-                switches(&mut desk.node, target);
+                let (target, switches) = (body["target"].as_str().unwrap(), fake.switches);
+                behavior = fake.bmc.as_ref().map(|bmc| bmc.lock().unwrap().receive_command(act(target)));
+                switches(&mut fake.node, target);
                 StatusCode::ACCEPTED.into_response()
             }
             other => panic!("{other:?}"),
         }
     };
-    match mood {
-        Some(Mood::Refuses) => error(StatusCode::BAD_REQUEST, "not supported"),
-        Some(Mood::OnlyHardOff) if body["target"] == "soft power off" => {
+    match behavior {
+        Some(DeviceBehavior::Refuses) => error(StatusCode::BAD_REQUEST, "not supported"),
+        Some(DeviceBehavior::OnlyHardOff) if body["target"] == "soft power off" => {
             error(StatusCode::BAD_REQUEST, "not supported")
         }
-        Some(Mood::ObeysMute | Mood::FallsSilent) => never().await,
+        Some(DeviceBehavior::ObeysWithoutReply | DeviceBehavior::StopsResponding) => never().await,
         _ => response,
     }
 }
@@ -122,13 +124,13 @@ fn token(address: SocketAddr) -> Response {
 }
 
 /// An Ironic with a node that it has as on, in nobody's maintenance.
-async fn ironic(bmc: Option<Shared>) -> (Ironics, Ironic) {
+async fn ironic(bmc: Option<Shared>) -> (SharedIronic, Ironic) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let node = json!({ "uuid": NODE, "driver": "redfish", "power_state": "power on", "target_power_state": null,
         "provision_state": "active", "target_provision_state": null, "maintenance": false,
         "maintenance_reason": null, "fault": null, "last_error": null, "reservation": null });
-    let desk = Desk {
+    let fake = FakeIronic {
         address,
         node,
         asked: vec![],
@@ -137,8 +139,8 @@ async fn ironic(bmc: Option<Shared>) -> (Ironics, Ironic) {
         switches: obey,
         bmc: bmc.clone(),
     };
-    let desk = Arc::new(Mutex::new(desk));
-    let app = Router::new().fallback(answer).with_state(desk.clone());
+    let fake = Arc::new(Mutex::new(fake));
+    let app = Router::new().fallback(answer).with_state(fake.clone());
     tokio::spawn(async move { axum::serve(listener, app).await });
     let own = match bmc {
         Some(bmc) => {
@@ -148,7 +150,7 @@ async fn ironic(bmc: Option<Shared>) -> (Ironics, Ironic) {
         None => None,
     };
     let driver = Ironic::new(cloud(address), NODE.parse().unwrap(), own);
-    (desk, driver)
+    (fake, driver)
 }
 
 fn cloud(address: SocketAddr) -> Cloud {
@@ -158,12 +160,12 @@ fn cloud(address: SocketAddr) -> Cloud {
     Cloud::new(Settings::new(&access, b"open sesame").unwrap()).unwrap()
 }
 
-/// Ironics that own the power of a BMC.
-pub(crate) struct Owned;
+/// A rig in which Ironic controls the power of a BMC.
+pub(crate) struct IronicRig;
 
-impl Rig for Owned {
-    async fn device(&self, mood: Mood) -> (impl PowerDriver, impl Fn() -> Vec<Act>) {
-        let bmc = redfish_bmc::Bmc::new(mood);
+impl Rig for IronicRig {
+    async fn device(&self, behavior: DeviceBehavior) -> (impl PowerDriver, impl Fn() -> Vec<PowerCommand>) {
+        let bmc = redfish_bmc::Bmc::new(behavior);
         let (_, driver) = ironic(Some(bmc.clone())).await;
         (driver, move || bmc.lock().unwrap().commands.clone())
     }
@@ -180,23 +182,23 @@ impl Rig for Owned {
 
 #[tokio::test]
 async fn the_driver_keeps_the_contract() {
-    contract::check(&Owned).await.unwrap_or_else(|broken| panic!("{broken}"));
+    contract::check(&IronicRig).await.unwrap_or_else(|broken| panic!("{broken}"));
 }
 
-fn asked(desk: &Ironics) -> Vec<String> {
-    std::mem::take(&mut desk.lock().unwrap().asked)
+fn asked(fake: &SharedIronic) -> Vec<String> {
+    std::mem::take(&mut fake.lock().unwrap().asked)
 }
 
 /// The node as Ironic has it, changed.
-fn note(desk: &Ironics, changes: &Value) {
-    let mut desk = desk.lock().unwrap();
+fn note(fake: &SharedIronic, changes: &Value) {
+    let mut fake = fake.lock().unwrap();
     for (key, value) in changes.as_object().unwrap() {
-        desk.node[key] = value.clone();
+        fake.node[key] = value.clone();
     }
 }
 
 async fn fenced(driver: &Ironic, time: Duration) -> Outcome {
-    fence(driver, &Identity::default(), &Lease::endless(), within(time)).await
+    fence(driver, &Identity::default(), &CountingPermit::endless(), within(time)).await
 }
 
 #[tokio::test]
@@ -215,8 +217,8 @@ async fn a_check_reports_what_ironic_knows_about_a_dead_bmc() {
         (paused("fenced by ha-supervisord, token i7"), None, None),
     ] {
         for (has_bmc, expected) in [(false, alone), (true, with_bmc)] {
-            let (desk, driver) = ironic(has_bmc.then(|| redfish_bmc::Bmc::new(Mood::Obeys))).await;
-            note(&desk, &record);
+            let (fake, driver) = ironic(has_bmc.then(|| redfish_bmc::Bmc::new(DeviceBehavior::Obeys))).await;
+            note(&fake, &record);
             let check = crate::check::check(&driver).await;
             assert_eq!(
                 check.findings.first().map(|it| (it.fault, it.blocks)),
@@ -224,7 +226,7 @@ async fn a_check_reports_what_ironic_knows_about_a_dead_bmc() {
                 "{record} {has_bmc}"
             );
             assert_eq!(check.power_cached, check.power.is_some() && !has_bmc);
-            assert!(asked(&desk).iter().all(|request| request == "GET "));
+            assert!(asked(&fake).iter().all(|request| request == "GET "));
         }
     }
 }
@@ -234,18 +236,18 @@ const OFF: &str = r#"PUT /states/power {"target":"power off"}"#;
 
 #[tokio::test]
 async fn what_ironic_has_noted_is_no_proof_and_what_it_was_seen_to_do_is() {
-    let (desk, driver) = ironic(None).await;
-    note(&desk, &json!({ "power_state": "power off" }));
+    let (fake, driver) = ironic(None).await;
+    note(&fake, &json!({ "power_state": "power off" }));
     let outcome = fenced(&driver, PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
     // A look, maintenance first and read back, the command, two looks.
-    assert_eq!(asked(&desk), ["GET ", "GET ", SET, "GET ", OFF, "GET ", "GET "]);
+    assert_eq!(asked(&fake), ["GET ", "GET ", SET, "GET ", OFF, "GET ", "GET "]);
 }
 
 #[tokio::test]
 async fn a_fake_power_interface_proves_nothing() {
-    let (desk, driver) = ironic(None).await;
-    note(&desk, &json!({ "power_interface": "fake" }));
+    let (fake, driver) = ironic(None).await;
+    note(&fake, &json!({ "power_interface": "fake" }));
     let outcome = fenced(&driver, SHORT).await;
     assert!(!matches!(outcome, Outcome::Done(_)), "{outcome:?}");
     let why = driver.look(within(PATIENCE)).await.unwrap_err().to_string();
@@ -254,12 +256,12 @@ async fn a_fake_power_interface_proves_nothing() {
 
 #[tokio::test]
 async fn maintenance_of_somebody_else_is_left_as_it_is() {
-    let (desk, driver) = ironic(None).await;
-    note(&desk, &json!({ "maintenance": true, "maintenance_reason": "new fans" }));
+    let (fake, driver) = ironic(None).await;
+    note(&fake, &json!({ "maintenance": true, "maintenance_reason": "new fans" }));
     let outcome = fenced(&driver, PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { .. })), "{outcome:?}");
-    assert_eq!(asked(&desk), ["GET ", "GET ", OFF, "GET ", "GET "]);
-    assert_eq!(desk.lock().unwrap().node["maintenance_reason"], "new fans");
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { .. })), "{outcome:?}");
+    assert_eq!(asked(&fake), ["GET ", "GET ", OFF, "GET ", "GET "]);
+    assert_eq!(fake.lock().unwrap().node["maintenance_reason"], "new fans");
 }
 
 /// Each way in which Ironic takes the command and has not done it; it had the node as off before.
@@ -274,9 +276,9 @@ async fn a_command_that_ironic_took_and_has_not_carried_out_proves_nothing() {
         |node, _| node["power_state"] = Value::Null,
     ];
     for (way, switches) in ways.into_iter().enumerate() {
-        let (desk, driver) = ironic(None).await;
-        note(&desk, &json!({ "power_state": "power off" }));
-        desk.lock().unwrap().switches = switches;
+        let (fake, driver) = ironic(None).await;
+        note(&fake, &json!({ "power_state": "power off" }));
+        fake.lock().unwrap().switches = switches;
         let outcome = fenced(&driver, SHORT).await;
         assert!(matches!(outcome, Outcome::Unknown(_)), "{way}: {outcome:?}");
     }
@@ -287,8 +289,8 @@ async fn a_command_that_ironic_took_and_has_not_carried_out_proves_nothing() {
 async fn an_old_complaint_about_something_else_does_not_count() {
     let failed = "Failed to change power state to 'power off': no answer";
     for (complaint, is_done) in [("no image", true), (failed, false)] {
-        let (desk, driver) = ironic(None).await;
-        note(&desk, &json!({ "provision_state": "deploy failed", "last_error": complaint }));
+        let (fake, driver) = ironic(None).await;
+        note(&fake, &json!({ "provision_state": "deploy failed", "last_error": complaint }));
         let outcome = fenced(&driver, if is_done { PATIENCE } else { SHORT }).await;
         assert_eq!(matches!(outcome, Outcome::Done(_)), is_done, "{complaint}: {outcome:?}");
     }
@@ -296,28 +298,28 @@ async fn an_old_complaint_about_something_else_does_not_count() {
 
 #[tokio::test]
 async fn a_locked_node_is_a_refusal_that_names_the_holder() {
-    let (desk, driver) = ironic(None).await;
-    desk.lock().unwrap().locked = true;
+    let (fake, driver) = ironic(None).await;
+    fake.lock().unwrap().locked = true;
     let outcome = fenced(&driver, Duration::from_secs(2)).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{outcome:?}") };
     assert!(why.contains("is locked by host conductor-1"), "{why}");
-    assert!(!asked(&desk).contains(&OFF.to_owned()));
+    assert!(!asked(&fake).contains(&OFF.to_owned()));
 }
 
 #[tokio::test]
 async fn who_owns_the_power_is_told_that_a_node_which_is_off_stays_off() {
-    let bmc = redfish_bmc::Bmc::new(Mood::AlreadyOff);
-    let (desk, driver) = ironic(Some(bmc)).await;
+    let bmc = redfish_bmc::Bmc::new(DeviceBehavior::AlreadyOff);
+    let (fake, driver) = ironic(Some(bmc)).await;
     let outcome = fenced(&driver, PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
-    assert_eq!(asked(&desk), ["GET ", SET, "GET ", OFF]);
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
+    assert_eq!(asked(&fake), ["GET ", SET, "GET ", OFF]);
 }
 
 #[tokio::test]
 async fn without_maintenance_nothing_is_switched() {
-    let bmc = redfish_bmc::Bmc::new(Mood::Obeys);
-    let (desk, driver) = ironic(Some(bmc.clone())).await;
-    desk.lock().unwrap().forgets = true;
+    let bmc = redfish_bmc::Bmc::new(DeviceBehavior::Obeys);
+    let (fake, driver) = ironic(Some(bmc.clone())).await;
+    fake.lock().unwrap().forgets = true;
     let outcome = fenced(&driver, PATIENCE).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{outcome:?}") };
     assert!(why.contains("is not in maintenance"), "{why}");
@@ -326,29 +328,30 @@ async fn without_maintenance_nothing_is_switched() {
 
 #[tokio::test]
 async fn a_node_in_maintenance_is_not_switched_on() {
-    let (desk, driver) = ironic(None).await;
+    let (fake, driver) = ironic(None).await;
     note(
-        &desk,
+        &fake,
         &json!({ "power_state": "power off", "maintenance": true, "maintenance_reason": "new fans" }),
     );
-    let outcome = power_on(&driver, &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
+    let outcome = power_on(&driver, &Identity::default(), &CountingPermit::endless(), within(PATIENCE)).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{outcome:?}") };
     assert!(why.contains("new fans") && why.contains("maintenance unset"), "{why}");
     // That Ironic has it as on is no reading either.
-    let (desk, driver) = ironic(None).await;
-    let outcome = power_on(&driver, &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
-    assert_eq!(outcome, Outcome::Done(Seen::On));
-    assert!(asked(&desk).contains(&r#"PUT /states/power {"target":"power on"}"#.to_owned()));
+    let (fake, driver) = ironic(None).await;
+    let outcome = power_on(&driver, &Identity::default(), &CountingPermit::endless(), within(PATIENCE)).await;
+    assert_eq!(outcome, Outcome::Done(Confirmation::On));
+    assert!(asked(&fake).contains(&r#"PUT /states/power {"target":"power on"}"#.to_owned()));
 }
 
 #[tokio::test]
 async fn a_shutdown_needs_no_maintenance_and_an_interrupt_a_bmc() {
-    let (desk, driver) = ironic(None).await;
-    let outcome = shut_down(&driver, &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
-    assert_eq!(asked(&desk), ["GET ", r#"PUT /states/power {"target":"soft power off"}"#, "GET ", "GET "]);
+    let (fake, driver) = ironic(None).await;
     let outcome =
-        fencing::interrupt(&driver, &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
+        shut_down(&driver, &Identity::default(), &CountingPermit::endless(), within(PATIENCE)).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
+    assert_eq!(asked(&fake), ["GET ", r#"PUT /states/power {"target":"soft power off"}"#, "GET ", "GET "]);
+    let outcome =
+        fencing::interrupt(&driver, &Identity::default(), &CountingPermit::endless(), within(PATIENCE)).await;
     assert!(matches!(&outcome, Outcome::Refused(Refusal::DeviceRefused(_))), "{outcome:?}");
 }
 

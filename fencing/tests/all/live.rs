@@ -1,15 +1,15 @@
 //! The Ironic driver against the real Ironic, which `make test-openstack` starts with BMCs by `ipmi_sim`.
 
 use crate::{testbed, within};
-use fencing::contract::Lease;
+use fencing::contract::CountingPermit;
 use fencing::ipmi::Port;
 use fencing::ironic::Ironic;
-use fencing::{Bmc, PowerDriver, Weight, fence, power_on};
+use fencing::{Bmc, Confidence, PowerDriver, fence, power_on};
 use openstack::{Cloud, Node, NodeFilter, NodeUuid, PowerState, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{FenceDevice, Identity, Outcome, Power, Refusal, Sealed, Seen};
+use vocabulary::{Confirmation, FenceDevice, Identity, Outcome, Power, Refusal, Sealed};
 
 /// For what takes a moment or a minute; generous, for machines are shared.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -18,27 +18,27 @@ const TWO_ROUNDS: Duration = Duration::from_secs(25);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A node of the testbed whose BMC is an `ipmi_sim`.
-struct Subject {
+struct TestbedNode {
     number: u8,
     cloud: Cloud,
     uuid: NodeUuid,
 }
 
-impl Subject {
+impl TestbedNode {
     /// On, in no maintenance, its BMC well, whatever an earlier run left.
-    async fn running(number: u8) -> Subject {
+    async fn running(number: u8) -> TestbedNode {
         let settings = Settings::new(&testbed::access(), testbed::PASSWORD.as_bytes()).unwrap();
         let cloud = Cloud::new(settings).unwrap();
         let nodes = cloud.baremetal().nodes(&NodeFilter::default(), within(PATIENCE)).await.unwrap();
         let name = format!("ipmi{number}");
         let node = nodes.into_iter().find(|node| node.name.as_ref() == Some(&name)).unwrap();
-        let subject = Subject { number, cloud, uuid: node.uuid };
+        let subject = TestbedNode { number, cloud, uuid: node.uuid };
         subject.bmc("thaw");
-        let lease = Lease::endless();
+        let lease = CountingPermit::endless();
         let baremetal = subject.cloud.baremetal();
         baremetal.clear_maintenance(&subject.uuid, &lease, within(PATIENCE)).await.unwrap();
         let on = power_on(&subject.alone(), &Identity::default(), &lease, within(PATIENCE)).await;
-        assert_eq!(on, Outcome::Done(Seen::On));
+        assert_eq!(on, Outcome::Done(Confirmation::On));
         assert_eq!(subject.bmc("state"), "1");
         subject
     }
@@ -86,15 +86,15 @@ impl Subject {
 }
 
 async fn fenced(driver: &Ironic, time: Duration) -> Outcome {
-    fence(driver, &Identity::default(), &Lease::endless(), within(time)).await
+    fence(driver, &Identity::default(), &CountingPermit::endless(), within(time)).await
 }
 
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_node_is_fenced_and_its_bmc_is_read() {
-    let subject = Subject::running(1).await;
+    let subject = TestbedNode::running(1).await;
     let outcome = fenced(&subject.with_bmc(), PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
     assert_eq!(subject.bmc("state"), "0");
     let node = subject.settled().await;
     assert_eq!(node.maintenance_reason.as_deref(), Some("fenced by ha-supervisord, token i7"));
@@ -105,10 +105,10 @@ async fn a_node_is_fenced_and_its_bmc_is_read() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_node_that_was_switched_off_behind_ironics_back_stays_off_once_it_is_fenced() {
-    let subject = Subject::running(2).await;
+    let subject = TestbedNode::running(2).await;
     subject.bmc("off");
     let outcome = fenced(&subject.with_bmc(), PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { .. })), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { .. })), "{outcome:?}");
     let deadline = within(TWO_ROUNDS);
     while Instant::now() < deadline {
         assert_eq!(subject.bmc("state"), "0");
@@ -121,7 +121,7 @@ async fn a_node_that_was_switched_off_behind_ironics_back_stays_off_once_it_is_f
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn without_its_bmc_only_what_ironic_was_seen_to_do_counts() {
-    let subject = Subject::running(3).await;
+    let subject = TestbedNode::running(3).await;
     // With a dead BMC Ironic takes the command, holds the lock, and has done nothing.
     subject.bmc("freeze");
     let outcome = fenced(&subject.alone(), Duration::from_secs(20)).await;
@@ -132,17 +132,18 @@ async fn without_its_bmc_only_what_ironic_was_seen_to_do_counts() {
     subject.settled().await;
 
     let outcome = fenced(&subject.alone(), PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
     assert_eq!(subject.bmc("state"), "0");
 
     // What it has noted is none, for whoever did not see it done; in maintenance it may be old.
     subject.bmc("on");
     let look = subject.alone().look(within(PATIENCE)).await.unwrap();
-    assert_eq!((look.power, look.weight), (Power::Off, Weight::Noted));
+    assert_eq!((look.power, look.confidence), (Power::Off, Confidence::Cached));
     let outcome = fenced(&subject.alone(), PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
     assert_eq!(subject.bmc("state"), "0");
-    let on = power_on(&subject.alone(), &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
+    let on =
+        power_on(&subject.alone(), &Identity::default(), &CountingPermit::endless(), within(PATIENCE)).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = &on else { panic!("{on:?}") };
     assert!(why.contains("is in maintenance (fenced by ha-supervisord, token i7)"), "{why}");
 }

@@ -10,8 +10,8 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, patch, post};
 use axum::serve::IncomingStream;
-use fencing::Act;
-use fencing::contract::{GUID, Mood};
+use fencing::PowerCommand;
+use fencing::contract::{DeviceBehavior, GUID};
 use fencing::redfish::Settings;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -74,17 +74,17 @@ impl Firmware {
 
 /// What the BMC knows and was told.
 pub(crate) struct Bmc {
-    pub(crate) mood: Mood,
+    pub(crate) behavior: DeviceBehavior,
     pub(crate) firmware: Firmware,
     /// How long a request, given as "METHOD path", waits before it is worked on.
     pub(crate) delay: fn(&str) -> Duration,
     pub(crate) requests: u32,
     pub(crate) power: Power,
-    /// When it was told to switch off.
-    told: Option<Instant>,
+    /// When it received the power-off command.
+    commanded_at: Option<Instant>,
     /// Readings since then; before it, of all.
     looks: u32,
-    pub(crate) commands: Vec<Act>,
+    pub(crate) commands: Vec<PowerCommand>,
     pub(crate) boots: Vec<Value>,
     pub(crate) boot_targets: &'static [&'static str],
 }
@@ -92,15 +92,15 @@ pub(crate) struct Bmc {
 pub(crate) type Shared = Arc<Mutex<Bmc>>;
 
 impl Bmc {
-    pub(crate) fn new(mood: Mood) -> Shared {
-        let power = if mood == Mood::AlreadyOff { Power::Off } else { Power::On };
+    pub(crate) fn new(behavior: DeviceBehavior) -> Shared {
+        let power = if behavior == DeviceBehavior::AlreadyOff { Power::Off } else { Power::On };
         Arc::new(Mutex::new(Bmc {
-            mood,
+            behavior,
             firmware: Firmware::Plain,
             delay: |_| Duration::ZERO,
             requests: 0,
             power,
-            told: None,
+            commanded_at: None,
             looks: 0,
             commands: vec![],
             boots: vec![],
@@ -112,32 +112,35 @@ impl Bmc {
     fn read(&mut self) -> Power {
         self.looks += 1;
         let off_if = |off| if off { Power::Off } else { Power::On };
-        match (self.mood, self.told) {
-            (Mood::OffOnce, None) => off_if(self.looks == 1),
-            (Mood::ObeysLate, Some(told)) => off_if(told.elapsed() >= Duration::from_millis(200)),
-            (Mood::Wavers, Some(_)) => off_if(self.looks != 2),
-            (Mood::Lies, Some(_)) => off_if(self.looks % 2 == 1),
+        match (self.behavior, self.commanded_at) {
+            (DeviceBehavior::OffOnce, None) => off_if(self.looks == 1),
+            (DeviceBehavior::ObeysLate, Some(commanded)) => {
+                off_if(commanded.elapsed() >= Duration::from_millis(200))
+            }
+            (DeviceBehavior::FlapsOnce, Some(_)) => off_if(self.looks != 2),
+            (DeviceBehavior::FlapsForever, Some(_)) => off_if(self.looks % 2 == 1),
             _ => self.power,
         }
     }
 
-    /// It is told this; what it says to that is its mood's.
-    pub(crate) fn tell(&mut self, act: Act) -> Mood {
+    /// Receives a command, and returns the behaviour that determines the response.
+    pub(crate) fn receive_command(&mut self, act: PowerCommand) -> DeviceBehavior {
         self.commands.push(act);
-        match self.mood {
-            Mood::Refuses | Mood::Ignores => {}
-            Mood::OnlyHardOff if act == Act::SoftOff => {}
-            _ if act == Act::Interrupt => self.told = Some(Instant::now()),
+        match self.behavior {
+            DeviceBehavior::Refuses | DeviceBehavior::Ignores => {}
+            DeviceBehavior::OnlyHardOff if act == PowerCommand::SoftOff => {}
+            _ if act == PowerCommand::Interrupt => self.commanded_at = Some(Instant::now()),
             _ => {
-                let power = if act == Act::On { Power::On } else { Power::Off };
-                (self.power, self.told, self.looks) = (power, Some(Instant::now()), 0);
+                let power = if act == PowerCommand::On { Power::On } else { Power::Off };
+                (self.power, self.commanded_at, self.looks) = (power, Some(Instant::now()), 0);
             }
         }
-        self.mood
+        self.behavior
     }
 
     pub(crate) fn silent(&self) -> bool {
-        self.mood == Mood::Deaf || self.mood == Mood::FallsSilent && self.told.is_some()
+        self.behavior == DeviceBehavior::Unresponsive
+            || self.behavior == DeviceBehavior::StopsResponding && self.commanded_at.is_some()
     }
 }
 
@@ -177,9 +180,9 @@ async fn system(State(bmc): State<Shared>, headers: HeaderMap) -> Response {
     }
     let mut bmc = bmc.lock().unwrap();
     let power = if bmc.read() == Power::On { "On" } else { "Off" };
-    let uuid = match bmc.mood {
-        Mood::OtherIdentity => json!("ffffffff-0203-0405-0607-08090a0b0c0d"),
-        Mood::NoIdentity => Value::Null,
+    let uuid = match bmc.behavior {
+        DeviceBehavior::OtherIdentity => json!("ffffffff-0203-0405-0607-08090a0b0c0d"),
+        DeviceBehavior::NoIdentity => Value::Null,
         _ => {
             let [a, b, c, d, e] = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &GUID[part]);
             json!(format!("{a}-{b}-{c}-{d}-{e}").to_uppercase())
@@ -214,17 +217,19 @@ async fn reset(State(bmc): State<Shared>, headers: HeaderMap, body: Bytes) -> Re
     assert!(lets_in(&headers));
     let body: Value = serde_json::from_slice(&body).unwrap();
     let act = match body["ResetType"].as_str().unwrap() {
-        "ForceOff" => Act::Off,
-        "GracefulShutdown" => Act::SoftOff,
-        "On" => Act::On,
-        "Nmi" => Act::Interrupt,
+        "ForceOff" => PowerCommand::Off,
+        "GracefulShutdown" => PowerCommand::SoftOff,
+        "On" => PowerCommand::On,
+        "Nmi" => PowerCommand::Interrupt,
         other => panic!("{other}"),
     };
-    let mood = bmc.lock().unwrap().tell(act);
-    match mood {
-        Mood::Refuses => error(StatusCode::FORBIDDEN, "insufficient privilege"),
-        Mood::OnlyHardOff if act == Act::SoftOff => error(StatusCode::BAD_REQUEST, "not supported"),
-        Mood::ObeysMute | Mood::FallsSilent => never().await,
+    let behavior = bmc.lock().unwrap().receive_command(act);
+    match behavior {
+        DeviceBehavior::Refuses => error(StatusCode::FORBIDDEN, "insufficient privilege"),
+        DeviceBehavior::OnlyHardOff if act == PowerCommand::SoftOff => {
+            error(StatusCode::BAD_REQUEST, "not supported")
+        }
+        DeviceBehavior::ObeysWithoutReply | DeviceBehavior::StopsResponding => never().await,
         _ => StatusCode::NO_CONTENT.into_response(),
     }
 }
@@ -234,7 +239,8 @@ async fn set(State(bmc): State<Shared>, uri: Uri, headers: HeaderMap, body: Byte
     let (mut bmc, body) = (bmc.lock().unwrap(), serde_json::from_slice::<Value>(&body).unwrap());
     let has_mode = body["Boot"]["BootSourceOverrideMode"].is_string();
     let is_listed = bmc.boot_targets.iter().any(|target| body["Boot"]["BootSourceOverrideTarget"] == *target);
-    if bmc.mood == Mood::Refuses || !is_listed || !bmc.firmware.takes_boot(uri.path(), has_mode) {
+    if bmc.behavior == DeviceBehavior::Refuses || !is_listed || !bmc.firmware.takes_boot(uri.path(), has_mode)
+    {
         return error(StatusCode::BAD_REQUEST, "read-only property");
     }
     bmc.boots.push(body);
@@ -243,17 +249,17 @@ async fn set(State(bmc): State<Shared>, uri: Uri, headers: HeaderMap, body: Byte
 
 /// Whether a connection has carried a request.
 #[derive(Clone, Default)]
-struct Used(Arc<AtomicBool>);
+struct ConnectionUsed(Arc<AtomicBool>);
 
-impl Connected<IncomingStream<'_, TcpListener>> for Used {
-    fn connect_info(_: IncomingStream<'_, TcpListener>) -> Used {
-        Used::default()
+impl Connected<IncomingStream<'_, TcpListener>> for ConnectionUsed {
+    fn connect_info(_: IncomingStream<'_, TcpListener>) -> ConnectionUsed {
+        ConnectionUsed::default()
     }
 }
 
 async fn habits(
     State(bmc): State<Shared>,
-    ConnectInfo(used): ConnectInfo<Used>,
+    ConnectInfo(used): ConnectInfo<ConnectionUsed>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -279,7 +285,7 @@ pub(crate) async fn serve(bmc: Shared) -> SocketAddr {
         .route(&format!("{SYSTEM}/{{settings}}"), patch(set).get(pending))
         .layer(from_fn_with_state(bmc.clone(), habits))
         .with_state(bmc)
-        .into_make_service_with_connect_info::<Used>();
+        .into_make_service_with_connect_info::<ConnectionUsed>();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await });

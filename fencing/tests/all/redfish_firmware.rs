@@ -2,30 +2,30 @@
 
 use crate::redfish_bmc::{Bmc, Firmware, Shared, serve, settings};
 use crate::{PATIENCE, within};
-use fencing::contract::{self, Lease, Mood, Rig};
+use fencing::contract::{self, CountingPermit, DeviceBehavior, Rig};
 use fencing::redfish::Redfish;
-use fencing::{Act, Driver, PowerDriver};
+use fencing::{Driver, PowerCommand, PowerDriver};
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{BootDevice, Doubt, Identity, Outcome, Refusal, Seen};
+use vocabulary::{BootDevice, Confirmation, Identity, Outcome, Refusal, UnknownReason};
 
 /// The driver as the executor has it, with a boot device.
-async fn start(firmware: Firmware, mood: Mood) -> (Driver, Shared) {
-    let bmc = Bmc::new(mood);
+async fn start(firmware: Firmware, behavior: DeviceBehavior) -> (Driver, Shared) {
+    let bmc = Bmc::new(behavior);
     bmc.lock().unwrap().firmware = firmware;
     let settings = settings(serve(bmc.clone()).await).with_boot_device(Some(BootDevice::PxeUefi));
     (Driver::Bmc(Arc::new(fencing::Bmc::Redfish(Redfish::new(settings).unwrap()))), bmc)
 }
 
-async fn carry_out(driver: &Driver, act: Act, time: Duration) -> Outcome {
-    fencing::carry_out(driver, act, &Identity::default(), &Lease::endless(), within(time)).await
+async fn carry_out(driver: &Driver, act: PowerCommand, time: Duration) -> Outcome {
+    fencing::carry_out(driver, act, &Identity::default(), &CountingPermit::endless(), within(time)).await
 }
 
 impl Rig for Firmware {
-    async fn device(&self, mood: Mood) -> (impl PowerDriver, impl Fn() -> Vec<Act>) {
-        let (driver, bmc) = start(*self, mood).await;
+    async fn device(&self, behavior: DeviceBehavior) -> (impl PowerDriver, impl Fn() -> Vec<PowerCommand>) {
+        let (driver, bmc) = start(*self, behavior).await;
         (driver, move || bmc.lock().unwrap().commands.clone())
     }
 
@@ -49,8 +49,12 @@ async fn the_driver_keeps_the_contract_with_every_firmware() {
 #[tokio::test]
 async fn every_firmware_starts_from_the_boot_device() {
     for firmware in Firmware::ALL {
-        let (driver, bmc) = start(firmware, Mood::AlreadyOff).await;
-        assert_eq!(carry_out(&driver, Act::On, PATIENCE).await, Outcome::Done(Seen::On), "{firmware:?}");
+        let (driver, bmc) = start(firmware, DeviceBehavior::AlreadyOff).await;
+        assert_eq!(
+            carry_out(&driver, PowerCommand::On, PATIENCE).await,
+            Outcome::Done(Confirmation::On),
+            "{firmware:?}"
+        );
         let boots = bmc.lock().unwrap().boots.clone();
         let [boot] = &boots[..] else { panic!("{firmware:?}: {boots:?}") };
         assert_eq!(boot["Boot"]["BootSourceOverrideTarget"], "Pxe");
@@ -65,22 +69,22 @@ async fn every_firmware_starts_from_the_boot_device() {
 #[tokio::test]
 async fn a_bmc_that_takes_over_a_second_for_each_request_is_read_and_switched_on() {
     let polled = async {
-        let (driver, bmc) = start(Firmware::Plain, Mood::Obeys).await;
+        let (driver, bmc) = start(Firmware::Plain, DeviceBehavior::Obeys).await;
         bmc.lock().unwrap().delay = |_| Duration::from_millis(1100);
         driver.look(within(driver.look_max())).await.unwrap();
     };
     let started = async {
-        let (driver, bmc) = start(Firmware::Ilo5, Mood::AlreadyOff).await;
+        let (driver, bmc) = start(Firmware::Ilo5, DeviceBehavior::AlreadyOff).await;
         bmc.lock().unwrap().delay =
             |request| Duration::from_millis(if request.starts_with("PATCH") { 1600 } else { 0 });
-        assert_eq!(carry_out(&driver, Act::On, PATIENCE).await, Outcome::Done(Seen::On));
+        assert_eq!(carry_out(&driver, PowerCommand::On, PATIENCE).await, Outcome::Done(Confirmation::On));
     };
     tokio::join!(polled, started);
 }
 
 #[tokio::test]
 async fn a_fence_passes_a_poll_that_hangs_and_uses_what_it_has_found() {
-    let (driver, bmc) = start(Firmware::Plain, Mood::Obeys).await;
+    let (driver, bmc) = start(Firmware::Plain, DeviceBehavior::Obeys).await;
     bmc.lock().unwrap().delay = |request| PATIENCE * u32::from(request.ends_with("/1"));
     let fenced = async {
         let deadline = within(PATIENCE);
@@ -89,11 +93,11 @@ async fn a_fence_passes_a_poll_that_hangs_and_uses_what_it_has_found() {
             tokio::task::yield_now().await;
         }
         bmc.lock().unwrap().delay = |_| Duration::ZERO;
-        carry_out(&driver, Act::Off, PATIENCE).await
+        carry_out(&driver, PowerCommand::Off, PATIENCE).await
     };
     tokio::select! {
         polled = driver.look(within(PATIENCE)) => panic!("the poll ended first: {polled:?}"),
-        fenced = fenced => assert!(matches!(fenced, Outcome::Done(Seen::OffTwice { .. })), "{fenced:?}"),
+        fenced = fenced => assert!(matches!(fenced, Outcome::Done(Confirmation::OffTwice { .. })), "{fenced:?}"),
     }
     assert_eq!(bmc.lock().unwrap().requests, 3 + 4, "a fence is a look, the command and two looks");
 }
@@ -101,9 +105,9 @@ async fn a_fence_passes_a_poll_that_hangs_and_uses_what_it_has_found() {
 #[tokio::test]
 async fn a_command_that_was_not_sent_or_not_answered_is_not_called_accepted() {
     let on = async |delay: fn(&str) -> Duration| {
-        let (driver, bmc) = start(Firmware::Plain, Mood::AlreadyOff).await;
+        let (driver, bmc) = start(Firmware::Plain, DeviceBehavior::AlreadyOff).await;
         bmc.lock().unwrap().delay = delay;
-        let outcome = carry_out(&driver, Act::On, Duration::from_millis(1500)).await;
+        let outcome = carry_out(&driver, PowerCommand::On, Duration::from_millis(1500)).await;
         assert_eq!(bmc.lock().unwrap().commands, []);
         outcome
     };
@@ -112,14 +116,14 @@ async fn a_command_that_was_not_sent_or_not_answered_is_not_called_accepted() {
         on(|request| PATIENCE * u32::from(request.starts_with("POST"))),
     );
     assert!(matches!(unsent, Outcome::Refused(Refusal::Unreachable(_))), "{unsent:?}");
-    assert!(matches!(lost, Outcome::Unknown(Doubt::NoAnswer { .. })), "{lost:?}");
+    assert!(matches!(lost, Outcome::Unknown(UnknownReason::NoAnswer { .. })), "{lost:?}");
 }
 
 #[tokio::test]
 async fn a_node_whose_boot_device_is_refused_everywhere_stays_off() {
-    let (driver, bmc) = start(Firmware::Idrac10, Mood::AlreadyOff).await;
-    bmc.lock().unwrap().mood = Mood::Refuses;
-    let outcome = carry_out(&driver, Act::On, PATIENCE).await;
+    let (driver, bmc) = start(Firmware::Idrac10, DeviceBehavior::AlreadyOff).await;
+    bmc.lock().unwrap().behavior = DeviceBehavior::Refuses;
+    let outcome = carry_out(&driver, PowerCommand::On, PATIENCE).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = outcome else { panic!("{outcome:?}") };
     assert!(why.contains("/Settings: 400") && why.ends_with("remove `boot_device`"), "{why}");
     assert_eq!(bmc.lock().unwrap().commands, []);

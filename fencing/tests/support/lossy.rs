@@ -36,18 +36,18 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Member {
+pub(crate) enum MemberBehavior {
     /// It drops the call, as at a deadline, and that closes the socket.
     GivesUp,
     /// It stands still with the socket open.
     Freezes,
 }
 
-/// Runs the row for each kind of [`Member`].
-pub(crate) fn rows(row: impl AsyncFn(Member)) {
+/// Runs the row for each kind of [`MemberBehavior`].
+pub(crate) fn rows(row: impl AsyncFn(MemberBehavior)) {
     in_namespaces(|| {
         run("ip", &["link", "set", "lo", "up"]);
-        for member in [Member::GivesUp, Member::Freezes] {
+        for member in [MemberBehavior::GivesUp, MemberBehavior::Freezes] {
             runtime().block_on(row(member));
         }
     });
@@ -55,9 +55,9 @@ pub(crate) fn rows(row: impl AsyncFn(Member)) {
 
 /// A permit whose first check makes the network fail.
 #[derive(Default)]
-pub(crate) struct Outage(AtomicBool);
+pub(crate) struct OutagePermit(AtomicBool);
 
-impl Permit for Outage {
+impl Permit for OutagePermit {
     fn check(&self) -> Result<(), Refusal> {
         if !self.0.swap(true, Ordering::SeqCst) {
             run("nft", &[DROP_DATA]);
@@ -70,9 +70,9 @@ impl Permit for Outage {
     }
 }
 
-impl Outage {
+impl OutagePermit {
     /// Runs the command until it is lost, gives it up, and restores the network. At the end nothing is left to retransmit.
-    pub(crate) async fn lose(&self, member: Member, command: impl Future<Output: std::fmt::Debug>) {
+    pub(crate) async fn lose(&self, member: MemberBehavior, command: impl Future<Output: std::fmt::Debug>) {
         let mut command = Box::pin(command);
         let is_lost =
             || self.0.load(Ordering::SeqCst) && !run("nft", &["list ruleset"]).contains("packets 0 ");
@@ -82,11 +82,11 @@ impl Outage {
             () = until("the command is lost", is_lost) => {}
         }
         match member {
-            Member::GivesUp => {
+            MemberBehavior::GivesUp => {
                 drop(command);
                 assert!(is_nothing_queued(), "the closed socket still retransmits");
             }
-            Member::Freezes => until("the kernel gives up", is_nothing_queued).await,
+            MemberBehavior::Freezes => until("the kernel gives up", is_nothing_queued).await,
         }
         run("nft", &["flush ruleset"]);
         until("all is delivered", is_nothing_queued).await;

@@ -1,7 +1,7 @@
 //! An HTTP/1.1 client for providers and clouds.
 //!
-//! Why it exists: R5 needs the socket ([`DeviceStream`]), and the permit checked between connecting and writing. reqwest gives
-//! access to neither. What it never does: write from a background task, repeat a change, follow a redirect or use a proxy.
+//! Why it exists: R5 requires control of the socket ([`DeviceStream`]) and a permit check between connecting and writing. reqwest
+//! allows neither. What it never does: write from a background task, retry a change, follow a redirect or use a proxy.
 
 use crate::tcp::{DeviceStream, RETRANSMIT_MAX};
 use bytes::Bytes;
@@ -22,17 +22,17 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 use vocabulary::{Permit, Refusal};
 
-/// Time for a TLS handshake, which takes milliseconds. Longer: a failover has no time for a second try.
+/// Timeout of a TLS handshake, which normally takes milliseconds. If longer, a failover has no time to retry.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
-/// Connections that are kept for further readings.
+/// Maximum number of idle connections pooled for later reads.
 const IDLE_MAX: usize = 32;
-/// How long one is kept: well below the time after which firewalls forget it.
+/// Maximum idle time of a pooled connection; well below the idle timeout of firewalls.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// One that could not be built fails when it is sent.
+/// A request that failed to build returns its error when it is sent.
 pub type Request = hyper::http::Result<hyper::Request<Bytes>>;
 
-/// Begins a request; its `body` completes it.
+/// Starts building a request. Call `body` to finish it.
 pub fn request(method: Method, url: &str) -> hyper::http::request::Builder {
     hyper::Request::builder().method(method).uri(url)
 }
@@ -53,9 +53,9 @@ pub enum Error {
     /// Nothing was sent.
     #[error("not sent: {0}")]
     NotPermitted(Refusal),
-    /// The server may have the request. Without a source, the deadline has passed.
+    /// The server may have received the request. The source is `None` if the deadline passed.
     #[error("no answer")]
-    NoAnswer(#[source] Option<hyper::Error>),
+    NoResponse(#[source] Option<hyper::Error>),
 }
 
 /// Clones share their connections.
@@ -73,7 +73,7 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
-    /// A client that trusts only these authorities, and reads answers of up to `body_max` bytes.
+    /// Creates a client that trusts only these CAs and reads response bodies of up to `body_max` bytes.
     ///
     /// # Errors
     /// If TLS cannot be set up.
@@ -86,11 +86,11 @@ impl Client {
         Ok(Client { tls: Arc::new(tls).into(), body_max, idle: Arc::default() })
     }
 
-    /// Sends a request and reads its answer. With a permit it is a change: that gets a new connection, because a kept one may be
-    /// dead, and it is sent once. Without, it must be harmless to repeat.
+    /// Sends a request and reads the response. A request with a permit is a change: it is sent once, on a new connection, because a
+    /// pooled one may be dead. A request without a permit must be safe to retry.
     ///
     /// # Errors
-    /// [`Error`]; at the latest at the deadline.
+    /// [`Error`], no later than the deadline.
     pub async fn send(
         &self,
         request: Request,
@@ -98,12 +98,12 @@ impl Client {
         deadline: Instant,
     ) -> Result<Response, Error> {
         let (origin, request) = prepare(request).map_err(Error::Unreachable)?;
-        if let Some(kept) = permit.is_none().then(|| self.take_idle(&origin)).flatten() {
+        if let Some(pooled) = permit.is_none().then(|| self.take_idle(&origin)).flatten() {
             let began = Instant::now();
-            match self.exchange(kept, request.clone(), deadline).await {
-                // The server closed it just then. A later error is a network that fails, and would only fail again.
-                Err(Error::NoAnswer(Some(_))) if began.elapsed() < RETRANSMIT_MAX / 2 => {}
-                ended => return ended,
+            match self.exchange(pooled, request.clone(), deadline).await {
+                // Retry if the server had just closed the connection. A slower error is a network failure and would recur.
+                Err(Error::NoResponse(Some(_))) if began.elapsed() < RETRANSMIT_MAX / 2 => {}
+                result => return result,
             }
         }
         let connection = match timeout_at(deadline, self.connect(origin)).await {
@@ -136,18 +136,18 @@ impl Client {
         request: hyper::Request<Full<Bytes>>,
         deadline: Instant,
     ) -> Result<Response, Error> {
-        let mut answer = pin!(read(sender.send_request(request), self.body_max));
+        let mut reading = pin!(read(sender.send_request(request), self.body_max));
         let exchange = async {
-            let ended = tokio::select! {
+            let result = tokio::select! {
                 biased;
-                ended = &mut io => ended,
-                response = &mut answer => return response.map(|response| (response, Some(io))),
+                result = &mut io => result,
+                response = &mut reading => return response.map(|response| (response, Some(io))),
             };
             drop(io);
-            answer.await.map(|response| (response, None)).map_err(|error| ended.err().unwrap_or(error))
+            reading.await.map(|response| (response, None)).map_err(|error| result.err().unwrap_or(error))
         };
-        let ended = timeout_at(deadline, exchange).await.map_err(|_| Error::NoAnswer(None))?;
-        let (response, io) = ended.map_err(|error| Error::NoAnswer(Some(error)))?;
+        let result = timeout_at(deadline, exchange).await.map_err(|_| Error::NoResponse(None))?;
+        let (response, io) = result.map_err(|error| Error::NoResponse(Some(error)))?;
         let mut idle = self.idle();
         if let Some(io) = io.filter(|_| response.body.is_some() && idle.len() < IDLE_MAX) {
             idle.push((Connection { origin, sender, io }, Instant::now()));
@@ -242,7 +242,7 @@ mod tests {
         }
     }
 
-    /// Answers two requests on each connection with the connection's number, and closes it at the third.
+    /// Responds to two requests per connection with the connection's number, and closes it on the third.
     async fn serve() -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
@@ -252,8 +252,8 @@ mod tests {
                 tokio::spawn(async move {
                     for turn in 0..3 {
                         if stream.read(&mut [0; 4096]).await.unwrap_or(0) > 0 && turn < 2 {
-                            let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{number}");
-                            stream.write_all(answer.as_bytes()).await.unwrap();
+                            let reading = format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{number}");
+                            stream.write_all(reading.as_bytes()).await.unwrap();
                         }
                     }
                 });
@@ -262,7 +262,7 @@ mod tests {
         url
     }
 
-    async fn ask(client: &Client, url: &str, permit: Option<&dyn Permit>) -> Result<Option<String>, Error> {
+    async fn fetch(client: &Client, url: &str, permit: Option<&dyn Permit>) -> Result<Option<String>, Error> {
         let deadline = Instant::now() + Duration::from_secs(60);
         let response = client.send(request(Method::GET, url).body(Bytes::new()), permit, deadline).await?;
         Ok(response.body.map(|body| String::from_utf8(body).unwrap()))
@@ -272,9 +272,9 @@ mod tests {
     async fn readings_share_connections_and_outlast_their_end_and_a_change_gets_a_new_one() {
         let (client, url) = (Client::new(RootCertStore::empty(), 1).unwrap(), serve().await);
         for connection in ["1", "1", "2"] {
-            assert_eq!(ask(&client, &url, None).await.unwrap().unwrap(), connection);
+            assert_eq!(fetch(&client, &url, None).await.unwrap().unwrap(), connection);
         }
-        assert_eq!(ask(&client, &url, Some(&Lease(Ok(())))).await.unwrap().unwrap(), "3");
+        assert_eq!(fetch(&client, &url, Some(&Lease(Ok(())))).await.unwrap().unwrap(), "3");
     }
 
     #[tokio::test]
@@ -282,7 +282,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let client = Client::new(RootCertStore::empty(), 1).unwrap();
-        let refused = ask(&client, &url, Some(&Lease(Err(Refusal::LeaseEnded)))).await;
+        let refused = fetch(&client, &url, Some(&Lease(Err(Refusal::LeaseEnded)))).await;
         assert!(matches!(refused, Err(Error::NotPermitted(Refusal::LeaseEnded))), "{refused:?}");
         let (mut stream, _) = timeout(Duration::from_secs(60), listener.accept()).await.unwrap().unwrap();
         assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
@@ -291,6 +291,6 @@ mod tests {
     #[tokio::test]
     async fn a_long_answer_is_not_kept() {
         let client = Client::new(RootCertStore::empty(), 0).unwrap();
-        assert_eq!(ask(&client, &serve().await, None).await.unwrap(), None);
+        assert_eq!(fetch(&client, &serve().await, None).await.unwrap(), None);
     }
 }

@@ -1,8 +1,8 @@
-//! How a member reaches what is outside it: name look-ups, TCP, HTTP and foreign programs.
+//! A member's access to external systems: name resolution, TCP, HTTP and external programs.
 //!
-//! Why it exists: two rules hold for every driver and provider, so they are kept in one place. Nothing outside can use up the
-//! member's threads, and a command that was given up is not delivered later (R5).
-//! What it never does: know a device or its protocol.
+//! Why it exists: it enforces two rules for every driver and provider. No external system can exhaust the member's threads, and an
+//! abandoned command is not delivered later (R5).
+//! What it never does: implement a device protocol.
 
 pub mod http;
 pub mod names;

@@ -1,4 +1,4 @@
-//! Name look-ups, on a few threads of their own, with the last answers kept.
+//! A caching name resolver with a few dedicated threads.
 //!
 //! Why it exists: `getaddrinfo` cannot be cancelled, and blocks for 10 s or more if the name server is silent. On tokio's
 //! blocking pool such calls starve the store. A failover also must not depend on the name server, which may have run on the
@@ -12,24 +12,24 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// An answer is used for this long without asking again. `getaddrinfo` does not tell its TTL.
-const FRESH: Duration = Duration::from_secs(1);
-/// The same for [`prefetch`]. Lower: more queries for names that nobody needs at present.
-const PREFETCH_FRESH: Duration = Duration::from_secs(60);
-/// Longest wait for a new answer if there is an old one. It can delay a fence once for each name.
+/// How long a cached result is used without a new query. `getaddrinfo` does not return the TTL.
+const CACHE_TTL: Duration = Duration::from_secs(1);
+/// The cache lifetime for [`prefetch`]. If lower, names that are not in use cause more queries.
+const PREFETCH_TTL: Duration = Duration::from_secs(60);
+/// Maximum wait for a refresh if a cached result exists. It can delay a fence once per name.
 pub const REFRESH_WAIT_MAX: Duration = Duration::from_millis(250);
-/// Longest wait for a name's first answer. The resolver turns to its second server after 5 s (resolv.conf(5)).
+/// Maximum wait for a name's first result. The resolver tries its second server after 5 s (resolv.conf(5)).
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(7);
-/// "No such name" after this long is a timeout (the shortest that resolv.conf allows), followed by another source in
-/// nsswitch.conf that does not know the name.
-const DENIAL_MAX: Duration = Duration::from_secs(1);
-/// Threads of each [`Queue`]. They exist only while there is work.
+/// A "no such name" that takes this long is treated as a DNS timeout (the shortest that resolv.conf allows) followed by a miss in
+/// another nsswitch.conf source.
+const NOT_FOUND_DELAY_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of threads per [`Queue`]. They exist only while there is work.
 const THREADS_MAX: usize = 4;
-/// Names that are kept: five for each node of the largest inventory.
+/// Maximum number of cached names: five per node of the largest inventory.
 const NAMES_MAX: usize = 100_000;
-/// When there are that many, those that nobody has asked for in this time are dropped.
+/// When the cache is full, names unused for this long are evicted.
 const UNUSED_MAX: Duration = Duration::from_secs(600);
-/// Addresses that are kept of one name.
+/// Maximum number of cached addresses per name.
 const ADDRESSES_MAX: usize = 16;
 /// RFC 1035, 2.3.4.
 const NAME_BYTES_MAX: usize = 255;
@@ -37,10 +37,10 @@ const NO_REPLY: &str = "no reply from the name server";
 
 static SYSTEM: LazyLock<Arc<Resolver>> = LazyLock::new(|| Resolver::new(getaddrinfo));
 
-/// The addresses of a host: a name, or an address with or without brackets. Never empty.
+/// Resolves a host name, or an IP address with or without brackets. The result is never empty.
 ///
 /// # Errors
-/// If there is no such name, or the name server has never answered for it.
+/// If the name does not exist, or the name server has never replied for it.
 pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     resolve_with(Priority::First, host, port).await
 }
@@ -59,7 +59,7 @@ pub async fn resolve_with(priority: Priority, host: &str, port: u16) -> io::Resu
     Ok(addresses)
 }
 
-/// The same for `host:port`.
+/// Like [`resolve`], for `host:port`.
 ///
 /// # Errors
 /// As [`resolve`], or if the port is missing.
@@ -81,7 +81,7 @@ pub async fn resolve_address_with(priority: Priority, address: &str) -> io::Resu
     }
 }
 
-/// Looks a host up in the background, so that it is known when it is needed.
+/// Resolves a host in the background, so that it is cached when needed.
 pub fn prefetch(host: &str) {
     let host = host.trim_matches(['[', ']']);
     if host.parse::<IpAddr>().is_err() {
@@ -89,38 +89,38 @@ pub fn prefetch(host: &str) {
     }
 }
 
-enum Failure {
+enum LookupFailure {
     NoSuchName,
-    /// The name server is silent or broken, which says nothing about the name.
+    /// The name server did not reply or failed, so the name may still exist.
     Unanswered(String),
 }
 
-type Lookup = dyn Fn(&str) -> Result<Vec<SocketAddr>, Failure> + Send + Sync;
+type Lookup = dyn Fn(&str) -> Result<Vec<SocketAddr>, LookupFailure> + Send + Sync;
 
-fn getaddrinfo(name: &str) -> Result<Vec<SocketAddr>, Failure> {
+fn getaddrinfo(name: &str) -> Result<Vec<SocketAddr>, LookupFailure> {
     let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
     match dns_lookup::getaddrinfo(Some(name), None, Some(hints)) {
         Ok(found) => Ok(found.flatten().map(|it| it.sockaddr).take(ADDRESSES_MAX).collect()),
         Err(error) => Err(match error.kind() {
-            LookupErrorKind::NoName | LookupErrorKind::NoData => Failure::NoSuchName,
-            LookupErrorKind::Again => Failure::Unanswered(NO_REPLY.to_owned()),
-            _ => Failure::Unanswered(io::Error::from(error).to_string()),
+            LookupErrorKind::NoName | LookupErrorKind::NoData => LookupFailure::NoSuchName,
+            LookupErrorKind::Again => LookupFailure::Unanswered(NO_REPLY.to_owned()),
+            _ => LookupFailure::Unanswered(io::Error::from(error).to_string()),
         }),
     }
 }
 
 struct Resolver {
     lookup: Box<Lookup>,
-    state: Mutex<State>,
+    state: Mutex<ResolverState>,
 }
 
 #[derive(Default)]
-struct State {
-    names: HashMap<String, Entry>,
+struct ResolverState {
+    names: HashMap<String, NameEntry>,
     first: Queue,
     probes: Queue,
     background: Queue,
-    /// Names whose last addresses are in use because the name server does not answer.
+    /// Number of names served from stale cache entries because the name server does not reply.
     outdated: usize,
 }
 
@@ -130,7 +130,7 @@ struct Queue {
     threads: usize,
 }
 
-/// Each has its own queue and threads, so refreshes that hang do not delay a name that somebody waits for.
+/// Each priority has its own queue and threads, so hanging refreshes do not delay a lookup that a caller waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
     Background,
@@ -139,22 +139,22 @@ pub enum Priority {
     First,
 }
 
-struct Entry {
-    answer: Option<Answer>,
-    pending: Option<Pending>,
+struct NameEntry {
+    cached: Option<CachedLookup>,
+    pending: Option<PendingLookup>,
     used: Instant,
 }
 
-struct Answer {
+struct CachedLookup {
     addresses: Result<Vec<SocketAddr>, String>,
     at: Instant,
-    /// It took longer than anybody would wait for the next.
+    /// The lookup took longer than a caller would wait for a refresh.
     was_slow: bool,
-    /// The addresses are those of an earlier answer.
+    /// The addresses come from an earlier lookup.
     is_outdated: bool,
 }
 
-struct Pending {
+struct PendingLookup {
     since: Instant,
     /// `None` once a thread has taken it.
     queued: Option<Priority>,
@@ -163,45 +163,48 @@ struct Pending {
 }
 
 impl Resolver {
-    fn new(lookup: impl Fn(&str) -> Result<Vec<SocketAddr>, Failure> + Send + Sync + 'static) -> Arc<Self> {
+    fn new(
+        lookup: impl Fn(&str) -> Result<Vec<SocketAddr>, LookupFailure> + Send + Sync + 'static,
+    ) -> Arc<Self> {
         Arc::new(Resolver { lookup: Box::new(lookup), state: Mutex::default() })
     }
 
     async fn resolve(self: &Arc<Self>, name: &str, priority: Priority) -> io::Result<Vec<SocketAddr>> {
-        self.request(name, FRESH, priority)?;
-        let wait = self.state().names.get(name).and_then(Entry::wait);
+        self.request(name, CACHE_TTL, priority)?;
+        let wait = self.state().names.get(name).and_then(NameEntry::wait);
         if let Some((mut end, limit)) = wait {
-            // Either way, the entry has the best answer that there is.
+            // Whether or not this times out, the entry holds the best available result.
             drop(tokio::time::timeout(limit, end.changed()).await);
         }
-        let answer = self.state().names.get(name).and_then(|it| Some(it.answer.as_ref()?.addresses.clone()));
-        let addresses = answer.unwrap_or_else(|| Err(NO_REPLY.to_owned()));
-        addresses.map_err(|why| io::Error::other(format!("cannot resolve {name}: {why}")))
+        let cached = self.state().names.get(name).and_then(|it| Some(it.cached.as_ref()?.addresses.clone()));
+        let addresses = cached.unwrap_or_else(|| Err(NO_REPLY.to_owned()));
+        addresses.map_err(|reason| io::Error::other(format!("cannot resolve {name}: {reason}")))
     }
 
     fn prefetch(self: &Arc<Self>, name: &str) {
-        if let Err(error) = self.request(name, PREFETCH_FRESH, Priority::Background) {
+        if let Err(error) = self.request(name, PREFETCH_TTL, Priority::Background) {
             tracing::debug!(%error, "cannot resolve a name in advance");
         }
     }
 
-    /// Queues a look-up, unless one is under way or the answer is younger than `fresh`. Only a name's first has `priority`.
-    fn request(self: &Arc<Self>, name: &str, fresh: Duration, priority: Priority) -> io::Result<()> {
+    /// Queues a lookup, unless one is pending or the cached result is younger than `ttl`. `priority` applies only to a name's first
+    /// lookup.
+    fn request(self: &Arc<Self>, name: &str, ttl: Duration, priority: Priority) -> io::Result<()> {
         let mut state = self.state();
         let entry = state.entry(name)?;
-        if entry.answer.as_ref().is_some_and(|answer| answer.at.elapsed() < fresh) {
+        if entry.cached.as_ref().is_some_and(|cached| cached.at.elapsed() < ttl) {
             return Ok(());
         }
-        let priority = if entry.answer.is_none() { priority } else { Priority::Background };
+        let priority = if entry.cached.is_none() { priority } else { Priority::Background };
         let is_new = match &mut entry.pending {
-            Some(Pending { queued: Some(queued), .. }) if priority > *queued => {
+            Some(PendingLookup { queued: Some(queued), .. }) if priority > *queued => {
                 *queued = priority;
                 true
             }
             Some(_) => false,
             None => {
                 let end = watch::Sender::new(());
-                entry.pending = Some(Pending { since: Instant::now(), queued: Some(priority), end });
+                entry.pending = Some(PendingLookup { since: Instant::now(), queued: Some(priority), end });
                 true
             }
         };
@@ -227,38 +230,39 @@ impl Resolver {
             let Some(name) = self.state().take(priority) else { return };
             let began = Instant::now();
             let found = (self.lookup)(&name);
-            self.state().answered(&name, found, began.elapsed());
+            self.state().record_result(&name, found, began.elapsed());
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ResolverState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Entry {
-    /// The end of the look-up under way, and for how long it is worth waiting.
+impl NameEntry {
+    /// Returns a receiver that signals the end of the pending lookup, and how long to wait for it.
     fn wait(&self) -> Option<(watch::Receiver<()>, Duration)> {
         let pending = self.pending.as_ref()?;
-        let limit = match &self.answer {
+        let limit = match &self.cached {
             None => FIRST_WAIT_MAX,
-            Some(answer) if answer.was_slow => return None,
+            Some(cached) if cached.was_slow => return None,
             Some(_) => REFRESH_WAIT_MAX.checked_sub(pending.since.elapsed())?,
         };
         Some((pending.end.subscribe(), limit))
     }
 
     fn is_outdated(&self) -> bool {
-        self.answer.as_ref().is_some_and(|answer| answer.is_outdated)
+        self.cached.as_ref().is_some_and(|cached| cached.is_outdated)
     }
 }
 
-impl State {
-    fn entry(&mut self, name: &str) -> io::Result<&mut Entry> {
+impl ResolverState {
+    fn entry(&mut self, name: &str) -> io::Result<&mut NameEntry> {
         if name.len() > NAME_BYTES_MAX {
             return Err(io::Error::other(format!("a host name has at most {NAME_BYTES_MAX} bytes")));
         }
-        let is_full = |names: &HashMap<String, Entry>| names.len() >= NAMES_MAX && !names.contains_key(name);
+        let is_full =
+            |names: &HashMap<String, NameEntry>| names.len() >= NAMES_MAX && !names.contains_key(name);
         if is_full(&self.names) {
             self.names.retain(|_, entry| entry.pending.is_some() || entry.used.elapsed() < UNUSED_MAX);
             self.outdated = self.names.values().filter(|entry| entry.is_outdated()).count();
@@ -269,7 +273,8 @@ impl State {
             )));
         }
         let used = Instant::now();
-        let entry = self.names.entry(name.to_owned()).or_insert(Entry { answer: None, pending: None, used });
+        let entry =
+            self.names.entry(name.to_owned()).or_insert(NameEntry { cached: None, pending: None, used });
         entry.used = used;
         Ok(entry)
     }
@@ -282,7 +287,7 @@ impl State {
         }
     }
 
-    /// The next name for a thread; `None` ends the thread.
+    /// Returns the next name for a worker thread, or `None` if the thread should exit.
     fn take(&mut self, priority: Priority) -> Option<String> {
         while let Some(name) = self.queue(priority).names.pop_front() {
             let pending = self.names.get_mut(&name).and_then(|entry| entry.pending.as_mut());
@@ -295,19 +300,19 @@ impl State {
         None
     }
 
-    fn answered(&mut self, name: &str, found: Result<Vec<SocketAddr>, Failure>, took: Duration) {
+    fn record_result(&mut self, name: &str, found: Result<Vec<SocketAddr>, LookupFailure>, took: Duration) {
         let Some(entry) = self.names.get_mut(name) else { return };
         let was_outdated = entry.is_outdated();
-        let last = entry.answer.take().and_then(|answer| answer.addresses.ok());
+        let last = entry.cached.take().and_then(|cached| cached.addresses.ok());
         let (addresses, is_outdated) = match (found, last) {
             (Ok(found), _) if !found.is_empty() => (Ok(found), false),
-            (Err(Failure::Unanswered(_)), Some(last)) => (Ok(last), true),
-            (Err(Failure::NoSuchName), Some(last)) if took >= DENIAL_MAX => (Ok(last), true),
-            (Err(Failure::Unanswered(why)), None) => (Err(why), false),
-            (Ok(_) | Err(Failure::NoSuchName), _) => (Err("no such name".to_owned()), false),
+            (Err(LookupFailure::Unanswered(_)), Some(last)) => (Ok(last), true),
+            (Err(LookupFailure::NoSuchName), Some(last)) if took >= NOT_FOUND_DELAY_MAX => (Ok(last), true),
+            (Err(LookupFailure::Unanswered(reason)), None) => (Err(reason), false),
+            (Ok(_) | Err(LookupFailure::NoSuchName), _) => (Err("no such name".to_owned()), false),
         };
         let was_slow = took > REFRESH_WAIT_MAX;
-        entry.answer = Some(Answer { addresses, at: Instant::now(), was_slow, is_outdated });
+        entry.cached = Some(CachedLookup { addresses, at: Instant::now(), was_slow, is_outdated });
         entry.pending = None;
         let before = self.outdated;
         self.outdated = before + usize::from(is_outdated) - usize::from(was_outdated);

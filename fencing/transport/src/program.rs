@@ -1,8 +1,8 @@
-//! One run of a foreign program, which cannot outlive the lease, the deadline or this process (R5).
+//! Runs an external program so that it cannot outlive the lease, the deadline or this process (R5).
 //!
-//! Why it exists: a program logs in first and sends its command seconds later, without asking the permit. So the permit is asked
-//! all the while it runs, and a guard process kills it when we no longer ask. What it never does: leave a process of the
-//! program's group running.
+//! Why it exists: a program logs in first and sends its command seconds later, without checking the permit. So we check the permit for
+//! as long as it runs, and a guard process kills it if those checks stop. What it never does: leave a process of the program's group
+//! running.
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -17,32 +17,32 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 use vocabulary::{Permit, Refusal};
 
-/// Well within the 50 ms for which a permit's answer holds.
+/// Well within the 50 ms for which a permit check is valid.
 const PERMIT_EVERY: Duration = Duration::from_millis(20);
-/// A program with a permit is killed when we have not asked the permit for so long. Shorter: a busy member kills its own fences.
-/// Longer: more of `power_effect_max` and `provider_effect_max` is used up before the command is sent.
+/// A program with a permit is killed if the permit has not been checked for this long. If shorter, a busy member kills its own fences.
+/// If longer, more of `power_effect_max` and `provider_effect_max` is used up before the command is sent.
 const STALL_MAX: Duration = Duration::from_secs(1);
 /// Kills its process group when its input closes (we died) or stays empty for `$1` seconds (we are frozen). It survives the
 /// `kill 0` with which scripts end their children.
 const GUARD: &str = r#"trap '' HUP INT TERM; while read -r -t "$1"; do :; done; kill -KILL 0"#;
-/// Bytes of standard error that are kept.
+/// Maximum number of stderr bytes retained.
 const STDERR_MAX: usize = 256 * 1024;
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 #[derive(Debug)]
-pub struct Ended {
+pub struct ProgramOutput {
     pub status: ExitStatus,
     pub stdout: Vec<u8>,
-    /// Its first lines. None is cut, so a secret in it can be recognised and hidden.
+    /// The first lines of stderr. No line is truncated, so secrets can still be recognised and redacted.
     pub stderr: String,
 }
 
-/// Why a program did not end by itself. It has been killed.
+/// The reason why a program did not exit on its own. It has been killed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     NotStarted(io::Error),
-    /// Before it got its input.
+    /// The permit was refused before the program received its input.
     #[error("{0}")]
     NotPermitted(Refusal),
     #[error("it was stopped: {0}")]
@@ -55,7 +55,7 @@ pub enum Error {
     Io(io::Error),
 }
 
-/// A command that runs in `/` and gets nothing of our environment.
+/// Returns a command that runs in `/` and inherits no environment variables.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env_clear().env("PATH", PATH).current_dir("/");
@@ -72,56 +72,59 @@ pub async fn run(
     stdout_max: usize,
     permit: Option<&dyn Permit>,
     deadline: Instant,
-) -> Result<Ended, Error> {
+) -> Result<ProgramOutput, Error> {
     let limit = deadline.saturating_duration_since(Instant::now());
-    let_children_hear_hangups().map_err(Error::NotStarted)?;
-    // It leads the group, so it cannot leave it by `setsid` or, as timeout(1) does, by `setpgid`.
+    restore_sighup_for_children().map_err(Error::NotStarted)?;
+    // A group leader cannot leave its group with `setsid` or, as timeout(1) does, with `setpgid`.
     command.process_group(0).kill_on_drop(true);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(Error::NotStarted)?;
-    let patience = if permit.is_some() { STALL_MAX } else { limit + STALL_MAX };
-    let mut guard = Guard::start(&child, patience).map_err(Error::NotStarted)?;
+    let guard_timeout = if permit.is_some() { STALL_MAX } else { limit + STALL_MAX };
+    let mut guard = Guard::start(&child, guard_timeout).map_err(Error::NotStarted)?;
     permit.map_or(Ok(()), Permit::check).map_err(Error::NotPermitted)?;
-    let ended = tokio::select! {
+    let output = tokio::select! {
         biased;
         error = guard.feed(permit) => Err(error),
         () = sleep_until(deadline) => Err(Error::TimedOut(limit)),
-        ended = communicate(&mut child, input, stdout_max) => ended.map_err(Error::Io),
+        output = communicate(&mut child, input, stdout_max) => output.map_err(Error::Io),
     }?;
-    match ended.status.signal() == Some(Signal::SIGKILL as i32) && guard.has_expired() {
+    match output.status.signal() == Some(Signal::SIGKILL as i32) && guard.has_expired() {
         true => Err(Error::Stalled),
-        false => Ok(ended),
+        false => Ok(output),
     }
 }
 
-/// A process in the program's group. Nobody waits for it before the drop, so the group's id stays ours.
+/// A watchdog process in the program's group. It is not reaped before the drop, so the group id cannot be reused.
 struct Guard {
     child: Child,
     group: Pid,
-    patience: Duration,
-    /// No later than its last input.
-    fed: std::time::Instant,
+    timeout: Duration,
+    /// A time no later than the guard's last input.
+    fed_at: std::time::Instant,
 }
 
 impl Guard {
-    fn start(program: &Child, patience: Duration) -> io::Result<Guard> {
+    fn start(program: &Child, guard_timeout: Duration) -> io::Result<Guard> {
         let group = program.id().and_then(|id| i32::try_from(id).ok());
         let group = group.ok_or_else(|| io::Error::other("cannot get its process id"))?;
         let fed = std::time::Instant::now();
         let mut bash = command("/bin/bash");
-        bash.args(["-c", GUARD, "guard", &format!("{:.3}", patience.as_secs_f64())]).process_group(group);
+        bash.args(["-c", GUARD, "guard", &format!("{:.3}", guard_timeout.as_secs_f64())])
+            .process_group(group);
         match bash.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-            Ok(child) => Ok(Guard { child, group: Pid::from_raw(group), patience, fed }),
+            Ok(child) => {
+                Ok(Guard { child, group: Pid::from_raw(group), timeout: guard_timeout, fed_at: fed })
+            }
             Err(error) => Err(io::Error::other(format!("/bin/bash: {error}"))),
         }
     }
 
-    /// True if it may have killed the program. Its pipe cannot tell: that may close later than the program ends.
+    /// Whether the guard may have killed the program. Its pipe is no indicator: it may close after the program exits.
     fn has_expired(&self) -> bool {
-        self.fed.elapsed() >= self.patience
+        self.fed_at.elapsed() >= self.timeout
     }
 
-    /// Ends, with the reason, once the program must not send any more.
+    /// Feeds the guard until the program may no longer send commands, then returns the reason.
     async fn feed(&mut self, permit: Option<&dyn Permit>) -> Error {
         let Some(permit) = permit else { return std::future::pending().await };
         loop {
@@ -135,21 +138,21 @@ impl Guard {
             if input.write_all(b"\n").await.is_err() {
                 return Error::Stalled;
             }
-            self.fed = now;
+            self.fed_at = now;
         }
     }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        // Fails only if the group is gone. What pexpect started in a session of its own (ssh, snmpset) ends by SIGHUP, when
-        // the program's end of its terminal closes.
+        // Fails only if the group is gone. Processes that pexpect started in their own session (ssh, snmpset) exit on SIGHUP when the
+        // program's end of their terminal closes.
         killpg(self.group, Signal::SIGKILL).unwrap_or_default();
     }
 }
 
-/// Under `nohup`, children would ignore SIGHUP as we do. A handler, which stays for good, ignores it for this process alone.
-fn let_children_hear_hangups() -> io::Result<()> {
+/// Under `nohup`, children would inherit the ignored SIGHUP. Installs a permanent handler, so that only this process ignores it.
+fn restore_sighup_for_children() -> io::Result<()> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let ignored =
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
@@ -159,7 +162,7 @@ fn let_children_hear_hangups() -> io::Result<()> {
     }
 }
 
-async fn communicate(child: &mut Child, input: &[u8], stdout_max: usize) -> io::Result<Ended> {
+async fn communicate(child: &mut Child, input: &[u8], stdout_max: usize) -> io::Result<ProgramOutput> {
     let (Some(mut stdin), Some(mut stdout), Some(mut stderr)) =
         (child.stdin.take(), child.stdout.take(), child.stderr.take())
     else {
@@ -167,7 +170,7 @@ async fn communicate(child: &mut Child, input: &[u8], stdout_max: usize) -> io::
     };
     let write = async move {
         match stdin.write_all(input).await {
-            // Some answer or fail without reading it all.
+            // Some programs respond or fail without reading all their input.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             written => written,
         }
@@ -181,14 +184,14 @@ async fn communicate(child: &mut Child, input: &[u8], stdout_max: usize) -> io::
     };
     let stderr = async {
         let mut bytes = read(&mut stderr, STDERR_MAX).await?;
-        // The rest is read too, or the program would block.
+        // Drain the rest, or the program would block.
         if tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await? > 0 {
             bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').unwrap_or(0));
         }
         Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
     };
     let ((), stdout, stderr, status) = tokio::try_join!(write, stdout, stderr, child.wait())?;
-    Ok(Ended { status, stdout, stderr })
+    Ok(ProgramOutput { status, stdout, stderr })
 }
 
 async fn read(stream: impl AsyncRead + Unpin, bytes_max: usize) -> io::Result<Vec<u8>> {
@@ -201,7 +204,7 @@ async fn read(stream: impl AsyncRead + Unpin, bytes_max: usize) -> io::Result<Ve
 mod tests {
     use super::*;
 
-    async fn sh(script: &str) -> Ended {
+    async fn sh(script: &str) -> ProgramOutput {
         let mut sh = command("sh");
         sh.args(["-c", script]);
         run(sh, b"request\n", 100, None, Instant::now() + Duration::from_secs(60)).await.unwrap()
@@ -209,8 +212,8 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_left_running_even_under_timeout() {
-        let ended = sh("read -r _; exec timeout 60 sh -c 'sleep 600 >/dev/null 2>&1 & echo $!'").await;
-        let stat = format!("/proc/{}/stat", String::from_utf8(ended.stdout).unwrap().trim());
+        let output = sh("read -r _; exec timeout 60 sh -c 'sleep 600 >/dev/null 2>&1 & echo $!'").await;
+        let stat = format!("/proc/{}/stat", String::from_utf8(output.stdout).unwrap().trim());
         let deadline = Instant::now() + Duration::from_secs(60);
         while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
             assert!(Instant::now() < deadline, "its child still runs");
@@ -220,8 +223,8 @@ mod tests {
 
     #[tokio::test]
     async fn much_error_output_is_no_failure_and_is_cut_between_lines() {
-        let ended = sh("yes s3cret | head -n 100000 >&2; echo done").await;
-        assert_eq!(ended.stdout, b"done\n");
-        assert!(ended.stderr.len() <= STDERR_MAX && ended.stderr.ends_with("\ns3cret"));
+        let output = sh("yes s3cret | head -n 100000 >&2; echo done").await;
+        assert_eq!(output.stdout, b"done\n");
+        assert!(output.stderr.len() <= STDERR_MAX && output.stderr.ends_with("\ns3cret"));
     }
 }

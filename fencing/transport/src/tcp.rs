@@ -1,7 +1,7 @@
-//! TCP connections, and those to devices in particular, which deliver nothing late (R5).
+//! TCP connections, including device connections that never deliver data late (R5).
 //!
-//! Why it exists: Linux retransmits for about 15 minutes, and for over a minute from a closed socket. A power-off that was lost
-//! and given up would arrive when the network returns. What it never does: recall what has left this machine.
+//! Why it exists: Linux retransmits for about 15 minutes, and for over a minute from a closed socket. A lost and abandoned power-off
+//! would arrive when the network recovers. What it never does: recall packets that have left this machine.
 
 use crate::names;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-/// Time to connect to one address: at least two SYNs. The peer's kernel answers them, however slow its server is.
+/// Connect timeout per address: at least two SYNs. The peer's kernel replies to them even if its server is slow.
 const CONNECT_MAX: Duration = Duration::from_millis(2500);
 /// After this, a name's next address is tried as well (RFC 8305, 5).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
@@ -23,10 +23,10 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// `power_effect_max` and `provider_effect_max` must cover it.
 pub const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 
-/// An ordinary connection to `host:port`.
+/// Opens an ordinary connection to `host:port`.
 ///
 /// # Errors
-/// That of the last address, if none accepts.
+/// The last address's error, if all addresses fail.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     connect_any(names::resolve_address(address).await?).await
 }
@@ -49,8 +49,7 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     }
 }
 
-/// A connection to a device. What it has not delivered is discarded when it is dropped or the process dies, and after
-/// [`RETRANSMIT_MAX`].
+/// A connection to a device. Undelivered data is discarded on drop, on process exit, and after [`RETRANSMIT_MAX`].
 #[derive(Debug)]
 pub struct DeviceStream(TcpStream);
 
@@ -68,7 +67,7 @@ impl DeviceStream {
 
 impl Drop for DeviceStream {
     fn drop(&mut self) {
-        // With a FIN before the reset, the device reads an ordinary end and logs no error. Fails only if it is gone already.
+        // Send a FIN before the reset, so that the device sees a normal close and logs no error. Fails only if already closed.
         SockRef::from(&self.0).shutdown(Shutdown::Write).unwrap_or_default();
     }
 }

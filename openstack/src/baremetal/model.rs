@@ -1,13 +1,13 @@
-//! What Ironic tells of its objects, as far as a failover uses it, and what it is asked for.
+//! The parts of Ironic's objects and requests that a failover uses.
 //!
-//! Why it exists: texts become types once. Words that we do not know stay readable: newer services have new ones.
-//! What it never does: hold a secret. `driver_info` and the properties of volume targets, in which there may be some, are not
-//! read; of `instance_info` only what it names below.
+//! Strings are parsed into types once. Unknown enum values are preserved, because newer services add some. No secret is held:
+//! `driver_info` and the properties of volume targets, which may contain some, are not read, and of `instance_info` only the fields
+//! named below.
 
 use super::*;
 use crate::ids::AllocationUuid;
 
-/// What is read of a node.
+/// The node fields that are requested.
 pub(super) const NODE_FIELDS: [&str; 24] = [
     "uuid",
     "name",
@@ -35,32 +35,32 @@ pub(super) const NODE_FIELDS: [&str; 24] = [
     "extra",
 ];
 
-/// A node as Ironic's database has it.
+/// A node as stored in Ironic's database.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Node {
     pub uuid: NodeUuid,
     pub name: Option<String>,
     /// Its hardware type: `redfish`, `ipmi`, ...
     pub driver: String,
-    /// Its power when Ironic last read or set it; absent: it could not be read. Never refreshed in maintenance.
+    /// The power state that Ironic last read or set; absent if it could not be read. Never refreshed in maintenance.
     pub power_state: Option<PowerState>,
-    /// What Ironic is about to make of it.
+    /// The power state that Ironic is changing it to.
     pub target_power_state: Option<PowerState>,
     pub provision_state: ProvisionState,
-    /// What Ironic is about to make of it.
+    /// The provision state that Ironic is moving it to.
     pub target_provision_state: Option<ProvisionState>,
-    /// True if Ironic keeps its hands off it.
+    /// True if Ironic does not manage it automatically.
     pub maintenance: bool,
     #[serde(default, deserialize_with = "line")]
     pub maintenance_reason: Option<String>,
-    /// Set if it was Ironic itself that began the maintenance (`power failure`); it then ends it by itself.
+    /// Set if Ironic itself began the maintenance (`power failure`); Ironic then also ends it.
     pub fault: Option<String>,
-    /// Why the last operation failed. May be absent although it did.
+    /// Why the last operation failed. May be absent even after a failure.
     #[serde(default, deserialize_with = "line")]
     pub last_error: Option<String>,
     /// The conductor that has its lock.
     pub reservation: Option<String>,
-    /// Set while it is used or claimed; then the UUID of its allocation. (Ironic 39.0 answers 500 to a list that asks for
+    /// Set while the node is used or claimed, to the UUID of its allocation. (Ironic 39.0 returns 500 for a list that requests
     /// `allocation_uuid`.)
     pub instance_uuid: Option<String>,
     pub owner: Option<ProjectId>,
@@ -70,7 +70,7 @@ pub struct Node {
     /// What it can do, for scheduling.
     #[serde(default)]
     pub traits: BTreeSet<String>,
-    /// What was found or noted about its hardware.
+    /// Its discovered or declared hardware properties.
     #[serde(default)]
     pub properties: BTreeMap<String, Value>,
     /// True if it must not be undeployed.
@@ -79,27 +79,27 @@ pub struct Node {
     /// True if it is not to be used again.
     #[serde(default)]
     pub retired: bool,
-    /// How volumes come to it: `cinder`, `noop`, `external`.
+    /// How volumes are attached: `cinder`, `noop`, `external`.
     pub storage_interface: Option<String>,
-    /// How networks come to it: `neutron`, `flat`, `noop`.
+    /// How networks are attached: `neutron`, `flat`, `noop`.
     pub network_interface: Option<String>,
-    /// How it is switched: `redfish`, `ipmitool`, `fake`, ...
+    /// How its power is switched: `redfish`, `ipmitool`, `fake`, ...
     pub power_interface: Option<String>,
-    /// What its users note of it.
+    /// User-defined metadata.
     #[serde(default)]
     pub extra: BTreeMap<String, Value>,
-    /// What it was deployed with; absent where it was not asked for.
+    /// What it was deployed with; absent unless requested.
     pub instance_info: Option<InstanceInfo>,
 }
 
-/// What a node was deployed with, as far as it tells deployments apart and is no secret.
+/// The non-secret fields that distinguish one deployment of a node from another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct InstanceInfo {
     /// Its image: an address or an id.
     pub image_source: Option<String>,
-    /// Or the ISO that it starts from.
+    /// The ISO that it boots from, instead of an image.
     pub boot_iso: Option<String>,
-    /// Or the kernel, with its ramdisk.
+    /// The kernel that it boots with `ramdisk`, instead of an image.
     pub kernel: Option<String>,
     /// See `kernel`.
     pub ramdisk: Option<String>,
@@ -108,26 +108,26 @@ pub struct InstanceInfo {
 }
 
 impl Node {
-    /// True if it is in a maintenance that a fence of ours has set.
+    /// True if one of our fences put the node into maintenance.
     pub fn is_fenced(&self) -> bool {
         let reason = self.maintenance_reason.as_deref().unwrap_or_default();
         self.maintenance && reason.starts_with(crate::FENCED_BY)
     }
 
-    /// True if no operation has the node or is about to: what it says is what came of the last one.
+    /// True if no operation is running or pending on the node, so its fields show the result of the last one.
     pub fn is_settled(&self) -> bool {
         self.reservation.is_none() && self.target_power_state.is_none()
     }
 }
 
-/// Power in Ironic's words.
+/// Ironic's power state.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub enum PowerState {
     #[serde(rename = "power on")]
     On,
     #[serde(rename = "power off")]
     Off,
-    /// `rebooting`, `error`, or a word that is newer than this program.
+    /// `rebooting`, `error`, or a value that is newer than this program.
     #[serde(untagged)]
     Other(String),
 }
@@ -135,16 +135,16 @@ pub enum PowerState {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ProvisionState {
-    /// New, its BMC not tried yet.
+    /// New; its BMC is not verified yet.
     Enroll,
-    /// Its BMC is being tried.
+    /// Its BMC is being verified.
     Verifying,
-    /// Known, in nobody's use, not offered.
+    /// Verified and unused, but not available for deployment.
     Manageable,
     /// Ready to be deployed.
     Available,
     Deploying,
-    /// Being deployed: what runs on it is waited for.
+    /// Being deployed; Ironic waits for a callback from the node.
     #[serde(rename = "wait call-back")]
     DeployWait,
     #[serde(rename = "deploy failed")]
@@ -154,7 +154,7 @@ pub enum ProvisionState {
     /// Being undeployed.
     Deleting,
     Cleaning,
-    /// Being cleaned: what runs on it is waited for.
+    /// Being cleaned; Ironic waits for a callback from the node.
     #[serde(rename = "clean wait")]
     CleanWait,
     /// Its cleaning failed; `manage` is the only way out.
@@ -162,7 +162,7 @@ pub enum ProvisionState {
     CleanFailed,
     /// Its undeployment failed.
     Error,
-    /// Any other (rescue, service, inspection, adoption), or a word that is newer than this program.
+    /// Any other state (rescue, service, inspection, adoption), or one that is newer than this program.
     #[serde(untagged)]
     Other(String),
 }
@@ -177,7 +177,7 @@ pub enum PowerTarget {
 }
 
 impl PowerTarget {
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             PowerTarget::On => "power on",
             PowerTarget::Off => "power off",
@@ -188,25 +188,25 @@ impl PowerTarget {
 
 impl fmt::Display for PowerTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.as_str())
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProvisionTarget {
-    /// Out of a failed state, or into care for the first time.
+    /// Make it manageable, from a failed state or for the first time.
     Manage,
-    /// Cleaned and offered.
+    /// Clean it and make it available.
     Provide,
     Active(Option<ConfigDrive>),
-    /// Undeployed, which cleans it and offers it again. No fence: what is off in the database is not switched off.
+    /// Undeploy it, which cleans it and makes it available again. Not a fence: a node that is off in the database is not switched off.
     Deleted,
-    /// Given up, where Ironic waits for something.
+    /// Abort the operation that Ironic is waiting on.
     Abort,
 }
 
 impl ProvisionTarget {
-    fn word(&self) -> &'static str {
+    fn as_str(&self) -> &'static str {
         match self {
             ProvisionTarget::Manage => "manage",
             ProvisionTarget::Provide => "provide",
@@ -218,24 +218,24 @@ impl ProvisionTarget {
 
     pub(super) fn body(&self) -> Value {
         match self {
-            ProvisionTarget::Active(Some(drive)) => json!({ "target": self.word(), "configdrive": drive }),
+            ProvisionTarget::Active(Some(drive)) => json!({ "target": self.as_str(), "configdrive": drive }),
             ProvisionTarget::Active(None)
             | ProvisionTarget::Manage
             | ProvisionTarget::Provide
             | ProvisionTarget::Deleted
-            | ProvisionTarget::Abort => json!({ "target": self.word() }),
+            | ProvisionTarget::Abort => json!({ "target": self.as_str() }),
         }
     }
 }
 
 impl fmt::Display for ProvisionTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.as_str())
     }
 }
 
-/// What an instance is told about itself at its first start. Ironic makes a medium of it. User data may hold secrets, so
-/// nothing of it is shown.
+/// An instance's configuration for its first boot, from which Ironic builds a config drive. User data may hold secrets, so `Debug`
+/// shows none of it.
 #[derive(Clone, PartialEq, Default, Serialize)]
 pub struct ConfigDrive {
     pub meta_data: BTreeMap<String, Value>,
@@ -253,11 +253,11 @@ impl fmt::Debug for ConfigDrive {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFilter {
-    /// In this state, by Ironic's word.
+    /// Only nodes in this state, as Ironic spells it.
     pub provision_state: Option<String>,
     pub resource_class: Option<String>,
     pub maintenance: Option<bool>,
-    /// Used or claimed, or not.
+    /// Only nodes that are (or are not) used or claimed.
     pub associated: Option<bool>,
     pub owner: Option<ProjectId>,
 }
@@ -276,28 +276,28 @@ impl NodeFilter {
     }
 }
 
-/// Whether each of a node's interfaces could do its part.
+/// The validation result of each of a node's interfaces.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
-pub struct Validation(BTreeMap<String, Verdict>);
+pub struct Validation(BTreeMap<String, InterfaceResult>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-struct Verdict {
+struct InterfaceResult {
     /// Absent where the driver has no such interface.
     result: Option<bool>,
     reason: Option<String>,
 }
 
 impl Validation {
-    /// Those of `interfaces` that could not, with Ironic's reasons. One that Ironic says nothing about could not.
+    /// Returns those of `interfaces` that failed validation, with Ironic's reasons. One that Ironic does not list counts as failed.
     pub fn unfit(&self, interfaces: &[&str]) -> BTreeMap<String, String> {
         let unfit = interfaces.iter().filter_map(|&name| {
-            let why = match self.0.get(name) {
-                Some(Verdict { result: Some(true), .. }) => return None,
+            let reason = match self.0.get(name) {
+                Some(InterfaceResult { result: Some(true), .. }) => return None,
                 Some(verdict) => verdict.reason.clone().unwrap_or_else(|| "no reason given".to_owned()),
                 None => "the node has no such interface".to_owned(),
             };
-            Some((name.to_owned(), why))
+            Some((name.to_owned(), reason))
         });
         unfit.collect()
     }
@@ -305,10 +305,10 @@ impl Validation {
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct BootDevice {
-    /// `pxe`, `disk`, `cdrom`, ...; absent: the BMC does not say.
+    /// `pxe`, `disk`, `cdrom`, ...; absent if the BMC does not report it.
     #[serde(rename = "boot_device")]
     pub device: Option<String>,
-    /// Each time, not only the next.
+    /// Whether it applies to every boot, not only the next.
     pub persistent: Option<bool>,
 }
 
@@ -328,7 +328,7 @@ pub struct NodePort {
     pub node_uuid: NodeUuid,
     /// Its MAC address.
     pub address: String,
-    /// Whether the node may start from it.
+    /// Whether the node may PXE-boot from it.
     pub pxe_enabled: bool,
     /// The switch port that it is plugged into.
     #[serde(default)]
@@ -337,10 +337,10 @@ pub struct NodePort {
     pub physical_network: Option<String>,
     pub portgroup_uuid: Option<PortUuid>,
     pub name: Option<String>,
-    /// What its users note of it.
+    /// User-defined metadata.
     #[serde(default)]
     pub extra: BTreeMap<String, Value>,
-    /// What Ironic notes of it.
+    /// Ironic's internal metadata.
     #[serde(default)]
     pub internal_info: BTreeMap<String, Value>,
 }
@@ -351,13 +351,13 @@ impl NodePort {
         vif(&self.internal_info, &self.extra)
     }
 
-    /// The client id of its InfiniBand port; a NIC of Ethernet has none (Ironic's installation guide, "bare-metal InfiniBand").
+    /// The client id of its InfiniBand port; an Ethernet NIC has none (Ironic's installation guide, "bare-metal InfiniBand").
     pub fn infiniband(&self) -> Option<&str> {
         self.extra.get("client-id").and_then(Value::as_str)
     }
 }
 
-/// Where Ironic notes an attached VIF, and where it did before it had an API for that (Ironic 7).
+/// Reads the attached VIF from `internal_info`, or from `extra`, where it was stored before Ironic had a VIF API (Ironic 7).
 fn vif<'a>(internal: &'a BTreeMap<String, Value>, extra: &'a BTreeMap<String, Value>) -> Option<&'a str> {
     internal.get("tenant_vif_port_id").or_else(|| extra.get("vif_port_id")).and_then(Value::as_str)
 }
@@ -383,10 +383,10 @@ pub struct PortGroup {
     /// How it is bundled: `802.3ad`, `active-backup`, ...
     pub mode: Option<String>,
     pub name: Option<String>,
-    /// What its users note of it.
+    /// User-defined metadata.
     #[serde(default)]
     pub extra: BTreeMap<String, Value>,
-    /// What Ironic notes of it.
+    /// Ironic's internal metadata.
     #[serde(default)]
     pub internal_info: BTreeMap<String, Value>,
 }
@@ -398,29 +398,29 @@ impl PortGroup {
     }
 }
 
-/// A volume that a node is to have.
+/// A volume that is assigned to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct VolumeTarget {
     pub uuid: TargetUuid,
     pub node_uuid: NodeUuid,
     /// `iscsi`, `fibre_channel`.
     pub volume_type: String,
-    /// 0: the node starts from it.
+    /// 0 for the boot volume.
     pub boot_index: u32,
     pub volume_id: VolumeId,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VolumeTargetWish {
+pub struct VolumeTargetSpec {
     pub node_uuid: NodeUuid,
     /// `iscsi`, `fibre_channel`.
     pub volume_type: String,
-    /// 0: the node starts from it.
+    /// 0 for the boot volume.
     pub boot_index: u32,
     pub volume_id: VolumeId,
 }
 
-/// A name by which storage knows a node.
+/// A name that identifies a node to the storage.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct VolumeConnector {
     pub uuid: ConnectorUuid,
@@ -431,7 +431,7 @@ pub struct VolumeConnector {
     pub connector_id: String,
 }
 
-/// Words of Ironic for people.
+/// Deserializes a human-readable message as one bounded line.
 fn line<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     Ok(Option::<String>::deserialize(from)?.as_deref().map(crate::error::line))
 }
@@ -453,19 +453,19 @@ pub struct Allocation {
 pub enum AllocationState {
     Allocating,
     Active,
-    /// There was none.
+    /// No node could be allocated.
     Error,
-    /// A word that is newer than this program.
+    /// A value that is newer than this program.
     #[serde(untagged)]
     Other(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct AllocationWish {
-    /// Its id, if it is ours to choose; the claimed node's `instance_uuid`.
+pub struct AllocationSpec {
+    /// The allocation's id, if the caller chooses it. It becomes the claimed node's `instance_uuid`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uuid: Option<AllocationUuid>,
-    /// A name that is unique: who makes the claim twice is told so.
+    /// A unique name, so a repeated claim fails with a conflict.
     pub name: AllocationName,
     pub resource_class: String,
     /// Only nodes that this project owns or leases are considered. Absent: the token's project, or any before Ironic 2024.1.
@@ -473,35 +473,35 @@ pub struct AllocationWish {
     pub owner: Option<ProjectId>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub traits: BTreeSet<String>,
-    /// One of these; empty: any.
+    /// The nodes to choose from; any if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub candidate_nodes: Vec<NodeUuid>,
-    /// Kept with it: epoch, token (R8).
+    /// Metadata stored with the allocation: epoch, token (R8).
     pub extra: BTreeMap<String, Value>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Everything {
+pub struct BaremetalInventory {
     /// Its nodes, with what they were deployed with.
     pub nodes: Vec<Node>,
     /// Their NICs.
     pub ports: Vec<NodePort>,
     pub port_groups: Vec<PortGroup>,
-    /// The volumes that they are to have.
+    /// The volumes that are assigned to them.
     pub targets: Vec<VolumeTarget>,
-    /// The names by which storage knows them.
+    /// The names that identify them to the storage.
     pub connectors: Vec<VolumeConnector>,
-    /// What there is besides and cannot be understood.
-    pub unread: Vec<Unread>,
+    /// The entries that could not be parsed.
+    pub unparsed: Vec<UnparsedEntry>,
 }
 
-/// An entry of a list that cannot be understood.
+/// A list entry that could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unread {
+pub struct UnparsedEntry {
     /// `node`, `volume target`, ...
     pub kind: &'static str,
     pub uuid: Option<String>,
-    /// Whose it is, if it is a node's.
+    /// The node that it belongs to, if any.
     pub node: Option<String>,
-    pub why: String,
+    pub reason: String,
 }

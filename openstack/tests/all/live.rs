@@ -5,7 +5,7 @@
 
 use crate::support::recorder::Recorder;
 use crate::support::testbed::{self, bmc};
-use crate::support::{Leave, PEER, connector, peer, plain_client, within};
+use crate::support::{AlwaysPermit, PEER, connector, peer, plain_client, within};
 use openstack::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,18 +20,18 @@ fn services() -> Vec<(&'static str, String)> {
 }
 
 /// A client behind a recorder, and raw requests for what the client is not for.
-struct Bed {
+struct LiveFixture {
     recorder: Recorder,
     cloud: Cloud,
     http: reqwest::Client,
     token: String,
 }
 
-impl Bed {
-    async fn new() -> Bed {
+impl LiveFixture {
+    async fn new() -> LiveFixture {
         let recorder = Recorder::new(&services()).await;
         let cloud = Cloud::new(settings(&recorder, password("secret"))).unwrap();
-        let mut bed = Bed { recorder, cloud, http: plain_client(), token: String::new() };
+        let mut bed = LiveFixture { recorder, cloud, http: plain_client(), token: String::new() };
         bed.token = bed.raw_token().await;
         // Entering is recorded once, in a test of its own.
         for service in [Service::Baremetal, Service::BlockStorage] {
@@ -92,27 +92,34 @@ impl Bed {
         let node = self.node(name).await;
         let (baremetal, uuid) = (self.cloud.baremetal(), &node.uuid);
         if node.provision_state == ProvisionState::Active {
-            baremetal.set_provision(uuid, &ProvisionTarget::Deleted, &Leave, within(60)).await.unwrap();
+            baremetal
+                .set_provision(uuid, &ProvisionTarget::Deleted, &AlwaysPermit, within(60))
+                .await
+                .unwrap();
         }
         self.until(uuid, 120, "undeployed", |node| node.provision_state == ProvisionState::Available).await;
         let claims = self.raw("GET", "baremetal", "/v1/allocations", Value::Null).await;
         for claim in claims["allocations"].as_array().unwrap() {
             if claim["candidate_nodes"].as_array().unwrap().contains(&json!(uuid)) {
                 baremetal
-                    .delete_allocation(&claim["name"].as_str().unwrap().parse().unwrap(), &Leave, within(60))
+                    .delete_allocation(
+                        &claim["name"].as_str().unwrap().parse().unwrap(),
+                        &AlwaysPermit,
+                        within(60),
+                    )
                     .await
                     .unwrap();
             }
         }
         for vif in baremetal.vifs(uuid, within(60)).await.unwrap() {
-            baremetal.detach_vif(uuid, &vif, &Leave, within(60)).await.unwrap();
+            baremetal.detach_vif(uuid, &vif, &AlwaysPermit, within(60)).await.unwrap();
         }
-        baremetal.set_power(uuid, PowerTarget::Off, &Leave, within(60)).await.unwrap();
+        baremetal.set_power(uuid, PowerTarget::Off, &AlwaysPermit, within(60)).await.unwrap();
         self.until(uuid, 60, "off", |node| node.power_state == Some(PowerState::Off)).await;
         for target in baremetal.volume_targets(Some(uuid), within(60)).await.unwrap() {
-            baremetal.delete_volume_target(&target.uuid, &Leave, within(60)).await.unwrap();
+            baremetal.delete_volume_target(&target.uuid, &AlwaysPermit, within(60)).await.unwrap();
         }
-        baremetal.clear_maintenance(uuid, &Leave, within(60)).await.unwrap();
+        baremetal.clear_maintenance(uuid, &AlwaysPermit, within(60)).await.unwrap();
         self.until(uuid, 60, "fresh", |node| !node.maintenance).await
     }
 
@@ -162,13 +169,13 @@ fn password(password: &str) -> Credentials {
 fn of_user(user: &str, project: &str, password: &str) -> Credentials {
     let named =
         |name: &str| Reference::Name { name: name.to_owned(), domain: Domain::Id("default".to_owned()) };
-    let (user, scope) = (named(user), Scope::Project(named(project)));
+    let (user, scope) = (named(user), TokenScope::Project(named(project)));
     Credentials::Password { user, password: Zeroizing::new(password.to_owned()), scope }
 }
 
-fn no(end: Result<impl std::fmt::Debug, CallError>) -> No {
+fn no(end: Result<impl std::fmt::Debug, CallError>) -> RefusalKind {
     match end.unwrap_err() {
-        CallError::Refused { no, .. } => no,
+        CallError::Refused { kind: no, .. } => no,
         other => panic!("no refusal: {other:?}"),
     }
 }
@@ -178,12 +185,12 @@ fn no(end: Result<impl std::fmt::Debug, CallError>) -> No {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_cloud_is_entered_by_password_and_by_application_credential() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let cloud = Cloud::new(settings(&bed.recorder, password("secret"))).unwrap();
     let admission = bed
         .recorder
         .record("enter", "A token by password, and which versions are spoken.", &[], async {
-            let admission = cloud.admission(within(60)).await.unwrap();
+            let admission = cloud.grant(within(60)).await.unwrap();
             assert_eq!(
                 cloud.version(Service::Baremetal, within(60)).await.unwrap().unwrap().to_string(),
                 "1.99"
@@ -201,8 +208,9 @@ async fn a_cloud_is_entered_by_password_and_by_application_credential() {
     let tokens = bed.raw("GET", "keystone", "/v3/users?name=failover", Value::Null).await;
     let user = tokens["users"][0]["id"].as_str().unwrap();
     let name = format!("live-{}", std::process::id());
-    let wish = json!({ "application_credential": { "name": name, "roles": [{ "name": "service" }, { "name": "admin" }] } });
-    let made = bed.raw("POST", "keystone", &format!("/v3/users/{user}/application_credentials"), wish).await;
+    let request = json!({ "application_credential": { "name": name, "roles": [{ "name": "service" }, { "name": "admin" }] } });
+    let made =
+        bed.raw("POST", "keystone", &format!("/v3/users/{user}/application_credentials"), request).await;
     let made = &made["application_credential"];
     let text = |key: &str| made[key].as_str().unwrap().to_owned();
     let credentials = Credentials::Application { id: text("id"), secret: Zeroizing::new(text("secret")) };
@@ -210,7 +218,7 @@ async fn a_cloud_is_entered_by_password_and_by_application_credential() {
     let about = "A token by application credential; its project and roles are the credential's.";
     let ids = [("credential", made["id"].as_str().unwrap())];
     let entered =
-        bed.recorder.record("enter_application", about, &ids, cloud.admission(within(60))).await.unwrap();
+        bed.recorder.record("enter_application", about, &ids, cloud.grant(within(60))).await.unwrap();
     assert_eq!(entered.project, admission.project);
     bed.raw(
         "DELETE",
@@ -224,17 +232,17 @@ async fn a_cloud_is_entered_by_password_and_by_application_credential() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_wrong_password_is_told() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let cloud = Cloud::new(settings(&bed.recorder, password("wrong"))).unwrap();
     let about = "A wrong password.";
-    let end = bed.recorder.record("enter_wrong_password", about, &[], cloud.admission(within(60))).await;
-    assert_eq!(no(end), No::NotAdmitted);
+    let end = bed.recorder.record("enter_wrong_password", about, &[], cloud.grant(within(60))).await;
+    assert_eq!(no(end), RefusalKind::NotAdmitted);
 }
 
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_token_that_was_made_invalid_is_renewed() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let port = bed.new_port().await;
     bed.cloud.network().port(&port, within(60)).await.unwrap();
     let request = bed.http.delete(format!("http://{}/v3/auth/tokens", services()[0].1));
@@ -249,20 +257,20 @@ async fn a_token_that_was_made_invalid_is_renewed() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_token_of_somebody_else_is_looked_up() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let tenant = Cloud::new(settings(&bed.recorder, of_user("demo", "demo", "secret"))).unwrap();
     let token = tenant.own_token(within(60)).await.unwrap();
     let about = "Whom a token of a tenant stands for.";
     let subject = bed.recorder.record("subject", about, &[], bed.cloud.subject(&token, within(60))).await;
     let subject = subject.unwrap().unwrap();
     assert_eq!((subject.user_name.as_str(), subject.roles.contains("member")), ("demo", true));
-    assert_eq!(subject.project, tenant.admission(within(60)).await.unwrap().project);
+    assert_eq!(subject.project, tenant.grant(within(60)).await.unwrap().project);
 
     let project = String::from(subject.project.unwrap());
-    let scope = Scope::Project(Reference::Id(project.clone()));
+    let scope = TokenScope::Project(Reference::Id(project.clone()));
     let again = Cloud::new(settings(&bed.recorder, Credentials::Token { token, scope })).unwrap();
     let (about, ids) = ("A token for a token, for a project by its id.", [("project", project.as_str())]);
-    bed.recorder.record("enter_token", about, &ids, again.admission(within(60))).await.unwrap();
+    bed.recorder.record("enter_token", about, &ids, again.grant(within(60))).await.unwrap();
 
     let about = "A token that Keystone does not know.";
     let nobody = Zeroizing::new("nobody-s".to_owned());
@@ -271,7 +279,7 @@ async fn a_token_of_somebody_else_is_looked_up() {
     let about = "Only a user with the role service may ask about tokens of others.";
     let ours = Zeroizing::new(bed.token.clone());
     let refused = bed.recorder.record("subject_refused", about, &[], tenant.subject(&ours, within(60))).await;
-    assert_eq!(no(refused), No::NotAdmitted);
+    assert_eq!(no(refused), RefusalKind::NotAdmitted);
 }
 
 // ---- Ironic
@@ -279,7 +287,7 @@ async fn a_token_of_somebody_else_is_looked_up() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn nodes_and_what_belongs_to_them_are_read() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let baremetal = bed.cloud.baremetal();
     let nodes = bed
         .recorder
@@ -309,9 +317,9 @@ async fn nodes_and_what_belongs_to_them_are_read() {
     let ports =
         bed.recorder.record("node_ports", "Its NICs.", &ids, baremetal.ports(Some(&uuid), within(60))).await;
     assert_eq!(ports.unwrap()[0].local_link_connection.port_id.as_deref(), Some("Ethernet4"));
-    let all = baremetal.everything(within(60)).await.unwrap();
+    let all = baremetal.inventory(within(60)).await.unwrap();
     assert!(all.ports.len() >= 7 && all.nodes.iter().all(|node| node.instance_info.is_some()));
-    assert_eq!(all.unread, []);
+    assert_eq!(all.unparsed, []);
     bed.cloud.network().trunks(within(60)).await.unwrap();
 
     let group =
@@ -349,11 +357,11 @@ async fn nodes_and_what_belongs_to_them_are_read() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn what_a_node_starts_from_is_set_at_its_bmc() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let (baremetal, node) = (bed.cloud.baremetal(), bed.fresh("rf3").await.uuid);
     let ids = [("node", node.as_str())];
-    let wish = BootDevice { device: Some("pxe".to_owned()), persistent: Some(false) };
-    let set = baremetal.set_boot_device(&node, &wish, &Leave, within(60));
+    let request = BootDevice { device: Some("pxe".to_owned()), persistent: Some(false) };
+    let set = baremetal.set_boot_device(&node, &request, &AlwaysPermit, within(60));
     bed.recorder.record("boot_device_set", "A boot device is set.", &ids, set).await.unwrap();
     let read = baremetal.boot_device(&node, within(60));
     let read = bed.recorder.record("boot_device", "A boot device is read.", &ids, read).await.unwrap();
@@ -363,33 +371,33 @@ async fn what_a_node_starts_from_is_set_at_its_bmc() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn power_is_switched_and_a_dead_bmc_holds_its_node() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     bmc(&["ipmi", "1", "thaw"]);
     let (baremetal, node) = (bed.cloud.baremetal(), bed.fresh("ipmi1").await.uuid);
     let ids = [("node", node.as_str())];
     let reason = "ha-failover 7: token 4711";
-    let set = baremetal.set_maintenance(&node, reason, &Leave, within(60));
+    let set = baremetal.set_maintenance(&node, reason, &AlwaysPermit, within(60));
     bed.recorder.record("maintenance_set", "Maintenance with a reason.", &ids, set).await.unwrap();
     assert_eq!(baremetal.node(&node, within(60)).await.unwrap().maintenance_reason.as_deref(), Some(reason));
-    let on = baremetal.set_power(&node, PowerTarget::On, &Leave, within(60));
+    let on = baremetal.set_power(&node, PowerTarget::On, &AlwaysPermit, within(60));
     bed.recorder.record("power_on", "A node is to be switched on.", &ids, on).await.unwrap();
     bed.until(&node, 60, "on", |node| node.power_state == Some(PowerState::On)).await;
     assert_eq!(bmc_state("1"), "1");
 
     // Its BMC freezes: Ironic accepts, keeps the node locked, and gives up.
     bmc(&["ipmi", "1", "freeze"]);
-    let off = baremetal.set_power(&node, PowerTarget::Off, &Leave, within(60));
+    let off = baremetal.set_power(&node, PowerTarget::Off, &AlwaysPermit, within(60));
     bed.recorder
         .record("power_off", "A node is to be switched off; its BMC is dead.", &ids, off)
         .await
         .unwrap();
-    let locked = baremetal.set_maintenance(&node, "locked", &Leave, within(4));
+    let locked = baremetal.set_maintenance(&node, "locked", &AlwaysPermit, within(4));
     let about = "A node's lock is held by another operation for longer than we wait.";
     match bed.recorder.record("locked", about, &ids, locked).await.unwrap_err() {
-        CallError::Locked { why, .. } => assert!(why.contains("is locked by host"), "{why}"),
+        CallError::Locked { reason, .. } => assert!(reason.contains("is locked by host"), "{reason}"),
         other => panic!("not locked: {other:?}"),
     }
-    let waited = baremetal.set_maintenance(&node, reason, &Leave, within(120));
+    let waited = baremetal.set_maintenance(&node, reason, &AlwaysPermit, within(120));
     let about = "A node's lock is waited for.";
     bed.recorder.record("locked_for_a_while", about, &ids, waited).await.unwrap();
     let failed = bed.until(&node, 60, "given up", |node| node.last_error.is_some()).await;
@@ -397,10 +405,10 @@ async fn power_is_switched_and_a_dead_bmc_holds_its_node() {
     bmc(&["ipmi", "1", "thaw"]);
     assert_eq!(bmc_state("1"), "1", "the machine is still on");
 
-    baremetal.set_power(&node, PowerTarget::Off, &Leave, within(60)).await.unwrap();
+    baremetal.set_power(&node, PowerTarget::Off, &AlwaysPermit, within(60)).await.unwrap();
     bed.until(&node, 90, "off", |node| node.power_state == Some(PowerState::Off)).await;
     assert_eq!(bmc_state("1"), "0");
-    let cleared = baremetal.clear_maintenance(&node, &Leave, within(60));
+    let cleared = baremetal.clear_maintenance(&node, &AlwaysPermit, within(60));
     bed.recorder.record("maintenance_cleared", "The end of maintenance.", &ids, cleared).await.unwrap();
 }
 
@@ -412,12 +420,12 @@ fn bmc_state(node: &str) -> String {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let (baremetal, network) = (bed.cloud.baremetal(), bed.cloud.network());
     let (node, other) = (bed.fresh("ipmi2").await.uuid, bed.fresh("ipmi3").await.uuid);
     let ids = [("node", node.as_str())];
 
-    let claim = |number: &str| AllocationWish {
+    let claim = |number: &str| AllocationSpec {
         owner: None,
         uuid: None,
         name: format!("failover-{}-{number}", std::process::id()).parse().unwrap(),
@@ -426,22 +434,25 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
         candidate_nodes: vec![node.clone()],
         extra: [("epoch".to_owned(), json!(7))].into(),
     };
-    let names = |wish: &AllocationWish| wish.name.to_string();
+    let names = |request: &AllocationSpec| request.name.to_string();
     let (first, second) = (claim("1"), claim("2"));
     let ids_of_claim = |name| vec![("node", node.to_string()), ("allocation", name)];
     let noted = ids_of_claim(names(&first));
     let noted: Vec<(&str, &str)> = noted.iter().map(|(key, id)| (*key, id.as_str())).collect();
-    let made = baremetal.create_allocation(&first, &Leave, within(60));
+    let made = baremetal.create_allocation(&first, &AlwaysPermit, within(60));
     bed.recorder.record("allocation_create", "A spare is claimed.", &noted, made).await.unwrap();
     settled(&bed, &first.name).await;
     let read = baremetal.allocation(&first.name, within(60));
     let read = bed.recorder.record("allocation", "The claim has its node.", &noted, read).await.unwrap();
     assert_eq!((&read.state, read.node_uuid.as_ref()), (&AllocationState::Active, Some(&node)));
     assert_eq!(read.extra["epoch"], json!(7));
-    let twice = baremetal.create_allocation(&first, &Leave, within(60));
+    let twice = baremetal.create_allocation(&first, &AlwaysPermit, within(60));
     let about = "The same claim again: its name is taken.";
-    assert_eq!(no(bed.recorder.record("allocation_twice", about, &noted, twice).await), No::Conflict);
-    baremetal.create_allocation(&second, &Leave, within(60)).await.unwrap();
+    assert_eq!(
+        no(bed.recorder.record("allocation_twice", about, &noted, twice).await),
+        RefusalKind::Conflict
+    );
+    baremetal.create_allocation(&second, &AlwaysPermit, within(60)).await.unwrap();
     settled(&bed, &second.name).await;
     let noted = ids_of_claim(names(&second));
     let noted: Vec<(&str, &str)> = noted.iter().map(|(key, id)| (*key, id.as_str())).collect();
@@ -454,7 +465,7 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
     assert_eq!((&read.state, read.node_uuid), (&AllocationState::Error, None));
     let why = read.last_error.unwrap();
     assert!(why.contains("none of the requested nodes are available"), "{why}");
-    let deleted = baremetal.delete_allocation(&second.name, &Leave, within(60));
+    let deleted = baremetal.delete_allocation(&second.name, &AlwaysPermit, within(60));
     bed.recorder.record("allocation_delete", "A claim is given back.", &noted, deleted).await.unwrap();
 
     let port = bed.new_port().await;
@@ -462,16 +473,19 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
     let noted = [("node", node.as_str()), ("port", port.as_str()), ("nic", nic.as_str())];
     let read = baremetal.nic(&nic, within(60));
     let nic = bed.recorder.record("nic", "A NIC is there.", &noted, read).await.unwrap().unwrap();
-    let attached = baremetal.attach_vif(&node, &port, Some(&nic), &Leave, within(120));
+    let attached = baremetal.attach_vif(&node, &port, Some(&nic), &AlwaysPermit, within(120));
     bed.recorder.record("vif_attach", "A port is attached.", &noted, attached).await.unwrap();
     let read = baremetal.vifs(&node, within(60));
     assert_eq!(
         bed.recorder.record("vifs", "A node's VIFs.", &noted, read).await.unwrap(),
         [port.clone()].into()
     );
-    let again = baremetal.attach_vif(&node, &port, None, &Leave, within(120));
+    let again = baremetal.attach_vif(&node, &port, None, &AlwaysPermit, within(120));
     let about = "The same port again.";
-    assert_eq!(no(bed.recorder.record("vif_attach_again", about, &noted, again).await), No::Conflict);
+    assert_eq!(
+        no(bed.recorder.record("vif_attach_again", about, &noted, again).await),
+        RefusalKind::Conflict
+    );
     let read = network.port(&port, within(60));
     let read =
         bed.recorder.record("port_bound", "A port that Ironic has bound.", &noted, read).await.unwrap();
@@ -480,19 +494,22 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
     let read = bed.recorder.record("ports_bound", "All ports of a node.", &noted, read).await.unwrap();
     assert!(read.iter().map(|it| &it.id).eq([&port]), "{read:?}");
     // Ironic does not look whether another node has it.
-    baremetal.attach_vif(&other, &port, None, &Leave, within(120)).await.unwrap();
+    baremetal.attach_vif(&other, &port, None, &AlwaysPermit, within(120)).await.unwrap();
     assert_eq!(network.port(&port, within(60)).await.unwrap().host_id.as_deref(), Some(other.as_str()));
-    baremetal.detach_vif(&other, &port, &Leave, within(120)).await.unwrap();
-    let detached = baremetal.detach_vif(&node, &port, &Leave, within(120));
+    baremetal.detach_vif(&other, &port, &AlwaysPermit, within(120)).await.unwrap();
+    let detached = baremetal.detach_vif(&node, &port, &AlwaysPermit, within(120));
     bed.recorder.record("vif_detach", "A port is detached.", &noted, detached).await.unwrap();
-    let again = baremetal.detach_vif(&node, &port, &Leave, within(120));
+    let again = baremetal.detach_vif(&node, &port, &AlwaysPermit, within(120));
     let about = "A port that is not attached is to be detached.";
-    assert_eq!(no(bed.recorder.record("vif_detach_again", about, &noted, again).await), No::Other(400));
+    assert_eq!(
+        no(bed.recorder.record("vif_detach_again", about, &noted, again).await),
+        RefusalKind::Other(400)
+    );
 
-    baremetal.attach_vif(&node, &port, None, &Leave, within(120)).await.unwrap();
+    baremetal.attach_vif(&node, &port, None, &AlwaysPermit, within(120)).await.unwrap();
     let info = BTreeMap::from([("capabilities".to_owned(), json!({ "boot_option": "local" }))]);
     let extra = BTreeMap::new();
-    let set = baremetal.set_instance(&node, &info, &extra, &Leave, within(60));
+    let set = baremetal.set_instance(&node, &info, &extra, &AlwaysPermit, within(60));
     bed.recorder.record("instance_info", "What a deployment takes is set.", &ids, set).await.unwrap();
     let drive = ConfigDrive {
         meta_data: [("name".to_owned(), json!("server-1"))].into(),
@@ -500,13 +517,16 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
         user_data: Some("#cloud-config\n".to_owned()),
     };
     let target = ProvisionTarget::Active(Some(drive));
-    let deploy = baremetal.set_provision(&node, &target, &Leave, within(60));
+    let deploy = baremetal.set_provision(&node, &target, &AlwaysPermit, within(60));
     bed.recorder.record("provision_active", "A node is to be deployed.", &ids, deploy).await.unwrap();
     bed.until(&node, 120, "active", |node| node.provision_state == ProvisionState::Active).await;
-    let no_way = baremetal.set_provision(&node, &ProvisionTarget::Provide, &Leave, within(60));
+    let no_way = baremetal.set_provision(&node, &ProvisionTarget::Provide, &AlwaysPermit, within(60));
     let about = "There is no way from active to available but through deleted.";
-    assert_eq!(no(bed.recorder.record("provision_no_way", about, &ids, no_way).await), No::Other(400));
-    let undeploy = baremetal.set_provision(&node, &ProvisionTarget::Deleted, &Leave, within(60));
+    assert_eq!(
+        no(bed.recorder.record("provision_no_way", about, &ids, no_way).await),
+        RefusalKind::Other(400)
+    );
+    let undeploy = baremetal.set_provision(&node, &ProvisionTarget::Deleted, &AlwaysPermit, within(60));
     bed.recorder.record("provision_deleted", "A node is to be undeployed.", &ids, undeploy).await.unwrap();
     bed.until(&node, 120, "available", |node| node.provision_state == ProvisionState::Available).await;
     assert!(baremetal.allocation(&first.name, within(60)).await.unwrap_err().is_absent());
@@ -514,7 +534,7 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
 }
 
 /// Waits until Ironic has decided about a claim.
-async fn settled(bed: &Bed, name: &AllocationName) {
+async fn settled(bed: &LiveFixture, name: &AllocationName) {
     let deadline = within(60);
     while bed.cloud.baremetal().allocation(name, deadline).await.unwrap().state == AllocationState::Allocating
     {
@@ -526,17 +546,17 @@ async fn settled(bed: &Bed, name: &AllocationName) {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_node_is_told_which_volumes_it_has() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let (baremetal, node) = (bed.cloud.baremetal(), bed.fresh("rf1").await.uuid);
     let volume = bed.new_volume("filetgt").await;
     let noted = [("node", node.as_str()), ("volume", volume.as_str())];
-    let wish = VolumeTargetWish {
+    let request = VolumeTargetSpec {
         node_uuid: node.clone(),
         volume_type: "iscsi".to_owned(),
         boot_index: 0,
         volume_id: volume.clone(),
     };
-    let made = baremetal.create_volume_target(&wish, &Leave, within(60));
+    let made = baremetal.create_volume_target(&request, &AlwaysPermit, within(60));
     let made = bed
         .recorder
         .record("volume_target_create", "A node is to have a volume.", &noted, made)
@@ -550,30 +570,36 @@ async fn a_node_is_told_which_volumes_it_has() {
         .unwrap();
     assert_eq!(read, std::slice::from_ref(&made));
 
-    baremetal.set_power(&node, PowerTarget::On, &Leave, within(60)).await.unwrap();
+    baremetal.set_power(&node, PowerTarget::On, &AlwaysPermit, within(60)).await.unwrap();
     bed.until(&node, 60, "on", |node| node.power_state == Some(PowerState::On)).await;
     let target = [("target", made.uuid.as_str())];
-    let end = baremetal.delete_volume_target(&made.uuid, &Leave, within(60));
+    let end = baremetal.delete_volume_target(&made.uuid, &AlwaysPermit, within(60));
     let about = "While the node is on, its volumes stay.";
-    assert_eq!(no(bed.recorder.record("volume_target_delete_on", about, &target, end).await), No::Other(400));
-    baremetal.set_power(&node, PowerTarget::Off, &Leave, within(60)).await.unwrap();
+    assert_eq!(
+        no(bed.recorder.record("volume_target_delete_on", about, &target, end).await),
+        RefusalKind::Other(400)
+    );
+    baremetal.set_power(&node, PowerTarget::Off, &AlwaysPermit, within(60)).await.unwrap();
     bed.until(&node, 60, "off", |node| node.power_state == Some(PowerState::Off)).await;
-    let end = baremetal.delete_volume_target(&made.uuid, &Leave, within(60));
+    let end = baremetal.delete_volume_target(&made.uuid, &AlwaysPermit, within(60));
     bed.recorder.record("volume_target_delete", "A volume target is deleted.", &target, end).await.unwrap();
 
     let iqn = format!("iqn.2026-01.test:live-{}", std::process::id());
     let noted = [("node", node.as_str()), ("iqn", iqn.as_str())];
-    let made = baremetal.create_volume_connector(&node, &iqn, &Leave, within(60));
+    let made = baremetal.create_volume_connector(&node, &iqn, &AlwaysPermit, within(60));
     let made =
         bed.recorder.record("volume_connector_create", "A node's initiator.", &noted, made).await.unwrap();
-    let twice = baremetal.create_volume_connector(&node, &iqn, &Leave, within(60));
+    let twice = baremetal.create_volume_connector(&node, &iqn, &AlwaysPermit, within(60));
     let about = "The same initiator again.";
-    assert_eq!(no(bed.recorder.record("volume_connector_twice", about, &noted, twice).await), No::Conflict);
+    assert_eq!(
+        no(bed.recorder.record("volume_connector_twice", about, &noted, twice).await),
+        RefusalKind::Conflict
+    );
     let read = baremetal.volume_connectors(Some(&node), within(60));
     let read = bed.recorder.record("volume_connectors", "A node's initiators.", &noted, read).await.unwrap();
     assert!(read.contains(&made));
     let noted = [("connector", made.uuid.as_str())];
-    let end = baremetal.delete_volume_connector(&made.uuid, &Leave, within(60));
+    let end = baremetal.delete_volume_connector(&made.uuid, &AlwaysPermit, within(60));
     bed.recorder.record("volume_connector_delete", "An initiator is forgotten.", &noted, end).await.unwrap();
     bed.raw("DELETE", "volume", &format!("/v3/volumes/{volume}"), Value::Null).await;
 }
@@ -583,7 +609,7 @@ async fn a_node_is_told_which_volumes_it_has() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_port_is_changed_by_who_has_seen_it_last() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let (network, port) = (bed.cloud.network(), bed.new_port().await);
     let noted = [("port", port.as_str())];
     let read = network.port(&port, within(60));
@@ -594,24 +620,28 @@ async fn a_port_is_changed_by_who_has_seen_it_last() {
         description: Some("ha token 4711".to_owned()),
         ..PortChange::default()
     };
-    let changed = network.update_port(&port, &change, read.revision_number, &Leave, within(60));
+    let changed = network.update_port(&port, &change, read.revision_number, &AlwaysPermit, within(60));
     let changed = bed.recorder.record("port_update", "A port is closed.", &noted, changed).await.unwrap();
     assert!(changed.revision_number > read.revision_number);
-    let stale = network.update_port(&port, &change, read.revision_number, &Leave, within(60));
+    let stale = network.update_port(&port, &change, read.revision_number, &AlwaysPermit, within(60));
     let about = "Somebody with an old reading is too late.";
-    assert_eq!(no(bed.recorder.record("port_update_stale", about, &noted, stale).await), No::Stale);
-    let refused = network.update_port(&port, &change, changed.revision_number, &Never, within(60)).await;
-    assert!(matches!(refused, Err(CallError::NotPermitted { why: Refusal::LeaseEnded, .. })), "{refused:?}");
+    assert_eq!(no(bed.recorder.record("port_update_stale", about, &noted, stale).await), RefusalKind::Stale);
+    let refused =
+        network.update_port(&port, &change, changed.revision_number, &NeverPermit, within(60)).await;
+    assert!(
+        matches!(refused, Err(CallError::NotPermitted { reason: Refusal::LeaseEnded, .. })),
+        "{refused:?}"
+    );
     bed.raw("DELETE", "network", &format!("/v2.0/ports/{port}"), Value::Null).await;
     let about = "A port that does not exist.";
     let end = bed.recorder.record("port_absent", about, &noted, network.port(&port, within(60))).await;
     assert!(end.unwrap_err().is_absent());
 }
 
-/// No leave to send anything.
-struct Never;
+/// Refuses every request.
+struct NeverPermit;
 
-impl Permit for Never {
+impl Permit for NeverPermit {
     fn check(&self) -> Result<(), Refusal> {
         Err(Refusal::LeaseEnded)
     }
@@ -626,7 +656,7 @@ impl Permit for Never {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_volume_moves_from_one_node_to_another() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let (volumes, volume) = (bed.cloud.volumes(), bed.new_volume("filetgt").await);
     let noted = [("volume", volume.as_str())];
     let (old, new) = (connector("n4"), connector("n5"));
@@ -635,15 +665,15 @@ async fn a_volume_moves_from_one_node_to_another() {
     let read = volumes.volume(&volume, within(60));
     let read = bed.recorder.record("volume", "A volume.", &noted, read).await.unwrap();
     assert_eq!((read.size, read.multiattach), (1, false));
-    let made = volumes.create_attachment(&volume, Some(instance), None, &Leave, within(60));
+    let made = volumes.create_attachment(&volume, Some(instance), None, &AlwaysPermit, within(60));
     let made = bed.recorder.record("attachment_create", "A volume is reserved.", &noted, made).await.unwrap();
     assert_eq!((&made.status, &made.target), (&AttachmentState::Reserved, &None));
     let noted = [("volume", volume.as_str()), ("attachment", made.id.as_str())];
-    let connected = volumes.update_attachment(&made.id, &old, &Leave, within(60));
+    let connected = volumes.update_attachment(&made.id, &old, &AlwaysPermit, within(60));
     let connected =
         bed.recorder.record("attachment_update", "It is connected.", &noted, connected).await.unwrap();
     assert_eq!(connected.target.unwrap().lun, 1);
-    let completed = volumes.complete_attachment(&made.id, &Leave, within(60));
+    let completed = volumes.complete_attachment(&made.id, &AlwaysPermit, within(60));
     bed.recorder.record("attachment_complete", "It is in use.", &noted, completed).await.unwrap();
     bed.volume_until(&volume, &VolumeState::InUse).await;
     let read = volumes.attachment(&made.id, within(60));
@@ -653,10 +683,13 @@ async fn a_volume_moves_from_one_node_to_another() {
     let list = bed.recorder.record("attachments", "Who has a volume.", &noted, list).await.unwrap();
     assert_eq!(list.iter().map(|it| &it.id).collect::<Vec<_>>(), [&made.id]);
 
-    let second = volumes.create_attachment(&volume, None, Some(&new), &Leave, within(60));
+    let second = volumes.create_attachment(&volume, None, Some(&new), &AlwaysPermit, within(60));
     let about = "A second node wants a volume that only one may have.";
-    assert_eq!(no(bed.recorder.record("attachment_second", about, &noted, second).await), No::Other(400));
-    let deleted = volumes.delete_attachment(&made.id, &Leave, within(60));
+    assert_eq!(
+        no(bed.recorder.record("attachment_second", about, &noted, second).await),
+        RefusalKind::Other(400)
+    );
+    let deleted = volumes.delete_attachment(&made.id, &AlwaysPermit, within(60));
     bed.recorder.record("attachment_delete", "The right is taken away.", &noted, deleted).await.unwrap();
     bed.volume_until(&volume, &VolumeState::Available).await;
     let about = "An attachment that is gone.";
@@ -666,23 +699,23 @@ async fn a_volume_moves_from_one_node_to_another() {
         .await;
     assert!(gone.unwrap_err().is_absent());
 
-    let made = volumes.create_attachment(&volume, None, Some(&new), &Leave, within(60));
+    let made = volumes.create_attachment(&volume, None, Some(&new), &AlwaysPermit, within(60));
     let about = "The spare gets the volume, connected at once.";
     let made = bed.recorder.record("attachment_create_connected", about, &noted, made).await.unwrap();
-    volumes.complete_attachment(&made.id, &Leave, within(60)).await.unwrap();
+    volumes.complete_attachment(&made.id, &AlwaysPermit, within(60)).await.unwrap();
     bed.volume_until(&volume, &VolumeState::InUse).await;
     let node = PEER.parse().unwrap();
     let (noted, peer) = ([("volume", volume.as_str()), ("node", PEER)], peer(&node));
-    let ended = volumes.end_connection(&volume, &peer, &Leave, within(60));
+    let ended = volumes.end_connection(&volume, &peer, &AlwaysPermit, within(60));
     let about = "What storage gave a node is taken away, whatever Cinder has recorded.";
     bed.recorder.record("connection_end", about, &noted, ended).await.unwrap();
     // And once more.
-    volumes.end_connection(&volume, &peer, &Leave, within(60)).await.unwrap();
-    volumes.delete_attachment(&made.id, &Leave, within(60)).await.unwrap();
+    volumes.end_connection(&volume, &peer, &AlwaysPermit, within(60)).await.unwrap();
+    volumes.delete_attachment(&made.id, &AlwaysPermit, within(60)).await.unwrap();
     bed.volume_until(&volume, &VolumeState::Available).await;
     assert!(volumes.attachments(&volume, within(60)).await.unwrap().is_empty());
 
-    let made = volumes.create_snapshot(&volume, "ha-f7", false, &Leave, within(60));
+    let made = volumes.create_snapshot(&volume, "ha-f7", false, &AlwaysPermit, within(60));
     let made = bed.recorder.record("snapshot_create", "A snapshot is made.", &noted, made).await.unwrap();
     let deadline = within(60);
     while volumes.snapshots(&volume, deadline).await.unwrap()[0].status != SnapshotState::Available {
@@ -693,7 +726,7 @@ async fn a_volume_moves_from_one_node_to_another() {
     let list = volumes.snapshots(&volume, within(60));
     let list = bed.recorder.record("snapshots", "A volume's snapshots.", &noted, list).await.unwrap();
     assert_eq!(list[0].name.as_deref(), Some("ha-f7"));
-    let deleted = volumes.delete_snapshot(&made.id, &Leave, within(60));
+    let deleted = volumes.delete_snapshot(&made.id, &AlwaysPermit, within(60));
     bed.recorder.record("snapshot_delete", "A snapshot is deleted.", &noted, deleted).await.unwrap();
     let deadline = within(60);
     while !volumes.snapshots(&volume, deadline).await.unwrap().is_empty() {
@@ -706,21 +739,21 @@ async fn a_volume_moves_from_one_node_to_another() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_multiattach_volume_is_shared() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let (volumes, volume) = (bed.cloud.volumes(), bed.new_volume("filetgt-multi").await);
     assert!(volumes.volume(&volume, within(60)).await.unwrap().multiattach);
     let mut made = vec![];
     for name in ["n4", "n5"] {
         let attachment = volumes
-            .create_attachment(&volume, None, Some(&connector(name)), &Leave, within(60))
+            .create_attachment(&volume, None, Some(&connector(name)), &AlwaysPermit, within(60))
             .await
             .unwrap();
-        volumes.complete_attachment(&attachment.id, &Leave, within(60)).await.unwrap();
+        volumes.complete_attachment(&attachment.id, &AlwaysPermit, within(60)).await.unwrap();
         made.push(attachment.id);
     }
-    volumes.delete_attachment(&made[0], &Leave, within(60)).await.unwrap();
+    volumes.delete_attachment(&made[0], &AlwaysPermit, within(60)).await.unwrap();
     let left = volumes.attachments(&volume, within(60)).await.unwrap();
     assert_eq!(left.iter().map(|it| &it.id).collect::<Vec<_>>(), [&made[1]]);
-    volumes.delete_attachment(&made[1], &Leave, within(60)).await.unwrap();
+    volumes.delete_attachment(&made[1], &AlwaysPermit, within(60)).await.unwrap();
     bed.raw("DELETE", "volume", &format!("/v3/volumes/{volume}"), Value::Null).await;
 }

@@ -3,7 +3,7 @@
 //! Answers are recorded ones, changed where a service would not say on demand what is to be shown.
 
 use crate::support::player::Player;
-use crate::support::{Answered, Exchange, Leave, Transcript, at, within};
+use crate::support::{AlwaysPermit, Exchange, RecordedResponse, Transcript, at, within};
 use axum::Router;
 use axum::http::StatusCode;
 use openstack::*;
@@ -20,7 +20,7 @@ use vocabulary::{Permit, Refusal};
 fn answers(name: &str, answers: impl IntoIterator<Item = (u16, Value)>) -> Transcript {
     let mut transcript = Transcript::read(name);
     let ask = transcript.exchanges[0].ask.clone();
-    let with = |(status, body)| Exchange { ask: ask.clone(), answer: Answered { status, body } };
+    let with = |(status, body)| Exchange { ask: ask.clone(), answer: RecordedResponse { status, body } };
     transcript.exchanges = answers.into_iter().map(with).collect();
     transcript
 }
@@ -34,12 +34,12 @@ fn bad(status: u16) -> (u16, Value) {
     (status, Value::Null)
 }
 
-/// Leave for so many times.
-struct Times(AtomicU32);
+/// Permits this many requests.
+struct CountedPermit(AtomicU32);
 
-impl Times {
-    fn new(times: u32) -> Times {
-        Times(AtomicU32::new(times))
+impl CountedPermit {
+    fn new(times: u32) -> CountedPermit {
+        CountedPermit(AtomicU32::new(times))
     }
 
     fn left(&self) -> u32 {
@@ -47,7 +47,7 @@ impl Times {
     }
 }
 
-impl Permit for Times {
+impl Permit for CountedPermit {
     fn check(&self) -> Result<(), Refusal> {
         match self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)) {
             Ok(_) => Ok(()),
@@ -67,16 +67,16 @@ async fn a_reading_is_tried_again_and_a_change_is_not() {
     player.done();
     let player = Player::with(answers("port", [bad(404)])).await;
     let end = player.cloud().network().port(&player.id("port"), within(10)).await;
-    assert!(matches!(end, Err(CallError::Refused { no: No::Other(404), .. })), "{end:?}");
+    assert!(matches!(end, Err(CallError::Refused { kind: RefusalKind::Other(404), .. })), "{end:?}");
     player.done();
     let player = Player::with(answers("port", [502; 5].map(bad))).await;
     let error = player.cloud().network().port(&player.id("port"), within(10)).await.unwrap_err();
-    assert!(matches!(&error, CallError::Unclear { why, .. } if why == "502 Bad Gateway"), "{error:?}");
+    assert!(matches!(&error, CallError::Unclear { reason, .. } if reason == "502 Bad Gateway"), "{error:?}");
     player.done();
     for status in [500, 503, 408, 302] {
         let player = Player::with(answers("power_off", [bad(status)])).await;
         let (cloud, node) = (player.cloud(), player.id("node"));
-        let end = cloud.baremetal().set_power(&node, PowerTarget::Off, &Leave, within(10)).await;
+        let end = cloud.baremetal().set_power(&node, PowerTarget::Off, &AlwaysPermit, within(10)).await;
         assert!(end.unwrap_err().may_have_happened(), "{status}");
         player.done();
     }
@@ -87,7 +87,7 @@ async fn the_permit_is_asked_before_each_sending() {
     let transcript = Transcript::read("locked_for_a_while");
     let (sent, reason) = (u32::try_from(transcript.exchanges.len()).unwrap(), "ha-failover 7: token 4711");
     assert!(sent > 1);
-    let (player, permit) = (Player::of("locked_for_a_while").await, Times::new(sent));
+    let (player, permit) = (Player::of("locked_for_a_while").await, CountedPermit::new(sent));
     player
         .cloud()
         .baremetal()
@@ -104,9 +104,9 @@ async fn the_permit_is_asked_before_each_sending() {
     let end = player
         .cloud()
         .baremetal()
-        .set_maintenance(&player.id("node"), reason, &Times::new(1), within(60))
+        .set_maintenance(&player.id("node"), reason, &CountedPermit::new(1), within(60))
         .await;
-    assert!(matches!(end, Err(CallError::NotPermitted { why: Refusal::LeaseEnded, .. })), "{end:?}");
+    assert!(matches!(end, Err(CallError::NotPermitted { reason: Refusal::LeaseEnded, .. })), "{end:?}");
     player.done();
 }
 
@@ -135,7 +135,7 @@ async fn the_newest_version_that_both_have_is_spoken() {
     cloud.baremetal().vifs(&node, within(5)).await.unwrap();
     assert!(matches!(
         cloud.baremetal().vifs(&node, within(5)).await,
-        Err(CallError::Refused { no: No::Other(406), .. })
+        Err(CallError::Refused { kind: RefusalKind::Other(406), .. })
     ));
     let error = cloud.baremetal().vifs(&node, within(5)).await.unwrap_err();
     assert!(
@@ -179,8 +179,11 @@ async fn without_a_keystone_nothing_is_sent() {
         let cloud = Cloud::new(at(address.unwrap())).unwrap();
         let node = "00000000-0000-4000-8000-000000000000".parse().unwrap();
         let deadline = Instant::now() + Duration::from_millis(300);
-        let error =
-            cloud.baremetal().set_power(&node, PowerTarget::Off, &Times::new(0), deadline).await.unwrap_err();
+        let error = cloud
+            .baremetal()
+            .set_power(&node, PowerTarget::Off, &CountedPermit::new(0), deadline)
+            .await
+            .unwrap_err();
         assert!(matches!(error, CallError::Unreachable { .. }), "{error:?}");
         assert!(error.to_string().starts_with("log in to Keystone"), "{error}");
     }
@@ -196,11 +199,13 @@ async fn what_was_sent_and_not_answered_may_have_happened() {
     let player = Player::with(Transcript { exchanges: vec![enter], ..Transcript::read("port") }).await;
     let revision = serde_json::from_value(json!(1)).unwrap();
     let (cloud, port, change) = (player.cloud(), player.id("port"), PortChange::default());
-    cloud.admission(within(5)).await.unwrap();
+    cloud.grant(within(5)).await.unwrap();
     let deadline = Instant::now() + Duration::from_millis(200);
-    let error = cloud.network().update_port(&port, &change, revision, &Leave, deadline).await.unwrap_err();
-    assert!(matches!(error, CallError::NoAnswer { .. }) && error.may_have_happened(), "{error:?}");
-    let late = cloud.network().update_port(&port, &change, revision, &Times::new(0), Instant::now()).await;
+    let error =
+        cloud.network().update_port(&port, &change, revision, &AlwaysPermit, deadline).await.unwrap_err();
+    assert!(matches!(error, CallError::NoResponse { .. }) && error.may_have_happened(), "{error:?}");
+    let late =
+        cloud.network().update_port(&port, &change, revision, &CountedPermit::new(0), Instant::now()).await;
     assert!(matches!(late, Err(CallError::Unreachable { .. })), "{late:?}");
     player.done();
 }
@@ -300,12 +305,12 @@ fn no_answer_makes_it_panic() {
             let ends = [
                 cloud.baremetal().node(&node, soon).await.map(drop),
                 cloud.baremetal().nodes(&NodeFilter::default(), soon).await.map(drop),
-                cloud.baremetal().everything(soon).await.map(drop),
+                cloud.baremetal().inventory(soon).await.map(drop),
                 cloud.network().trunks(soon).await.map(drop),
                 cloud.baremetal().vifs(&node, soon).await.map(drop),
                 cloud.baremetal().validate(&node, soon).await.map(drop),
                 cloud.network().port(&port, soon).await.map(drop),
-                cloud.volumes().create_attachment(&volume, None, None, &Leave, soon).await.map(drop),
+                cloud.volumes().create_attachment(&volume, None, None, &AlwaysPermit, soon).await.map(drop),
             ];
             for error in ends.into_iter().filter_map(Result::err) {
                 prop_assert!(!vocabulary::causes(&error).is_empty());
@@ -322,7 +327,7 @@ async fn an_answer_without_end_is_not_read_to_its_end() {
     let port = "00000000-0000-4000-8000-000000000000".parse().unwrap();
     let error = cloud.network().port(&port, within(10)).await.unwrap_err();
     assert!(
-        matches!(&error, CallError::Unclear { why, .. } if why == "the response has more than 16777216 bytes"),
+        matches!(&error, CallError::Unclear { reason, .. } if reason == "the response has more than 16777216 bytes"),
         "{error:?}"
     );
 }

@@ -4,7 +4,7 @@
 //! its path and value for value in its body.
 
 use crate::support::player::{Player, pass};
-use crate::support::{Answered, Exchange, Leave, Transcript, connector, peer, within};
+use crate::support::{AlwaysPermit, Exchange, RecordedResponse, Transcript, connector, peer, within};
 use openstack::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +23,9 @@ macro_rules! plays {
     }};
 }
 
-fn no<T: std::fmt::Debug>(end: Result<T, CallError>) -> (No, String) {
+fn no<T: std::fmt::Debug>(end: Result<T, CallError>) -> (RefusalKind, String) {
     match end.unwrap_err() {
-        CallError::Refused { no, why, .. } => (no, why),
+        CallError::Refused { kind: no, reason: why, .. } => (no, why),
         other => panic!("no refusal: {other:?}"),
     }
 }
@@ -36,7 +36,7 @@ fn no<T: std::fmt::Debug>(end: Result<T, CallError>) -> (No, String) {
 async fn a_cloud_is_entered() {
     let player = Player::of("enter").await;
     let cloud = player.cloud();
-    let admission = cloud.admission(within(5)).await.unwrap();
+    let admission = cloud.grant(within(5)).await.unwrap();
     assert!(admission.project.is_some());
     assert!(admission.roles.contains("service"));
     assert_eq!(cloud.version(Service::Baremetal, within(5)).await.unwrap().unwrap().to_string(), "1.99");
@@ -51,13 +51,13 @@ async fn a_cloud_is_entered_with_an_application_credential() {
     let secret = Zeroizing::new("anything".to_owned());
     let credentials = Credentials::Application { id: player.id("credential"), secret };
     let cloud = Cloud::new(Settings { credentials, ..player.settings() }).unwrap();
-    assert!(cloud.admission(within(5)).await.unwrap().roles.contains("admin"));
+    assert!(cloud.grant(within(5)).await.unwrap().roles.contains("admin"));
     player.done();
 }
 
 #[tokio::test]
 async fn a_wrong_password_is_told_and_not_tried_again() {
-    let end = plays!("enter_wrong_password", |player, cloud| cloud.admission(within(5)));
+    let end = plays!("enter_wrong_password", |player, cloud| cloud.grant(within(5)));
     let error = end.unwrap_err();
     assert!(!error.may_have_happened());
     assert!(matches!(Refusal::from(error), Refusal::NotAdmitted(why) if why.contains("authentication")));
@@ -78,7 +78,7 @@ async fn a_token_that_is_refused_is_renewed_once() {
     transcript.exchanges.push(refused);
     let player = Player::with(transcript).await;
     let end = player.cloud().network().port(&port, within(5)).await;
-    assert_eq!(no(end).0, No::NotAdmitted);
+    assert_eq!(no(end).0, RefusalKind::NotAdmitted);
     assert_eq!(player.tokens(), 2);
     player.done();
 }
@@ -86,7 +86,7 @@ async fn a_token_that_is_refused_is_renewed_once() {
 #[tokio::test]
 async fn a_token_is_renewed_before_its_end_and_an_old_one_is_used_if_there_is_no_new_one() {
     let (port, enter) = (Transcript::read("port"), Transcript::read("enter").exchanges[0].clone());
-    let broken = Exchange { answer: Answered { status: 501, body: Value::Null }, ..enter.clone() };
+    let broken = Exchange { answer: RecordedResponse { status: 501, body: Value::Null }, ..enter.clone() };
     let read = port.exchanges[0].clone();
     let exchanges = vec![enter.clone(), read.clone(), broken, read.clone(), read.clone(), enter, read];
     let player = Player::with(Transcript { exchanges, ..port }).await;
@@ -115,7 +115,7 @@ async fn a_token_of_somebody_else_is_looked_up() {
     let unknown = plays!("subject_absent", |player, cloud| cloud.subject(shown, within(5)));
     assert_eq!(unknown.unwrap(), None);
     let (not_admitted, why) = no(plays!("subject_refused", |player, cloud| cloud.subject(shown, within(5))));
-    assert_eq!((not_admitted, why.as_str()), (No::NotAdmitted, "403 Forbidden"));
+    assert_eq!((not_admitted, why.as_str()), (RefusalKind::NotAdmitted, "403 Forbidden"));
 }
 
 #[tokio::test]
@@ -124,7 +124,7 @@ async fn what_an_answer_says_of_somebody_s_token_is_not_repeated() {
         let mut transcript = Transcript::read("subject_absent");
         let answer = &mut transcript.exchanges[0].answer;
         let words = "Could not find token: somebody-s";
-        *answer = Answered { status, body: json!({ "error": { "message": words, "code": status } }) };
+        *answer = RecordedResponse { status, body: json!({ "error": { "message": words, "code": status } }) };
         let ends = if status == 500 { 5 } else { 1 };
         transcript.exchanges = vec![transcript.exchanges[0].clone(); ends];
         let player = Player::with(transcript).await;
@@ -138,7 +138,7 @@ async fn what_an_answer_says_of_somebody_s_token_is_not_repeated() {
 async fn our_own_token_is_renewed_when_it_is_refused_and_somebody_s_is_looked_up_again() {
     let mut transcript = Transcript::read("subject");
     let mut refused = transcript.exchanges[0].clone();
-    refused.answer = Answered { status: 401, body: Value::Null };
+    refused.answer = RecordedResponse { status: 401, body: Value::Null };
     transcript.exchanges.insert(0, refused);
     let player = Player::with(transcript).await;
     let cloud = player.cloud();
@@ -153,10 +153,10 @@ async fn our_own_token_is_renewed_when_it_is_refused_and_somebody_s_is_looked_up
 async fn a_cloud_is_entered_with_another_token() {
     let player = Player::of("enter_token").await;
     let project = Reference::Id(player.id::<ProjectId>("project").into());
-    let (token, scope) = (Zeroizing::new("anything".to_owned()), Scope::Project(project));
+    let (token, scope) = (Zeroizing::new("anything".to_owned()), TokenScope::Project(project));
     let credentials = Credentials::Token { token, scope };
     let cloud = Cloud::new(Settings { credentials, ..player.settings() }).unwrap();
-    assert!(cloud.admission(within(5)).await.unwrap().roles.contains("member"));
+    assert!(cloud.grant(within(5)).await.unwrap().roles.contains("member"));
     player.done();
 }
 
@@ -186,7 +186,7 @@ async fn nodes_are_read() {
     assert_eq!(node.network_interface.as_deref(), Some("neutron"));
     let nobody = "00000000-0000-4000-8000-000000000000".parse().unwrap();
     let end = plays!("node_absent", |player, cloud| cloud.baremetal().node(&nobody, within(5)));
-    assert_eq!(no(end).0, No::Absent);
+    assert_eq!(no(end).0, RefusalKind::Absent);
 }
 
 #[tokio::test]
@@ -221,7 +221,7 @@ async fn a_node_is_changed() {
     plays!("boot_device_set", |player, cloud| cloud.baremetal().set_boot_device(
         &player.id("node"),
         &pxe,
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
@@ -229,19 +229,24 @@ async fn a_node_is_changed() {
     plays!("maintenance_set", |player, cloud| cloud.baremetal().set_maintenance(
         &player.id("node"),
         reason,
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
     plays!("maintenance_cleared", |player, cloud| cloud.baremetal().clear_maintenance(
         &player.id("node"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
     for (name, target) in [("power_on", PowerTarget::On), ("power_off", PowerTarget::Off)] {
         let player = Player::of(name).await;
-        player.cloud().baremetal().set_power(&player.id("node"), target, &Leave, within(5)).await.unwrap();
+        player
+            .cloud()
+            .baremetal()
+            .set_power(&player.id("node"), target, &AlwaysPermit, within(5))
+            .await
+            .unwrap();
         player.done();
     }
     let info = BTreeMap::from([("capabilities".to_owned(), json!({ "boot_option": "local" }))]);
@@ -249,7 +254,7 @@ async fn a_node_is_changed() {
         &player.id("node"),
         &info,
         &BTreeMap::new(),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
@@ -271,7 +276,7 @@ async fn a_node_is_deployed_and_undeployed() {
         player
             .cloud()
             .baremetal()
-            .set_provision(&player.id("node"), &target, &Leave, within(5))
+            .set_provision(&player.id("node"), &target, &AlwaysPermit, within(5))
             .await
             .unwrap();
         player.done();
@@ -279,11 +284,11 @@ async fn a_node_is_deployed_and_undeployed() {
     let end = plays!("provision_no_way", |player, cloud| cloud.baremetal().set_provision(
         &player.id("node"),
         &ProvisionTarget::Provide,
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
     let (kind, why) = no(end);
-    assert_eq!(kind, No::Other(400));
+    assert_eq!(kind, RefusalKind::Other(400));
     assert!(why.contains("provide"), "{why}");
 }
 
@@ -292,7 +297,7 @@ async fn a_lock_is_waited_for_and_told() {
     let player = Player::of("locked_for_a_while").await;
     let (cloud, node) = (player.cloud(), player.id("node"));
     let reason = "ha-failover 7: token 4711";
-    cloud.baremetal().set_maintenance(&node, reason, &Leave, within(60)).await.unwrap();
+    cloud.baremetal().set_maintenance(&node, reason, &AlwaysPermit, within(60)).await.unwrap();
     player.done();
 
     // The next try would not be over by the deadline.
@@ -300,7 +305,8 @@ async fn a_lock_is_waited_for_and_told() {
     let (cloud, node) = (player.cloud(), player.id("node"));
     cloud.version(Service::Baremetal, within(60)).await.unwrap();
     player.slow(Duration::from_secs(100));
-    let error = cloud.baremetal().set_maintenance(&node, "locked", &Leave, within(150)).await.unwrap_err();
+    let error =
+        cloud.baremetal().set_maintenance(&node, "locked", &AlwaysPermit, within(150)).await.unwrap_err();
     assert!(!error.may_have_happened());
     assert!(error.to_string().contains("is locked by host testbed-conductor"), "{error}");
     assert!(matches!(error, CallError::Locked { waited: vocabulary::Millis(100_000..), .. }), "{error:?}");
@@ -319,7 +325,7 @@ async fn a_vif_is_attached_and_detached() {
         &player.id("node"),
         &player.id("port"),
         Some(&Nic { uuid: player.id("nic"), ..nic }),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
@@ -327,11 +333,11 @@ async fn a_vif_is_attached_and_detached() {
         &player.id("node"),
         &player.id("port"),
         None,
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
     let (kind, why) = no(again);
-    assert_eq!(kind, No::Conflict);
+    assert_eq!(kind, RefusalKind::Conflict);
     assert!(why.contains("is already attached to Ironic Port"), "{why}");
     let player = Player::of("vifs").await;
     let vifs = player.cloud().baremetal().vifs(&player.id("node"), within(5)).await.unwrap();
@@ -340,30 +346,31 @@ async fn a_vif_is_attached_and_detached() {
     plays!("vif_detach", |player, cloud| cloud.baremetal().detach_vif(
         &player.id("node"),
         &player.id("port"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
     let again = plays!("vif_detach_again", |player, cloud| cloud.baremetal().detach_vif(
         &player.id("node"),
         &player.id("port"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
-    assert_eq!(no(again).0, No::Other(400));
+    assert_eq!(no(again).0, RefusalKind::Other(400));
 }
 
 #[tokio::test]
 async fn a_node_is_told_which_volumes_it_has() {
     let player = Player::of("volume_target_create").await;
-    let wish = VolumeTargetWish {
+    let request = VolumeTargetSpec {
         node_uuid: player.id("node"),
         volume_type: "iscsi".to_owned(),
         boot_index: 0,
         volume_id: player.id("volume"),
     };
-    let made = player.cloud().baremetal().create_volume_target(&wish, &Leave, within(5)).await.unwrap();
-    assert_eq!(made.volume_id, wish.volume_id);
+    let made =
+        player.cloud().baremetal().create_volume_target(&request, &AlwaysPermit, within(5)).await.unwrap();
+    assert_eq!(made.volume_id, request.volume_id);
     player.done();
     let player = Player::of("volume_targets").await;
     let node = player.id("node");
@@ -371,26 +378,30 @@ async fn a_node_is_told_which_volumes_it_has() {
     player.done();
     let end = plays!("volume_target_delete_on", |player, cloud| cloud.baremetal().delete_volume_target(
         &player.id("target"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
-    assert_eq!(no(end).0, No::Other(400));
+    assert_eq!(no(end).0, RefusalKind::Other(400));
     plays!("volume_target_delete", |player, cloud| cloud.baremetal().delete_volume_target(
         &player.id("target"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
 
     let player = Player::of("volume_connector_create").await;
     let (node, iqn): (NodeUuid, String) = (player.id("node"), player.id("iqn"));
-    let made =
-        player.cloud().baremetal().create_volume_connector(&node, &iqn, &Leave, within(5)).await.unwrap();
+    let made = player
+        .cloud()
+        .baremetal()
+        .create_volume_connector(&node, &iqn, &AlwaysPermit, within(5))
+        .await
+        .unwrap();
     assert_eq!((made.kind.as_str(), &made.connector_id), ("iqn", &iqn));
     player.done();
     let player = Player::of("volume_connector_twice").await;
-    let end = player.cloud().baremetal().create_volume_connector(&node, &iqn, &Leave, within(5)).await;
-    assert_eq!(no(end).0, No::Conflict);
+    let end = player.cloud().baremetal().create_volume_connector(&node, &iqn, &AlwaysPermit, within(5)).await;
+    assert_eq!(no(end).0, RefusalKind::Conflict);
     player.done();
     let player = Player::of("volume_connectors").await;
     let read = player.cloud().baremetal().volume_connectors(Some(&node), within(5)).await.unwrap();
@@ -398,7 +409,7 @@ async fn a_node_is_told_which_volumes_it_has() {
     player.done();
     plays!("volume_connector_delete", |player, cloud| cloud.baremetal().delete_volume_connector(
         &player.id("connector"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
@@ -407,7 +418,7 @@ async fn a_node_is_told_which_volumes_it_has() {
 #[tokio::test]
 async fn a_spare_is_claimed_once() {
     let player = Player::of("allocation_create").await;
-    let wish = AllocationWish {
+    let request = AllocationSpec {
         owner: None,
         uuid: None,
         name: player.id("allocation"),
@@ -416,15 +427,16 @@ async fn a_spare_is_claimed_once() {
         candidate_nodes: vec![player.id("node")],
         extra: [("epoch".to_owned(), json!(7))].into(),
     };
-    let made = player.cloud().baremetal().create_allocation(&wish, &Leave, within(5)).await.unwrap();
-    assert_eq!((&made.state, made.name.as_ref()), (&AllocationState::Allocating, Some(&wish.name)));
+    let made =
+        player.cloud().baremetal().create_allocation(&request, &AlwaysPermit, within(5)).await.unwrap();
+    assert_eq!((&made.state, made.name.as_ref()), (&AllocationState::Allocating, Some(&request.name)));
     player.done();
     let player = Player::of("allocation_twice").await;
-    let end = player.cloud().baremetal().create_allocation(&wish, &Leave, within(5)).await;
-    assert_eq!(no(end).0, No::Conflict);
+    let end = player.cloud().baremetal().create_allocation(&request, &AlwaysPermit, within(5)).await;
+    assert_eq!(no(end).0, RefusalKind::Conflict);
     player.done();
     let player = Player::of("allocation").await;
-    let read = player.cloud().baremetal().allocation(&wish.name, within(5)).await.unwrap();
+    let read = player.cloud().baremetal().allocation(&request.name, within(5)).await.unwrap();
     assert_eq!((read.state, read.node_uuid), (AllocationState::Active, Some(player.id("node"))));
     player.done();
     let lost = plays!("allocation_lost", |player, cloud| cloud
@@ -435,7 +447,7 @@ async fn a_spare_is_claimed_once() {
     assert!(lost.last_error.unwrap().contains("none of the requested nodes are available"));
     plays!("allocation_delete", |player, cloud| cloud.baremetal().delete_allocation(
         &player.id("allocation"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
@@ -457,7 +469,7 @@ async fn a_port_is_changed_by_who_has_seen_it_last() {
         &port.id,
         &change,
         port.revision_number,
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
     assert!(changed.unwrap().revision_number > port.revision_number);
@@ -465,10 +477,10 @@ async fn a_port_is_changed_by_who_has_seen_it_last() {
         &port.id,
         &change,
         port.revision_number,
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
-    assert_eq!(no(stale).0, No::Stale);
+    assert_eq!(no(stale).0, RefusalKind::Stale);
     let end = plays!("port_absent", |player, cloud| cloud.network().port(&player.id("port"), within(5)));
     assert!(end.unwrap_err().is_absent());
 }
@@ -485,21 +497,21 @@ async fn a_volume_is_attached() {
         &player.id("volume"),
         Some(instance),
         None,
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
     assert_eq!(made.unwrap().status, AttachmentState::Reserved);
     let connected = plays!("attachment_update", |player, cloud| cloud.volumes().update_attachment(
         &player.id("attachment"),
         &connector("n4"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
     let target = connected.unwrap().target.unwrap();
     assert_eq!((target.lun, target.iqn.starts_with("iqn.2010-10.org.openstack:")), (1, true));
     plays!("attachment_complete", |player, cloud| cloud.volumes().complete_attachment(
         &player.id("attachment"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
@@ -514,17 +526,17 @@ async fn a_volume_is_attached() {
         &player.id("volume"),
         None,
         Some(&connector("n5")),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
     let (kind, why) = no(second);
-    assert_eq!(kind, No::Other(400));
+    assert_eq!(kind, RefusalKind::Other(400));
     assert!(why.contains("in-use"), "{why}");
     let made = plays!("attachment_create_connected", |player, cloud| cloud.volumes().create_attachment(
         &player.id("volume"),
         None,
         Some(&connector("n5")),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
     assert!(made.unwrap().target.is_some());
@@ -536,7 +548,7 @@ async fn a_volume_is_taken_away() {
     assert!(Transcript::read("attachment_delete").exchanges[0].ask.as_service);
     plays!("attachment_delete", |player, cloud| cloud.volumes().delete_attachment(
         &player.id("attachment"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
@@ -547,7 +559,7 @@ async fn a_volume_is_taken_away() {
     plays!("connection_end", |player, cloud| cloud.volumes().end_connection(
         &player.id("volume"),
         &peer(&player.id("node")),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();
@@ -559,7 +571,7 @@ async fn a_snapshot_is_made_and_deleted() {
         &player.id("volume"),
         "ha-f7",
         false,
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ));
     assert_eq!(made.unwrap().status, SnapshotState::Creating);
@@ -569,7 +581,7 @@ async fn a_snapshot_is_made_and_deleted() {
     assert_eq!((list[0].name.as_deref(), &list[0].status), (Some("ha-f7"), &SnapshotState::Available));
     plays!("snapshot_delete", |player, cloud| cloud.volumes().delete_snapshot(
         &player.id("snapshot"),
-        &Leave,
+        &AlwaysPermit,
         within(5)
     ))
     .unwrap();

@@ -1,6 +1,6 @@
 //! Recorded requests and answers, for the tests: what a file of `testdata/` holds, and how it is read.
 
-use openstack::{Connector, Credentials, NodeUuid, Peer, Settings, VolumeConnector};
+use openstack::{Connector, Credentials, IronicConnector, NodeUuid, Settings, VolumeConnector};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -27,13 +27,13 @@ pub(crate) struct Transcript {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Exchange {
-    pub(crate) ask: Asked,
-    pub(crate) answer: Answered,
+    pub(crate) ask: RecordedRequest,
+    pub(crate) answer: RecordedResponse,
 }
 
 /// A request, without what is secret.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Asked {
+pub(crate) struct RecordedRequest {
     pub(crate) service: String,
     pub(crate) method: String,
     /// With the query.
@@ -49,7 +49,7 @@ pub(crate) struct Asked {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Answered {
+pub(crate) struct RecordedResponse {
     pub(crate) status: u16,
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub(crate) body: Value,
@@ -74,7 +74,7 @@ impl Transcript {
     }
 }
 
-impl Asked {
+impl RecordedRequest {
     /// From what was received. Of a body with a password or a secret only the rest is kept.
     pub(crate) fn new(
         service: &str,
@@ -82,7 +82,7 @@ impl Asked {
         path: &str,
         headers: &axum::http::HeaderMap,
         body: &[u8],
-    ) -> Asked {
+    ) -> RecordedRequest {
         let kept = ["x-openstack-ironic-api-version", "openstack-api-version", "if-match"];
         let value = |name: &str| Some((name.to_owned(), headers.get(name)?.to_str().unwrap().to_owned()));
         let mut body = if body.is_empty() { Value::Null } else { serde_json::from_slice(body).unwrap() };
@@ -95,7 +95,7 @@ impl Asked {
                 *secret = json!("<secret>");
             }
         }
-        Asked {
+        RecordedRequest {
             service: service.to_owned(),
             method: method.to_owned(),
             path: path.to_owned(),
@@ -121,10 +121,10 @@ pub(crate) fn at(address: SocketAddr) -> Settings {
     }
 }
 
-/// Leave to send anything.
-pub(crate) struct Leave;
+/// Permits every request.
+pub(crate) struct AlwaysPermit;
 
-impl vocabulary::Permit for Leave {
+impl vocabulary::Permit for AlwaysPermit {
     fn check(&self) -> Result<(), vocabulary::Refusal> {
         Ok(())
     }
@@ -146,10 +146,11 @@ pub(crate) fn plain_client() -> reqwest::Client {
 /// The node that has [`connector`]`("n5")`, as Ironic knows it.
 pub(crate) const PEER: &str = "9dec6d8d-d678-4a82-bf92-9c664281f301";
 
-pub(crate) fn peer(node: &NodeUuid) -> Peer {
+pub(crate) fn peer(node: &NodeUuid) -> IronicConnector {
     let (kind, connector_id) = ("iqn".to_owned(), connector("n5").initiator);
     let uuid = "2e4e4e4e-0000-4000-8000-00000000c0de".parse().unwrap();
-    Peer::new(node, &[VolumeConnector { uuid, node_uuid: node.clone(), kind, connector_id }]).unwrap()
+    IronicConnector::new(node, &[VolumeConnector { uuid, node_uuid: node.clone(), kind, connector_id }])
+        .unwrap()
 }
 
 /// What Cinder is told of a node.

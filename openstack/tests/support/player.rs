@@ -2,13 +2,13 @@
 //!
 //! Every transcript begins after entering; tokens and versions come from `enter.json`, as often as they are asked for.
 
-use super::{Asked, Exchange, Transcript};
+use super::{Exchange, RecordedRequest, Transcript};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use openstack::{Cloud, Credentials, Domain, Reference, Scope, Settings};
+use openstack::{Cloud, Credentials, Domain, Reference, Settings, TokenScope};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use vocabulary::CloudInterface;
 use zeroize::Zeroizing;
 
 #[derive(Default)]
-struct Play {
+struct PlayerState {
     entering: Vec<Exchange>,
     next: VecDeque<Exchange>,
     /// Tokens that were given.
@@ -30,7 +30,7 @@ struct Play {
 
 pub(crate) struct Player {
     address: SocketAddr,
-    play: Arc<Mutex<Play>>,
+    play: Arc<Mutex<PlayerState>>,
     ids: BTreeMap<String, String>,
 }
 
@@ -45,7 +45,7 @@ impl Player {
         let address = listener.local_addr().unwrap();
         let entering = Transcript::read("enter").exchanges;
         let next = transcript.exchanges.into();
-        let play = Arc::new(Mutex::new(Play { entering, next, ..Play::default() }));
+        let play = Arc::new(Mutex::new(PlayerState { entering, next, ..PlayerState::default() }));
         let app = Router::new().fallback(answer).with_state((address, Arc::clone(&play)));
         tokio::spawn(async move { axum::serve(listener, app).await });
         Player { address, play, ids: transcript.ids }
@@ -54,7 +54,7 @@ impl Player {
     pub(crate) fn settings(&self) -> Settings {
         let named =
             |name: &str| Reference::Name { name: name.to_owned(), domain: Domain::Id("default".to_owned()) };
-        let (user, scope) = (named("failover"), Scope::Project(named("service")));
+        let (user, scope) = (named("failover"), TokenScope::Project(named("service")));
         let password = Zeroizing::new("secret".to_owned());
         Settings {
             keystone: format!("http://{}/keystone/v3", self.address),
@@ -91,7 +91,10 @@ impl Player {
     }
 }
 
-async fn answer(State((address, play)): State<(SocketAddr, Arc<Mutex<Play>>)>, request: Request) -> Response {
+async fn answer(
+    State((address, play)): State<(SocketAddr, Arc<Mutex<PlayerState>>)>,
+    request: Request,
+) -> Response {
     let (head, body) = request.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
     let delay = play.lock().unwrap().delay;
@@ -100,7 +103,8 @@ async fn answer(State((address, play)): State<(SocketAddr, Arc<Mutex<Play>>)>, r
     }
     let path = head.uri.path_and_query().unwrap().as_str();
     let (service, path) = path.trim_start_matches('/').split_once('/').unwrap();
-    let asked = Asked::new(service, head.method.as_str(), &format!("/{path}"), &head.headers, &body);
+    let asked =
+        RecordedRequest::new(service, head.method.as_str(), &format!("/{path}"), &head.headers, &body);
     let mut play = play.lock().unwrap();
     let is_entering = service == "keystone";
     let token = head.headers.get("x-auth-token").map(|token| token.to_str().unwrap());

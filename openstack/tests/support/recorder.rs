@@ -3,7 +3,7 @@
 //! Why it exists: what a test plays is what a service has said, not what we believe that it says. Secrets and tokens are not
 //! written down.
 
-use super::{Answered, Asked, Exchange, Transcript, plain_client};
+use super::{Exchange, RecordedRequest, RecordedResponse, Transcript, plain_client};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
@@ -17,14 +17,14 @@ use tokio::net::TcpListener;
 
 /// The services by name, with their real addresses (`127.0.0.1:17385`) and those at which we stand in for them.
 #[derive(Clone)]
-struct Place {
+struct ProxiedService {
     service: &'static str,
     real: String,
     ours: SocketAddr,
 }
 
 #[derive(Default)]
-struct Said {
+struct RecorderState {
     /// What is being written down now.
     exchanges: Option<Vec<Exchange>>,
     /// The token that was given last.
@@ -33,8 +33,8 @@ struct Said {
 
 #[derive(Clone)]
 pub(crate) struct Recorder {
-    places: Arc<Vec<Place>>,
-    said: Arc<Mutex<Said>>,
+    places: Arc<Vec<ProxiedService>>,
+    said: Arc<Mutex<RecorderState>>,
     http: reqwest::Client,
 }
 
@@ -44,7 +44,7 @@ impl Recorder {
         let (mut places, mut listeners) = (vec![], vec![]);
         for (service, real) in services {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            places.push(Place { service, real: real.clone(), ours: listener.local_addr().unwrap() });
+            places.push(ProxiedService { service, real: real.clone(), ours: listener.local_addr().unwrap() });
             listeners.push(listener);
         }
         let recorder = Recorder { places: Arc::new(places), said: Arc::default(), http: plain_client() };
@@ -87,11 +87,11 @@ impl Recorder {
 }
 
 /// Passes one request on.
-async fn pass(State((recorder, place)): State<(Recorder, Place)>, request: Request) -> Response {
+async fn pass(State((recorder, place)): State<(Recorder, ProxiedService)>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
     let path = head.uri.path_and_query().unwrap().to_string();
-    let asked = Asked::new(place.service, head.method.as_str(), &path, &head.headers, &body);
+    let asked = RecordedRequest::new(place.service, head.method.as_str(), &path, &head.headers, &body);
     let mut headers = head.headers;
     headers.remove("host");
     let request = recorder.http.request(head.method, format!("http://{}{path}", place.real));
@@ -105,17 +105,18 @@ async fn pass(State((recorder, place)): State<(Recorder, Place)>, request: Reque
         headers.insert("x-subject-token", token.clone());
     }
     if let Some(exchanges) = &mut said.exchanges {
-        let named =
-            |text: String, place: &Place| text.replace(&place.real, &format!("{}.test", place.service));
+        let named = |text: String, place: &ProxiedService| {
+            text.replace(&place.real, &format!("{}.test", place.service))
+        };
         let text = recorder.places.iter().fold(text.clone(), named);
         let body = if text.is_empty() {
             Value::Null
         } else {
             serde_json::from_str(&text).unwrap_or(Value::String(text))
         };
-        exchanges.push(Exchange { ask: asked, answer: Answered { status: status.as_u16(), body } });
+        exchanges.push(Exchange { ask: asked, answer: RecordedResponse { status: status.as_u16(), body } });
     }
-    let moved = |text: String, place: &Place| text.replace(&place.real, &place.ours.to_string());
+    let moved = |text: String, place: &ProxiedService| text.replace(&place.real, &place.ours.to_string());
     let text = recorder.places.iter().fold(text, moved);
     (status, headers, Bytes::from(text)).into_response()
 }

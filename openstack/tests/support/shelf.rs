@@ -30,9 +30,9 @@ pub(crate) fn exchanges(transcript: &str) -> Vec<Value> {
     transcript["exchanges"].as_array().unwrap().clone()
 }
 
-/// What is on the shelf: entries by the name of their list.
+/// The entries of each list, by list name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Shelf(pub(crate) BTreeMap<&'static str, Vec<Value>>);
+pub(crate) struct FakeCollections(pub(crate) BTreeMap<&'static str, Vec<Value>>);
 
 /// An id by its kind (1 to 9) and number.
 pub(crate) fn uuid(kind: u32, number: usize) -> String {
@@ -46,7 +46,7 @@ pub(crate) const GROUP: u32 = 3;
 pub(crate) const VIF: u32 = 4;
 pub(crate) const VOLUME: u32 = 5;
 
-impl Shelf {
+impl FakeCollections {
     pub(crate) fn put(&mut self, list: &'static str, entry: Value) {
         self.0.entry(list).or_default().push(entry);
     }

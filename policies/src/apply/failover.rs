@@ -1,13 +1,13 @@
 //! The entries that begin a failover, place its instance and end it.
 
 use super::*;
-use crate::brake::at_a_time;
+use crate::brake::check_concurrency;
 use crate::gates::Trigger;
-use crate::policy::STRIKES_KEPT_MAX;
+use crate::policy::STRIKES_RETAINED_MAX;
 use vocabulary::Level;
 
 impl ClusterState {
-    /// What holds for every new fence, whoever decided it on whatever knowledge.
+    /// Checks the limits that apply to every new fence, whichever leader decided it and on whatever information.
     pub(super) fn check_brakes(&self, decision: &Decision) -> Result<(), Rejected> {
         if decision.cause != Cause::Ordered && !self.armed.armed {
             return Err(Rejected::NotArmed);
@@ -17,7 +17,7 @@ impl ClusterState {
 
     pub(crate) fn check_in_flight(&self, decision: &Decision) -> Result<(), Rejected> {
         let (now, brakes) = (self.fences_in_flight(), &self.policy(&decision.policy.0)?.policy.brakes);
-        at_a_time(now, brakes).map_err(|_| {
+        check_concurrency(now, brakes).map_err(|_| {
             let (what, max) = ("fences in progress".to_owned(), u64::from(brakes.fences_in_flight_max));
             Rejected::TooMany { what, now: u64::from(now) + 1, max }
         })
@@ -25,11 +25,11 @@ impl ClusterState {
 
     pub(super) fn replace(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         old: PlanId,
         decision: &Decision,
     ) -> Result<(), Rejected> {
-        let plan = self.plans.get(&old).ok_or_else(|| not_there("failover", &old))?;
+        let plan = self.plans.get(&old).ok_or_else(|| not_found("failover", &old))?;
         match plan.phase {
             Phase::Moving | Phase::Starting => {}
             Phase::Reserved
@@ -49,28 +49,28 @@ impl ClusterState {
             return Err(Rejected::NotAStep { plan: old, action });
         }
         let mut next = self.clone();
-        let waited = plan.service_start().map_or(Millis(0), |start| story.at.since(start.at));
-        next.end_service_start(story, old, &Outcome::Unknown(Doubt::NoAnswer { waited }))?;
+        let waited = plan.service_start().map_or(Millis(0), |start| events.at.since(start.at));
+        next.end_service_start(events, old, &Outcome::Unknown(UnknownReason::NoAnswer { waited }))?;
         if let Some(plan) = next.plans.get_mut(&old) {
-            enter(plan, Phase::Replaced, story.at);
+            enter(plan, Phase::Replaced, events.at);
             plan.stuck = None;
             let text = format!("failover {old} gives up on {}: {}", decision.from, decision.cause);
-            story.tell(
+            events.push(
                 &plan_keys(plan),
                 "failover_replaced",
                 json!({ "failover": old, "spare": decision.from, "cause": decision.cause }),
                 text,
             );
         }
-        // What was believed of it while it was a spare counts no longer.
+        // Its verdict as a spare no longer applies.
         next.node_mut(&decision.from)?.verdict = Verdict::Failed(Cause::DidNotStart);
-        next.draft(story, decision)?;
+        next.create_plan(events, decision)?;
         *self = next;
         Ok(())
     }
 
-    /// That no failover is about the node, or moves something to it.
-    pub(crate) fn no_plan_about(&self, node: &NodeId) -> Result<(), Rejected> {
+    /// Checks that the node is neither the source nor the target of a failover.
+    pub(crate) fn check_no_plan(&self, node: &NodeId) -> Result<(), Rejected> {
         match self.plan_of_node(node) {
             Some(plan) => Err(Rejected::PlanExists { what: node_key(node), plan: plan.id }),
             None => Ok(()),
@@ -78,21 +78,23 @@ impl ClusterState {
     }
 
     /// Reserves the spare and creates the plan (R7).
-    pub(super) fn draft(&mut self, story: &mut Story, decision: &Decision) -> Result<(), Rejected> {
+    pub(super) fn create_plan(&mut self, events: &mut Events, decision: &Decision) -> Result<(), Rejected> {
         self.check_brakes(decision)?;
         let from = self.node(&decision.from)?;
         for node in std::iter::once(&decision.from).chain(&decision.spare) {
-            self.no_plan_about(node)?;
+            self.check_no_plan(node)?;
         }
         let epoch = match (&decision.instance, &decision.spare) {
             (Some(instance), Some(spare)) => {
-                let record = self.instances.get(instance).ok_or_else(|| not_there("instance", instance))?;
+                let record = self.instances.get(instance).ok_or_else(|| not_found("instance", instance))?;
                 if record.node != decision.from {
                     return Err(wrong_state(from, &format!("the node of {instance}")));
                 }
                 let spare = self.node(spare)?;
-                spare.no_drill()?;
-                if spare.state != NodeState::Spare && !(decision.is_in_place() && self.stays(record)) {
+                spare.check_no_drill()?;
+                if spare.state != NodeState::Spare
+                    && !(decision.is_in_place() && self.restores_in_place(record))
+                {
                     return Err(wrong_state(spare, "spare"));
                 }
                 let max = u64::MAX;
@@ -101,12 +103,12 @@ impl ClusterState {
                 Epoch(next.ok_or_else(|| Rejected::TooMany { what: what(), now: max, max })?)
             }
             (None, None) => Epoch(0),
-            (Some(_), None) => return Err(not_there("spare in the decision for", &decision.from)),
-            (None, Some(_)) => return Err(not_there("instance in the decision for", &decision.from)),
+            (Some(_), None) => return Err(not_found("spare in the decision for", &decision.from)),
+            (None, Some(_)) => return Err(not_found("instance in the decision for", &decision.from)),
         };
         self.check_still_ordered(decision)?;
-        self.check_still_wanted(decision)?;
-        let id = PlanId(story.index.0);
+        self.check_still_valid(decision)?;
+        let id = PlanId(events.index.0);
         let record = self.node_mut(&decision.from)?;
         record.withheld = None;
         record.approved = None;
@@ -118,14 +120,14 @@ impl ClusterState {
             moved.and_then(|it| it.instance.tenant.clone()).filter(|_| self.level >= Level::SERVICES);
         let plan = Plan {
             id,
-            at: story.at,
+            at: events.at,
             decision: decision.clone(),
             epoch,
             phase: Phase::Reserved,
             stuck: None,
             intents: vec![],
             proof: None,
-            entered: vec![(Phase::Reserved, story.at)],
+            entered: vec![(Phase::Reserved, events.at)],
             milestones: vec![],
             tenant,
         };
@@ -142,14 +144,14 @@ impl ClusterState {
             }
             (_, _) => format!("failover {id}: fencing {} ({})", decision.from, decision.cause),
         };
-        story.tell(&plan_keys(&plan), "failover_begun", json!({ "failover": id, "instance": decision.instance, "node": decision.from, "spare": decision.spare, "cause": decision.cause }), text);
+        events.push(&plan_keys(&plan), "failover_begun", json!({ "failover": id, "instance": decision.instance, "node": decision.from, "spare": decision.spare, "cause": decision.cause }), text);
         self.plans.insert(id, plan);
         self.forget_old_plans();
         Ok(())
     }
 
-    /// A leader may have decided just as the node went into maintenance, or the instance was stopped or started.
-    fn check_still_wanted(&self, decision: &Decision) -> Result<(), Rejected> {
+    /// Rejects a decision that raced with the node entering maintenance, or with a stop or start of the instance.
+    fn check_still_valid(&self, decision: &Decision) -> Result<(), Rejected> {
         let record = decision.instance.as_ref().and_then(|name| self.instances.get(name));
         let Some(record) = record.filter(|_| self.level >= Level::SERVICES) else { return Ok(()) };
         let from = self.node(&decision.from)?;
@@ -166,14 +168,14 @@ impl ClusterState {
 
     fn forget_old_plans(&mut self) {
         let over: Vec<PlanId> = self.plans.values().filter(|p| p.phase.is_over()).map(|p| p.id).collect();
-        for id in over.iter().take(over.len().saturating_sub(PLANS_KEPT_MAX)) {
+        for id in over.iter().take(over.len().saturating_sub(PLANS_RETAINED_MAX)) {
             self.plans.remove(id);
         }
     }
 
-    pub(super) fn place(&mut self, story: &mut Story, id: PlanId, tried: Millis) -> Result<(), Rejected> {
-        let plan = self.plans.get(&id).ok_or_else(|| not_there("failover", &id))?;
-        // Without any device only an operator's word can be the proof, and no intent comes before it.
+    pub(super) fn place(&mut self, events: &mut Events, id: PlanId, tried: Millis) -> Result<(), Rejected> {
+        let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
+        // Without a fence device, the only possible proof is an operator's confirmation, and no intent precedes it.
         if !plan.phase.is_before_proof() {
             return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
         }
@@ -188,7 +190,7 @@ impl ClusterState {
             if let Some(instance) = carried.filter(|_| proof.isolates_nothing()) {
                 proof.note_nothing_isolated(&instance.name);
             }
-            // What an aborted failover has left open, one with the same instance has done again.
+            // Skip the proof of an aborted failover: a failover with the same instance has redone whatever it left open.
             if let Some(earlier) = from.proof().filter(|earlier| carried.is_none() || !earlier.is_aborted()) {
                 proof.inherit(earlier);
             }
@@ -199,14 +201,14 @@ impl ClusterState {
         let (instance, epoch) = (plan.decision.instance.clone(), plan.epoch);
         let (cause, is_released) = (plan.decision.cause.clone(), plan.is_released());
         let stays_stopped = plan.decision.stays_stopped;
-        let strike = (cause != Cause::Ordered && !is_released).then_some(story.at);
+        let strike = (cause != Cause::Ordered && !is_released).then_some(events.at);
         let plan = self.plan_mut(id)?;
         plan.proof = Some(proof.clone());
         plan.stuck = None;
-        enter(plan, if instance.is_some() { Phase::Moving } else { Phase::Done }, story.at);
+        enter(plan, if instance.is_some() { Phase::Moving } else { Phase::Done }, events.at);
         let keys = plan_keys(plan);
         let (code, what) = if is_released { ("node_vacated", "a spare") } else { ("node_fenced", "fenced") };
-        story.tell(
+        events.push(
             &keys,
             code,
             json!({ "failover": id, "node": from }),
@@ -224,14 +226,14 @@ impl ClusterState {
             record.maintenance.take_if(|order| order.pause.is_some());
         } else {
             record.old_disk = old_disk.or(record.old_disk.take());
-            self.quarantine(story, &from, id, proof)?;
+            self.quarantine(events, &from, id, proof)?;
         }
         let record = self.node_mut(&from)?;
         record.fence_order.take_if(|_| !is_released);
         record.confirmed_off = None;
         record.withheld = None;
         record.strikes.extend(strike);
-        record.strikes.drain(..record.strikes.len().saturating_sub(STRIKES_KEPT_MAX));
+        record.strikes.drain(..record.strikes.len().saturating_sub(STRIKES_RETAINED_MAX));
         if let (Some(instance), Some(spare)) = (instance, spare) {
             self.node_mut(&spare)?.state = NodeState::Active { instance: instance.clone() };
             if let Some(record) = self.instances.get_mut(&instance) {
@@ -242,10 +244,10 @@ impl ClusterState {
                 record.pause.take_if(|_| !stays_stopped);
                 record.was_moved =
                     cause == Cause::ServiceFailed || record.was_moved && cause != Cause::Ordered;
-                record.copy.iter_mut().for_each(|copy| copy.move_on(story));
+                record.copy.iter_mut().for_each(|copy| copy.reset_after_move(events));
             }
             self.note_key_known(&instance);
-            story.tell(
+            events.push(
                 &keys,
                 "instance_assigned",
                 json!({ "failover": id, "instance": instance, "node": spare, "epoch": epoch }),
@@ -255,11 +257,11 @@ impl ClusterState {
         Ok(())
     }
 
-    /// An operator who has ordered the fence of a node in maintenance has not asked for two writers, so that maintenance ends if only
-    /// power keeps the node from them. One that begins afterwards holds.
+    /// Quarantines the node. If only power keeps it from writing, its maintenance ends: an operator who ordered the fence of a node in
+    /// maintenance did not ask for two writers. A maintenance that begins afterwards stays in force.
     pub(crate) fn quarantine(
         &mut self,
-        story: &mut Story,
+        events: &mut Events,
         node: &NodeId,
         plan: PlanId,
         proof: FenceProof,
@@ -268,7 +270,7 @@ impl ClusterState {
         let record = self.node_mut(node)?;
         record.state = NodeState::Quarantined { plan, proof, unclean: None };
         if record.maintenance.take_if(|_| ends_maintenance).is_some() {
-            story.tell(
+            events.push(
                 &[node_key(node)],
                 "maintenance_ended",
                 json!({ "by": Order::CLUSTER, "node": node, "reason": null, "until": null }),
@@ -278,21 +280,22 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(super) fn finish(&mut self, story: &mut Story, id: PlanId, seen: &str) -> Result<(), Rejected> {
+    pub(super) fn finish(&mut self, events: &mut Events, id: PlanId, seen: &str) -> Result<(), Rejected> {
         let plan = self.plan_mut(id)?;
-        let (stays_stopped, is_warm) = (plan.decision.stays_stopped, plan.decision.start == Start::Warm);
+        let (stays_stopped, is_warm) =
+            (plan.decision.stays_stopped, plan.decision.start == StartMethod::Warm);
         if plan.phase != Phase::Starting && !(stays_stopped && plan.phase == Phase::Moving) {
             return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
         }
-        // It was heard when its time was up, and is being switched off by now: both were on their way into the log.
+        // The heartbeat raced with the deadline: both entries were being committed, and the node is now being powered off.
         if plan.is_restarting() && !stays_stopped {
             return Err(Rejected::NotAStep { plan: id, action: format!("finish ({seen})") });
         }
-        enter(plan, Phase::Done, story.at);
+        enter(plan, Phase::Done, events.at);
         plan.stuck = None;
-        let took = story.at.since(plan.at);
+        let took = events.at.since(plan.at);
         let text = format!("failover {id} is done {took} after the decision: {seen}");
-        story.tell(
+        events.push(
             &plan_keys(plan),
             "failover_done",
             json!({ "failover": id, "instance": plan.decision.instance, "took_ms": took.0, "seen": seen }),
@@ -302,39 +305,41 @@ impl ClusterState {
         let spare = plan.decision.spare.clone();
         let drops_evidence = self.level >= Level::SERVICES && !is_warm;
         if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare)) {
-            // It is about the node's time as a spare.
+            // The evidence dates from the node's time as a spare.
             if drops_evidence {
                 record.evidence = crate::plan::Evidence::default();
             }
             match (stays_stopped, is_warm) {
                 (true, true) => {}
-                // Like the node of any stopped instance: should it not come up when it is started, a failover follows.
+                // As for the node of any stopped instance: if it does not come up on a start, a failover follows.
                 (true, false) => {
-                    (record.verdict, record.judged) = (Verdict::Failed(Cause::PowerOff), story.at);
+                    (record.verdict, record.judged) = (Verdict::Failed(Cause::PowerOff), events.at);
                 }
-                // It was seen alive; from now on its silence means something.
+                // The node was seen alive, so from now on silence indicates a failure.
                 (false, _) => {
-                    (record.takeover, record.verdict, record.judged) = (takeover, Verdict::Healthy, story.at);
+                    (record.takeover, record.verdict, record.judged) =
+                        (takeover, Verdict::Healthy, events.at);
                 }
             }
         }
         Ok(())
     }
 
-    pub(super) fn fail(&mut self, story: &mut Story, id: PlanId, why: &str) -> Result<(), Rejected> {
+    pub(super) fn fail(&mut self, events: &mut Events, id: PlanId, why: &str) -> Result<(), Rejected> {
         let plan = self.plan_mut(id)?;
         let start = plan.service_start().filter(|start| plan.phase == Phase::Starting && start.end.is_none());
         let start = start.ok_or(Rejected::WrongPhase { plan: id, phase: plan.phase })?;
-        let doubt = Doubt::Failed { waited: story.at.since(start.at), last: why.to_owned() };
-        self.end_service_start(story, id, &Outcome::Unknown(doubt))?;
+        let unknown_reason =
+            UnknownReason::Failed { waited: events.at.since(start.at), last: why.to_owned() };
+        self.end_service_start(events, id, &Outcome::Unknown(unknown_reason))?;
         let plan = self.plan_mut(id)?;
-        enter(plan, Phase::Failed, story.at);
+        enter(plan, Phase::Failed, events.at);
         plan.stuck = None;
         let values = json!({ "failover": id, "instance": plan.decision.instance, "why": why });
         let text = format!(
             "failover {id} has failed: the spare has the volumes and addresses, but the service does not start: {why}"
         );
-        story.tell(&plan_keys(plan), "failover_failed", values, text);
+        events.push(&plan_keys(plan), "failover_failed", values, text);
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejected {
-    /// Nothing there by that name.
+    /// No object has this name.
     #[error("there is no {what}")]
     NotThere {
         /// Kind and name.
@@ -21,9 +21,9 @@ pub enum Rejected {
     )]
     PolicyChanged {
         name: PolicyId,
-        /// The version that was named.
+        /// The version that the caller expected.
         expected: LogIndex,
-        /// The version there.
+        /// The current version.
         found: LogIndex,
     },
     /// Two policies apply to one instance, and neither is more specific.
@@ -34,13 +34,13 @@ pub enum Rejected {
     /// Two objects claim the same thing.
     #[error("{what} is claimed by both {first} and {second}")]
     Conflict { what: String, first: String, second: String },
-    /// A described thing cannot change while something depends on it.
+    /// A configured object cannot change while something depends on it.
     #[error("cannot change {what}: {why}")]
     InUse { what: String, why: String },
-    /// A limit of the replicated state.
+    /// A limit of the replicated state would be exceeded.
     #[error("too many {what}: {now}, limit {max}")]
     TooMany { what: String, now: u64, max: u64 },
-    /// A leadership that is over (R10).
+    /// The step comes from a former leader (R10).
     #[error("the leader has changed (from {given} to {newest})")]
     OldLeadership { given: LeaderEpoch, newest: LeaderEpoch },
     /// One plan per instance, per node and per spare (R7).
@@ -50,31 +50,31 @@ pub enum Rejected {
         what: String,
         plan: PlanId,
     },
-    /// The node is not where the decision believed it to be.
+    /// The node is not in the state that the decision assumed.
     #[error("{node} is {found}, not {wanted}")]
     WrongState { node: NodeId, found: String, wanted: String },
     /// The plan is not in the phase that the step belongs to.
     #[error("not possible while failover {plan} is in phase {phase}; see `hactl failover show {plan}`")]
     WrongPhase { plan: PlanId, phase: Phase },
-    /// The step is not one of this plan.
+    /// The step does not belong to this plan.
     #[error("`{action}` is not a step of failover {plan} in this phase")]
     NotAStep { plan: PlanId, action: String },
     /// Cancelled too late (R6).
     #[error("failover {plan} is past the point of no return: it began to stop or fence the node at {fence}")]
     PointOfNoReturn { plan: PlanId, fence: LogIndex },
-    /// The proof that later steps need is not there (R3).
+    /// The proof that later steps need is missing (R3).
     #[error("failover {plan}: {missing}")]
     NotProven { plan: PlanId, missing: Waiting },
-    /// The cluster is disarmed, and this is no operator's order.
+    /// The cluster is disarmed, and no operator ordered this.
     #[error("the cluster is disarmed")]
     NotArmed,
-    /// No order of this kind has a time that is over, by the proposer's clock.
+    /// No order of this kind has expired, by the proposer's clock.
     #[error("the disarm or maintenance period is not set or has not expired")]
     NothingLapsed,
     /// The same step is recorded and has not ended.
     #[error("`{action}` is already in progress ({token}); wait for it to finish")]
     AlreadyIntended { action: String, token: LogIndex },
-    /// A value that can never be right.
+    /// The value is invalid.
     #[error("{what}: {why}")]
     BadValue {
         what: String,

@@ -1,11 +1,11 @@
-//! Compares the short passes, which look only at what changed, with passes over the whole cluster.
+//! Compares the incremental passes, which process only what changed, with full passes over the cluster.
 //!
-//! A difference is a bug of ours. It is counted (`ha_audit_differences_total`), and the node is looked at again.
+//! A difference is a bug. It is counted (`ha_audit_differences_total`), and the node is processed again.
 
 use super::*;
 use crate::planner::plan_all;
 
-/// The pause between two audits grows with the cluster by the first, from the second up to the third. One takes about 10 µs a node.
+/// The pause between two audits, in ms: per node, minimum and maximum. An audit takes about 10 µs per node.
 const PAUSE: (u64, u64, u64) = (60, 1_000, 60_000);
 
 #[derive(Clone, Debug, Default)]
@@ -16,14 +16,14 @@ pub(super) struct Audit {
 }
 
 impl Engine {
-    /// The same engine, comparing after every pass.
+    /// Makes the engine audit after every pass.
     #[must_use]
     pub fn always_audited(mut self) -> Self {
         self.audit.always = true;
         self
     }
 
-    /// Nodes and plans in which a short pass has differed from the full one. Must stay 0.
+    /// How often an incremental pass has differed from the full one, counting nodes and plans. Must stay 0.
     pub fn differences(&self) -> u64 {
         self.audit.differences
     }
@@ -35,28 +35,29 @@ impl Engine {
         }
         self.audit.due = now.mono + Millis((self.state.nodes.len() as u64 * PAUSE.0).clamp(PAUSE.1, PAUSE.2));
         let leader = self.acting_as();
-        let own = self.memory.reports.get(&self.me);
+        let own = self.leader_state.reports.get(&self.me);
         let differs = |(node, record): &(&NodeId, &NodeRecord)| {
-            self.witnesses.of(node) != self.witness(node)
+            self.liveness.get(node) != self.liveness_of(node)
                 || self.watched.get(*node) != self.watch_of(node).as_ref()
-                || own.and_then(|(own, _)| own.sights.get(*node)) != self.sights.of(node, now.mono).as_ref()
+                || own.and_then(|(own, _)| own.observations.get(*node))
+                    != self.observations.of(node, now.mono).as_ref()
                 || leader.is_some() && self.is_neglected(record, now.mono)
         };
         let nodes: BTreeSet<NodeId> =
             self.state.nodes.iter().filter(differs).map(|(node, _)| node.clone()).collect();
         let plans_differ = leader.is_some_and(|leader| {
-            let desk = || self.desk(leader, BTreeSet::new(), now);
-            plan(&desk()) != plan_all(&desk())
+            let context = || self.plan_context(leader, BTreeSet::new(), now);
+            plan(&context()) != plan_all(&context())
         });
         self.audit.differences += nodes.len() as u64 + u64::from(plans_differ);
-        self.follow(&nodes, now.mono, outputs);
+        self.sync_nodes(&nodes, now.mono, outputs);
     }
 
-    /// True if the leader has something to do about the node, and does not know.
+    /// Whether the node needs work that the leader has not scheduled.
     fn is_neglected(&self, record: &NodeRecord, now: Mono) -> bool {
         let node = &record.node.name;
-        let has_news = |it: Judgement| it.verdict.is_some() || it.waiting.is_some() || it.is_gray;
+        let has_news = |it: Judgement| it.verdict.is_some() || it.waiting.is_some() || it.is_degraded;
         is_polled(record) && !self.polls.contains(node)
-            || !self.memory.unjudged.contains(node) && self.judgement(record, now).is_some_and(has_news)
+            || !self.leader_state.unjudged.contains(node) && self.judgement(record, now).is_some_and(has_news)
     }
 }

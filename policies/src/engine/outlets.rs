@@ -3,8 +3,8 @@
 use super::*;
 
 impl Engine {
-    /// An effect has ended. An agent's "off" stays in flight until it is known what it is worth.
-    pub(super) fn gate(&mut self, now: Mono, token: LogIndex, outcome: Outcome) {
+    /// Handles the end of an effect. An "off" from a fence agent stays in flight until it is known whether it can be trusted.
+    pub(super) fn effect_ended(&mut self, now: Mono, token: LogIndex, outcome: Outcome) {
         if let Some(outcome) = self.outlets.hold(&self.state, token, outcome, now) {
             self.ended(now, token, outcome);
         }
@@ -16,34 +16,35 @@ impl Engine {
         let Some(record) = self.state.nodes.get(&node) else { return };
         let described = record.node.fencing.first().map_or(0, |device| device.agents().len());
         let is_whole = outlets.is_some_and(|outlets| outlets.len() == described);
-        // A part of the outlets is no evidence about a node, but is enough to start a spare on. One that is heard while they read
-        // off runs on the others.
+        // A reading of only some outlets is no evidence about a node, but is enough to start a spare. A node that is alive while they
+        // read off runs on the other outlets.
         let is_spare = matches!(record.state, NodeState::Spare | NodeState::Reserved { .. });
-        let is_enough = |power| is_spare && (power == Power::On || !self.memory.is_heard(&node, now.mono));
+        let is_enough =
+            |power| is_spare && (power == Power::On || !self.leader_state.is_seen(&node, now.mono));
         let power = outlets.map(Power::of_outlets).filter(|power| is_whole || is_enough(*power));
-        // One of several devices has gone or come back: find out why.
-        let check = self.memory.fences.levels(&node).first();
+        // One of several devices has disappeared or come back: check why.
+        let check = self.leader_state.fences.levels(&node).first();
         if power.is_some() && check.is_some_and(|check| check.power.is_some() != is_whole) {
-            self.memory.fences.schedule(&node, now.mono);
+            self.leader_state.fences.schedule(&node, now.mono);
         }
-        self.memory.take_power(node, power, took, now.mono);
+        self.leader_state.record_power(node, power, took, now.mono);
     }
 
-    /// Adds what no device can tell: whether its "off" would count.
+    /// Records a fence check, and adds a finding that the device cannot provide: whether its "off" would count.
     pub(super) fn fence_checked(&mut self, now: Now, node: &NodeId, mut levels: Vec<DeviceCheck>) {
         for (level, check) in levels.iter_mut().enumerate() {
             check
                 .findings
                 .extend(self.state.nodes.get(node).and_then(|it| it.wiring_finding(level, now.wall)));
         }
-        self.memory.fences.answered(node, levels, now.mono);
+        self.leader_state.fences.record_result(node, levels, now.mono);
     }
 
-    pub(super) fn tend_outlets(&mut self, now: Now, outputs: &mut Vec<Output>) {
+    pub(super) fn reconcile_outlets(&mut self, now: Now, outputs: &mut Vec<Output>) {
         let ended = match self.leads.filter(|_| self.leader == Some(self.me)) {
             None => self.outlets.abandon(),
             Some(leader) => {
-                for step in self.outlets.follow(&self.state, &self.memory, now.mono) {
+                for step in self.outlets.update(&self.state, &self.leader_state, now.mono) {
                     self.propose(Command::Lead { leader, step }, outputs);
                 }
                 if let Some((node, level, ticket)) = self.outlets.due(now.mono)
@@ -54,7 +55,7 @@ impl Engine {
                         ticket,
                     });
                 }
-                self.outlets.release(&self.state, &self.memory, now)
+                self.outlets.release(&self.state, &self.leader_state, now)
             }
         };
         for (token, outcome) in ended {

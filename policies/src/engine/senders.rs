@@ -10,21 +10,21 @@ const FORGET_AFTER: Millis = Millis(30_000);
 const NODES_MAX: usize = 32;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct SecondSenders(BTreeMap<NodeId, Entry>);
+pub(super) struct SecondSenders(BTreeMap<NodeId, SenderEntry>);
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct SenderEntry {
     sender: SecondSender,
     boot: BootId,
-    /// A new key locks the copy out.
+    /// The agent key at the time. A new key locks the second sender out.
     key: Option<Sealed>,
     at: Mono,
 }
 
 impl SecondSenders {
-    /// The node is heard in this boot. If that is the second sender's, the node may be dead and look healthy, so the finding
-    /// lasts as long as that boot.
-    pub(super) fn heard(&mut self, node: &NodeId, boot: BootId) {
+    /// Records that the node's heartbeats come from this boot. If it is the second sender's, the node may be dead but look healthy, so
+    /// the finding lasts as long as that boot.
+    pub(super) fn record_boot(&mut self, node: &NodeId, boot: BootId) {
         match self.0.get_mut(node) {
             Some(entry) if entry.boot == boot => entry.sender.has_replaced = true,
             Some(entry) if entry.sender.has_replaced => drop(self.0.remove(node)),
@@ -59,7 +59,7 @@ impl Engine {
         let from = address.map(|it| format!(", at {it},")).unwrap_or_default();
         let text = format!("a second machine{from} sends heartbeats as {node}");
         let sender = SecondSender { address, has_replaced: false };
-        senders.insert(node, Entry { sender, boot, key: record.node.agent_key.clone(), at: now });
+        senders.insert(node, SenderEntry { sender, boot, key: record.node.agent_key.clone(), at: now });
         if is_new && self.leads.is_some() {
             self.propose(Command::Note { text }, outputs);
         }

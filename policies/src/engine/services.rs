@@ -4,14 +4,14 @@
 use super::*;
 use vocabulary::HOLDER_POLL;
 
-/// Five polls. Lower: an upgrade of the agent raises an alert. Higher: a spare that cannot take over is counted on for longer.
+/// Five polls. Lower: an upgrade of the agent raises an alert. Higher: a spare that cannot take over counts as available for longer.
 const HOLDER_SILENT_AFTER: Millis = Millis(5 * HOLDER_POLL.0);
-/// Between two HTTP probes. No failover depends on them.
+/// The interval between HTTP probes. No failover depends on them.
 const HTTP_EVERY: Millis = Millis(5_000);
 
-/// Lost with the leadership.
+/// The leader's service state. It is lost with the leadership.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Services {
+pub(super) struct ServiceTracker {
     /// Boot, sequence and `seen` of each holder's newest report.
     newest: BTreeMap<NodeId, (BootId, u64, LogIndex)>,
     /// Reports that the log may not have yet.
@@ -26,7 +26,7 @@ pub(super) struct Services {
 }
 
 impl Engine {
-    /// Ignores a report that may be recorded or overtaken.
+    /// Records a holder's report, unless it may be replayed or superseded.
     pub(super) fn holder_reported(&mut self, node: NodeId, report: HolderReport, now: Mono) {
         let is_current = self.leads.is_some_and(|leader| report.seen.0 >= leader.0);
         let is_newer =
@@ -43,14 +43,14 @@ impl Engine {
         }
     }
 
-    /// A node that has just started gets the whole time.
+    /// Restarts the holder's silence timer, so that a node that has just started gets the full timeout.
     pub(super) fn await_holder(&mut self, node: &NodeId, now: Mono) {
         if self.services.silent_at.contains(node) {
             self.services.silent_at.set(node, Some(now + HOLDER_SILENT_AFTER));
         }
     }
 
-    /// A failure counts once it has lasted for `detection.gray_after`; an answer counts at once.
+    /// A failure counts once it has lasted for `detection.gray_after`; a success counts at once.
     pub(super) fn http_probed(&mut self, node: NodeId, answers: bool, now: Mono) {
         let record = self.state.nodes.get(&node).filter(|record| self.is_serving(record));
         let Some((record, (_, policy))) = record.zip(self.state.policy_of_node(&node)) else {
@@ -75,7 +75,7 @@ impl Engine {
     }
 
     /// Starts the timers that a node's record needs.
-    pub(super) fn follow_services(&mut self, node: &NodeId, now: Mono) {
+    pub(super) fn sync_services(&mut self, node: &NodeId, now: Mono) {
         let Some(record) = self.state.nodes.get(node) else {
             self.services.newest.remove(node);
             return;
@@ -88,8 +88,8 @@ impl Engine {
         }
     }
 
-    /// Starts the probes that are due, and returns what the log lacks.
-    pub(super) fn service_news(
+    /// Starts the probes that are due, and returns the commands for changes that are not in the log yet.
+    pub(super) fn service_updates(
         &mut self,
         leader: LeaderEpoch,
         now: Mono,
@@ -105,14 +105,14 @@ impl Engine {
             outputs.push(Output::ProbeHttp { node, url: url.clone() });
         }
         for node in services.silent_at.take_due(now) {
-            // The holder of a node that is off is not missed.
-            match (state.nodes.contains_key(&node), self.memory.is_heard(&node, now)) {
+            // The holder of a node that is off is expected to be silent.
+            match (state.nodes.contains_key(&node), self.leader_state.is_seen(&node, now)) {
                 (true, true) => drop(services.silent.insert(node)),
                 (true, false) => services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER)),
                 (false, _) => {}
             }
         }
-        services.reports.retain(|node, report| state.is_holder_news(node, report));
+        services.reports.retain(|node, report| state.is_holder_report_new(node, report));
         let record = |node: &NodeId| state.nodes.get(node);
         services
             .silent
@@ -125,7 +125,7 @@ impl Engine {
             let reason = format!(
                 "{node} holds an instance that it was never given; the members' data may be an old copy"
             );
-            return vec![Command::Distrust { reason }];
+            return vec![Command::MarkUnverified { reason }];
         }
         let reports = services.reports.iter().map(|(node, HolderReport { seen, status, .. })| Step::Holder {
             node: node.clone(),

@@ -1,46 +1,46 @@
 //! The next step of each drill, and which spare a policy drills next.
 //!
-//! A drill switches off only what it found off and switched on, and gives way to a failover that needs a spare.
+//! A drill only powers off a spare that it powered on itself, and yields to a failover that needs a spare.
 
-use super::{Desk, Wishes};
+use super::{PlanContext, PlanOutput};
 use crate::command::DrillResult::{self, Aborted, Failed, Passed};
 use crate::command::{DrillStep, Step};
 use crate::memory::{LastPower, POWER_AGE_MAX};
 use crate::plan::{Intent, Verdict};
 use crate::state::{Drill, DrillStage, NodeRecord, NodeState};
 use crate::waiting::Waiting;
-use vocabulary::words::*;
-use vocabulary::{FenceFault, Kernel, Outcome, Power, Sight};
+use vocabulary::*;
+use vocabulary::{FenceFault, Observation, Outcome, Power, ProbeResult};
 
-/// Where the policy has no `spares.drill_every`.
+/// Default for `spares.drill_every`.
 const DRILL_EVERY: Millis = Millis(7 * 24 * 3_600_000);
-/// When an aborted drill is due again. Lower: an obstacle that stays fills the history. Higher: it misses its window.
-const ABORTED_AGAIN: Millis = Millis(3_600_000);
-/// Power-offs before the drill fails and leaves the spare to an operator. A change of leader can cost one.
+/// Delay before an aborted drill is due again. Lower: a lasting obstacle fills the history. Higher: it misses its window.
+const ABORTED_RETRY_AFTER: Millis = Millis(3_600_000);
+/// Power-off attempts before the drill fails and leaves the spare to an operator. A leader change can use up one.
 const OFF_TRIES_MAX: usize = 3;
-/// Beyond `suspect_after`, the time for every member to probe a spare that is off and to report it silent.
+/// Time beyond `suspect_after` for every member to probe a powered-off spare and report it silent.
 const SILENCE_MARGIN: Millis = Millis(10_000);
 
-impl Desk<'_> {
-    /// Call it after the instances were planned: their reasons tell whether a spare is needed.
-    pub(super) fn drills(&self, nodes: &[&NodeRecord], wishes: &mut Wishes) {
+impl PlanContext<'_> {
+    /// Call this after planning the instances: their wait reasons show whether a spare is needed.
+    pub(super) fn drills(&self, nodes: &[&NodeRecord], output: &mut PlanOutput) {
         let is_needed =
-            wishes.waiting.values().flatten().any(|why| matches!(why, Waiting::NoFittingSpare { .. }));
+            output.waiting.values().flatten().any(|reason| matches!(reason, Waiting::NoFittingSpare { .. }));
         for record in nodes {
             if let Some(step) = record.drilling().and_then(|drill| self.drill(record, drill, is_needed)) {
-                wishes.lead(self.leader, Step::Drill { node: record.node.name.clone(), step });
+                output.propose(self.leader, Step::Drill { node: record.node.name.clone(), step });
             }
         }
         if !is_needed
-            && wishes.commands.is_empty()
+            && output.commands.is_empty()
             && let Some(step) = self.scheduled_drill()
         {
-            wishes.lead(self.leader, step);
+            output.propose(self.leader, step);
         }
     }
 
     fn drill(&self, record: &NodeRecord, drill: &Drill, is_needed: bool) -> Option<DrillStep> {
-        if record.is_ordered() {
+        if record.has_open_operation() {
             return None;
         }
         if !self.state.is_free_for_drill(record) {
@@ -49,29 +49,30 @@ impl Desk<'_> {
         let abort = is_needed
             .then_some("a failover needs a spare")
             .or(record.cordoned.then_some("the spare was cordoned"));
-        let abort = abort.map(|why| Aborted(why.to_owned()));
+        let abort = abort.map(|reason| Aborted(reason.to_owned()));
         let (node, last) = (&record.node.name, record.drill_intents().next_back());
         match &drill.stage {
-            DrillStage::Ordered => abort.map(DrillStep::End).or_else(|| self.drill_begins(node)),
-            DrillStage::Starting => self.drill_waits(drill, last?, abort),
-            DrillStage::Stopping(result) => self.drill_ends(record, last?, result),
+            DrillStage::Ordered => abort.map(DrillStep::End).or_else(|| self.begin_drill(node)),
+            DrillStage::Starting => self.await_drill_start(drill, last?, abort),
+            DrillStage::Stopping(result) => self.end_drill(record, last?, result),
             DrillStage::Ended { .. } => None,
         }
     }
 
-    /// Behind a wrong address there may be a machine in service, or a fenced one.
-    fn drill_begins(&self, node: &NodeId) -> Option<DrillStep> {
-        let check = self.memory.fences.levels(node).first()?;
+    /// Checks the fence device first: a wrong address may belong to a machine that is in service or fenced.
+    fn begin_drill(&self, node: &NodeId) -> Option<DrillStep> {
+        let check = self.leader_state.fences.levels(node).first()?;
         let shared = [FenceFault::SharedAddress, FenceFault::SharedGuid];
         let fault =
             check.findings.iter().find(|it| it.blocks || shared.contains(&it.fault)).map(|it| it.fault);
-        let is_mute = self.memory.presence(node, self.now).power == LastPower::Mute;
-        if let Some(fault) = fault.or(is_mute.then_some(FenceFault::Unreachable)) {
+        let is_unreachable = self.leader_state.presence(node, self.now).power == LastPower::NoReply;
+        if let Some(fault) = fault.or(is_unreachable.then_some(FenceFault::Unreachable)) {
             return Some(DrillStep::End(Failed(format!("{fault}; run `hactl node check {node}`"))));
         }
-        // Counted from the answer, or a slow BMC would never be fresh.
-        let reading = self.memory.powers.get(node).filter(|it| self.now.since(it.came) <= POWER_AGE_MAX)?;
-        Some(match (reading.power?, self.is_heard(node)) {
+        // The age counts from the response; otherwise a slow BMC's reading would never be fresh.
+        let reading =
+            self.leader_state.powers.get(node).filter(|it| self.now.since(it.received) <= POWER_AGE_MAX)?;
+        Some(match (reading.power?, self.is_responding(node)) {
             (Power::Off, false) => DrillStep::SwitchOn,
             (_, _) => {
                 DrillStep::End(Aborted("the spare is already on; a drill needs it powered off".to_owned()))
@@ -79,22 +80,22 @@ impl Desk<'_> {
         })
     }
 
-    fn drill_waits(&self, drill: &Drill, on: &Intent, abort: Option<DrillResult>) -> Option<DrillStep> {
+    fn await_drill_start(&self, drill: &Drill, on: &Intent, abort: Option<DrillResult>) -> Option<DrillStep> {
         let node = on.action.node();
-        if let Some((Outcome::Refused(why), _)) = &on.end {
+        if let Some((Outcome::Refused(reason), _)) = &on.end {
             return Some(DrillStep::End(Failed(format!(
-                "power-on refused ({why}); run `hactl node check {node}`"
+                "power-on refused ({reason}); run `hactl node check {node}`"
             ))));
         }
-        let waited = self.memory.age(on.token, self.now);
+        let waited = self.leader_state.age(on.token, self.now);
         // Outlets can be confirmed only while the spare runs.
         let record = self.state.nodes.get(node)?;
         let is_confirmed =
-            (0..record.node.fencing.len()).all(|level| record.distrust(level, self.wall).is_none());
-        let result = if self.is_heard(node) && (is_confirmed || waited >= drill.start_max) {
+            (0..record.node.fencing.len()).all(|level| record.untrusted_reason(level, self.wall).is_none());
+        let result = if self.is_responding(node) && (is_confirmed || waited >= drill.start_max) {
             Passed(format!("answered {} after power-on", Millis::secs(waited.0.div_ceil(1000))))
         } else if waited >= drill.start_max {
-            let trouble = on.trouble().map(|why| format!(" ({why})")).unwrap_or_default();
+            let trouble = on.trouble().map(|reason| format!(" ({reason})")).unwrap_or_default();
             let max = drill.start_max;
             let hint = "check what it boots, and that it has a network while its switch ports are closed";
             Failed(format!("no heartbeat or probe reply {max} after power-on{trouble}; {hint}"))
@@ -104,18 +105,18 @@ impl Desk<'_> {
         Some(DrillStep::SwitchOff(result))
     }
 
-    /// The drill lasts until nobody hears the spare: else it would be judged healthy, and then failed.
-    fn drill_ends(&self, record: &NodeRecord, off: &Intent, result: &DrillResult) -> Option<DrillStep> {
+    /// The drill lasts until the spare is silent for all members; otherwise it would be judged healthy and then failed.
+    fn end_drill(&self, record: &NodeRecord, off: &Intent, result: &DrillResult) -> Option<DrillStep> {
         let node = &record.node.name;
         let policy = &self.state.policy_of_node(node)?.1.policy;
-        let since = self.memory.ended_ago(off.token, self.now);
-        let failed = |why| DrillStep::End(Failed(why));
+        let since = self.leader_state.ended_ago(off.token, self.now);
+        let failed = |reason| DrillStep::End(Failed(reason));
         match off.trouble() {
-            Some(why) if record.drill_intents().count() > OFF_TRIES_MAX => {
-                Some(failed(format!("power-off failed ({why}); run `hactl node power off {node}`")))
+            Some(reason) if record.drill_intents().count() > OFF_TRIES_MAX => {
+                Some(failed(format!("power-off failed ({reason}); run `hactl node power off {node}`")))
             }
             Some(_) => (since >= policy.fencing.retry_after).then(|| DrillStep::SwitchOff(result.clone())),
-            None if self.is_heard(node) => {
+            None if self.is_responding(node) => {
                 let is_late = since.0 >= policy.detection.suspect_after.0.saturating_add(SILENCE_MARGIN.0);
                 let device = record.node.power_device();
                 is_late.then(|| {
@@ -128,46 +129,50 @@ impl Desk<'_> {
         }
     }
 
-    /// True if any member hears its agent or gets a reply to a probe.
-    fn is_heard(&self, node: &NodeId) -> bool {
-        self.memory
-            .fresh_sights(node, self.now)
-            .any(|sight| matches!(sight, Sight::Alive { .. } | Sight::Silent { kernel: Kernel::Answers, .. }))
+    /// True if any member receives its heartbeats or a probe reply.
+    fn is_responding(&self, node: &NodeId) -> bool {
+        self.leader_state.fresh_observations(node, self.now).any(|observation| {
+            matches!(
+                observation,
+                Observation::Alive { .. } | Observation::Silent { probe: ProbeResult::Replied, .. }
+            )
+        })
     }
 
-    /// Of a policy whose window is open, the spare that has waited longest.
+    /// Picks the spare that has waited longest, for a policy whose drill window is open.
     fn scheduled_drill(&self) -> Option<Step> {
         self.state.policies.iter().find_map(|(name, policy)| {
             let spares = &policy.policy.spares;
             spares.drill_windows.iter().find_map(|window| window.open_for(self.wall))?;
-            self.searched_for_spares();
+            self.add_spare_search_work();
             let every = spares.drill_every.unwrap_or(DRILL_EVERY);
             let is_due = |drill: &Drill| {
                 let is_aborted = matches!(drill.ended(), Some((Aborted(_), _)));
-                self.wall.since(drill.order.at) >= if is_aborted { ABORTED_AGAIN } else { every }
+                self.wall.since(drill.order.at) >= if is_aborted { ABORTED_RETRY_AFTER } else { every }
             };
             let due = self.state.nodes.values().filter(|record| {
                 record.undrillable().is_none()
                     && record.drill.as_deref().is_none_or(is_due)
                     && spares.labels.iter().all(|(key, value)| record.node.labels.get(key) == Some(value))
-                    && self.memory.presence(&record.node.name, self.now).power == LastPower::Read(Power::Off)
+                    && self.leader_state.presence(&record.node.name, self.now).power
+                        == LastPower::Read(Power::Off)
             });
             let spare = due.min_by_key(|record| record.drill.as_ref().map(|drill| drill.id))?;
             let step =
                 || Step::Drill { node: spare.node.name.clone(), step: DrillStep::Schedule(name.clone()) };
-            self.is_calm().then(step)
+            self.is_idle().then(step)
         })
     }
 
-    /// Armed, no failover running or in sight, and no other spare that is being drilled or cooling down.
-    fn is_calm(&self) -> bool {
+    /// True if the cluster is armed, no failover is running or imminent, and no spare is being drilled or cooling down.
+    fn is_idle(&self) -> bool {
         let is_busy = |record: &NodeRecord| {
-            let is_sick = matches!(
+            let is_unhealthy = matches!(
                 (&record.state, &record.verdict),
-                (NodeState::Active { .. }, Verdict::Gray | Verdict::Failed(_))
+                (NodeState::Active { .. }, Verdict::Degraded | Verdict::Failed(_))
             );
-            let cools = || record.drill.is_some() && self.undrained_errand(record, |_| true).is_some();
-            is_sick && !self.state.may_be_silent(record) || record.drilling().is_some() || cools()
+            let cools = || record.drill.is_some() && self.undrained_operation(record, |_| true).is_some();
+            is_unhealthy && !self.state.may_be_silent(record) || record.drilling().is_some() || cools()
         };
         self.state.armed.armed
             && self.state.running().next().is_none()

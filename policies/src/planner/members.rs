@@ -1,17 +1,19 @@
-//! What comes before a node is stopped on which a member runs.
+//! Checks that precede stopping a node on which a member runs.
 
-use super::{Desk, Wishes};
+use super::{PlanContext, PlanOutput};
 use crate::command::{Command, Step};
 use crate::plan::Gate;
 use crate::quorum::Quorum;
 use crate::waiting::Waiting;
-use vocabulary::words::*;
+use vocabulary::*;
 
-impl Desk<'_> {
-    /// The others must be a quorum, and one of them must lead. `None`: no voter runs on the node.
+impl PlanContext<'_> {
+    /// The other voters must form a quorum, and one of them must be the leader. `None`: no voter runs on the node.
     pub(super) fn may_stop(&self, node: &NodeId) -> Result<Option<Gate>, Waiting> {
-        let Desk { state, memory, leader, now, .. } = *self;
-        let Some(left) = (Quorum { state, memory, leader, now }).without(node)? else { return Ok(None) };
+        let PlanContext { state, leader_state: memory, leader, now, .. } = *self;
+        let Some(left) = (Quorum { state, leader_state: memory, leader, now }).without(node)? else {
+            return Ok(None);
+        };
         let leader = state.leadership.map(|leadership| leadership.member);
         if let Some(member) = leader.filter(|leader| state.member_on(node) == Some(*leader)) {
             return Err(Waiting::HandsOver { node: node.clone(), member, heirs: left });
@@ -21,17 +23,17 @@ impl Desk<'_> {
     }
 }
 
-impl Wishes {
-    pub(super) fn note_heirs(&mut self, why: &Waiting) {
-        if let Waiting::HandsOver { heirs, .. } = why {
-            self.heirs.clone_from(heirs);
+impl PlanOutput {
+    pub(super) fn note_successors(&mut self, reason: &Waiting) {
+        if let Waiting::HandsOver { heirs, .. } = reason {
+            self.successors.clone_from(heirs);
         }
     }
 
-    /// If all members are to be moved, each leader would hand over to the next, and none would begin.
+    /// Without this, if all members must move, each leader would hand over to the next and no move would begin.
     pub(super) fn begin_before_handing_over(&mut self) {
         if self.commands.iter().any(|command| matches!(command, Command::Lead { step: Step::Begin(_), .. })) {
-            self.heirs.clear();
+            self.successors.clear();
         }
     }
 }

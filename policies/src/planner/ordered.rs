@@ -1,103 +1,107 @@
-//! Errands: operators' commands, backups, and what the cluster does to a node outside failovers.
+//! Node operations: operators' commands, backups, and the cluster's own actions outside failovers.
 //!
-//! Why it exists: an order is done once, by the leadership that recorded it. What it never does: make a failover wait.
+//! Each is executed once, by the leader that recorded it, and never delays a failover.
 
-use super::{Desk, Wishes};
-use crate::command::{Owner, Step};
+use super::{PlanContext, PlanOutput};
+use crate::command::{OperationOwner, Step};
 use crate::plan::Intent;
 use crate::policy::Policy;
 use crate::state::{InstanceRecord, NodeRecord, NodeState};
 use crate::steps::contradicts;
-use crate::steps::errand::{MAKE_VOLUME, Row};
+use crate::steps::errand::{MAKE_VOLUME, OperationRule};
 use crate::waiting::{Subject, Waiting};
-use vocabulary::{Action, Bearing, Doubt, Effect, Millis, Outcome, Refusal};
+use vocabulary::{AccessEffect, Action, Effect, Millis, Outcome, Refusal, UnknownReason};
 
-/// The pause before a volume that could not be made is asked for again. Lower: more entries in the log. Higher: later protection.
-const MAKE_AGAIN: Millis = Millis(15_000);
+/// Pause before a failed volume creation is retried. Lower: more log entries. Higher: later protection.
+const MAKE_VOLUME_RETRY: Millis = Millis(15_000);
 
-impl Desk<'_> {
-    pub(super) fn make_disk_volume(&self, record: &InstanceRecord, wishes: &mut Wishes) {
+impl PlanContext<'_> {
+    pub(super) fn make_disk_volume(&self, record: &InstanceRecord, output: &mut PlanOutput) {
         let home = self.state.nodes.get(&record.node).filter(|_| record.lacks_disk_volume());
-        let Some(home) = home.filter(|home| !home.is_ordered()) else { return };
-        match home.ordered().rfind(|intent| matches!(intent.action, Action::MakeVolume { .. })) {
-            Some(last) => self.again_after(MAKE_AGAIN, home, last, &MAKE_VOLUME, wishes),
-            None => self.run(&MAKE_VOLUME, home, wishes),
+        let Some(home) = home.filter(|home| !home.has_open_operation()) else { return };
+        match home.operation_intents().rfind(|intent| matches!(intent.action, Action::MakeVolume { .. })) {
+            Some(last) => self.retry_after(MAKE_VOLUME_RETRY, home, last, &MAKE_VOLUME, output),
+            None => self.begin_operation(&MAKE_VOLUME, home, output),
         }
     }
 
-    /// Begins the row's errand, if the table has one for this node.
-    pub(super) fn run(&self, row: &Row, record: &NodeRecord, wishes: &mut Wishes) {
+    /// Begins the row's operation, if it is due for this node.
+    pub(super) fn begin_operation(&self, row: &OperationRule, record: &NodeRecord, output: &mut PlanOutput) {
         if let Ok(due) = (row.due)(self.state, record, self.wall) {
-            self.operate(Owner::Node(record.node.name.clone()), &due.action, wishes);
+            self.propose_operation(OperationOwner::Node(record.node.name.clone()), &due.action, output);
         }
     }
 
-    pub(super) fn errands(&self, record: &NodeRecord, wishes: &mut Wishes) {
+    pub(super) fn node_operations(&self, record: &NodeRecord, output: &mut PlanOutput) {
         if let Some(older) = self.before_offer(record) {
-            wishes.wait(Subject::Node(record.node.name.clone()), older);
-        } else if record.is_ordered() {
+            output.wait(Subject::Node(record.node.name.clone()), older);
+        } else if record.has_open_operation() {
             let policy = self.state.policy_of_node(&record.node.name).map(|(_, it)| &it.policy);
-            self.ordered(record.ordered(), &Subject::Node(record.node.name.clone()), policy, wishes);
+            self.drive_intents(
+                record.operation_intents(),
+                &Subject::Node(record.node.name.clone()),
+                policy,
+                output,
+            );
         }
     }
 
     /// R5: a late copy of what fenced the node would switch it off again.
     fn before_offer(&self, record: &NodeRecord) -> Option<Waiting> {
-        let on = &record.offered_to().and(record.open())?.intent.action;
+        let on = &record.offered_to().and(record.open_operation())?.intent.action;
         let undoes = |intent: &Intent| contradicts(on, &intent.action, false);
-        self.undrained(|_, intent| undoes(intent)).or_else(|| self.undrained_errand(record, undoes))
+        self.undrained(|_, intent| undoes(intent)).or_else(|| self.undrained_operation(record, undoes))
     }
 
-    /// What is to be kept of an instance's volumes: all of them at once, for what is kept of one should not be much older than
-    /// what is kept of the next.
-    pub(super) fn back_up(&self, record: &InstanceRecord, wishes: &mut Wishes) {
+    /// Snapshots all volumes of an instance at once, so that the snapshots are close in time.
+    pub(super) fn back_up(&self, record: &InstanceRecord, output: &mut PlanOutput) {
         let Some(backup) = record.backing_up() else { return };
         let policy = self.state.policies.get(&record.policy).map(|it| &it.policy);
         let instance = &record.instance.name;
-        for action in backup.left() {
-            self.operate(Owner::Backup(instance.clone()), action, wishes);
+        for action in backup.remaining() {
+            self.propose_operation(OperationOwner::Backup(instance.clone()), action, output);
         }
-        self.ordered(backup.intents.iter(), &Subject::Instance(instance.clone()), policy, wishes);
+        self.drive_intents(backup.intents.iter(), &Subject::Instance(instance.clone()), policy, output);
     }
 
-    /// What was ordered outside of failovers is done by the leadership that recorded it, once; of another one's nobody knows
-    /// whether it was done, and it is not repeated.
-    fn ordered<'i>(
+    /// Executes the open intents that this leader recorded, once. The outcome of another leader's intent is unknown, and it is not
+    /// repeated.
+    fn drive_intents<'i>(
         &self,
         intents: impl Iterator<Item = &'i Intent>,
         subject: &Subject,
         policy: Option<&Policy>,
-        wishes: &mut Wishes,
+        output: &mut PlanOutput,
     ) {
         for intent in intents.filter(|intent| intent.end.is_none()) {
             let (token, action) = (intent.token, intent.action.clone());
-            if self.memory.in_flight.contains_key(&token) || intent.leader == self.leader {
+            if self.leader_state.in_flight.contains_key(&token) || intent.leader == self.leader {
                 let steps = vec![action.to_string()];
-                wishes.wait(subject.clone(), Waiting::InFlight { steps });
-                let limit = Row::of(&action).zip(policy).map(|(row, policy)| (row.limit)(policy));
-                if let Some(limit) = limit.filter(|_| !self.memory.in_flight.contains_key(&token)) {
-                    self.send(Effect { token, plan: None, action }, limit, wishes);
+                output.wait(subject.clone(), Waiting::InFlight { steps });
+                let limit = OperationRule::of(&action).zip(policy).map(|(row, policy)| (row.limit)(policy));
+                if let Some(limit) = limit.filter(|_| !self.leader_state.in_flight.contains_key(&token)) {
+                    self.send(Effect { token, plan: None, action }, limit, output);
                 }
             } else {
-                let outcome = Outcome::Unknown(Doubt::LeadershipEnded);
-                wishes.lead(self.leader, Step::Resolve { token, outcome });
+                let outcome = Outcome::Unknown(UnknownReason::LeadershipEnded);
+                output.propose(self.leader, Step::Resolve { token, outcome });
             }
         }
     }
 
-    /// A command that may not stop a member is refused, not kept: it would strike when nobody expects it any more.
-    fn send(&self, effect: Effect, limit: Millis, wishes: &mut Wishes) {
+    /// Refuses a command that would stop a needed member. If it were queued, it would run when nobody expects it.
+    fn send(&self, effect: Effect, limit: Millis, output: &mut PlanOutput) {
         let node = effect.action.node();
         let serves =
             |it: &NodeRecord| it.node.member.is_some() || matches!(it.state, NodeState::Active { .. });
         let serves = self.state.nodes.get(node).is_some_and(serves);
         if serves
-            && effect.action.bearing() == Bearing::Takes
-            && let Err(why) = self.may_stop(node)
+            && effect.action.access_effect() == AccessEffect::Removes
+            && let Err(reason) = self.may_stop(node)
         {
-            wishes.note_heirs(&why);
-            return wishes.refused.push((effect.token, Refusal::MemberNeeded(why.to_string())));
+            output.note_successors(&reason);
+            return output.refused.push((effect.token, Refusal::MemberNeeded(reason.to_string())));
         }
-        wishes.effects.push((effect, limit));
+        output.effects.push((effect, limit));
     }
 }

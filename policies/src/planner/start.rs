@@ -1,105 +1,107 @@
-//! Starts the spare, and tells when the instance runs on it.
+//! Starts the spare and detects when the instance runs on it.
 
 use super::*;
 use crate::judge::is_alive_for_enough;
 use crate::steps::failover::{BOOT, POWER_ON, RESTART};
-use vocabulary::{Bearing, Doubt, Kernel, Outcome, Sight};
+use vocabulary::{AccessEffect, Observation, Outcome, ProbeResult, UnknownReason};
 
-/// Deployments of one spare before the next one is taken, if there is one. Lower: a cloud's service that restarts in the middle
-/// costs a spare. Higher: longer without the instance.
+/// Deployment attempts on one spare before the next spare, if any, is taken. Lower: a cloud service that restarts midway costs a spare.
+/// Higher: a longer outage.
 const DEPLOY_TRIES_MAX: usize = 2;
 
-impl Desk<'_> {
+impl PlanContext<'_> {
     /// Starts the spare and waits for its first sign of life in the new epoch.
-    pub(super) fn start(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
+    pub(super) fn start(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
         if plan.decision.stays_stopped {
-            return self.leave_stopped(plan, policy, wishes);
+            return self.leave_stopped(plan, policy, output);
         }
         let spare = plan.decision.spare.as_ref().and_then(|spare| self.state.nodes.get(spare));
         if let Some(spare) =
             spare.filter(|_| self.state.carried(plan).is_some_and(|it| it.instance.is_held()))
         {
-            return self.start_service(plan, policy, spare, wishes);
+            return self.start_service(plan, policy, spare, output);
         }
         let Some((spare, action)) = spare.zip(self.start_step(plan, policy)) else {
             return;
         };
         let started = plan.intents.iter().find(|intent| intent.action == action && intent.is_done());
         if let Some(seen) = self.sign_of_life(plan, policy, spare, started) {
-            return wishes.lead(self.leader, Step::Finish { plan: plan.id, seen });
+            return output.propose(self.leader, Step::Finish { plan: plan.id, seen });
         }
-        if plan.decision.start == Start::Kexec && action.bearing() == Bearing::Takes {
+        if plan.decision.start == StartMethod::Kexec && action.access_effect() == AccessEffect::Removes {
             let (node, after) = (spare.node.name.clone(), policy.takeover.kexec_max);
-            wishes.wait(Subject::Plan(plan.id), Waiting::StartsCold { node, epoch: plan.epoch, after });
+            output.wait(Subject::Plan(plan.id), Waiting::StartsCold { node, epoch: plan.epoch, after });
         }
-        self.take(plan, policy, &action, wishes);
+        self.run_step(plan, policy, &action, output);
         if started.is_some() {
-            let why = Waiting::FirstHeartbeat { node: spare.node.name.clone(), epoch: plan.epoch };
-            wishes.wait(Subject::Plan(plan.id), why);
+            let reason = Waiting::FirstHeartbeat { node: spare.node.name.clone(), epoch: plan.epoch };
+            output.wait(Subject::Plan(plan.id), reason);
         }
-        if self.starting_cold(plan, policy) >= policy.takeover.start_deadline || self.cannot_deploy(plan) {
-            self.give_up(plan, wishes);
+        if self.cold_start_elapsed(plan, policy) >= policy.takeover.start_deadline || self.cannot_deploy(plan)
+        {
+            self.give_up(plan, output);
         }
     }
 
-    /// A hot spare is powered off and gets the boot source. Any other has all that it needs.
-    fn leave_stopped(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
-        let steps = RESTART.in_turn(self.state, plan).into_iter().chain(BOOT.ready(self.state, plan));
+    /// Leaves the instance stopped. Only a hot spare needs more steps: a power-off and the boot source.
+    fn leave_stopped(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        let steps =
+            RESTART.current_alternative(self.state, plan).into_iter().chain(BOOT.ready(self.state, plan));
         let Some(action) = steps.into_iter().find(|action| !plan.did(action)) else {
             let seen = "the instance stays stopped".to_owned();
-            return wishes.lead(self.leader, Step::Finish { plan: plan.id, seen });
+            return output.propose(self.leader, Step::Finish { plan: plan.id, seen });
         };
-        self.take(plan, policy, &action, wishes);
-        if self.starting_cold(plan, policy) >= policy.takeover.start_deadline {
-            self.give_up(plan, wishes);
+        self.run_step(plan, policy, &action, output);
+        if self.cold_start_elapsed(plan, policy) >= policy.takeover.start_deadline {
+            self.give_up(plan, output);
         }
     }
 
-    /// True once a cloud has failed to deploy the spare, and failed or refused to do it again: time would not help.
+    /// True once a deployment of the spare has failed and the retry has failed or was refused. Waiting would not help.
     fn cannot_deploy(&self, plan: &Plan) -> bool {
         let Some(boot) = self.state.boot_action(plan) else { return false };
         let mut failed =
             plan.intents.iter().filter(|intent| intent.action == boot && intent.trouble().is_some());
         let has_failed =
-            |intent: &Intent| matches!(intent.end, Some((Outcome::Unknown(Doubt::Failed { .. }), _)));
+            |intent: &Intent| matches!(intent.end, Some((Outcome::Unknown(UnknownReason::Failed { .. }), _)));
         failed.clone().count() >= DEPLOY_TRIES_MAX && failed.any(has_failed)
     }
 
-    /// For how long the spare has been starting cold. A hot one has all that time if it comes to that, the drain of the command
-    /// that switches it off left out.
-    pub(super) fn starting_cold(&self, plan: &Plan, policy: &Policy) -> Millis {
+    /// Time spent on the spare's cold start. For a hot spare it counts from the power-off, minus that command's drain time.
+    pub(super) fn cold_start_elapsed(&self, plan: &Plan, policy: &Policy) -> Millis {
         if plan.phase != Phase::Starting {
             return Millis(0);
         }
         match (plan.restarted_first(), plan.decision.start) {
             (Some(off), _) => {
-                let age = self.memory.age(off.token, self.now);
+                let age = self.leader_state.age(off.token, self.now);
                 Millis(age.0.saturating_sub(policy.fencing.power_effect_max.0))
             }
-            (None, Start::Kexec) => Millis(0),
-            (None, Start::Warm | Start::PowerOn | Start::PowerCycle | Start::Deploy) => {
-                self.memory.in_phase(plan.id, self.now)
-            }
+            (None, StartMethod::Kexec) => Millis(0),
+            (
+                None,
+                StartMethod::Warm | StartMethod::PowerOn | StartMethod::PowerCycle | StartMethod::Deploy,
+            ) => self.leader_state.in_phase(plan.id, self.now),
         }
     }
 
-    /// What is to start the spare now. A hot one is told to start the instance; if it is not heard there in time, it is
-    /// switched off, and once that is seen and no copy of the command can arrive any more, on.
+    /// The next action that starts the spare. A hot spare is told to kexec. If no heartbeat arrives in time it is powered off, and
+    /// powered on once that is confirmed and the power-off has drained.
     fn start_step(&self, plan: &Plan, policy: &Policy) -> Option<Action> {
         let is_late = plan.phase == Phase::Starting
-            && self.memory.in_phase(plan.id, self.now) >= policy.takeover.kexec_max;
+            && self.leader_state.in_phase(plan.id, self.now) >= policy.takeover.kexec_max;
         let gives_up_kexec =
-            plan.decision.start == Start::Kexec && plan.restart().map_or(is_late, |off| !off.is_done());
-        let ready = |row: &Row| row.ready(self.state, plan).pop();
+            plan.decision.start == StartMethod::Kexec && plan.restart().map_or(is_late, |off| !off.is_done());
+        let ready = |row: &StepRule| row.ready(self.state, plan).pop();
         ready(&POWER_ON)
             .or_else(|| ready(&BOOT).filter(|_| !gives_up_kexec))
-            .or_else(|| RESTART.in_turn(self.state, plan))
+            .or_else(|| RESTART.current_alternative(self.state, plan))
     }
 
-    /// What shows that the instance runs on the spare: a heartbeat in the plan's epoch. Where nobody tells the node its
-    /// epoch (no boot provider), any heartbeat after its start; without an agent, an answer of its kernel, or of its service
-    /// where that is what tells that it works: a service that is slow to start is no failure. What was heard of a spare that
-    /// was switched off meanwhile counts only once it would have fallen silent.
+    /// Returns the evidence that the instance runs on the spare: a heartbeat in the plan's epoch. Without a boot provider the node does
+    /// not know its epoch, so any heartbeat after its start counts. Without an agent, a probe reply counts: the HTTP probe's if there
+    /// is one, because a slow service start is not a failure. After a power-off of the spare, observations count only once it would
+    /// have fallen silent.
     fn sign_of_life(
         &self,
         plan: &Plan,
@@ -110,8 +112,9 @@ impl Desk<'_> {
         if plan.phase != Phase::Starting {
             return None;
         }
-        let settles = Millis(policy.detection.suspect_after.0.saturating_mul(2));
-        let is_settled = started.is_some_and(|on| !self.memory.ended_within(on.token, settles, self.now));
+        let settle_time = Millis(policy.detection.suspect_after.0.saturating_mul(2));
+        let is_settled =
+            started.is_some_and(|on| !self.leader_state.ended_within(on.token, settle_time, self.now));
         if (plan.restart().is_some() || plan.decision.is_in_place()) && !is_settled {
             return None;
         }
@@ -122,19 +125,21 @@ impl Desk<'_> {
             .carried(plan)
             .is_some_and(|record| record.instance.boot.is_some() || record.instance.disk.is_some());
         let (has_agent, has_service) = (record.node.agent_key.is_some(), record.node.probe.http.is_some());
-        let counts = |sight: &Sight| match sight {
-            Sight::Alive { epoch: Epoch::STANDBY, .. } => false,
-            Sight::Alive { epoch, .. } if has_agent => *epoch == plan.epoch || started && !boots,
-            Sight::Alive { .. } => started && !has_agent,
-            Sight::Silent { kernel: Kernel::Answers, .. } => started && !has_agent && !has_service,
-            Sight::Silent { kernel: Kernel::Asking | Kernel::Mute | Kernel::NoProbe, .. }
-            | Sight::Gasped(_) => false,
+        let counts = |observation: &Observation| match observation {
+            Observation::Alive { epoch: Epoch::STANDBY, .. } => false,
+            Observation::Alive { epoch, .. } if has_agent => *epoch == plan.epoch || started && !boots,
+            Observation::Alive { .. } => started && !has_agent,
+            Observation::Silent { probe: ProbeResult::Replied, .. } => started && !has_agent && !has_service,
+            Observation::Silent {
+                probe: ProbeResult::Pending | ProbeResult::NoReply | ProbeResult::NoProbe,
+                ..
+            }
+            | Observation::ReportedDown(_) => false,
         };
-        let seen = is_alive_for_enough(spare, counts, &policy.detection, self.memory, self.now);
+        let seen = is_alive_for_enough(spare, counts, &policy.detection, self.leader_state, self.now);
         if !seen && is_deployed {
-            let beats =
-                |sight: &Sight| matches!(sight, Sight::Alive { epoch, .. } if *epoch != Epoch::STANDBY);
-            let seen = is_alive_for_enough(spare, beats, &policy.detection, self.memory, self.now);
+            let beats = |observation: &Observation| matches!(observation, Observation::Alive { epoch, .. } if *epoch != Epoch::STANDBY);
+            let seen = is_alive_for_enough(spare, beats, &policy.detection, self.leader_state, self.now);
             return seen.then(|| format!("heartbeat from {spare} after its deployment from a volume"));
         }
         seen.then(|| match (has_agent, boots) {
@@ -145,12 +150,12 @@ impl Desk<'_> {
         })
     }
 
-    /// Such a node gets no configuration drive, so its agent cannot learn the epoch (Ironic, "Boot From Volume"). The cloud has
-    /// confirmed the deployment of this epoch, which restarts the node: whatever beats under the spare's key afterwards is that.
+    /// Such a node gets no config drive, so its agent cannot learn the epoch (Ironic, "Boot From Volume"). The cloud has confirmed this
+    /// epoch's deployment, which reboots the node, so any later heartbeat with the spare's key comes from it.
     fn boots_from_cloud_volume(&self, plan: &Plan) -> bool {
         let instance = self.state.carried(plan).map(|record| &record.instance);
         let sources = instance.and_then(|instance| instance.boot.as_ref().zip(instance.volumes.first()));
-        plan.decision.start == Start::Deploy
+        plan.decision.start == StartMethod::Deploy
             && sources.is_some_and(|(boot, root)| boot.provider == root.provider)
     }
 }

@@ -18,7 +18,7 @@ fn the_list_of_keys_is_the_document() {
     policy.detection.paths_min = Some(2);
     policy.detection.probe_interval = Some(Millis(500));
     policy.spares.strikes_max = Some(2);
-    policy.spares.give_up = vec![Concession::Labels];
+    policy.spares.give_up = vec![Relaxation::Labels];
     policy.spares.mac = MacRule::Keep;
     policy.spares.drill_windows = vec!["Sun 02:00-04:00".parse().unwrap()];
     policy.spares.drill_every = Some(a_week());
@@ -59,7 +59,7 @@ fn a_snapshot_has_its_time_and_one_is_kept() {
     let policy = Policy::presets().remove(0).1;
     let with = |changes: &[(&str, &str)]| policy.with(changes.iter().copied()).map_err(|e| e.to_string());
     assert!(with(&[("takeover.snapshot_max", "30s"), ("takeover.snapshots_kept", "100")]).is_ok());
-    for (changes, why) in [
+    for (changes, reason) in [
         (
             &[("takeover.snapshot_max", "31s")][..],
             "takeover.step_deadline = 30s must be at least takeover.snapshot_max = 31s",
@@ -76,7 +76,7 @@ fn a_snapshot_has_its_time_and_one_is_kept() {
         (&[("backups.every", "59s"), ("backups.kept", "1")], "backups.every = 59s must be at least 1m"),
         (&[("backups.deadline", "999ms")], "backups.deadline = 999ms must be at least 1s"),
     ] {
-        assert_eq!(with(changes), Err(why.to_owned()));
+        assert_eq!(with(changes), Err(reason.to_owned()));
     }
 }
 
@@ -115,7 +115,7 @@ fn a_change_is_refused_whole_with_the_reason() {
 fn windows_and_what_counts_outside_of_them_do_not_contradict() {
     let policy = Policy::presets().remove(0).1;
     let with = |changes: &[(&str, &str)]| {
-        policy.with(changes.iter().copied()).map(|policy| policy.acting).map_err(|why| why.to_string())
+        policy.with(changes.iter().copied()).map(|policy| policy.acting).map_err(|reason| reason.to_string())
     };
     let day = ("acting.windows", "Mon,Wed 08:00-12:00, Fri..Sun 22:00-02:00,13:00-14:00");
     let acting = with(&[day]).unwrap();
@@ -142,8 +142,8 @@ fn windows_and_what_counts_outside_of_them_do_not_contradict() {
             "acting.unapproved_after = 10m must be unset, or used with acting.mode or acting.outside = approval",
         ),
     ];
-    for (changes, why) in refused {
-        assert_eq!(with(&changes).unwrap_err(), why);
+    for (changes, reason) in refused {
+        assert_eq!(with(&changes).unwrap_err(), reason);
     }
     assert!(with(&[("acting.windows", "Mno 08:00-18:00")]).unwrap_err().contains("did you mean \"Mon\"?"));
     assert!(with(&[("acting.windows", &"08:00-18:00,".repeat(33))]).unwrap_err().contains("more than 32"));

@@ -1,7 +1,7 @@
 //! The next step for a problem: as text for people, and as the command that it would commit.
 
-use super::{Context, Subject};
-use crate::command::{Command, Hand, Pause, Request};
+use super::{ProblemContext, ProblemSubject};
+use crate::command::{Command, Pause, PowerAction, Request};
 use crate::plan::Verdict;
 use crate::risk::{LastResort, Risk};
 use crate::state::{ClusterState, InstanceRecord, NodeState, Order};
@@ -10,10 +10,10 @@ use crate::waiting::Waiting;
 use std::fmt;
 use vocabulary::{InstanceId, Level, LogIndex, NodeId, PlanId, PolicyId, Wall};
 
-/// What stands for the operator's own reason.
+/// Placeholder for the operator's reason.
 const REASON: &str = "TEXT";
 
-/// Its text ends with the command line, if it has one.
+/// A suggested next step. Its text ends with the command line, if there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advice {
     /// When to take the step, and what it costs. The cluster cannot check this.
@@ -23,7 +23,7 @@ pub struct Advice {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// It only reads, or a person does it at a machine, or it needs values that only a person knows.
+    /// A step with no command to commit: it is read-only, is done at the machine, or needs values from a person.
     Manual(String),
     Arm,
     Start(InstanceId),
@@ -67,14 +67,15 @@ impl Advice {
         Advice { condition: Some(condition.into()), remedy }
     }
 
-    pub(super) fn explain(subject: &Subject) -> Advice {
+    pub(super) fn explain(subject: &ProblemSubject) -> Advice {
         match subject {
-            Subject::Failover(_) | Subject::Instance(_) | Subject::Node(_) => {
+            ProblemSubject::Failover(_) | ProblemSubject::Instance(_) | ProblemSubject::Node(_) => {
                 Advice::manual(format!("hactl explain {subject}"))
             }
-            Subject::Cluster | Subject::Member(_) | Subject::User(_) | Subject::Domain(_) => {
-                Advice::manual("hactl events")
-            }
+            ProblemSubject::Cluster
+            | ProblemSubject::Member(_)
+            | ProblemSubject::User(_)
+            | ProblemSubject::Domain(_) => Advice::manual("hactl events"),
         }
     }
 
@@ -116,16 +117,17 @@ impl Advice {
             Remedy::EndMaintenance(node) => Command::Maintain { node, reason: None, until: None },
             Remedy::Withdraw(request) => Command::Withdraw { request, reason },
             Remedy::Drill(node) => Command::Drill { node, reason },
-            Remedy::PowerOn(node) => Command::ByHand { node, hand: Hand::PowerOn, reason },
+            Remedy::PowerOn(node) => Command::ManualPower { node, action: PowerAction::PowerOn, reason },
         })
     }
 
-    /// True if other work, or the cluster's level, keeps the command out.
+    /// True if conflicting work or the cluster level would make the cluster reject the command.
     pub(super) fn is_refused(&self, state: &ClusterState) -> bool {
         let Some(command) = self.command(state) else { return false };
         let order = Order::new("operator", REASON, Wall(0));
-        let cannot_power_on = |node| admit_order(state, &Hand::PowerOn.action(node), order.clone()).is_err();
-        let is_unable = if let Remedy::Start(name) = &self.remedy {
+        let cannot_power_on =
+            |node| admit_order(state, &PowerAction::PowerOn.action(node), order.clone()).is_err();
+        let is_impossible = if let Remedy::Start(name) = &self.remedy {
             // Below level 3 a start is always a power-on.
             let powers_on = |it| state.level < Level::SERVICES || state.start_powers_on(it);
             let is_fenced = |node| state.nodes.get(node).is_some_and(|it| it.proof().is_some());
@@ -134,18 +136,20 @@ impl Advice {
         } else if let Remedy::PowerOn(node) = &self.remedy {
             cannot_power_on(node)
         } else if let Remedy::Drill(node) = &self.remedy {
-            state.nodes.get(node).is_some_and(|it| it.no_drill().is_err() || it.undrillable().is_some())
+            state.nodes.get(node).is_some_and(|it| it.check_no_drill().is_err() || it.undrillable().is_some())
         } else {
             false
         };
-        is_unable || command.needs() > state.level || state.admit_command(&order, &command).is_err()
+        is_impossible
+            || command.required_level() > state.level
+            || state.admit_command(&order, &command).is_err()
     }
 }
 
 impl fmt::Display for Advice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.condition.iter().try_for_each(|condition| write!(f, "{condition}: "))?;
-        let words = match &self.remedy {
+        let args = match &self.remedy {
             Remedy::Manual(text) => return f.write_str(text),
             Remedy::EndMaintenance(node) => return write!(f, "hactl node maintenance off {node}"),
             Remedy::Drill(node) => return write!(f, "hactl spare drill {node}"),
@@ -163,13 +167,13 @@ impl fmt::Display for Advice {
             Remedy::Withdraw(request) => format!("order cancel {request}"),
             Remedy::PowerOn(node) => format!("node power on {node}"),
         };
-        write!(f, "hactl {words} --reason {REASON}")
+        write!(f, "hactl {args} --reason {REASON}")
     }
 }
 
-impl Context<'_> {
-    /// For an instance that has to move, and does not.
-    pub(super) fn advice_for_blocked(&self, record: &InstanceRecord, why: &Waiting) -> Option<Advice> {
+impl ProblemContext<'_> {
+    /// Advice for an instance that must move but is blocked.
+    pub(super) fn advice_for_blocked(&self, record: &InstanceRecord, reason: &Waiting) -> Option<Advice> {
         let (name, node) = (&record.instance.name, &record.node);
         let home = self.state.nodes.get(node)?;
         let has_failed = matches!(home.verdict, Verdict::Failed(_));
@@ -180,23 +184,23 @@ impl Context<'_> {
             (record.evacuate.is_none() && (has_failed || is_fenced)).then_some(advice)
         };
         let approve = |condition: String| {
-            let is_asked = home.withheld.as_ref().is_some_and(Waiting::is_data_loss)
+            let needs_approval = home.withheld.as_ref().is_some_and(Waiting::is_data_loss)
                 && self.state.rollback(record).is_err();
             let advice = Advice::when(condition, Remedy::Approve(name.clone()));
-            (has_failed || home.has_failed_service() || is_asked).then_some(advice)
+            (has_failed || home.has_failed_service() || needs_approval).then_some(advice)
         };
         if self.state.unverified().is_some() {
             Some(Advice::manual("hactl verify"))
-        } else if let Waiting::OutsideWindow { meanwhile, .. } = why {
+        } else if let Waiting::OutsideWindow { meanwhile, .. } = reason {
             self.advice_for_blocked(record, meanwhile)
-        } else if let Waiting::Approval { .. } = why {
+        } else if let Waiting::Approval { .. } = reason {
             approve(format!("to move it (this may cut the power of {node})"))
-        } else if why.is_data_loss() {
+        } else if reason.is_data_loss() {
             approve(format!("only if {node} cannot be repaired (this cuts its power and loses those writes)"))
-        } else if let Waiting::NotSeenRunning { .. } = why {
+        } else if let Waiting::NotSeenRunning { .. } = reason {
             evacuate(format!("only if {name} runs nowhere else and {node} is dead"))
         } else if matches!(
-            why,
+            reason,
             Waiting::Disarmed { .. }
                 | Waiting::Hold { .. }
                 | Waiting::Shadow { .. }
@@ -204,19 +208,19 @@ impl Context<'_> {
         ) {
             evacuate(format!("only if {node} is really dead"))
         } else {
-            self.advice_for_obstacle(record, why)
+            self.advice_for_obstacle(record, reason)
         }
     }
 
     /// How to remove what keeps an instance from failing over. None of this stops a service.
     #[expect(clippy::wildcard_enum_match_arm, reason = "`hactl explain` covers the rest")]
-    pub(super) fn advice_for_obstacle(&self, record: &InstanceRecord, why: &Waiting) -> Option<Advice> {
+    pub(super) fn advice_for_obstacle(&self, record: &InstanceRecord, reason: &Waiting) -> Option<Advice> {
         let (name, home) = (&record.instance.name, &record.node);
-        Some(Advice::manual(match why {
+        Some(Advice::manual(match reason {
             Waiting::NoFittingSpare { .. } => "free or add a spare; see hactl spare list".to_owned(),
             Waiting::QuorumNeeds { .. } => "start or add members; see hactl member list".to_owned(),
-            Waiting::WouldHold { .. } | Waiting::WouldDoubt { .. } | Waiting::Hold { .. } => {
-                let must_stay_off = self.state.nodes.restless().any(|it| it.must_stay_off());
+            Waiting::WouldHold { .. } | Waiting::WouldAbstain { .. } | Waiting::Hold { .. } => {
+                let must_stay_off = self.state.nodes.to_reconcile().any(|it| it.must_stay_off());
                 let condition = if must_stay_off { " (unplug a fenced one first)" } else { "" };
                 format!(
                     "repair each failed node, or run{condition}: hactl node maintenance on NODE --reason TEXT"
@@ -240,8 +244,8 @@ impl Context<'_> {
             }
             Waiting::HeldElsewhere { node, .. } => holder_journal(node),
             Waiting::Shadow { .. } => format!("change the mode; see hactl policy get {}", record.policy),
-            Waiting::CannotFinish { why } | Waiting::OutsideWindow { meanwhile: why, .. } => {
-                return self.advice_for_obstacle(record, why);
+            Waiting::CannotFinish { why: reason } | Waiting::OutsideWindow { meanwhile: reason, .. } => {
+                return self.advice_for_obstacle(record, reason);
             }
             _ => return None,
         }))

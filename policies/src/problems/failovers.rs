@@ -1,7 +1,7 @@
 //! Failovers that run or are stuck, and orders that wait.
 
 use super::advice::power_alone;
-use super::{Advice, Code, Context, Impact, Problem, Remedy, Severity, Subject};
+use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::command::Request;
 use crate::plan::{Phase, Plan, Verdict};
 use crate::state::Order;
@@ -9,16 +9,16 @@ use crate::waiting::Waiting;
 use crate::window::utc;
 use vocabulary::Action;
 
-/// What whoever is advised to abort a failover must know.
+/// The warning shown with any advice to abort a failover.
 pub const ABORT_EFFECT: &str = "its node is powered off and quarantined, its instance stays stopped";
 
-impl Context<'_> {
+impl ProblemContext<'_> {
     pub(super) fn of_failovers(&self) -> Vec<Problem> {
         self.state.running().map(|plan| self.of_failover(plan)).collect()
     }
 
     fn of_failover(&self, plan: &Plan) -> Problem {
-        let (subject, from) = (Subject::Failover(plan.id), &plan.decision.from);
+        let (subject, from) = (ProblemSubject::Failover(plan.id), &plan.decision.from);
         let reasons = self.view.plans.get(&plan.id).map_or(&[][..], Vec::as_slice);
         let carried = self.state.carried(plan);
         // A later verdict may only show the shutdown or the fence.
@@ -30,21 +30,26 @@ impl Context<'_> {
         let is_harmless = still_runs || is_planned && plan.stuck.is_none();
         let problem = match &plan.stuck {
             Some(stuck) => {
-                // The stored sentence has its own advice; only the leader still has the reason behind it.
+                // The stored message includes advice; only the leader still has the structured reason.
                 let reason = reasons.iter().find(|why| why.to_string() == *stuck);
                 let text = reason.map_or_else(|| stuck.clone(), |why| self.text([why], None));
                 let severity = if is_harmless { Severity::Warning } else { Severity::Critical };
-                Problem::new(Code::FailoverStuck, severity, subject, format!("stuck: {text}"))
+                Problem::new(ProblemCode::FailoverStuck, severity, subject, format!("stuck: {text}"))
                     .because(reason)
-                    .next(self.way_out(plan, reasons))
+                    .next(self.advice_for_stuck(plan, reasons))
             }
             None => {
                 let waits =
                     if reasons.is_empty() { "in progress".to_owned() } else { self.text(reasons, None) };
                 let severity = if is_harmless { Severity::Info } else { Severity::Warning };
-                Problem::new(Code::FailoverRunning, severity, subject, format!("{}: {waits}", plan.phase))
-                    .because(reasons.first())
-                    .explained()
+                Problem::new(
+                    ProblemCode::FailoverRunning,
+                    severity,
+                    subject,
+                    format!("{}: {waits}", plan.phase),
+                )
+                .because(reasons.first())
+                .explained()
             }
         };
         Problem {
@@ -56,8 +61,8 @@ impl Context<'_> {
         }
     }
 
-    /// The least drastic step that lets a stuck failover go on, or else ends it.
-    fn way_out(&self, plan: &Plan, reasons: &[Waiting]) -> Advice {
+    /// The least drastic step that unblocks a stuck failover, or else ends it.
+    fn advice_for_stuck(&self, plan: &Plan, reasons: &[Waiting]) -> Advice {
         if self.state.unverified().is_some() {
             return Advice::manual("hactl verify");
         }
@@ -79,26 +84,28 @@ impl Context<'_> {
             let condition = format!("only if you have seen that {from} is off");
             return Advice::when(condition, Remedy::ConfirmOff(from.clone()));
         }
-        reasons.iter().rev().find_map(|why| self.way_past(plan, why)).unwrap_or_else(|| match plan.phase {
-            Phase::Reserved => Advice::when("to call it off", Remedy::Cancel(plan.id)),
-            Phase::Stopping
-            | Phase::Fencing
-            | Phase::Moving
-            | Phase::Starting
-            | Phase::Done
-            | Phase::Replaced
-            | Phase::Cancelled
-            | Phase::Failed
-            | Phase::Aborted => Advice::when(
-                format!("fix the cause, and it goes on; or end it ({ABORT_EFFECT})"),
-                Remedy::Abort(plan.id),
-            ),
+        reasons.iter().rev().find_map(|reason| self.advice_for_wait(plan, reason)).unwrap_or_else(|| {
+            match plan.phase {
+                Phase::Reserved => Advice::when("to call it off", Remedy::Cancel(plan.id)),
+                Phase::Stopping
+                | Phase::Fencing
+                | Phase::Moving
+                | Phase::Starting
+                | Phase::Done
+                | Phase::Replaced
+                | Phase::Cancelled
+                | Phase::Failed
+                | Phase::Aborted => Advice::when(
+                    format!("fix the cause, and it goes on; or end it ({ABORT_EFFECT})"),
+                    Remedy::Abort(plan.id),
+                ),
+            }
         })
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "an abort ends any other wait")]
-    fn way_past(&self, plan: &Plan, why: &Waiting) -> Option<Advice> {
-        match why {
+    fn advice_for_wait(&self, plan: &Plan, reason: &Waiting) -> Option<Advice> {
+        match reason {
             Waiting::NothingToIsolate { .. } => Some(power_alone(&plan.decision.policy.0)),
             Waiting::OldNodeOn { node } if self.state.nodes.get(node)?.maintenance.is_none() => {
                 let condition = format!("only after you have unplugged {node}");
@@ -116,10 +123,10 @@ impl Context<'_> {
             let (subject, node) = match &request {
                 Request::Evacuate(name) | Request::Move(name) => {
                     let Some(record) = self.state.instances.get(name) else { continue };
-                    (Subject::Instance(name.clone()), record.node.clone())
+                    (ProblemSubject::Instance(name.clone()), record.node.clone())
                 }
                 Request::Drain(node) | Request::Fence(node) | Request::Release(node) => {
-                    (Subject::Node(node.clone()), node.clone())
+                    (ProblemSubject::Node(node.clone()), node.clone())
                 }
             };
             let record = self.state.instances.on(&node);
@@ -134,7 +141,7 @@ impl Context<'_> {
             text.extend(
                 (!reasons.is_empty()).then(|| format!(": {}", self.text(reasons.iter().copied(), None))),
             );
-            let problem = Problem::new(Code::OrderWaiting, Severity::Info, subject, text)
+            let problem = Problem::new(ProblemCode::OrderWaiting, Severity::Info, subject, text)
                 .because(reasons.first().copied())
                 .next(Advice::when("to withdraw it", Remedy::Withdraw(request)));
             let instance = record.map(|record| record.instance.name.clone());

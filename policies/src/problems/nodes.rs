@@ -1,7 +1,7 @@
 //! Problems of nodes.
 
 use super::advice::{check_agent, holder_journal};
-use super::{Advice, Code, Context, Impact, Problem, Remedy, Severity, Subject};
+use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::command::Request;
 use crate::coverage::Cover;
 use crate::plan::{Intent, Plan, Verdict};
@@ -10,9 +10,9 @@ use crate::view::View;
 use crate::waiting::Waiting;
 use crate::window::utc;
 use std::collections::BTreeSet;
-use vocabulary::{MemberId, NodeId, SecondSender, Sight};
+use vocabulary::{MemberId, NodeId, Observation, SecondSender};
 
-impl Context<'_> {
+impl ProblemContext<'_> {
     pub(super) fn of_nodes(&self, all: &mut Vec<Problem>) {
         for record in self.state.nodes.values() {
             all.extend(self.maintenance(record));
@@ -24,18 +24,19 @@ impl Context<'_> {
             }
         }
         for name in expected_agents(self.state) {
-            let is_judged_alive = |it: &NodeRecord| matches!(it.verdict, Verdict::Healthy | Verdict::Gray);
-            let deaf = self
+            let is_judged_alive =
+                |it: &NodeRecord| matches!(it.verdict, Verdict::Healthy | Verdict::Degraded);
+            let unreached = self
                 .view
                 .members
                 .keys()
                 .filter(|id| is_silent(self.view, name, **id) && self.view.is_up(**id));
-            let deaf = Vec::from_iter(deaf.map(ToString::to_string));
-            if !deaf.is_empty() && self.state.nodes.get(name).is_some_and(is_judged_alive) {
-                let text = format!("its heartbeats do not reach {}", deaf.join(", "));
+            let unreached = Vec::from_iter(unreached.map(ToString::to_string));
+            if !unreached.is_empty() && self.state.nodes.get(name).is_some_and(is_judged_alive) {
+                let text = format!("its heartbeats do not reach {}", unreached.join(", "));
                 let next =
                     Advice::manual(format!("on {name}, check ha-agent, its key and its list of members"));
-                all.push(warning(Code::AgentSilent, name, text).next(next));
+                all.push(warning(ProblemCode::AgentSilent, name, text).next(next));
             }
         }
     }
@@ -54,11 +55,12 @@ impl Context<'_> {
             impact: instance.map(|_| if has_failed { Impact::Down } else { Impact::Unprotected }),
             reason: Some(Waiting::Maintenance { node: name.clone(), reason: reason.clone() }),
             since: Some(*at),
-            ..Problem::new(Code::Maintenance, Severity::Info, Subject::Node(name.clone()), text).next(next)
+            ..Problem::new(ProblemCode::Maintenance, Severity::Info, ProblemSubject::Node(name.clone()), text)
+                .next(next)
         })
     }
 
-    /// A spare with such a key is not taken, and the coverage says so.
+    /// Only for active nodes: a spare with an exposed key is not used, and the coverage reports that.
     fn exposed_key(&self, record: &NodeRecord) -> Option<Problem> {
         let (name, NodeState::Active { instance }) = (&record.node.name, &record.state) else { return None };
         record.exposes_key(&self.state.instances.get(instance)?.instance).then(|| {
@@ -66,82 +68,92 @@ impl Context<'_> {
                 "hactl node maintenance on {name} --reason TEXT, then join it again with hactl node join-code {name}"
             );
             let text = format!("a project that no longer has {instance} knows its agent key");
-            warning(Code::AgentKeyExposed, name, text).next(Advice::manual(next))
+            warning(ProblemCode::AgentKeyExposed, name, text).next(Advice::manual(next))
         })
     }
 
     fn quarantine(&self, record: &NodeRecord) -> Option<Problem> {
         let NodeState::Quarantined { plan, unclean, .. } = &record.state else { return None };
         let name = &record.node.name;
-        let runs = |why: &&Waiting| {
-            matches!(why, Waiting::QuarantinedButOn { .. } | Waiting::QuarantinedButAlive { .. })
+        let runs = |reason: &&Waiting| {
+            matches!(reason, Waiting::QuarantinedButOn { .. } | Waiting::QuarantinedButAlive { .. })
         };
-        if let Some(why) = self.node_reasons(name).iter().find(runs) {
+        if let Some(reason) = self.node_reasons(name).iter().find(runs) {
             let device = record.node.power_device();
             let next = Advice::manual(format!("make sure that {name} is off, and check its {device}"));
             return Some(
-                warning(Code::QuarantinedRunning, name, self.text([why], None)).because(Some(why)).next(next),
+                warning(ProblemCode::QuarantinedRunning, name, self.text([reason], None))
+                    .because(Some(reason))
+                    .next(next),
             );
         }
         let (code, mut text, condition) = match unclean {
-            Some(why) => {
-                (Code::Unclean, format!("{:#}", Waiting::Unclean { why: why.clone() }), "once that is fixed")
-            }
+            Some(reason) => (
+                ProblemCode::Unclean,
+                format!("{:#}", Waiting::Unclean { why: reason.clone() }),
+                "once that is fixed",
+            ),
             None if needs_revoking(self.state, record) => (
-                Code::NotIsolated,
+                ProblemCode::NotIsolated,
                 "quarantined; keep it powered off, its isolation is not proven".to_owned(),
                 "only after you have revoked its storage and network access",
             ),
             None if self.plans.contains_key(name) => return None,
-            None => (Code::Quarantined, "quarantined".to_owned(), "once it is repaired"),
+            None => (ProblemCode::Quarantined, "quarantined".to_owned(), "once it is repaired"),
         };
         text.extend(record.offered_to().map(|to| format!("; {to} may read its old disk")));
         let next = match (self.plans.get(name), self.state.instance_on(name)) {
-            (Some(plan), _) => Advice::explain(&Subject::Failover(plan.id)),
+            (Some(plan), _) => Advice::explain(&ProblemSubject::Failover(plan.id)),
             (None, Some(it)) => Advice::manual(format!("release it after {} has left it", it.instance.name)),
             (None, None) => Advice::when(condition, Remedy::Release(name.clone())),
         };
         let was_vacated = |it: &Plan| it.decision.is_planned() && it.decision.shutdown.is_some();
         let is_planned = record.maintenance.is_some()
-            || code == Code::Quarantined && self.state.plans.get(plan).is_some_and(was_vacated);
+            || code == ProblemCode::Quarantined && self.state.plans.get(plan).is_some_and(was_vacated);
         let severity = if is_planned { Severity::Info } else { Severity::Warning };
         Some(Problem { severity, ..warning(code, name, text).next(next) })
     }
 
-    /// Of a node that should be up and is in no failover. The failure of an instance's node is a problem of the instance.
+    /// Checks a node that should be up and is not in a failover. An active node's failure is reported on its instance.
     fn health(&self, record: &NodeRecord) -> Option<Problem> {
         let name = &record.node.name;
         let reasons = self.node_reasons(name);
         let instance = self.state.instance_on(name).map(|it| &it.instance.name);
         let problem = |code, text| Problem { instance: instance.cloned(), ..warning(code, name, text) };
         let text = || self.text(reasons, Some(record));
-        let is_degraded = |why: &&Waiting| matches!(why, Waiting::Gray { .. });
-        let unjudged = reasons.iter().find(|why| why.delays_verdict());
+        let is_degraded = |reason: &&Waiting| matches!(reason, Waiting::Degraded { .. });
+        let unjudged = reasons.iter().find(|reason| reason.delays_verdict());
         match (&record.state, &record.verdict, unjudged) {
             (NodeState::Quarantined { .. }, ..) | (NodeState::Active { .. }, Verdict::Failed(_), _) => None,
             (NodeState::Spare, Verdict::Failed(_), _) => {
                 let next = Advice::manual(format!("repair it; see hactl explain node/{name}"));
-                Some(problem(Code::SpareFailed, record.verdict.to_string()).next(next))
+                Some(problem(ProblemCode::SpareFailed, record.verdict.to_string()).next(next))
             }
-            (_, _, Some(why @ Waiting::NeverHeard)) => {
+            (_, _, Some(reason @ Waiting::NeverHeard)) => {
                 let cover = instance.and_then(|it| self.coverage.instances.get(it));
                 let impact =
                     (cover == Some(&Cover::Uncovered(Waiting::NeverHeard))).then_some(Impact::Unprotected);
                 let next = Advice::manual(check_agent(name));
-                Some(Problem { impact, ..problem(Code::NeverHeard, text()).because(Some(why)).next(next) })
+                Some(Problem {
+                    impact,
+                    ..problem(ProblemCode::NeverHeard, text()).because(Some(reason)).next(next)
+                })
             }
             (NodeState::Active { .. } | NodeState::Spare, verdict, _)
-                if *verdict == Verdict::Gray || reasons.iter().any(|why| is_degraded(&why)) =>
+                if *verdict == Verdict::Degraded || reasons.iter().any(|reason| is_degraded(&reason)) =>
             {
-                let why = reasons.iter().find(is_degraded).or(unjudged);
-                let text = if why.is_some() { text() } else { "degraded".to_owned() };
-                Some(problem(Code::Degraded, text).because(why).explained())
+                let reason = reasons.iter().find(is_degraded).or(unjudged);
+                let text = if reason.is_some() { text() } else { "degraded".to_owned() };
+                Some(problem(ProblemCode::Degraded, text).because(reason).explained())
             }
-            (_, _, Some(why)) => {
+            (_, _, Some(reason)) => {
                 let severity = if instance.is_some() { Severity::Critical } else { Severity::Warning };
-                Some(Problem { severity, ..problem(Code::Unjudged, text()).because(Some(why)).explained() })
+                Some(Problem {
+                    severity,
+                    ..problem(ProblemCode::Unjudged, text()).because(Some(reason)).explained()
+                })
             }
-            // Its waiting order is listed with these reasons.
+            // These reasons are listed with its pending order.
             _ if reasons.is_empty()
                 || record.fence_order.is_some()
                 || self.state.withdrawable(&Request::Release(name.clone())).is_ok() =>
@@ -150,7 +162,7 @@ impl Context<'_> {
             }
             _ => Some(Problem {
                 severity: Severity::Info,
-                ..problem(Code::Busy, text()).because(reasons.first())
+                ..problem(ProblemCode::Busy, text()).because(reasons.first())
             }),
         }
     }
@@ -160,27 +172,33 @@ impl Context<'_> {
         let name = &record.node.name;
         let is_in_use = !self.state.may_be_silent(record);
         let mut add = |code, text, next| {
-            let severity = if code == Code::Unfenceable { Severity::Critical } else { Severity::Warning };
+            let severity =
+                if code == ProblemCode::Unfenceable { Severity::Critical } else { Severity::Warning };
             let severity = if is_in_use { severity } else { Severity::Info };
-            all.push(Problem::new(code, severity, Subject::Node(name.clone()), text).next(next));
+            all.push(Problem::new(code, severity, ProblemSubject::Node(name.clone()), text).next(next));
         };
         if let Some(mismatch) = record.mismatch() {
             let next =
                 Advice::manual(format!("repair it or correct the inventory; see hactl node show {name}"));
-            add(Code::HardwareMismatch, format!("hardware differs from the inventory: {mismatch}"), next);
+            add(
+                ProblemCode::HardwareMismatch,
+                format!("hardware differs from the inventory: {mismatch}"),
+                next,
+            );
         }
         if let Some(fault) = holder_fault(record) {
-            add(Code::HolderFault, fault, Advice::manual(holder_journal(name)));
+            add(ProblemCode::HolderFault, fault, Advice::manual(holder_journal(name)));
         }
-        if let Some(why) = record.failed_drill() {
+        if let Some(reason) = record.failed_drill() {
             let next = Advice::when("once it is repaired", Remedy::Drill(name.clone()));
-            add(Code::DrillFailed, format!("drill failed: {why}"), next);
+            add(ProblemCode::DrillFailed, format!("drill failed: {reason}"), next);
         }
         let Some(view) = self.view.nodes.get(name) else { return };
         if let Some(fence) = view.fence.as_ref().filter(|_| is_in_use)
             && let Some(text) = fence.summary()
         {
-            let code = if fence.blocker().is_some() { Code::Unfenceable } else { Code::FencingAtRisk };
+            let code =
+                if fence.blocker().is_some() { ProblemCode::Unfenceable } else { ProblemCode::FencingAtRisk };
             add(code, text, Advice::manual(format!("hactl node check {name}")));
         }
         if let Some(SecondSender { address, has_replaced }) = &view.second_sender {
@@ -195,20 +213,20 @@ impl Context<'_> {
             let next = format!(
                 "stop ha-agent on the copy, then give the real node a new key: hactl node join-code {name}"
             );
-            add(Code::SecondSender, text, Advice::manual(next));
+            add(ProblemCode::SecondSender, text, Advice::manual(next));
         }
-        // A node that carries nothing may be off, and then have no route or name.
+        // A node without an instance may be off, and then have no route or DNS name.
         if !view.probe_faults.is_empty()
             && self.state.instance_on(name).is_some_and(|it| !self.state.is_stopped(it))
         {
-            let next = Advice::explain(&Subject::Node(name.clone()));
-            add(Code::ProbeFault, view.probe_warnings().join("; "), next);
+            let next = Advice::explain(&ProblemSubject::Node(name.clone()));
+            add(ProblemCode::ProbeFault, view.probe_warnings().join("; "), next);
         }
     }
 }
 
-fn warning(code: Code, node: &NodeId, text: String) -> Problem {
-    Problem::new(code, Severity::Warning, Subject::Node(node.clone()), text)
+fn warning(code: ProblemCode, node: &NodeId, text: String) -> Problem {
+    Problem::new(code, Severity::Warning, ProblemSubject::Node(node.clone()), text)
 }
 
 /// What is wrong with a node's holder, beyond the service of its instance.
@@ -223,15 +241,15 @@ pub fn holder_fault(record: &NodeRecord) -> Option<String> {
     (!faults.is_empty()).then(|| faults.join("; "))
 }
 
-/// True if a quarantined node may still have access that an operator has to revoke. Shared volumes and addresses also rest on the
-/// power-off, but nobody can revoke those, and a released node's holder takes none of them.
+/// True if a quarantined node may still have access that an operator must revoke. Shared volumes and addresses also depend on the
+/// power-off, but they cannot be revoked, and a released node's holder does not take them.
 fn needs_revoking(state: &ClusterState, record: &NodeRecord) -> bool {
     let NodeState::Quarantined { plan, proof, .. } = &record.state else { return false };
     let is_proven = |plan: &Plan| !proof.is_aborted() && !plan.intents.iter().any(Intent::is_unproven);
     record.must_stay_off() && !(record.holder.is_some() && state.plans.get(plan).is_some_and(is_proven))
 }
 
-/// The nodes that should be sending heartbeats. A spare is active while it still boots.
+/// The nodes that should be sending heartbeats. Excludes spares that are already active but still booting.
 pub fn expected_agents(state: &ClusterState) -> impl Iterator<Item = &NodeId> {
     let moving: BTreeSet<_> = state.running().filter_map(|plan| plan.decision.instance.as_ref()).collect();
     state.nodes.iter().filter_map(move |(name, record)| {
@@ -241,8 +259,8 @@ pub fn expected_agents(state: &ClusterState) -> impl Iterator<Item = &NodeId> {
 }
 
 pub fn is_silent(view: &View, node: &NodeId, member: MemberId) -> bool {
-    match view.nodes.get(node).and_then(|node| node.sights.get(&member)) {
-        Some(Sight::Silent { .. } | Sight::Gasped(_)) => true,
-        Some(Sight::Alive { .. }) | None => false,
+    match view.nodes.get(node).and_then(|node| node.observations.get(&member)) {
+        Some(Observation::Silent { .. } | Observation::ReportedDown(_)) => true,
+        Some(Observation::Alive { .. }) | None => false,
     }
 }

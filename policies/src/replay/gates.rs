@@ -1,28 +1,29 @@
-//! The brakes in a run: who counts in the hold, what waits, what is fenced. The gates are production's.
+//! The brakes in a replay: counts failed nodes for the hold, and withholds or begins fences. Uses the production gates.
 
-use super::world::{FENCE_TAKES, RETRY, Timer, World};
-use super::{Braked, Fence};
-use crate::brake::{HOLD_SETTLES, hold_above, limits};
-use crate::flight::{Duty, Standing};
+use super::world::{FENCE_DURATION, RETRY, Simulation, Timer};
+use super::{BlockedFence, ReplayFence};
+use crate::brake::{HOLD_SETTLES, check_limits, hold_above};
+use crate::flight::{NodeProfile, NodeRole};
 use crate::memory::BRAKE_WINDOW;
 use crate::plan::{Cause, Verdict};
 use crate::policy::Policy;
 use crate::waiting::Waiting;
 use std::collections::BTreeSet;
-use vocabulary::words::*;
+use vocabulary::*;
 
-impl World<'_> {
-    /// Counts the node in the hold, or no more.
+impl Simulation<'_> {
+    /// Updates whether the node counts toward the hold.
     pub(super) fn recount(&mut self, node: u32) {
-        let leader = self.watchers.iter().position(|watcher| watcher.sees);
-        let Some(patient) = self.patients.get(node as usize) else { return };
-        let failed = matches!(patient.record.verdict, Verdict::Failed(_));
-        let silent =
-            leader.and_then(|leader| patient.eyes.get(leader)).is_some_and(|eye| eye.is_silent(false));
-        let counts = match self.standing(node).map(|standing| &standing.duty) {
-            _ if self.now < patient.recent_until => true,
-            Some(Duty::Protected(_) | Duty::Spare) => patient.expected && (failed || silent),
-            Some(Duty::Cut | Duty::Aside) | None => false,
+        let leader = self.members.iter().position(|replay_member| replay_member.is_recording);
+        let Some(replay_node) = self.nodes.get(node as usize) else { return };
+        let failed = matches!(replay_node.record.verdict, Verdict::Failed(_));
+        let silent = leader
+            .and_then(|leader| replay_node.observers.get(leader))
+            .is_some_and(|observer| observer.is_silent(false));
+        let counts = match self.profile(node).map(|profile| &profile.role) {
+            _ if self.now < replay_node.recent_until => true,
+            Some(NodeRole::Protected(_) | NodeRole::Spare) => replay_node.expected && (failed || silent),
+            Some(NodeRole::Fenced | NodeRole::Inactive) | None => false,
         };
         self.count(node, counts);
     }
@@ -32,25 +33,25 @@ impl World<'_> {
     }
 
     pub(super) fn count(&mut self, node: u32, counts: bool) {
-        let track = self.track;
-        let Some(patient) = self.patients.get_mut(node as usize) else { return };
-        if std::mem::replace(&mut patient.failing, counts) == counts {
+        let timeline = self.timeline;
+        let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
+        if std::mem::replace(&mut replay_node.failing, counts) == counts {
             return;
         }
-        let standing = patient.standing.and_then(|number| track.standings.get(number as usize));
+        let profile = replay_node.profile.and_then(|number| timeline.profiles.get(number as usize));
         if !counts {
-            // Until this moment the hold was as it was.
+            // Evaluate the hold before the count drops.
             self.hold();
         }
         self.failing = if counts { self.failing + 1 } else { self.failing.saturating_sub(1) };
-        for (kind, name) in standing.iter().flat_map(|standing| &standing.domains) {
+        for (kind, name) in profile.iter().flat_map(|profile| &profile.domains) {
             let failing = self.domains.entry((kind, name)).or_default();
             *failing = if counts { *failing + 1 } else { failing.saturating_sub(1) };
         }
         self.domains.retain(|_, failing| *failing > 0);
     }
 
-    /// If anything waits, whether a hold keeps it; remembers that it does.
+    /// Records the time if a hold blocks a pending fence.
     pub(super) fn hold(&mut self) {
         if let Some(brakes) =
             self.pending.first().and_then(|node| self.policy(*node)).map(|policy| &policy.brakes)
@@ -61,8 +62,8 @@ impl World<'_> {
     }
 
     pub(super) fn fail(&mut self, node: u32) {
-        let protected = |standing: &Standing| matches!(standing.duty, Duty::Protected(_));
-        if !self.standing(node).is_some_and(protected) {
+        let protected = |profile: &NodeProfile| matches!(profile.role, NodeRole::Protected(_));
+        if !self.profile(node).is_some_and(protected) {
             return;
         }
         self.pending.insert(node);
@@ -70,18 +71,18 @@ impl World<'_> {
         self.attempt(node);
     }
 
-    /// Looks at all that waits again. What keeps one node of a policy keeps all of them.
+    /// Retries all pending fences. If one node is blocked, so are all others with the same policy.
     pub(super) fn retry(&mut self) {
-        let mut shut: BTreeSet<&PolicyId> = BTreeSet::new();
+        let mut blocked: BTreeSet<&PolicyId> = BTreeSet::new();
         for node in self.pending.clone() {
-            let Some(name) = self.policy_name(node).filter(|name| !shut.contains(name)) else { continue };
+            let Some(name) = self.policy_name(node).filter(|name| !blocked.contains(name)) else { continue };
             if !self.attempt(node) {
-                shut.insert(name);
+                blocked.insert(name);
             }
         }
     }
 
-    /// Begins the fence of a failed node, if the brakes are open. The same gates in the same order as production's.
+    /// Begins the fence of a failed node if the brakes allow it. Uses the same gates in the same order as production.
     pub(super) fn attempt(&mut self, node: u32) -> bool {
         let Some(policy) = self.policy(node) else { return false };
         match self.may_begin(policy) {
@@ -89,15 +90,15 @@ impl World<'_> {
                 self.fence(node);
                 true
             }
-            Err(why) => {
-                if matches!(why, Waiting::Hold { .. }) {
+            Err(reason) => {
+                if matches!(reason, Waiting::Hold { .. }) {
                     self.held = Some(self.now);
                 }
-                self.brake(node, &why);
+                self.brake(node, &reason);
                 if !std::mem::replace(&mut self.retries, true) {
                     let young = self.now.since(self.pending_since) < Millis(60_000);
                     let pause = if young { RETRY.0 } else { RETRY.1 };
-                    self.file(self.now + pause, Timer::Retry);
+                    self.schedule(self.now + pause, Timer::Retry);
                 }
                 false
             }
@@ -112,20 +113,20 @@ impl World<'_> {
         while self.begun.front().is_some_and(|begun| self.now.since(*begun) >= BRAKE_WINDOW) {
             self.begun.pop_front();
         }
-        limits(self.in_flight, u32::try_from(self.begun.len()).unwrap_or(u32::MAX), &policy.brakes)
+        check_limits(self.in_flight, u32::try_from(self.begun.len()).unwrap_or(u32::MAX), &policy.brakes)
     }
 
-    pub(super) fn brake(&mut self, node: u32, why: &Waiting) {
+    pub(super) fn brake(&mut self, node: u32, reason: &Waiting) {
         let (now, since) = (self.now, self.since);
-        let Some(patient) = self.patients.get_mut(node as usize) else { return };
-        if patient.braked.is_some() || now < since {
+        let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
+        if replay_node.braked.is_some() || now < since {
             return;
         }
-        let list = &mut self.played.doings.braked;
-        patient.braked = Some(list.len());
-        self.played.braked.push((node, patient.trouble));
-        let name = patient.record.node.name.clone();
-        list.push(Braked { node: name, at: Wall(now.0), why: why.to_string(), fenced_later: false });
+        let list = &mut self.result.actions.braked;
+        replay_node.braked = Some(list.len());
+        self.result.braked.push((node, replay_node.incident));
+        let name = replay_node.record.node.name.clone();
+        list.push(BlockedFence { node: name, at: Wall(now.0), why: reason.to_string(), fenced_later: false });
     }
 
     pub(super) fn fence(&mut self, node: u32) {
@@ -133,31 +134,32 @@ impl World<'_> {
         self.pending.remove(&node);
         self.in_flight += 1;
         self.begun.push_back(now);
-        self.file(now + FENCE_TAKES, Timer::Fenced);
-        self.file(now + BRAKE_WINDOW, Timer::Forget(node));
-        let Some(patient) = self.patients.get_mut(node as usize) else { return };
-        (patient.fenced, patient.recent_until) = (true, now + BRAKE_WINDOW);
-        if let Some(braked) = patient.braked.and_then(|at| self.played.doings.braked.get_mut(at)) {
+        self.schedule(now + FENCE_DURATION, Timer::Fenced);
+        self.schedule(now + BRAKE_WINDOW, Timer::Forget(node));
+        let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
+        (replay_node.fenced, replay_node.recent_until) = (true, now + BRAKE_WINDOW);
+        if let Some(braked) = replay_node.braked.and_then(|at| self.result.actions.braked.get_mut(at)) {
             braked.fenced_later = true;
         }
         if now >= since {
-            let cause = match &patient.record.verdict {
+            let cause = match &replay_node.record.verdict {
                 Verdict::Failed(cause) => cause.clone(),
-                Verdict::Unknown | Verdict::Healthy | Verdict::Gray => Cause::Silent,
+                Verdict::Unknown | Verdict::Healthy | Verdict::Degraded => Cause::Silent,
             };
-            patient.fence = Some(self.played.doings.fences.len());
-            self.played.keys.push((node, patient.trouble));
-            self.played.doings.fences.push(Fence {
-                node: patient.record.node.name.clone(),
+            replay_node.fence = Some(self.result.actions.fences.len());
+            self.result.keys.push((node, replay_node.incident));
+            self.result.actions.fences.push(ReplayFence {
+                node: replay_node.record.node.name.clone(),
                 at: Wall(now.0),
-                trouble_since: Wall(patient.trouble_since.0),
-                assumed: cause == Cause::Silent && patient.eyes.iter().any(|eye| eye.assumed),
+                trouble_since: Wall(replay_node.incident_since.0),
+                assumed: cause == Cause::Silent
+                    && replay_node.observers.iter().any(|observer| observer.assumed),
                 cause,
-                really: patient.cut,
+                really: replay_node.cut,
                 back_after: None,
             });
         }
-        self.expect(node);
+        self.update_expected(node);
         self.recount(node);
     }
 }

@@ -1,9 +1,8 @@
 //! What another policy would have done: the flight records of all members, played once under the policies in force and
 //! once with a candidate (docs/policies.md).
 //!
-//! Why it exists: a number of a policy is best chosen by what really happened. What it never does: model detection a
-//! second time; how a sight changes and what it means, self-doubt, the verdict and the brakes are production's own
-//! functions. What it cannot know it assumes, and says so: see [`Fence::assumed`] and [`Replay::notes`].
+//! Policy values are best chosen from real history. The replay has no detection logic of its own: observations, abstention, verdicts
+//! and brakes use the production functions. It reports its assumptions in [`ReplayFence::assumed`] and [`Replay::notes`].
 
 mod compare;
 mod gates;
@@ -13,97 +12,94 @@ mod tests;
 mod track;
 mod world;
 
-use crate::flight::Record;
+use crate::flight::FlightEntry;
 use crate::plan::Cause;
 use crate::policy::Policy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use vocabulary::words::*;
+use vocabulary::*;
 
-/// Records that one replay takes; some 40 bytes of memory each. 10,000 nodes at ten records a day and member give 9 M
-/// in 30 days.
+/// Maximum number of records per replay, at about 40 bytes each. 10,000 nodes with ten records per day and member give 9 M in 30 days.
 pub const RECORDS_MAX: usize = 16_000_000;
-/// Members whose records one replay takes.
+/// Maximum number of members per replay.
 pub const MEMBERS_MAX: usize = 15;
 
-/// What is tried.
+/// The parameters of a replay.
 #[derive(Clone, Debug)]
-pub struct Trial {
+pub struct ReplayParams {
     /// The policies in force.
     pub in_force: BTreeMap<PolicyId, Policy>,
     /// The one that the candidate would replace.
     pub name: PolicyId,
     pub candidate: Policy,
-    /// Voters of the cluster: the majority is of them, whether their records are there or not.
+    /// Number of voters in the cluster. The majority is based on it, even if some have no records.
     pub voters: u32,
-    /// What happened before is only learnt from.
+    /// Start of the reported period. Earlier records only build up state.
     pub since: Wall,
-    /// How long a failover takes from the fence to the service: what a false fence costs.
+    /// Time from the fence until the service runs again, which is the cost of a false fence.
     pub failover_takes: Millis,
 }
 
 /// Why nothing can be replayed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadTrial {
-    /// The candidate would replace nothing.
+pub enum BadReplay {
+    /// The policy to replace does not exist.
     #[error("there is no policy {0} for the candidate to replace; name one of: {1}")]
     NoSuchPolicy(PolicyId, String),
-    /// Too much for one replay.
     #[error("more than {RECORDS_MAX} records; choose a shorter period")]
     TooManyRecords,
-    /// More members than there can be.
     #[error("cannot replay records from more than {MEMBERS_MAX} members")]
     TooManyMembers,
-    /// No verdict could come of these records.
+    /// Too few members have records to reach a verdict.
     #[error("too few members have records for a verdict: {recorded}, {needed} required")]
     TooFewMembers {
         /// Members that must see a node dead.
         needed: u32,
-        /// Members whose records are there.
+        /// Members that have records.
         recorded: u32,
     },
 }
 
 /// A fence that a policy would have begun.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fence {
+pub struct ReplayFence {
     pub node: NodeId,
     pub at: Wall,
-    /// Since when something was wrong with it.
+    /// When the incident began.
     pub trouble_since: Wall,
     pub cause: Cause,
-    /// Rests on a kernel that nobody asked at the time and that counts as mute.
+    /// The node was not probed at the time, and is assumed not to have replied.
     pub assumed: bool,
-    /// The node really was fenced in this trouble.
+    /// The node was actually fenced in this incident.
     pub really: bool,
-    /// How long after this most members heard the node again, without a fence: then this one would have been false.
+    /// Time from the fence until most members saw the node again. If set, the fence would have been false.
     pub back_after: Option<Millis>,
 }
 
-/// A fence that a brake would have stopped, for a while or for good.
+/// A fence that a brake would have delayed or prevented.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Braked {
+pub struct BlockedFence {
     pub node: NodeId,
     pub at: Wall,
-    /// By what, as `hactl explain` says it.
+    /// The reason, as `hactl explain` prints it.
     pub why: String,
-    /// True if it was fenced later in the same trouble.
+    /// True if the node was fenced later in the same incident.
     pub fenced_later: bool,
 }
 
 /// What one policy would have done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Doings {
+pub struct Actions {
     /// The fences, in order.
-    pub fences: Vec<Fence>,
+    pub fences: Vec<ReplayFence>,
     /// What the brakes stopped, in order.
-    pub braked: Vec<Braked>,
+    pub braked: Vec<BlockedFence>,
 }
 
 /// What would be different with the candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Difference {
+pub enum ReplayDifferenceKind {
     /// Only the candidate fences.
     Added,
     /// Only the policy in force fences.
@@ -114,37 +110,37 @@ pub enum Difference {
     Sooner,
 }
 
-/// One trouble of one node in which the candidate would have acted differently.
+/// One incident of one node in which the candidate would have acted differently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Row {
+pub struct ReplayDifference {
     pub node: NodeId,
-    /// When its trouble began.
+    /// When the incident began.
     pub trouble_since: Wall,
-    /// What would be different.
-    pub difference: Difference,
+    pub difference: ReplayDifferenceKind,
     /// The fence of the policy in force.
-    pub in_force: Option<Fence>,
-    pub candidate: Option<Fence>,
-    /// Milliseconds of downtime that the candidate adds; negative: it saves them. `None`: the record cannot tell.
+    pub in_force: Option<ReplayFence>,
+    pub candidate: Option<ReplayFence>,
+    /// Milliseconds of downtime that the candidate adds; negative if it saves time. `None`: unknown.
     pub downtime_ms: Option<i64>,
 }
 
 /// How much of the time a member's record covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Coverage {
+pub struct RecordCoverage {
     pub member: MemberId,
     pub records: u64,
-    /// From its first record on.
+    /// Time of its first record.
     pub from: Wall,
-    /// Until its last.
+    /// Time of its last record.
     pub until: Wall,
     /// Time in between in which it did not record: it was down, or records were lost.
     pub blind: Millis,
-    /// Time in which it doubted itself.
-    pub doubted: Millis,
+    /// Time in which it abstained.
+    #[serde(rename = "doubted")]
+    pub abstained: Millis,
 }
 
-/// The whole answer.
+/// The result of a replay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replay {
     /// Which policy the candidate would replace.
@@ -152,20 +148,20 @@ pub struct Replay {
     pub since: Wall,
     pub until: Wall,
     /// What the members' records cover.
-    pub members: Vec<Coverage>,
+    pub members: Vec<RecordCoverage>,
     /// What the policies in force would have done.
-    pub in_force: Doings,
+    pub in_force: Actions,
     /// What would have been done with the candidate.
-    pub candidate: Doings,
+    pub candidate: Actions,
     /// The differences, in order.
-    pub differences: Vec<Row>,
-    /// Sum over the differences that can be told.
+    pub differences: Vec<ReplayDifference>,
+    /// Total added downtime, over the differences for which it is known.
     pub downtime_ms: i64,
-    /// The same for each node of them.
+    /// The same per node.
     pub downtime_by_node_ms: BTreeMap<NodeId, i64>,
-    /// Nodes that really were fenced, and in how many of these cases the replay of the policy in force fences, too.
+    /// The number of actual fences, and how many of them the replay of the current policy reproduces.
     pub really_fenced: (u32, u32),
-    /// What this answer does not know.
+    /// The limits of this replay.
     pub notes: Vec<String>,
 }
 
@@ -176,10 +172,10 @@ impl Replay {
     }
 }
 
-/// The records of several members in the order of time; each member's own order is kept.
-pub fn in_order<R: Iterator<Item = Record>>(
+/// Merges the records of several members by time, preserving each member's order.
+pub fn in_order<R: Iterator<Item = FlightEntry>>(
     members: impl IntoIterator<Item = (MemberId, R)>,
-) -> impl Iterator<Item = (MemberId, Record)> {
+) -> impl Iterator<Item = (MemberId, FlightEntry)> {
     let mut members: Vec<_> =
         members.into_iter().map(|(member, records)| (member, records.peekable())).collect();
     std::iter::from_fn(move || {
@@ -193,27 +189,27 @@ pub fn in_order<R: Iterator<Item = Record>>(
     })
 }
 
-/// Plays the records, which are in the order of time ([`in_order`]), under the policies in force and with the candidate.
+/// Replays the records under the current policies and with the candidate. They must be sorted by time ([`in_order`]).
 ///
 /// # Errors
-/// [`BadTrial`].
+/// [`BadReplay`].
 pub fn replay(
-    trial: &Trial,
-    records: impl IntoIterator<Item = (MemberId, Record)>,
-) -> Result<Replay, BadTrial> {
-    let Some(current) = trial.in_force.get(&trial.name) else {
-        let names: Vec<&str> = trial.in_force.keys().map(PolicyId::as_str).collect();
-        return Err(BadTrial::NoSuchPolicy(trial.name.clone(), names.join(", ")));
+    params: &ReplayParams,
+    records: impl IntoIterator<Item = (MemberId, FlightEntry)>,
+) -> Result<Replay, BadReplay> {
+    let Some(current) = params.in_force.get(&params.name) else {
+        let names: Vec<&str> = params.in_force.keys().map(PolicyId::as_str).collect();
+        return Err(BadReplay::NoSuchPolicy(params.name.clone(), names.join(", ")));
     };
-    let track = track::Track::of(records)?;
-    let recorded = u32::try_from(track.members.len()).unwrap_or(u32::MAX);
-    let needed = trial.candidate.detection.members_min.unwrap_or(trial.voters / 2 + 1);
+    let timeline = track::Timeline::of(records)?;
+    let recorded = u32::try_from(timeline.members.len()).unwrap_or(u32::MAX);
+    let needed = params.candidate.detection.members_min.unwrap_or(params.voters / 2 + 1);
     if recorded < needed {
-        return Err(BadTrial::TooFewMembers { needed, recorded });
+        return Err(BadReplay::TooFewMembers { needed, recorded });
     }
-    let mut policies = trial.in_force.clone();
-    let in_force = world::play(&track, &policies, trial);
-    policies.insert(trial.name.clone(), trial.candidate.clone());
-    let candidate = world::play(&track, &policies, trial);
-    Ok(compare::compare(trial, current, &track, in_force, candidate))
+    let mut policies = params.in_force.clone();
+    let in_force = world::play(&timeline, &policies, params);
+    policies.insert(params.name.clone(), params.candidate.clone());
+    let candidate = world::play(&timeline, &policies, params);
+    Ok(compare::compare(params, current, &timeline, in_force, candidate))
 }

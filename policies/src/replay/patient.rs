@@ -1,35 +1,35 @@
-//! What a run knows of one node, of one member, and of one member's eye on one node.
+//! The state of a replay run: per node, per member, and per pair of member and node.
 
-use crate::doubt::{MassSilence, Tally, Witness};
-use crate::memory::Memory;
-use crate::sights::Local;
+use crate::doubt::{Liveness, LivenessCounts, MassSilence};
+use crate::memory::LeaderState;
+use crate::sights::LocalObservation;
 use crate::state::NodeRecord;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::words::*;
-use vocabulary::{Identity, Node, Power, Probe, Report, SelfDoubt, Stamp};
+use vocabulary::*;
+use vocabulary::{Abstention, Identity, Node, Power, Probe, Report, Stamp};
 
-/// One member's eye on one node.
+/// One member's view of one node.
 #[derive(Default)]
-pub(super) struct Eye {
-    pub(super) local: Option<Local>,
-    /// Not heard since then.
-    pub(super) quiet: Option<(Mono, bool)>,
+pub(super) struct Observer {
+    pub(super) local: Option<LocalObservation>,
+    /// Since when the node is silent, and whether it was never seen.
+    pub(super) silence: Option<(Mono, bool)>,
     pub(super) stale: Option<Mono>,
-    /// Counts the changes, so that old timers are known.
-    pub(super) turn: u32,
-    /// What its kernel answered in this silence, if it was asked in truth.
-    pub(super) asked: Option<Option<bool>>,
-    /// The time for questions has passed.
-    pub(super) done: bool,
-    /// Its kernel counts as mute although nobody asked.
+    /// Incremented on each change, to detect stale timers.
+    pub(super) generation: u32,
+    /// The recorded probe result in this silence, if the node was actually probed.
+    pub(super) probe_result: Option<Option<bool>>,
+    /// The probing period is over.
+    pub(super) probes_done: bool,
+    /// The node was not probed, and is assumed not to reply.
     pub(super) assumed: bool,
-    /// As what it counts in its member's tally.
-    pub(super) witness: Option<Witness>,
+    /// How the node counts in this member's tally.
+    pub(super) witness: Option<Liveness>,
 }
 
-impl Eye {
+impl Observer {
     pub(super) fn is_troubled(&self) -> bool {
-        self.quiet.is_some() || self.stale.is_some()
+        self.silence.is_some() || self.stale.is_some()
     }
 
     pub(super) fn is_silent(&self, known: bool) -> bool {
@@ -38,43 +38,43 @@ impl Eye {
 }
 
 /// One node.
-pub(super) struct Patient {
+pub(super) struct ReplayNode {
     pub(super) record: NodeRecord,
-    pub(super) memory: Memory,
-    pub(super) eyes: Vec<Eye>,
-    pub(super) standing: Option<u32>,
-    /// Its silence means something.
+    pub(super) leader_state: LeaderState,
+    pub(super) observers: Vec<Observer>,
+    pub(super) profile: Option<u32>,
+    /// It is expected to be up, so its silence counts.
     pub(super) expected: bool,
-    /// Really cut off: nothing that is seen of it counts any more.
+    /// It was actually fenced, so later observations are ignored.
     pub(super) cut: bool,
     /// Fenced in this run and not back yet.
     pub(super) fenced: bool,
-    /// Until then it counts as just failed.
+    /// Until then it counts as recently failed.
     pub(super) recent_until: Mono,
-    /// Counts in the hold.
+    /// It counts toward the hold.
     pub(super) failing: bool,
     pub(super) power: Option<Power>,
     pub(super) troubled: u32,
-    /// Counts its troubles; the same in every run.
-    pub(super) trouble: u32,
-    pub(super) trouble_since: Mono,
-    /// The fence of this trouble, and what a brake stopped in it.
+    /// The number of its current incident; the same in every run.
+    pub(super) incident: u32,
+    pub(super) incident_since: Mono,
+    /// Indexes of this incident's fence and blocked fence.
     pub(super) fence: Option<usize>,
     pub(super) braked: Option<usize>,
 }
 
 /// One member.
 #[derive(Default)]
-pub(super) struct Watcher {
-    pub(super) sees: bool,
-    pub(super) tally: Tally,
+pub(super) struct ReplayMember {
+    pub(super) is_recording: bool,
+    pub(super) tally: LivenessCounts,
     pub(super) mass_silence: MassSilence,
-    pub(super) doubt: Option<SelfDoubt>,
-    pub(super) settles: bool,
+    pub(super) abstention: Option<Abstention>,
+    pub(super) has_settle_timer: bool,
 }
 
-/// A node of which nothing but its name matters to a verdict.
-fn only_a_name(name: NodeId) -> Node {
+/// A stub node: a verdict needs only the name.
+fn stub_node(name: NodeId) -> Node {
     Node {
         name,
         identity: Identity::default(),
@@ -93,7 +93,7 @@ fn only_a_name(name: NodeId) -> Node {
     }
 }
 
-impl Patient {
+impl ReplayNode {
     pub(super) fn new(
         name: &NodeId,
         members: &[MemberId],
@@ -105,13 +105,14 @@ impl Patient {
         };
         let reports =
             members.iter().zip(domains).map(|(member, domain)| (*member, (report(*member, domain), Mono(0))));
-        let memory = Memory { voters: voters.clone(), reports: reports.collect(), ..Memory::default() };
-        let record = NodeRecord::new(only_a_name(name.clone()));
-        Patient {
+        let leader_state =
+            LeaderState { voters: voters.clone(), reports: reports.collect(), ..LeaderState::default() };
+        let record = NodeRecord::new(stub_node(name.clone()));
+        ReplayNode {
             record,
-            memory,
-            eyes: members.iter().map(|_| Eye::default()).collect(),
-            standing: None,
+            leader_state,
+            observers: members.iter().map(|_| Observer::default()).collect(),
+            profile: None,
             expected: false,
             cut: false,
             fenced: false,
@@ -119,34 +120,34 @@ impl Patient {
             failing: false,
             power: None,
             troubled: 0,
-            trouble: 0,
-            trouble_since: Mono(0),
+            incident: 0,
+            incident_since: Mono(0),
             fence: None,
             braked: None,
         }
     }
 }
 
-impl Patient {
-    /// Every member that sees reports at once what it sees now; members report once a second and at each change.
-    pub(super) fn refresh(&mut self, members: &[MemberId], watchers: &[Watcher], now: Mono) {
+impl ReplayNode {
+    /// Updates each recording member's report at once. Real members report once a second and on each change.
+    pub(super) fn refresh(&mut self, members: &[MemberId], replay_members: &[ReplayMember], now: Mono) {
         let name = &self.record.node.name;
-        for ((member, watcher), eye) in members.iter().zip(watchers).zip(&self.eyes) {
-            let Some((report, at)) = self.memory.reports.get_mut(member) else { continue };
-            report.doubt.clone_from(&watcher.doubt);
-            match eye.local.as_ref().filter(|_| watcher.sees) {
+        for ((member, replay_member), observer) in members.iter().zip(replay_members).zip(&self.observers) {
+            let Some((report, at)) = self.leader_state.reports.get_mut(member) else { continue };
+            report.abstention.clone_from(&replay_member.abstention);
+            match observer.local.as_ref().filter(|_| replay_member.is_recording) {
                 Some(local) => {
-                    let sight = local.sight(now);
-                    match report.sights.get_mut(name) {
-                        Some(known) => *known = sight,
-                        None => drop(report.sights.insert(name.clone(), sight)),
+                    let observation = local.observation(now);
+                    match report.observations.get_mut(name) {
+                        Some(known) => *known = observation,
+                        None => drop(report.observations.insert(name.clone(), observation)),
                     }
                 }
-                None => drop(report.sights.remove(name)),
+                None => drop(report.observations.remove(name)),
             }
             *at = now;
         }
-        self.memory.judged_at = now;
-        self.memory.take_power(name.clone(), self.power, Millis(0), now);
+        self.leader_state.judged_at = now;
+        self.leader_state.record_power(name.clone(), self.power, Millis(0), now);
     }
 }

@@ -1,152 +1,157 @@
-//! The records of all members on one track: numbered nodes and members, moments in order, each silence put where it
-//! began. Both policies run on the same track.
+//! Merges the records of all members into one timeline: nodes and members are numbered, events are sorted, and each silence is placed
+//! at its start. Both policies run on the same timeline.
 
-use super::{BadTrial, Coverage, MEMBERS_MAX, RECORDS_MAX};
-use crate::flight::{Duty, Fact, MARK_EVERY, Record, Sign, Standing};
+use super::{BadReplay, MEMBERS_MAX, RECORDS_MAX, RecordCoverage};
+use crate::flight::{Fact, FlightEntry, MARK_EVERY, NodeFact, NodeProfile, NodeRole};
 use std::collections::BTreeMap;
-use vocabulary::words::*;
-use vocabulary::{LastGasp, Power};
+use vocabulary::*;
+use vocabulary::{DownReport, Power};
 
-/// Something that a member saw, or that was committed.
+/// A member's observation, or a committed change.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Moment {
+pub(super) struct TimelineEvent {
     pub(super) at: Mono,
     pub(super) node: u32,
     pub(super) member: u8,
-    pub(super) what: What,
+    pub(super) kind: TimelineEventKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum What {
-    /// The member sees, and knows nothing yet.
-    Sees,
-    /// The member sees nothing from here on.
-    Blind,
-    /// The node is not heard, since then.
-    Quiet { since: Mono, never: bool },
-    /// The node is heard.
-    Heard,
-    /// It said farewell.
-    Gasped(LastGasp),
-    /// Its last acknowledged write was then.
+pub(super) enum TimelineEventKind {
+    /// The member starts recording, with no observations yet.
+    RecordingStarted,
+    /// The member stops recording.
+    RecordingStopped,
+    /// The node is silent.
+    Silent { since: Mono, never: bool },
+    /// The node is alive.
+    Alive,
+    /// The node sent a down report.
+    ReportedDown(DownReport),
+    /// Its writes stalled; `since` is the last acknowledged one.
     WriteStopped { since: Mono },
     /// It writes again.
     WriteFresh,
-    /// What its kernel answers.
-    Asked(Option<bool>),
-    /// What its BMC reads.
+    /// A probe result.
+    Probed(Option<bool>),
+    /// A power reading from its BMC.
     Power(Option<Power>),
-    /// What it is there for: the standing of this number.
-    Stands(u32),
+    /// The node's profile changed to this index of `profiles`.
+    Profile(u32),
     /// It is watched no longer.
     Unwatched,
 }
 
-pub(super) struct Track {
+pub(super) struct Timeline {
     pub(super) nodes: Vec<NodeId>,
     pub(super) members: Vec<MemberId>,
-    /// The failure domain of each member, as it said last.
+    /// The last recorded failure domain of each member.
     pub(super) domains: Vec<String>,
-    pub(super) standings: Vec<Standing>,
-    pub(super) moments: Vec<Moment>,
-    /// The moment of the last record.
+    pub(super) profiles: Vec<NodeProfile>,
+    pub(super) events: Vec<TimelineEvent>,
+    /// The time of the last record.
     pub(super) end: Mono,
-    pub(super) coverage: Vec<Coverage>,
+    pub(super) coverage: Vec<RecordCoverage>,
 }
 
-/// What one member's records said of one node last.
+/// The latest state of one node in one member's records.
 #[derive(Clone, Default)]
-struct Eye {
-    last: Option<What>,
-    /// Where its last moment stands on the track: nothing may be put before it.
+struct ObserverCursor {
+    last: Option<TimelineEventKind>,
+    /// The time of its last event. No event may be placed before it.
     at: Mono,
-    asked: Option<Option<bool>>,
+    probe_result: Option<Option<bool>>,
     stale: bool,
-    stands: Option<u32>,
+    profile: Option<u32>,
 }
 
-/// What is known of a member while its records are read.
+/// A member's state while its records are read.
 #[derive(Default)]
-struct Reading {
+struct MemberCursor {
     boot: Option<BootId>,
     last: Mono,
-    doubts_since: Option<Mono>,
-    eyes: Vec<Eye>,
+    abstains_since: Option<Mono>,
+    observers: Vec<ObserverCursor>,
 }
 
 struct Builder {
-    track: Track,
+    timeline: Timeline,
     numbers: BTreeMap<NodeId, u32>,
-    known: BTreeMap<Standing, u32>,
-    readings: Vec<Reading>,
-    /// The standing of each node on the track.
-    stands: Vec<Option<u32>>,
+    profile_numbers: BTreeMap<NodeProfile, u32>,
+    cursors: Vec<MemberCursor>,
+    /// The current profile of each node.
+    node_profiles: Vec<Option<u32>>,
 }
 
-impl Track {
-    pub(super) fn of(records: impl IntoIterator<Item = (MemberId, Record)>) -> Result<Self, BadTrial> {
-        let (nodes, members, domains, standings) = (vec![], vec![], vec![], vec![]);
-        let track =
-            Track { nodes, members, domains, standings, moments: vec![], end: Mono(0), coverage: vec![] };
-        let (numbers, known, readings, stands) = (BTreeMap::new(), BTreeMap::new(), vec![], vec![]);
-        let mut builder = Builder { track, numbers, known, readings, stands };
+impl Timeline {
+    pub(super) fn of(records: impl IntoIterator<Item = (MemberId, FlightEntry)>) -> Result<Self, BadReplay> {
+        let (nodes, members, domains, profiles) = (vec![], vec![], vec![], vec![]);
+        let timeline =
+            Timeline { nodes, members, domains, profiles, events: vec![], end: Mono(0), coverage: vec![] };
+        let (numbers, known, cursors, node_profiles) = (BTreeMap::new(), BTreeMap::new(), vec![], vec![]);
+        let mut builder = Builder { timeline, numbers, profile_numbers: known, cursors, node_profiles };
         for (count, (member, record)) in records.into_iter().enumerate() {
             if count >= RECORDS_MAX {
-                return Err(BadTrial::TooManyRecords);
+                return Err(BadReplay::TooManyRecords);
             }
             builder.take(member, record)?;
         }
-        let mut track = builder.track;
-        for (coverage, reading) in track.coverage.iter_mut().zip(&builder.readings) {
-            coverage.until = Wall(reading.last.0);
-            if let Some(since) = reading.doubts_since {
-                coverage.doubted.0 += reading.last.since(since).0;
+        let mut timeline = builder.timeline;
+        for (coverage, cursor) in timeline.coverage.iter_mut().zip(&builder.cursors) {
+            coverage.until = Wall(cursor.last.0);
+            if let Some(since) = cursor.abstains_since {
+                coverage.abstained.0 += cursor.last.since(since).0;
             }
         }
-        // A member that has no further record is blind, not a witness of silence.
-        let end = builder.readings.iter().map(|reading| reading.last).max().unwrap_or_default();
-        track.end = end;
-        for (member, reading) in (0..).zip(&builder.readings) {
-            if end.since(reading.last).0 > 2 * MARK_EVERY.0 {
-                track.moments.push(Moment { at: reading.last, node: 0, member, what: What::Blind });
+        // A member whose records end early has stopped recording; that is no evidence of silence.
+        let end = builder.cursors.iter().map(|cursor| cursor.last).max().unwrap_or_default();
+        timeline.end = end;
+        for (member, cursor) in (0..).zip(&builder.cursors) {
+            if end.since(cursor.last).0 > 2 * MARK_EVERY.0 {
+                timeline.events.push(TimelineEvent {
+                    at: cursor.last,
+                    node: 0,
+                    member,
+                    kind: TimelineEventKind::RecordingStopped,
+                });
             }
         }
-        // Stable: what one record says stays in its order.
-        track.moments.sort_by_key(|moment| moment.at);
-        Ok(track)
+        // A stable sort keeps the events of one record in order.
+        timeline.events.sort_by_key(|event| event.at);
+        Ok(timeline)
     }
 }
 
 impl Builder {
-    fn take(&mut self, member: MemberId, record: Record) -> Result<(), BadTrial> {
+    fn take(&mut self, member: MemberId, record: FlightEntry) -> Result<(), BadReplay> {
         let (member, is_new) = self.member(member, record.at)?;
         let place = usize::from(member);
-        let Some(reading) = self.readings.get_mut(place) else { return Ok(()) };
-        let (before, at) = (reading.last, Mono(record.at.0).max(reading.last));
-        reading.last = at;
-        if let Some(coverage) = self.track.coverage.get_mut(place) {
+        let Some(cursor) = self.cursors.get_mut(place) else { return Ok(()) };
+        let (before, at) = (cursor.last, Mono(record.at.0).max(cursor.last));
+        cursor.last = at;
+        if let Some(coverage) = self.timeline.coverage.get_mut(place) {
             coverage.records += 1;
         }
         let late = at.since(before).0 > 2 * MARK_EVERY.0;
         match record.fact {
             Fact::Began { boot, lost, domain } => {
-                let same = self.readings.get_mut(place).map(|reading| reading.boot.replace(boot))
-                    == Some(Some(boot));
-                if let Some(known) = self.track.domains.get_mut(place) {
+                let same =
+                    self.cursors.get_mut(place).map(|cursor| cursor.boot.replace(boot)) == Some(Some(boot));
+                if let Some(known) = self.timeline.domains.get_mut(place) {
                     *known = domain;
                 }
                 if is_new || !same || lost > 0 || late {
-                    self.blind(member, before, at, is_new);
-                    self.readings.iter_mut().skip(place).take(1).for_each(|reading| reading.eyes.clear());
+                    self.record_outage(member, before, at, is_new);
+                    self.cursors.iter_mut().skip(place).take(1).for_each(|cursor| cursor.observers.clear());
                 }
             }
-            Fact::Mark => self.after_hole(member, before, at, is_new, late),
-            Fact::Doubts(doubts) => {
-                self.after_hole(member, before, at, is_new, late);
-                self.doubts(place, doubts, at);
+            Fact::Mark => self.resume_after_gap(member, before, at, is_new, late),
+            Fact::Abstains(abstains) => {
+                self.resume_after_gap(member, before, at, is_new, late);
+                self.record_abstention(place, abstains, at);
             }
             Fact::Node(node, sign) => {
-                self.after_hole(member, before, at, is_new, late);
+                self.resume_after_gap(member, before, at, is_new, late);
                 let node = self.node(node);
                 self.sign(member, node, sign, at);
             }
@@ -154,14 +159,14 @@ impl Builder {
         Ok(())
     }
 
-    fn doubts(&mut self, place: usize, doubts: bool, at: Mono) {
-        let Some(reading) = self.readings.get_mut(place) else { return };
-        match (doubts, reading.doubts_since) {
-            (true, None) => reading.doubts_since = Some(at),
+    fn record_abstention(&mut self, place: usize, abstains: bool, at: Mono) {
+        let Some(cursor) = self.cursors.get_mut(place) else { return };
+        match (abstains, cursor.abstains_since) {
+            (true, None) => cursor.abstains_since = Some(at),
             (false, Some(since)) => {
-                reading.doubts_since = None;
-                if let Some(coverage) = self.track.coverage.get_mut(place) {
-                    coverage.doubted.0 += at.since(since).0;
+                cursor.abstains_since = None;
+                if let Some(coverage) = self.timeline.coverage.get_mut(place) {
+                    coverage.abstained.0 += at.since(since).0;
                 }
             }
             (true, Some(_)) | (false, None) => {}
@@ -169,19 +174,26 @@ impl Builder {
     }
 
     /// The member's number, and whether this is its first record.
-    fn member(&mut self, member: MemberId, at: Wall) -> Result<(u8, bool), BadTrial> {
-        if let Some(place) = self.track.members.iter().position(|known| *known == member) {
+    fn member(&mut self, member: MemberId, at: Wall) -> Result<(u8, bool), BadReplay> {
+        if let Some(place) = self.timeline.members.iter().position(|known| *known == member) {
             return Ok((u8::try_from(place).unwrap_or(0), false));
         }
-        let place = self.track.members.len();
+        let place = self.timeline.members.len();
         if place >= MEMBERS_MAX {
-            return Err(BadTrial::TooManyMembers);
+            return Err(BadReplay::TooManyMembers);
         }
-        self.track.members.push(member);
-        self.track.domains.push(String::new());
-        let (blind, doubted) = (Millis(0), Millis(0));
-        self.track.coverage.push(Coverage { member, records: 0, from: at, until: at, blind, doubted });
-        self.readings.push(Reading { last: Mono(at.0), ..Reading::default() });
+        self.timeline.members.push(member);
+        self.timeline.domains.push(String::new());
+        let (blind, abstained) = (Millis(0), Millis(0));
+        self.timeline.coverage.push(RecordCoverage {
+            member,
+            records: 0,
+            from: at,
+            until: at,
+            blind,
+            abstained,
+        });
+        self.cursors.push(MemberCursor { last: Mono(at.0), ..MemberCursor::default() });
         Ok((u8::try_from(place).unwrap_or(0), true))
     }
 
@@ -189,148 +201,160 @@ impl Builder {
         if let Some(number) = self.numbers.get(&node) {
             return *number;
         }
-        let number = u32::try_from(self.track.nodes.len()).unwrap_or(u32::MAX);
-        self.track.nodes.push(node.clone());
-        self.stands.push(None);
+        let number = u32::try_from(self.timeline.nodes.len()).unwrap_or(u32::MAX);
+        self.timeline.nodes.push(node.clone());
+        self.node_profiles.push(None);
         self.numbers.insert(node, number);
         number
     }
 
-    /// The member saw nothing in between.
-    fn blind(&mut self, member: u8, before: Mono, at: Mono, is_new: bool) {
+    /// Marks a period in which the member did not record.
+    fn record_outage(&mut self, member: u8, before: Mono, at: Mono, is_new: bool) {
         if !is_new {
-            self.push(before, 0, member, What::Blind);
-            if let Some(coverage) = self.track.coverage.get_mut(usize::from(member)) {
+            self.push(before, 0, member, TimelineEventKind::RecordingStopped);
+            if let Some(coverage) = self.timeline.coverage.get_mut(usize::from(member)) {
                 coverage.blind.0 += at.since(before).0;
             }
         }
-        self.push(at, 0, member, What::Sees);
+        self.push(at, 0, member, TimelineEventKind::RecordingStarted);
     }
 
-    /// A hole without a new beginning: the process stood still, and knows afterwards what it knew before.
-    fn after_hole(&mut self, member: u8, before: Mono, at: Mono, is_new: bool, late: bool) {
+    /// Handles a gap without a restart: the process was paused, and kept its observations.
+    fn resume_after_gap(&mut self, member: u8, before: Mono, at: Mono, is_new: bool, late: bool) {
         if !late && !is_new {
             return;
         }
-        self.blind(member, before, at, is_new);
+        self.record_outage(member, before, at, is_new);
         let place = usize::from(member);
-        let known = self.readings.get(place).map(|reading| reading.eyes.as_slice()).unwrap_or_default();
-        let restated: Vec<(u32, What)> =
-            (0..).zip(known).filter_map(|(node, eye)| Some((node, eye.last?))).collect();
-        for (node, what) in restated {
-            self.push(at, node, member, what);
+        let known = self.cursors.get(place).map(|cursor| cursor.observers.as_slice()).unwrap_or_default();
+        let restated: Vec<(u32, TimelineEventKind)> =
+            (0..).zip(known).filter_map(|(node, observer)| Some((node, observer.last?))).collect();
+        for (node, kind) in restated {
+            self.push(at, node, member, kind);
         }
     }
 
-    fn push(&mut self, at: Mono, node: u32, member: u8, what: What) {
-        self.track.moments.push(Moment { at, node, member, what });
+    fn push(&mut self, at: Mono, node: u32, member: u8, kind: TimelineEventKind) {
+        self.timeline.events.push(TimelineEvent { at, node, member, kind });
     }
 
-    fn eye(&mut self, member: u8, node: u32) -> Option<&mut Eye> {
-        let eyes = &mut self.readings.get_mut(usize::from(member))?.eyes;
-        if eyes.len() <= node as usize {
-            eyes.resize(node as usize + 1, Eye::default());
+    fn observer(&mut self, member: u8, node: u32) -> Option<&mut ObserverCursor> {
+        let observers = &mut self.cursors.get_mut(usize::from(member))?.observers;
+        if observers.len() <= node as usize {
+            observers.resize(node as usize + 1, ObserverCursor::default());
         }
-        eyes.get_mut(node as usize)
+        observers.get_mut(node as usize)
     }
 
-    fn sign(&mut self, member: u8, node: u32, sign: Sign, at: Mono) {
+    fn sign(&mut self, member: u8, node: u32, sign: NodeFact, at: Mono) {
         let back = |length: Millis| Mono(at.0.saturating_sub(length.0));
         match sign {
-            Sign::Heard { .. } => self.heard(member, node, at),
-            Sign::Gap { lasting } => {
-                self.quiet(member, node, at, back(lasting), false);
-                self.heard(member, node, at);
+            NodeFact::Alive { .. } => self.record_alive(member, node, at),
+            NodeFact::Gap { lasting } => {
+                self.record_silence(member, node, at, back(lasting), false);
+                self.record_alive(member, node, at);
             }
-            Sign::Silent { lasting } => self.quiet(member, node, at, back(lasting), false),
-            Sign::NeverHeard { lasting } => self.quiet(member, node, at, back(lasting), true),
-            Sign::Gasped(gasp) => self.put(member, node, at, What::Gasped(gasp)),
-            Sign::WriteStale { age } => {
-                let Some(eye) = self.eye(member, node).filter(|eye| !eye.stale) else { return };
-                eye.stale = true;
-                let (since, from) = (back(age), back(age).max(eye.at));
-                self.push(from, node, member, What::WriteStopped { since });
+            NodeFact::Silent { lasting } => self.record_silence(member, node, at, back(lasting), false),
+            NodeFact::NeverSeen { lasting } => self.record_silence(member, node, at, back(lasting), true),
+            NodeFact::ReportedDown(report) => {
+                self.put(member, node, at, TimelineEventKind::ReportedDown(report));
             }
-            Sign::WriteFresh => {
-                if let Some(eye) = self.eye(member, node) {
-                    (eye.stale, eye.at) = (false, at);
-                    self.push(at, node, member, What::WriteFresh);
+            NodeFact::WriteStale { age } => {
+                let Some(observer) = self.observer(member, node).filter(|observer| !observer.stale) else {
+                    return;
+                };
+                observer.stale = true;
+                let (since, from) = (back(age), back(age).max(observer.at));
+                self.push(from, node, member, TimelineEventKind::WriteStopped { since });
+            }
+            NodeFact::WriteFresh => {
+                if let Some(observer) = self.observer(member, node) {
+                    (observer.stale, observer.at) = (false, at);
+                    self.push(at, node, member, TimelineEventKind::WriteFresh);
                 }
             }
-            Sign::Asked(answers) => {
-                let Some(eye) = self.eye(member, node) else { return };
-                let first = eye.asked.is_none();
-                if eye.asked.replace(answers) != Some(answers) {
-                    // What was found first in a silence counts from its beginning: nobody asked earlier.
-                    let from = if first { eye.at } else { at };
-                    self.push(from, node, member, What::Asked(answers));
+            NodeFact::Probed(replies) => {
+                let Some(observer) = self.observer(member, node) else { return };
+                let first = observer.probe_result.is_none();
+                if observer.probe_result.replace(replies) != Some(replies) {
+                    // The first probe result of a silence counts from its start, because no probe ran earlier.
+                    let from = if first { observer.at } else { at };
+                    self.push(from, node, member, TimelineEventKind::Probed(replies));
                 }
             }
-            Sign::Power(power) => self.push(at, node, member, What::Power(power)),
-            Sign::Stands(standing) => self.stands(member, node, standing, at),
-            Sign::Unwatched => {
-                if let Some(eye) = self.eye(member, node) {
-                    *eye = Eye { at, stands: eye.stands, ..Eye::default() };
-                    self.push(at, node, member, What::Unwatched);
+            NodeFact::Power(power) => self.push(at, node, member, TimelineEventKind::Power(power)),
+            NodeFact::Profile(profile) => self.record_profile(member, node, profile, at),
+            NodeFact::Unwatched => {
+                if let Some(observer) = self.observer(member, node) {
+                    *observer = ObserverCursor { at, profile: observer.profile, ..ObserverCursor::default() };
+                    self.push(at, node, member, TimelineEventKind::Unwatched);
                 }
             }
         }
     }
 
-    fn heard(&mut self, member: u8, node: u32, at: Mono) {
-        let alive = |eye: &Eye| eye.last == Some(What::Heard) && !eye.stale;
-        if self.eye(member, node).is_some_and(|eye| !alive(eye)) {
-            self.put(member, node, at, What::Heard);
+    fn record_alive(&mut self, member: u8, node: u32, at: Mono) {
+        let alive =
+            |observer: &ObserverCursor| observer.last == Some(TimelineEventKind::Alive) && !observer.stale;
+        if self.observer(member, node).is_some_and(|observer| !alive(observer)) {
+            self.put(member, node, at, TimelineEventKind::Alive);
         }
     }
 
-    fn quiet(&mut self, member: u8, node: u32, at: Mono, since: Mono, never: bool) {
-        let quiet = |eye: &Eye| matches!(eye.last, Some(What::Quiet { .. }));
-        let Some(eye) = self.eye(member, node).filter(|eye| !quiet(eye)) else { return };
-        let from = since.max(eye.at).min(at);
-        self.put(member, node, from, What::Quiet { since, never });
+    fn record_silence(&mut self, member: u8, node: u32, at: Mono, since: Mono, never: bool) {
+        let quiet =
+            |observer: &ObserverCursor| matches!(observer.last, Some(TimelineEventKind::Silent { .. }));
+        let Some(observer) = self.observer(member, node).filter(|observer| !quiet(observer)) else { return };
+        let from = since.max(observer.at).min(at);
+        self.put(member, node, from, TimelineEventKind::Silent { since, never });
     }
 
-    fn put(&mut self, member: u8, node: u32, at: Mono, what: What) {
-        let Some(eye) = self.eye(member, node) else { return };
-        if eye.last == Some(what) && !eye.stale {
+    fn put(&mut self, member: u8, node: u32, at: Mono, kind: TimelineEventKind) {
+        let Some(observer) = self.observer(member, node) else { return };
+        if observer.last == Some(kind) && !observer.stale {
             return;
         }
-        *eye = Eye { last: Some(what), at, asked: None, stale: false, stands: eye.stands };
-        self.push(at, node, member, what);
+        *observer = ObserverCursor {
+            last: Some(kind),
+            at,
+            probe_result: None,
+            stale: false,
+            profile: observer.profile,
+        };
+        self.push(at, node, member, kind);
     }
 
-    /// The first member to tell counts. One that only repeats what it said before has not heard the news yet.
-    fn stands(&mut self, member: u8, node: u32, standing: Standing, at: Mono) {
-        let number = match self.known.get(&standing) {
+    /// The first member to record a change counts. A member that repeats its old value has not seen the change yet.
+    fn record_profile(&mut self, member: u8, node: u32, profile: NodeProfile, at: Mono) {
+        let number = match self.profile_numbers.get(&profile) {
             Some(number) => *number,
             None => {
-                let number = u32::try_from(self.track.standings.len()).unwrap_or(u32::MAX);
-                self.track.standings.push(standing.clone());
-                self.known.insert(standing, number);
+                let number = u32::try_from(self.timeline.profiles.len()).unwrap_or(u32::MAX);
+                self.timeline.profiles.push(profile.clone());
+                self.profile_numbers.insert(profile, number);
                 number
             }
         };
-        let before = self.eye(member, node).and_then(|eye| eye.stands.replace(number));
-        let Some(current) = self.stands.get_mut(node as usize) else { return };
+        let before = self.observer(member, node).and_then(|observer| observer.profile.replace(number));
+        let Some(current) = self.node_profiles.get_mut(node as usize) else { return };
         if before == Some(number) || *current == Some(number) {
             return;
         }
-        let was_cut = current.replace(number).is_some_and(|before| self.track.is_cut(before));
-        self.push(at, node, member, What::Stands(number));
-        if was_cut && !self.track.is_cut(number) {
-            // What was seen while it was cut off says nothing of its new life.
-            for reading in &mut self.readings {
-                for eye in reading.eyes.iter_mut().skip(node as usize).take(1) {
-                    (eye.last, eye.asked, eye.stale) = (None, None, false);
+        let was_cut = current.replace(number).is_some_and(|before| self.timeline.is_cut(before));
+        self.push(at, node, member, TimelineEventKind::Profile(number));
+        if was_cut && !self.timeline.is_cut(number) {
+            // Observations made while it was fenced say nothing about it after its release.
+            for cursor in &mut self.cursors {
+                for observer in cursor.observers.iter_mut().skip(node as usize).take(1) {
+                    (observer.last, observer.probe_result, observer.stale) = (None, None, false);
                 }
             }
         }
     }
 }
 
-impl Track {
-    pub(super) fn is_cut(&self, standing: u32) -> bool {
-        self.standings.get(standing as usize).is_some_and(|standing| standing.duty == Duty::Cut)
+impl Timeline {
+    pub(super) fn is_cut(&self, profile: u32) -> bool {
+        self.profiles.get(profile as usize).is_some_and(|profile| profile.role == NodeRole::Fenced)
     }
 }

@@ -1,70 +1,69 @@
-//! One run: the track under one set of policies. An event queue; only the node that a moment or a timer is about is
-//! looked at. The decisions are production's: [`Local::change`], [`MassSilence`], [`judge`], and in `gates.rs` the brakes.
+//! One run: a discrete-event simulation of the timeline under one set of policies. Each event or timer evaluates only its own node. The
+//! decisions use production code: [`LocalObservation::change`], [`MassSilence`], [`judge`], and the brakes in `gates.rs`.
 
-use super::patient::{Eye, Patient, Watcher};
-use super::track::{Moment, Track, What};
-use super::{Doings, Trial};
-use crate::doubt::{MassSilence, Witness};
-use crate::flight::{Duty, Standing};
+use super::patient::{Observer, ReplayMember, ReplayNode};
+use super::track::{Timeline, TimelineEvent, TimelineEventKind};
+use super::{Actions, ReplayParams};
+use crate::doubt::{Liveness, MassSilence};
+use crate::flight::{NodeProfile, NodeRole};
 use crate::judge::judge;
 use crate::plan::Verdict;
 use crate::policy::{Detection, Policy};
-use crate::sights::Local;
-use crate::waiting::DOUBT_SETTLES;
-use crate::watch::Change;
+use crate::sights::LocalObservation;
+use crate::waiting::ABSTENTION_SETTLE_TIME;
+use crate::watch::WatchChange;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use vocabulary::DEFAULT_POLICY;
-use vocabulary::words::*;
+use vocabulary::*;
 
-/// How long a fence counts as under way. BMCs switch off in 1 s to 10 s; the policies differ in when it begins.
-pub(super) const FENCE_TAKES: Millis = Millis(5000);
-/// Pause between looks at nodes that a brake withholds, in the first minute and later.
+/// Assumed duration of a fence. BMCs power off in 1 s to 10 s; policies differ only in when the fence begins.
+pub(super) const FENCE_DURATION: Millis = Millis(5000);
+/// Pause between retries of fences that a brake withholds: in the first minute, and later.
 pub(super) const RETRY: (Millis, Millis) = (Millis(1000), Millis(10_000));
 
-/// Something to look at later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// `suspect_after` has passed since the eye heard the node, if its turn is still this one.
+    /// `suspect_after` has passed since the node was last seen. Ignored if the observer's generation has changed.
     Suspect(u32, u8, u32),
-    /// The questions to its kernel have been asked.
-    Answered(u32, u8, u32),
+    /// The probing period is over.
+    ProbesDone(u32, u8, u32),
     /// Its writes are stale.
     Stale(u32, u8, u32),
     /// A deadline of the verdict has passed.
     Judge(u32),
-    /// A fenced node no longer counts as just failed.
+    /// A fenced node no longer counts as recently failed.
     Forget(u32),
-    /// A member's doubt may have settled.
+    /// A member's abstention may have ended.
     Settle(u8),
     /// A fence is complete.
     Fenced,
-    /// Brakes may be open again.
+    /// The brakes may allow a fence again.
     Retry,
 }
 
-/// What a run gives: what was done, each with the number of the node and of its trouble.
+/// The result of a run: its actions, each with its node and incident number.
 #[derive(Default)]
-pub(super) struct Played {
-    pub(super) doings: Doings,
-    /// Of each fence: node, trouble.
+pub(super) struct SimulationResult {
+    pub(super) actions: Actions,
+    /// Node and incident of each fence.
     pub(super) keys: Vec<(u32, u32)>,
-    /// Of each braked trouble: node, trouble.
+    /// Node and incident of each blocked fence.
     pub(super) braked: Vec<(u32, u32)>,
-    /// Nodes that were really cut off while something was wrong with them.
-    pub(super) really: Vec<(u32, u32)>,
+    /// Node and incident of each actual fence during an incident.
+    pub(super) actual_fences: Vec<(u32, u32)>,
 }
 
-pub(super) struct World<'a> {
-    pub(super) track: &'a Track,
+pub(super) struct Simulation<'a> {
+    pub(super) timeline: &'a Timeline,
     pub(super) policies: &'a BTreeMap<PolicyId, Policy>,
     pub(super) majority: u32,
     pub(super) since: Mono,
     pub(super) now: Mono,
-    pub(super) patients: Vec<Patient>,
-    pub(super) watchers: Vec<Watcher>,
+    pub(super) nodes: Vec<ReplayNode>,
+    pub(super) members: Vec<ReplayMember>,
     pub(super) timers: BinaryHeap<Reverse<(Mono, u64, Timer)>>,
-    pub(super) filed: u64,
+    pub(super) timer_sequence: u64,
     pub(super) troubled: BTreeSet<u32>,
     /// Failed and not yet fenced.
     pub(super) pending: BTreeSet<u32>,
@@ -75,35 +74,39 @@ pub(super) struct World<'a> {
     pub(super) held: Option<Mono>,
     pub(super) in_flight: u32,
     pub(super) begun: VecDeque<Mono>,
-    pub(super) played: Played,
+    pub(super) result: SimulationResult,
 }
 
-/// Plays the track under these policies.
-pub(super) fn play(track: &Track, policies: &BTreeMap<PolicyId, Policy>, trial: &Trial) -> Played {
-    let mut world = World::new(track, policies, trial);
-    for moment in &track.moments {
-        world.run_until(moment.at);
-        world.take(*moment);
+/// Runs the timeline under these policies.
+pub(super) fn play(
+    timeline: &Timeline,
+    policies: &BTreeMap<PolicyId, Policy>,
+    params: &ReplayParams,
+) -> SimulationResult {
+    let mut simulation = Simulation::new(timeline, policies, params);
+    for event in &timeline.events {
+        simulation.run_until(event.at);
+        simulation.take(*event);
     }
-    world.run_until(track.end);
-    world.played
+    simulation.run_until(timeline.end);
+    simulation.result
 }
 
-impl<'a> World<'a> {
-    fn new(track: &'a Track, policies: &'a BTreeMap<PolicyId, Policy>, trial: &Trial) -> Self {
-        // How many there are is all that counts; some may have no record.
-        let voters = (1..=u64::from(trial.voters)).map(MemberId).collect();
-        let patient = |name| Patient::new(name, &track.members, &track.domains, &voters);
-        World {
-            track,
+impl<'a> Simulation<'a> {
+    fn new(timeline: &'a Timeline, policies: &'a BTreeMap<PolicyId, Policy>, params: &ReplayParams) -> Self {
+        // Only the number of voters matters; some may have no records.
+        let voters = (1..=u64::from(params.voters)).map(MemberId).collect();
+        let replay_node = |name| ReplayNode::new(name, &timeline.members, &timeline.domains, &voters);
+        Simulation {
+            timeline,
             policies,
-            majority: trial.voters / 2 + 1,
-            since: Mono(trial.since.0),
+            majority: params.voters / 2 + 1,
+            since: Mono(params.since.0),
             now: Mono(0),
-            patients: track.nodes.iter().map(patient).collect(),
-            watchers: track.members.iter().map(|_| Watcher::default()).collect(),
+            nodes: timeline.nodes.iter().map(replay_node).collect(),
+            members: timeline.members.iter().map(|_| ReplayMember::default()).collect(),
             timers: BinaryHeap::new(),
-            filed: 0,
+            timer_sequence: 0,
             troubled: BTreeSet::new(),
             pending: BTreeSet::new(),
             pending_since: Mono(0),
@@ -113,15 +116,15 @@ impl<'a> World<'a> {
             held: None,
             in_flight: 0,
             begun: VecDeque::new(),
-            played: Played::default(),
+            result: SimulationResult::default(),
         }
     }
 
     // ---- time ----------------------------------------------------------------------------------------------------
 
-    pub(super) fn file(&mut self, at: Mono, timer: Timer) {
-        self.filed += 1;
-        self.timers.push(Reverse((at.max(self.now), self.filed, timer)));
+    pub(super) fn schedule(&mut self, at: Mono, timer: Timer) {
+        self.timer_sequence += 1;
+        self.timers.push(Reverse((at.max(self.now), self.timer_sequence, timer)));
     }
 
     fn run_until(&mut self, end: Mono) {
@@ -138,22 +141,24 @@ impl<'a> World<'a> {
 
     fn fire(&mut self, timer: Timer) {
         match timer {
-            Timer::Suspect(node, member, turn) => self.suspect(node, member, turn),
-            Timer::Answered(node, member, turn) => self.answered(node, member, turn),
-            Timer::Stale(node, member, turn) => {
-                let (now, Some(eye)) = (self.now, self.eye(node, member)) else { return };
-                if let (Some(since), Some(local)) = (eye.stale.filter(|_| eye.turn == turn), &mut eye.local) {
-                    local.change(&Change::WriteStale { age: now.since(since) }, false);
+            Timer::Suspect(node, member, generation) => self.suspect(node, member, generation),
+            Timer::ProbesDone(node, member, generation) => self.finish_probes(node, member, generation),
+            Timer::Stale(node, member, generation) => {
+                let (now, Some(observer)) = (self.now, self.observer(node, member)) else { return };
+                if let (Some(since), Some(local)) =
+                    (observer.stale.filter(|_| observer.generation == generation), &mut observer.local)
+                {
+                    local.change(&WatchChange::WriteStale { age: now.since(since) }, false);
                     self.judge(node);
                 }
             }
             Timer::Judge(node) => self.judge(node),
             Timer::Forget(node) => self.recount(node),
             Timer::Settle(member) => {
-                if let Some(watcher) = self.watchers.get_mut(usize::from(member)) {
-                    watcher.settles = false;
+                if let Some(replay_member) = self.members.get_mut(usize::from(member)) {
+                    replay_member.has_settle_timer = false;
                 }
-                self.redoubt(member);
+                self.update_abstention(member);
             }
             Timer::Fenced => {
                 self.in_flight = self.in_flight.saturating_sub(1);
@@ -166,209 +171,237 @@ impl<'a> World<'a> {
         }
     }
 
-    fn suspect(&mut self, node: u32, member: u8, turn: u32) {
-        let (now, has_probe) = (self.now, self.standing(node).is_some_and(|standing| standing.has_probe));
-        let asking = self.rules(node).map_or(Millis(0), |rules| {
+    fn suspect(&mut self, node: u32, member: u8, generation: u32) {
+        let (now, has_probe) = (self.now, self.profile(node).is_some_and(|profile| profile.has_probe));
+        let probe_time = self.rules(node).map_or(Millis(0), |rules| {
             Millis(u64::from(rules.reprobe_count).saturating_mul(rules.reprobe_interval.0))
         });
-        let Some(eye) = self.eye(node, member) else { return };
-        let Some((since, never)) = eye.quiet.filter(|_| eye.turn == turn) else { return };
-        let change = if never { Change::NeverHeard { since } } else { Change::Silent { since } };
-        let local = eye.local.get_or_insert_with(|| Local::new(has_probe, now));
+        let Some(observer) = self.observer(node, member) else { return };
+        let Some((since, never)) = observer.silence.filter(|_| observer.generation == generation) else {
+            return;
+        };
+        let change = if never { WatchChange::NeverSeen { since } } else { WatchChange::Silent { since } };
+        let local = observer.local.get_or_insert_with(|| LocalObservation::new(has_probe, now));
         if local.change(&change, has_probe) {
-            self.file(now + asking, Timer::Answered(node, member, turn));
+            self.schedule(now + probe_time, Timer::ProbesDone(node, member, generation));
         }
-        self.recount_eye(node, member);
+        self.recount_observer(node, member);
         self.recount(node);
         self.judge(node);
     }
 
-    fn answered(&mut self, node: u32, member: u8, turn: u32) {
-        let Some(eye) = self.eye(node, member) else { return };
-        if eye.turn != turn {
+    fn finish_probes(&mut self, node: u32, member: u8, generation: u32) {
+        let Some(observer) = self.observer(node, member) else { return };
+        if observer.generation != generation {
             return;
         }
-        eye.done = true;
-        eye.assumed = eye.asked.is_none();
-        let answers = eye.asked.unwrap_or(Some(false));
-        if let Some(local) = &mut eye.local {
-            local.answered(answers);
+        observer.probes_done = true;
+        observer.assumed = observer.probe_result.is_none();
+        let replies = observer.probe_result.unwrap_or(Some(false));
+        if let Some(local) = &mut observer.local {
+            local.record_probe(replies);
         }
         self.judge(node);
     }
 
-    // ---- what was seen -------------------------------------------------------------------------------------------
+    // ---- observations --------------------------------------------------------------------------------------------
 
-    fn take(&mut self, moment: Moment) {
-        let Moment { node, member, what, .. } = moment;
+    fn take(&mut self, event: TimelineEvent) {
+        let TimelineEvent { node, member, kind: what, .. } = event;
         match what {
-            What::Sees => return self.sees(member, true),
-            What::Blind => return self.sees(member, false),
-            What::Stands(standing) => return self.stands(node, standing),
-            What::Quiet { .. }
-            | What::Heard
-            | What::Gasped(_)
-            | What::WriteStopped { .. }
-            | What::WriteFresh
-            | What::Asked(_)
-            | What::Power(_)
-            | What::Unwatched => {}
+            TimelineEventKind::RecordingStarted => return self.set_recording(member, true),
+            TimelineEventKind::RecordingStopped => return self.set_recording(member, false),
+            TimelineEventKind::Profile(profile) => return self.set_profile(node, profile),
+            TimelineEventKind::Silent { .. }
+            | TimelineEventKind::Alive
+            | TimelineEventKind::ReportedDown(_)
+            | TimelineEventKind::WriteStopped { .. }
+            | TimelineEventKind::WriteFresh
+            | TimelineEventKind::Probed(_)
+            | TimelineEventKind::Power(_)
+            | TimelineEventKind::Unwatched => {}
         }
-        if self.patient(node).is_none_or(|patient| patient.cut) {
+        if self.node_mut(node).is_none_or(|replay_node| replay_node.cut) {
             return;
         }
         match what {
-            What::Quiet { since, never } => self.quiet(node, member, since, never),
-            What::Heard => self.heard(node, member),
-            What::Gasped(gasp) => {
+            TimelineEventKind::Silent { since, never } => self.on_silent(node, member, since, never),
+            TimelineEventKind::Alive => self.on_alive(node, member),
+            TimelineEventKind::ReportedDown(report) => {
                 let now = self.now;
-                self.change(node, member, &Change::LastGasp(gasp), |eye| eye.quiet = Some((now, false)));
+                self.change(node, member, &WatchChange::DownReport(report), |observer| {
+                    observer.silence = Some((now, false));
+                });
             }
-            What::WriteStopped { since } => {
+            TimelineEventKind::WriteStopped { since } => {
                 let limit = self.rules(node).map_or(Millis(u64::MAX), |rules| rules.write_stale_after);
-                self.change_eye(node, member, |eye| eye.stale = Some(since));
-                let turn = self.eye(node, member).map_or(0, |eye| eye.turn);
-                self.file(since + limit, Timer::Stale(node, member, turn));
+                self.change_observer(node, member, |observer| observer.stale = Some(since));
+                let generation = self.observer(node, member).map_or(0, |observer| observer.generation);
+                self.schedule(since + limit, Timer::Stale(node, member, generation));
             }
-            What::WriteFresh => self.change(node, member, &Change::WriteFresh, |eye| eye.stale = None),
-            What::Asked(answers) => {
-                let Some(eye) = self.eye(node, member) else { return };
-                eye.asked = Some(answers);
-                if let (true, Some(local)) = (eye.done, &mut eye.local) {
-                    eye.assumed = false;
-                    local.answered(answers);
+            TimelineEventKind::WriteFresh => {
+                self.change(node, member, &WatchChange::WriteFresh, |observer| observer.stale = None);
+            }
+            TimelineEventKind::Probed(replies) => {
+                let Some(observer) = self.observer(node, member) else { return };
+                observer.probe_result = Some(replies);
+                if let (true, Some(local)) = (observer.probes_done, &mut observer.local) {
+                    observer.assumed = false;
+                    local.record_probe(replies);
                     self.judge(node);
                 }
             }
-            What::Power(power) => {
-                if let Some(patient) = self.patient(node).filter(|patient| patient.troubled > 0) {
-                    patient.power = power;
+            TimelineEventKind::Power(power) => {
+                if let Some(replay_node) = self.node_mut(node).filter(|replay_node| replay_node.troubled > 0)
+                {
+                    replay_node.power = power;
                     self.judge(node);
                 }
             }
-            What::Unwatched => {
-                self.change_eye(node, member, |eye| {
-                    *eye = Eye { turn: eye.turn, witness: eye.witness, ..Eye::default() }
+            TimelineEventKind::Unwatched => {
+                self.change_observer(node, member, |observer| {
+                    *observer = Observer {
+                        generation: observer.generation,
+                        witness: observer.witness,
+                        ..Observer::default()
+                    }
                 });
                 self.recount(node);
             }
-            What::Sees | What::Blind | What::Stands(_) => {}
+            TimelineEventKind::RecordingStarted
+            | TimelineEventKind::RecordingStopped
+            | TimelineEventKind::Profile(_) => {}
         }
     }
 
-    fn quiet(&mut self, node: u32, member: u8, since: Mono, never: bool) {
+    fn on_silent(&mut self, node: u32, member: u8, since: Mono, never: bool) {
         let Some(after) = self.rules(node).map(|rules| rules.suspect_after) else { return };
-        self.change_eye(node, member, |eye| {
-            (eye.quiet, eye.asked, eye.done, eye.assumed) = (Some((since, never)), None, false, false);
+        self.change_observer(node, member, |observer| {
+            (observer.silence, observer.probe_result, observer.probes_done, observer.assumed) =
+                (Some((since, never)), None, false, false);
         });
-        let turn = self.eye(node, member).map_or(0, |eye| eye.turn);
-        self.file(since + after, Timer::Suspect(node, member, turn));
+        let generation = self.observer(node, member).map_or(0, |observer| observer.generation);
+        self.schedule(since + after, Timer::Suspect(node, member, generation));
     }
 
-    fn heard(&mut self, node: u32, member: u8) {
-        let change = Change::Heard { boot: BootId(0), epoch: Epoch(0) };
-        self.change(node, member, &change, |eye| {
-            (eye.quiet, eye.stale, eye.asked, eye.done, eye.assumed) = (None, None, None, false, false);
+    fn on_alive(&mut self, node: u32, member: u8) {
+        let change = WatchChange::Alive { boot: BootId(0), epoch: Epoch(0) };
+        self.change(node, member, &change, |observer| {
+            (
+                observer.silence,
+                observer.stale,
+                observer.probe_result,
+                observer.probes_done,
+                observer.assumed,
+            ) = (None, None, None, false, false);
         });
     }
 
-    /// A change that the eye believes at once.
-    fn change(&mut self, node: u32, member: u8, change: &Change, mut edit: impl FnMut(&mut Eye)) {
-        let (now, has_probe) = (self.now, self.standing(node).is_some_and(|standing| standing.has_probe));
-        self.change_eye(node, member, |eye| {
-            edit(eye);
-            eye.local.get_or_insert_with(|| Local::new(has_probe, now)).change(change, has_probe);
+    /// Applies a change that takes effect without a timer.
+    fn change(&mut self, node: u32, member: u8, change: &WatchChange, mut edit: impl FnMut(&mut Observer)) {
+        let (now, has_probe) = (self.now, self.profile(node).is_some_and(|profile| profile.has_probe));
+        self.change_observer(node, member, |observer| {
+            edit(observer);
+            observer
+                .local
+                .get_or_insert_with(|| LocalObservation::new(has_probe, now))
+                .change(change, has_probe);
         });
-        if self.eye(node, member).is_some_and(|eye| !eye.is_troubled()) {
+        if self.observer(node, member).is_some_and(|observer| !observer.is_troubled()) {
             self.come_back(node);
         }
         self.recount(node);
         self.judge(node);
     }
 
-    /// Edits an eye and counts who is in trouble; a trouble begins with its first eye.
-    fn change_eye(&mut self, node: u32, member: u8, edit: impl FnOnce(&mut Eye)) {
+    /// Edits an observer and updates the count of those that see trouble. An incident begins with the first.
+    fn change_observer(&mut self, node: u32, member: u8, edit: impl FnOnce(&mut Observer)) {
         let now = self.now;
-        let Some(patient) = self.patients.get_mut(node as usize) else { return };
-        let Some(eye) = patient.eyes.get_mut(usize::from(member)) else { return };
-        let before = eye.is_troubled();
-        edit(eye);
-        eye.turn = eye.turn.wrapping_add(1);
-        match (before, eye.is_troubled()) {
+        let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
+        let Some(observer) = replay_node.observers.get_mut(usize::from(member)) else { return };
+        let before = observer.is_troubled();
+        edit(observer);
+        observer.generation = observer.generation.wrapping_add(1);
+        match (before, observer.is_troubled()) {
             (false, true) => {
-                if patient.troubled == 0 {
-                    let since = eye.quiet.map(|(since, _)| since).or(eye.stale).unwrap_or(now);
-                    patient.trouble += 1;
-                    (patient.trouble_since, patient.power) = (since, None);
-                    (patient.fence, patient.braked) = (None, None);
+                if replay_node.troubled == 0 {
+                    let since = observer.silence.map(|(since, _)| since).or(observer.stale).unwrap_or(now);
+                    replay_node.incident += 1;
+                    (replay_node.incident_since, replay_node.power) = (since, None);
+                    (replay_node.fence, replay_node.braked) = (None, None);
                     self.troubled.insert(node);
                 }
-                patient.troubled += 1;
+                replay_node.troubled += 1;
             }
             (true, false) => {
-                patient.troubled = patient.troubled.saturating_sub(1);
-                if patient.troubled == 0 {
-                    patient.power = None;
+                replay_node.troubled = replay_node.troubled.saturating_sub(1);
+                if replay_node.troubled == 0 {
+                    replay_node.power = None;
                     self.troubled.remove(&node);
                 }
             }
             (true, true) | (false, false) => {}
         }
-        self.recount_eye(node, member);
+        self.recount_observer(node, member);
     }
 
-    /// The node is back once those who do not hear it are too few for a majority.
+    /// The node is back once less than a majority sees trouble.
     fn come_back(&mut self, node: u32) {
         let (now, majority) = (self.now, self.majority);
-        let Some(patient) = self.patients.get_mut(node as usize) else { return };
-        if patient.troubled >= majority {
+        let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
+        if replay_node.troubled >= majority {
             return;
         }
-        if let Some(fence) = patient.fence.and_then(|fence| self.played.doings.fences.get_mut(fence))
+        if let Some(fence) = replay_node.fence.and_then(|fence| self.result.actions.fences.get_mut(fence))
             && fence.back_after.is_none()
         {
             fence.back_after = Some(now.since(Mono(fence.at.0)));
         }
-        if patient.fenced {
-            patient.fenced = false;
-            patient.record.verdict = Verdict::Healthy;
-            self.live(node);
-            self.expect(node);
+        if replay_node.fenced {
+            replay_node.fenced = false;
+            replay_node.record.verdict = Verdict::Healthy;
+            self.mark_alive(node);
+            self.update_expected(node);
         }
     }
 
-    fn sees(&mut self, member: u8, sees: bool) {
-        for node in 0..u32::try_from(self.patients.len()).unwrap_or(u32::MAX) {
-            let has_state = |eye: &Eye| eye.local.is_some() || eye.is_troubled();
-            let clear = self.patient(node).is_some_and(|patient| {
-                !patient.cut && patient.eyes.get(usize::from(member)).is_some_and(has_state)
+    fn set_recording(&mut self, member: u8, is_recording: bool) {
+        for node in 0..u32::try_from(self.nodes.len()).unwrap_or(u32::MAX) {
+            let has_state = |observer: &Observer| observer.local.is_some() || observer.is_troubled();
+            let clear = self.node_mut(node).is_some_and(|replay_node| {
+                !replay_node.cut && replay_node.observers.get(usize::from(member)).is_some_and(has_state)
             });
             if clear {
-                self.change_eye(node, member, |eye| {
-                    *eye = Eye { turn: eye.turn, witness: eye.witness, ..Eye::default() }
+                self.change_observer(node, member, |observer| {
+                    *observer = Observer {
+                        generation: observer.generation,
+                        witness: observer.witness,
+                        ..Observer::default()
+                    }
                 });
             }
         }
-        if let Some(watcher) = self.watchers.get_mut(usize::from(member)) {
-            (watcher.sees, watcher.mass_silence, watcher.doubt) = (sees, MassSilence::default(), None);
+        if let Some(replay_member) = self.members.get_mut(usize::from(member)) {
+            (replay_member.is_recording, replay_member.mass_silence, replay_member.abstention) =
+                (is_recording, MassSilence::default(), None);
         }
-        // Another member may lead now, and the hold counts what the leader does not hear.
+        // The leader may have changed, and the hold counts the nodes that are silent for the leader.
         for node in self.troubled.clone() {
             self.recount(node);
         }
     }
 
-    fn stands(&mut self, node: u32, number: u32) {
-        let cut = self.track.is_cut(number);
-        // Its failure domains may be others now.
-        if let Some(patient) = self.patient(node) {
-            patient.recent_until = if cut { patient.recent_until } else { Mono(0) };
-            let (was_cut, troubled) = (patient.cut, patient.troubled > 0);
+    fn set_profile(&mut self, node: u32, number: u32) {
+        let cut = self.timeline.is_cut(number);
+        // Its failure domains may have changed.
+        if let Some(replay_node) = self.node_mut(node) {
+            replay_node.recent_until = if cut { replay_node.recent_until } else { Mono(0) };
+            let (was_cut, troubled) = (replay_node.cut, replay_node.troubled > 0);
             if cut && !was_cut {
-                patient.cut = true;
-                let key = (node, patient.trouble);
+                replay_node.cut = true;
+                let key = (node, replay_node.incident);
                 if troubled && self.now >= self.since {
-                    self.played.really.push(key);
+                    self.result.actual_fences.push(key);
                 }
                 return self.cut(node);
             }
@@ -376,94 +409,102 @@ impl<'a> World<'a> {
                 return;
             }
             if was_cut {
-                self.begin_anew(node);
+                self.reset_node(node);
             }
         }
         self.uncount(node);
-        if let Some(patient) = self.patient(node) {
-            patient.standing = Some(number);
+        if let Some(replay_node) = self.node_mut(node) {
+            replay_node.profile = Some(number);
         }
-        self.expect(node);
+        self.update_expected(node);
         self.recount(node);
     }
 
-    /// Really cut off. What this run has not decided yet follows from what was seen until now.
+    /// Handles an actual fence. This run's remaining decisions use the observations made until now.
     fn cut(&mut self, node: u32) {
-        let Some(patient) = self.patients.get_mut(node as usize) else { return };
-        if let Some(fence) = patient.fence.and_then(|fence| self.played.doings.fences.get_mut(fence)) {
+        let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
+        if let Some(fence) = replay_node.fence.and_then(|fence| self.result.actions.fences.get_mut(fence)) {
             fence.really = true;
-        } else if patient.troubled == 0 {
-            self.expect(node);
+        } else if replay_node.troubled == 0 {
+            self.update_expected(node);
         }
     }
 
-    /// A new life after it was cut off: nothing of the old one counts.
-    fn begin_anew(&mut self, node: u32) {
-        for member in 0..u8::try_from(self.watchers.len()).unwrap_or(u8::MAX) {
-            self.change_eye(node, member, |eye| {
-                *eye = Eye { turn: eye.turn, witness: eye.witness, ..Eye::default() }
+    /// Resets a node that returns after an actual fence.
+    fn reset_node(&mut self, node: u32) {
+        for member in 0..u8::try_from(self.members.len()).unwrap_or(u8::MAX) {
+            self.change_observer(node, member, |observer| {
+                *observer = Observer {
+                    generation: observer.generation,
+                    witness: observer.witness,
+                    ..Observer::default()
+                }
             });
         }
         self.pending.remove(&node);
-        if let Some(patient) = self.patient(node) {
-            (patient.cut, patient.fenced, patient.fence, patient.braked) = (false, false, None, None);
-            patient.record.verdict = Verdict::Unknown;
-            patient.memory.gray_since.clear();
-            patient.memory.alive_since.clear();
+        if let Some(replay_node) = self.node_mut(node) {
+            (replay_node.cut, replay_node.fenced, replay_node.fence, replay_node.braked) =
+                (false, false, None, None);
+            replay_node.record.verdict = Verdict::Unknown;
+            replay_node.leader_state.degraded_since.clear();
+            replay_node.leader_state.alive_since.clear();
         }
     }
 
-    // ---- what members and the cluster make of it -------------------------------------------------------------------
+    // ---- abstention and verdicts -----------------------------------------------------------------------------------
 
-    /// Whether silence of this node means something now; if that changes, the members' counts do.
-    pub(super) fn expect(&mut self, node: u32) {
-        let on_duty = self.standing(node).is_some_and(|standing| match standing.duty {
-            Duty::Protected(_) | Duty::Spare => true,
-            Duty::Cut | Duty::Aside => false,
+    /// Updates whether the node is expected to be up, and with that the members' tallies.
+    pub(super) fn update_expected(&mut self, node: u32) {
+        let on_duty = self.profile(node).is_some_and(|profile| match profile.role {
+            NodeRole::Protected(_) | NodeRole::Spare => true,
+            NodeRole::Fenced | NodeRole::Inactive => false,
         });
-        let Some(patient) = self.patient(node) else { return };
-        let expected = on_duty && !patient.fenced && !(patient.cut && patient.troubled == 0);
-        patient.expected = expected;
-        self.recount_eyes(node);
+        let Some(replay_node) = self.node_mut(node) else { return };
+        let expected = on_duty && !replay_node.fenced && !(replay_node.cut && replay_node.troubled == 0);
+        replay_node.expected = expected;
+        self.recount_observers(node);
         if !expected {
             self.pending.remove(&node);
         }
     }
 
-    /// Counts the silent nodes of a member.
-    fn recount_eye(&mut self, node: u32, member: u8) {
-        let is_spare = self.standing(node).is_some_and(|standing| standing.duty == Duty::Spare);
-        let Some(patient) = self.patients.get_mut(node as usize) else { return };
-        let Some(eye) = patient.eyes.get_mut(usize::from(member)) else { return };
-        let witness = Witness::of(is_spare, &patient.record.verdict, |known| eye.is_silent(known));
-        let witness = witness.filter(|_| patient.expected);
-        let before = std::mem::replace(&mut eye.witness, witness);
+    /// Updates how the node counts in the member's tally of silent nodes.
+    fn recount_observer(&mut self, node: u32, member: u8) {
+        let is_spare = self.profile(node).is_some_and(|profile| profile.role == NodeRole::Spare);
+        let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
+        let Some(observer) = replay_node.observers.get_mut(usize::from(member)) else { return };
+        let witness = Liveness::of(is_spare, &replay_node.record.verdict, |known| observer.is_silent(known));
+        let witness = witness.filter(|_| replay_node.expected);
+        let before = std::mem::replace(&mut observer.witness, witness);
         if before == witness {
             return;
         }
-        self.redoubt(member);
-        if let Some(watcher) = self.watchers.get_mut(usize::from(member)) {
-            before.into_iter().for_each(|witness| *watcher.tally.of(witness) -= 1);
-            witness.into_iter().for_each(|witness| *watcher.tally.of(witness) += 1);
+        self.update_abstention(member);
+        if let Some(replay_member) = self.members.get_mut(usize::from(member)) {
+            before.into_iter().for_each(|witness| *replay_member.tally.count_mut(witness) -= 1);
+            witness.into_iter().for_each(|witness| *replay_member.tally.count_mut(witness) += 1);
         }
-        self.redoubt(member);
+        self.update_abstention(member);
     }
 
-    /// Lets a member look at itself: before its counts change, so that it knows until when they were so, and after.
-    fn redoubt(&mut self, member: u8) {
+    /// Updates a member's abstention. Call it before a tally change, to record how long the old tally held, and after.
+    fn update_abstention(&mut self, member: u8) {
         let now = self.now;
-        let Some(watcher) = self.watchers.get_mut(usize::from(member)).filter(|watcher| watcher.sees) else {
+        let Some(replay_member) =
+            self.members.get_mut(usize::from(member)).filter(|replay_member| replay_member.is_recording)
+        else {
             return;
         };
-        let before = watcher.doubt.is_some();
-        watcher.doubt = watcher.mass_silence.doubt(watcher.tally, now);
-        let ended = before && watcher.doubt.is_none();
-        if watcher.doubt.is_some() && !std::mem::replace(&mut watcher.settles, true) {
-            self.file(now + DOUBT_SETTLES, Timer::Settle(member));
+        let before = replay_member.abstention.is_some();
+        replay_member.abstention = replay_member.mass_silence.abstention(replay_member.tally, now);
+        let ended = before && replay_member.abstention.is_none();
+        if replay_member.abstention.is_some() && !std::mem::replace(&mut replay_member.has_settle_timer, true)
+        {
+            self.schedule(now + ABSTENTION_SETTLE_TIME, Timer::Settle(member));
         }
         if ended {
             for node in self.troubled.clone() {
-                self.file(now, Timer::Judge(node));
+                self.schedule(now, Timer::Judge(node));
             }
         }
     }
@@ -471,76 +512,77 @@ impl<'a> World<'a> {
     fn judge(&mut self, node: u32) {
         let now = self.now;
         let Some(rules) = self.rules(node) else { return };
-        let Some(patient) = self.patients.get_mut(node as usize).filter(|patient| patient.expected) else {
+        let Some(replay_node) = self.nodes.get_mut(node as usize).filter(|replay_node| replay_node.expected)
+        else {
             return;
         };
-        if patient.troubled == 0 && patient.record.verdict == Verdict::Healthy {
+        if replay_node.troubled == 0 && replay_node.record.verdict == Verdict::Healthy {
             return;
         }
-        patient.refresh(&self.track.members, &self.watchers, now);
-        let judgement = judge(&patient.record, None, None, rules, &patient.memory, now);
-        let name = patient.record.node.name.clone();
-        judgement.remember_gray(&name, &mut patient.memory, now);
-        let due = patient.memory.gray_since.get(&name).map(|since| *since + rules.gray_after);
-        if let Some(due) = due.filter(|due| judgement.is_gray && *due > now) {
-            self.file(due, Timer::Judge(node));
+        replay_node.refresh(&self.timeline.members, &self.members, now);
+        let judgement = judge(&replay_node.record, None, None, rules, &replay_node.leader_state, now);
+        let name = replay_node.record.node.name.clone();
+        judgement.track_degraded(&name, &mut replay_node.leader_state, now);
+        let due = replay_node.leader_state.degraded_since.get(&name).map(|since| *since + rules.gray_after);
+        if let Some(due) = due.filter(|due| judgement.is_degraded && *due > now) {
+            self.schedule(due, Timer::Judge(node));
         }
         if let Some(verdict) = judgement.verdict {
-            self.believe(node, verdict);
+            self.set_verdict(node, verdict);
         }
     }
 
-    fn believe(&mut self, node: u32, verdict: Verdict) {
+    fn set_verdict(&mut self, node: u32, verdict: Verdict) {
         let (fails, lives) = (matches!(verdict, Verdict::Failed(_)), verdict == Verdict::Healthy);
-        if let Some(patient) = self.patient(node) {
-            patient.record.verdict = verdict;
+        if let Some(replay_node) = self.node_mut(node) {
+            replay_node.record.verdict = verdict;
         }
         if lives {
-            self.live(node);
+            self.mark_alive(node);
         }
         if !fails {
             self.pending.remove(&node);
         }
-        self.recount_eyes(node);
+        self.recount_observers(node);
         self.recount(node);
         if fails {
             self.fail(node);
         }
     }
 
-    /// The node was found alive: older silence is no evidence, and is looked at again once it could be.
-    fn live(&mut self, node: u32) {
+    /// Records that the node is alive. Older silence is no evidence, so it is judged again after `suspect_after`.
+    fn mark_alive(&mut self, node: u32) {
         let (now, after) = (self.now, self.rules(node).map_or(Millis(0), |rules| rules.suspect_after));
-        if let Some(patient) = self.patient(node) {
-            patient.memory.alive_since.insert(patient.record.node.name.clone(), now);
+        if let Some(replay_node) = self.node_mut(node) {
+            replay_node.leader_state.alive_since.insert(replay_node.record.node.name.clone(), now);
         }
-        self.file(now + after, Timer::Judge(node));
+        self.schedule(now + after, Timer::Judge(node));
     }
 
-    fn recount_eyes(&mut self, node: u32) {
-        for member in 0..u8::try_from(self.watchers.len()).unwrap_or(u8::MAX) {
-            self.recount_eye(node, member);
+    fn recount_observers(&mut self, node: u32) {
+        for member in 0..u8::try_from(self.members.len()).unwrap_or(u8::MAX) {
+            self.recount_observer(node, member);
         }
     }
 
-    // ---- small things ------------------------------------------------------------------------------------------------
+    // ---- accessors ---------------------------------------------------------------------------------------------------
 
-    fn patient(&mut self, node: u32) -> Option<&mut Patient> {
-        self.patients.get_mut(node as usize)
+    fn node_mut(&mut self, node: u32) -> Option<&mut ReplayNode> {
+        self.nodes.get_mut(node as usize)
     }
 
-    fn eye(&mut self, node: u32, member: u8) -> Option<&mut Eye> {
-        self.patients.get_mut(node as usize)?.eyes.get_mut(usize::from(member))
+    fn observer(&mut self, node: u32, member: u8) -> Option<&mut Observer> {
+        self.nodes.get_mut(node as usize)?.observers.get_mut(usize::from(member))
     }
 
-    pub(super) fn standing(&self, node: u32) -> Option<&'a Standing> {
-        self.track.standings.get(self.patients.get(node as usize)?.standing? as usize)
+    pub(super) fn profile(&self, node: u32) -> Option<&'a NodeProfile> {
+        self.timeline.profiles.get(self.nodes.get(node as usize)?.profile? as usize)
     }
 
     pub(super) fn policy_name(&self, node: u32) -> Option<&'a PolicyId> {
-        match self.standing(node).map(|standing| &standing.duty) {
-            Some(Duty::Protected(name)) => self.policies.get_key_value(name).map(|(name, _)| name),
-            Some(Duty::Spare | Duty::Cut | Duty::Aside) | None => {
+        match self.profile(node).map(|profile| &profile.role) {
+            Some(NodeRole::Protected(name)) => self.policies.get_key_value(name).map(|(name, _)| name),
+            Some(NodeRole::Spare | NodeRole::Fenced | NodeRole::Inactive) | None => {
                 self.policies.keys().find(|name| name.as_str() == DEFAULT_POLICY)
             }
         }

@@ -1,6 +1,6 @@
 //! The concrete actions of a failover's steps: which node, volumes and ports. Their order is in `failover.rs`.
 
-use crate::plan::{Cause, Plan, Rollback, Start, is_shared, isolation};
+use crate::plan::{Cause, Plan, Rollback, StartMethod, is_shared, isolation};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use vocabulary::{
     Action, Millis, Network, NodeId, ProviderId, ProviderKind, SnapshotName, Vlans, Volume, VolumeId,
@@ -31,21 +31,23 @@ pub(super) fn start_service(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     Vec::from_iter(held.filter(|_| !plan.decision.stays_stopped).map(start))
 }
 
-/// A node that is moved by an order did not die.
+/// A planned move needs no diagnosis: the node did not die.
 pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
         Cause::Ordered | Cause::ServiceFailed => vec![],
-        Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong | Cause::DidNotStart => {
-            at_old_bmc(state, plan, |node| Action::Diagnose { node })
-        }
+        Cause::Silent
+        | Cause::PowerOff
+        | Cause::ReportedDown
+        | Cause::DegradedTooLong
+        | Cause::DidNotStart => at_old_bmc(state, plan, |node| Action::Diagnose { node }),
     }
 }
 
-/// A kernel that reported its crash dumps by itself, and one that is off or was moved by an order has nothing to dump.
+/// A kernel that reported its crash dumps without an NMI. A node that is off or moved by an order has nothing to dump.
 pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
-        Cause::Ordered | Cause::ServiceFailed | Cause::PowerOff | Cause::Gasped => vec![],
-        Cause::Silent | Cause::GrayTooLong | Cause::DidNotStart => {
+        Cause::Ordered | Cause::ServiceFailed | Cause::PowerOff | Cause::ReportedDown => vec![],
+        Cause::Silent | Cause::DegradedTooLong | Cause::DidNotStart => {
             at_old_bmc(state, plan, |node| Action::Interrupt { node })
         }
     }
@@ -92,14 +94,14 @@ pub(super) fn restore(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 
 pub(super) fn restart(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match (&plan.decision.spare, plan.decision.start) {
-        (Some(spare), Start::Kexec | Start::PowerCycle) => power_offs(state, spare),
-        (None, _) | (_, Start::Warm | Start::PowerOn | Start::Deploy) => vec![],
+        (Some(spare), StartMethod::Kexec | StartMethod::PowerCycle) => power_offs(state, spare),
+        (None, _) | (_, StartMethod::Warm | StartMethod::PowerOn | StartMethod::Deploy) => vec![],
     }
 }
 
 impl ClusterState {
-    /// True if a planned move stops the instance by its holder, and not by shutting its node down. A holder that has not
-    /// reported this placement may not work at all.
+    /// True if a planned move stops the instance through its holder instead of shutting the node down. A holder that has not reported
+    /// this placement may not work at all.
     pub fn can_release(&self, record: &InstanceRecord) -> bool {
         let home = self.nodes.get(&record.node);
         let reports = |home: &NodeRecord| {
@@ -108,8 +110,8 @@ impl ClusterState {
         record.instance.is_held() && home.is_some_and(reports)
     }
 
-    /// The instance whose volumes and networks the old node may still touch: the one that moves, or, for a plan that
-    /// only fences, the one that the node carries.
+    /// The instance whose volumes and networks the old node may still access: the one that moves or, for a fence-only plan, the one on
+    /// the node.
     pub(crate) fn carried(&self, plan: &Plan) -> Option<&InstanceRecord> {
         match &plan.decision.instance {
             Some(instance) => self.instances.get(instance),
@@ -117,8 +119,8 @@ impl ClusterState {
         }
     }
 
-    /// Everything that gives the spare the instance's volumes, networks and boot source. A hot one that is told its boot source
-    /// starts it at once, so there that belongs to its start.
+    /// The actions that give the spare the instance's volumes, networks and boot source. A hot spare boots as soon as it gets its boot
+    /// source, so there that action is part of the start.
     pub fn move_actions(&self, plan: &Plan) -> Vec<Action> {
         let spare = plan.decision.spare.as_ref().and_then(|spare| self.nodes.get(spare));
         let (Some(spare), Some(record)) = (spare, self.carried(plan)) else { return vec![] };
@@ -142,13 +144,13 @@ impl ClusterState {
             }
         });
         let boot = match plan.decision.start {
-            Start::PowerOn => self.boot_action(plan),
-            Start::Warm | Start::Kexec | Start::PowerCycle | Start::Deploy => None,
+            StartMethod::PowerOn => self.boot_action(plan),
+            StartMethod::Warm | StartMethod::Kexec | StartMethod::PowerCycle | StartMethod::Deploy => None,
         };
         volumes.chain(ports).chain(boot).collect()
     }
 
-    /// What gives the spare the instance's boot source, if it has one.
+    /// The action that sets the spare's boot source, if the instance has one.
     pub(crate) fn boot_action(&self, plan: &Plan) -> Option<Action> {
         let instance = &self.carried(plan)?.instance;
         let spare = &self.nodes.get(plan.decision.spare.as_ref()?)?.node;
@@ -162,8 +164,8 @@ impl ClusterState {
         })
     }
 
-    /// What keeps the state of a volume before `attach` gives it to the spare or restores it, if the policy wants that and nobody may write
-    /// to it yet. What was asked for stays what it was, whatever the policy says by now (R1).
+    /// The snapshot to take before `attach` attaches or restores a volume, if the policy enables it and nothing can write to the volume
+    /// yet. A snapshot that was already requested is returned unchanged, even if the policy has changed (R1).
     pub(crate) fn snapshot_before(&self, plan: &Plan, attach: &Action) -> Option<Action> {
         let (Action::Attach { node, provider, volume, .. } | Action::Restore { node, provider, volume, .. }) =
             attach
@@ -175,13 +177,13 @@ impl ClusterState {
         if plan.tried(attach) || plan.intents.iter().any(|intent| restores_it(&intent.action)) {
             return None;
         }
-        // Cinder goes back only to the newest snapshot.
+        // Cinder can revert only to the newest snapshot.
         let is_cloud = matches!(self.providers.get(provider)?.kind, ProviderKind::Openstack { .. });
         if is_cloud && restore(self, plan).iter().any(restores_it) {
             return None;
         }
-        let keeps_it = |action: &&Action| matches!(action, Action::Snapshot { provider: at, volume: of, .. } if of_it(at, of));
-        let asked = plan.intents.iter().map(|intent| &intent.action).find(keeps_it);
+        let snapshots_it = |action: &&Action| matches!(action, Action::Snapshot { provider: at, volume: of, .. } if of_it(at, of));
+        let requested = plan.intents.iter().map(|intent| &intent.action).find(snapshots_it);
         let takeover = &self.policies.get(&plan.decision.policy.0)?.policy.takeover;
         let wanted = || Action::Snapshot {
             node: node.clone(),
@@ -190,7 +192,7 @@ impl ClusterState {
             name: SnapshotName::Failover(plan.id),
             keep: takeover.snapshots_kept,
         };
-        asked.cloned().or_else(|| (takeover.snapshot_max > Millis(0)).then(wanted))
+        requested.cloned().or_else(|| (takeover.snapshot_max > Millis(0)).then(wanted))
     }
 
     /// Each volume's snapshot.

@@ -1,38 +1,38 @@
-//! Operations outside failovers. Each is tried once, by the leadership that recorded it, and gives way to a failover.
+//! Operations outside failovers. Each is tried once, by the leader that recorded it, and yields to a failover.
 
-use super::Admitted;
-use crate::apply::{node_key, not_there, wrong_state};
-use crate::command::{Owner, Rejected};
+use super::OperationPermit;
+use crate::apply::{node_key, not_found, wrong_state};
+use crate::command::{OperationOwner, Rejected};
 use crate::plan::Verdict;
 use crate::policy::Policy;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
-use vocabulary::words::*;
+use vocabulary::*;
 use vocabulary::{Action, Level};
 
-/// How long one effect watches a node being cleaned; it takes minutes to hours, and the next one goes on watching. Lower: more entries
-/// in the log. Higher: a watch that hangs is noticed later.
+/// How long one effect monitors a cleaning. Cleaning takes minutes to hours, so the next effect continues. Lower: more log entries.
+/// Higher: a hung effect is noticed later.
 const CLEAN_WATCH_MAX: Millis = Millis(600_000);
 
-pub(crate) struct Row {
-    is: fn(&Action) -> bool,
+pub(crate) struct OperationRule {
+    matches: fn(&Action) -> bool,
     /// Whether the node's state allows it.
     allows: fn(&ClusterState, &NodeRecord, &Action) -> bool,
-    /// What the cluster would begin without an order.
-    pub(crate) due: fn(&ClusterState, &NodeRecord, Wall) -> Result<Due, Rejected>,
+    /// The operation that the cluster would begin without an order.
+    pub(crate) due: fn(&ClusterState, &NodeRecord, Wall) -> Result<DueOperation, Rejected>,
     pub(crate) limit: fn(&Policy) -> Millis,
 }
 
-pub(crate) struct Due {
+pub(crate) struct DueOperation {
     pub(crate) action: Action,
     order: Order,
     event: String,
 }
 
-const ROWS: &[&Row] =
+const RULES: &[&OperationRule] =
     &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &CLEAN, &MAKE_VOLUME, &SNAPSHOT];
 
-pub(crate) const POWER_ON: Row = Row {
-    is: |action| matches!(action, Action::PowerOn { .. }),
+pub(crate) const POWER_ON: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::PowerOn { .. }),
     allows: |_, record, _| {
         matches!(record.state, NodeState::Spare | NodeState::Active { .. }) || record.offered_to().is_some()
     },
@@ -40,103 +40,118 @@ pub(crate) const POWER_ON: Row = Row {
     limit: |policy| policy.fencing.level_deadline,
 };
 
-pub(crate) const POWER_OFF: Row = Row {
-    is: |action| matches!(action, Action::PowerOff { .. }),
+pub(crate) const POWER_OFF: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::PowerOff { .. }),
     allows: |state, record, _| {
         is_out_of_service(state, record) || matches!(record.state, NodeState::Quarantined { .. })
     },
-    due: cut_again,
+    due: power_off_again,
     limit: |policy| policy.fencing.level_deadline,
 };
 
-const SHUT_DOWN: Row = Row {
-    is: |action| matches!(action, Action::ShutDown { .. }),
+const SHUT_DOWN: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::ShutDown { .. }),
     allows: |state, record, _| is_out_of_service(state, record),
     due: only_on_order,
     limit: |policy| policy.takeover.shutdown_deadline,
 };
 
-const INTERRUPT: Row = Row {
-    is: |action| matches!(action, Action::Interrupt { .. }),
+const INTERRUPT: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::Interrupt { .. }),
     allows: |_, record, _| matches!(record.state, NodeState::Spare | NodeState::Active { .. }),
     due: only_on_order,
     limit: |policy| policy.fencing.level_deadline,
 };
 
-/// A cloud gives what is free to whoever asks. We would deploy on somebody else's machine, and fence it should it not start.
-pub(crate) const CLAIM: Row = Row {
-    is: |action| matches!(action, Action::Claim { .. }),
-    allows: |_, record, action| record.claimer().as_ref() == Some(action),
+/// A cloud gives a free node to any tenant. Without a claim, we could deploy on someone else's machine and fence it if it did not
+/// start.
+pub(crate) const CLAIM: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::Claim { .. }),
+    allows: |_, record, action| record.claim_action().as_ref() == Some(action),
     due: |_, record, at| {
-        let action = record.claimer().ok_or_else(|| wrong_state(record, "a spare managed by a cloud"))?;
-        Ok(Due { event: format!("{action} as a spare"), action, order: Order::own("it is a spare", at) })
+        let action =
+            record.claim_action().ok_or_else(|| wrong_state(record, "a spare managed by a cloud"))?;
+        Ok(DueOperation {
+            event: format!("{action} as a spare"),
+            action,
+            order: Order::own("it is a spare", at),
+        })
     },
     limit: |policy| policy.fencing.level_deadline,
 };
 
-pub(crate) const CLEAN: Row = Row {
-    is: |action| matches!(action, Action::Clean { .. }),
-    allows: |_, record, action| record.cleaner().as_ref() == Some(action),
+pub(crate) const CLEAN: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::Clean { .. }),
+    allows: |_, record, action| record.clean_action().as_ref() == Some(action),
     due: |_, record, _| {
-        let (NodeState::Cleaning { order, .. }, Some(action)) = (&record.state, record.cleaner()) else {
+        let (NodeState::Cleaning { order, .. }, Some(action)) = (&record.state, record.clean_action()) else {
             return Err(wrong_state(record, "a released node managed by a cloud"));
         };
-        Ok(Due { event: format!("{action}, released by {}", order.by), action, order: order.clone() })
+        Ok(DueOperation {
+            event: format!("{action}, released by {}", order.by),
+            action,
+            order: order.clone(),
+        })
     },
     limit: |_| CLEAN_WATCH_MAX,
 };
 
-pub(crate) const MAKE_VOLUME: Row = Row {
-    is: |action| matches!(action, Action::MakeVolume { .. }),
+pub(crate) const MAKE_VOLUME: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::MakeVolume { .. }),
     allows: |_, record, _| matches!(record.state, NodeState::Active { .. }),
     due: |state, record, at| {
-        state.no_plan_about(&record.node.name)?;
-        let action = state.volume_maker(record).ok_or_else(|| wrong_state(record, "in need of a volume"))?;
-        Ok(Due { event: action.to_string(), action, order: Order::own("its disk is to have a copy", at) })
+        state.check_no_plan(&record.node.name)?;
+        let action =
+            state.make_volume_action(record).ok_or_else(|| wrong_state(record, "in need of a volume"))?;
+        Ok(DueOperation {
+            event: action.to_string(),
+            action,
+            order: Order::own("its disk is to have a copy", at),
+        })
     },
     limit: |policy| policy.takeover.step_deadline,
 };
 
 /// One volume of a backup.
-const SNAPSHOT: Row = Row {
-    is: |action| matches!(action, Action::Snapshot { .. }),
+const SNAPSHOT: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::Snapshot { .. }),
     allows: |_, _, _| true,
     due: only_on_order,
     limit: |policy| policy.backups.deadline,
 };
 
-impl Row {
-    pub(crate) fn of(action: &Action) -> Option<&'static Row> {
-        ROWS.iter().copied().find(|row| (row.is)(action))
+impl OperationRule {
+    pub(crate) fn of(action: &Action) -> Option<&'static OperationRule> {
+        RULES.iter().copied().find(|rule| (rule.matches)(action))
     }
 }
 
 fn allows(state: &ClusterState, record: &NodeRecord, action: &Action) -> bool {
-    Row::of(action).is_some_and(|row| (row.allows)(state, record, action))
+    OperationRule::of(action).is_some_and(|rule| (rule.allows)(state, record, action))
 }
 
-/// A node that carries an instance is switched off only in maintenance or while that is stopped, or the cluster would take it for failed.
+/// An active node may be powered off only in maintenance or while its instance is stopped; otherwise it would be judged failed.
 fn is_out_of_service(state: &ClusterState, record: &NodeRecord) -> bool {
     record.state == NodeState::Spare
         || matches!(record.state, NodeState::Active { .. }) && state.may_be_silent(record)
 }
 
-fn only_on_order(_: &ClusterState, record: &NodeRecord, _: Wall) -> Result<Due, Rejected> {
-    Err(not_there("order for this operation on", &record.node.name))
+fn only_on_order(_: &ClusterState, record: &NodeRecord, _: Wall) -> Result<DueOperation, Rejected> {
+    Err(not_found("order for this operation on", &record.node.name))
 }
 
 impl ClusterState {
-    /// True if the cluster must not power it on. The node of a stopped service runs, for its holder starts nothing.
-    fn is_kept_off(&self, record: &NodeRecord) -> bool {
+    /// True if the cluster must not power it on. The node of a stopped service may run, because its holder starts nothing.
+    fn forbids_power_on(&self, record: &NodeRecord) -> bool {
         let has_holder = self.instance_on(&record.node.name).is_some_and(|it| it.instance.is_held());
         record.maintenance.is_some() || self.may_be_silent(record) && !has_holder
     }
 
-    /// True if the policy brings the node back after a power cut. A spare follows any policy, if it runs a system of its own.
+    /// True if the policy powers the node on after a power cut. For a spare that runs its own system, any policy can enable this.
     pub(crate) fn powers_on_after_cut(&self, record: &NodeRecord) -> bool {
         let powers_on = |it: &PolicyRecord| it.policy.services.power_on;
         match &record.state {
-            _ if self.is_kept_off(record) => false,
+            _ if self.forbids_power_on(record) => false,
             NodeState::Active { .. } => {
                 self.policy_of_node(&record.node.name).is_some_and(|(_, it)| powers_on(it))
             }
@@ -152,16 +167,16 @@ impl ClusterState {
     }
 }
 
-/// What the state can tell of it; `planner/power_on.rs` decides.
-fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<Due, Rejected> {
+/// Checks only the committed state; `planner/power_on.rs` makes the decision.
+fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<DueOperation, Rejected> {
     let node = &record.node.name;
     if record.node.member.is_none() && !state.powers_on_after_cut(record) {
         return only_on_order(state, record, at);
     }
-    state.no_plan_about(node)?;
-    record.no_drill()?;
+    state.check_no_plan(node)?;
+    record.check_no_drill()?;
     let is_free = matches!(record.state, NodeState::Spare | NodeState::Active { .. })
-        && !state.is_kept_off(record)
+        && !state.forbids_power_on(record)
         // Somebody may be working on it.
         && !(record.cordoned && record.state == NodeState::Spare)
         && record.fence_order.is_none()
@@ -175,43 +190,43 @@ fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<Due, 
         None => "it ran before the power cut".to_owned(),
     };
     let action = Action::PowerOn { node: node.clone() };
-    Ok(Due { event: format!("{action}: {reason}"), action, order: Order::own(&reason, at) })
+    Ok(DueOperation { event: format!("{action}: {reason}"), action, order: Order::own(&reason, at) })
 }
 
-/// A fenced node is on: it is switched off, by one level after the other.
-fn cut_again(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<Due, Rejected> {
+/// Powers off a fenced node that is on, trying the fencing levels in turn.
+fn power_off_again(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<DueOperation, Rejected> {
     let node = &record.node.name;
     if !record.must_stay_off() {
-        state.no_plan_about(node)?;
+        state.check_no_plan(node)?;
     }
     let NodeState::Quarantined { .. } = record.state else { return Err(wrong_state(record, "quarantined")) };
     let level = record.power_offs().count().checked_rem(record.node.fencing.len());
     let level = level.ok_or_else(|| wrong_state(record, "a node with a fence device"))?;
     let action = Action::PowerOff { node: node.clone(), level };
     let order = Order::own("it is quarantined, and its power is on", at);
-    Ok(Due { event: format!("{node} is quarantined but powered on: {action}"), action, order })
+    Ok(DueOperation { event: format!("{node} is quarantined but powered on: {action}"), action, order })
 }
 
-/// Of what the cluster begins by itself.
+/// Admits an operation that the cluster begins by itself.
 pub(super) fn admit(
     state: &ClusterState,
     record: &NodeRecord,
     action: &Action,
     at: Wall,
-) -> Result<Admitted, Rejected> {
-    let due = Row::of(action).map(|row| (row.due)(state, record, at)).transpose()?;
-    let due = due.filter(|due| due.action == *action).ok_or_else(|| not_there("reason to", action))?;
-    Ok(Admitted::Node { order: due.order, event: due.event })
+) -> Result<OperationPermit, Rejected> {
+    let due = OperationRule::of(action).map(|rule| (rule.due)(state, record, at)).transpose()?;
+    let due = due.filter(|due| due.action == *action).ok_or_else(|| not_found("reason to", action))?;
+    Ok(OperationPermit::Node { order: due.order, event: due.event })
 }
 
-/// Of an operator's command.
+/// Admits an operator's command.
 pub(crate) fn admit_order(
     state: &ClusterState,
     action: &Action,
     mut order: Order,
-) -> Result<Admitted, Rejected> {
+) -> Result<OperationPermit, Rejected> {
     let record = state.node(action.node())?;
-    // Starting an instance's node needs the certainty that the instance is still there.
+    // Starting an instance's node requires certainty that the instance is still placed there.
     let may_start =
         !state.level.is_first() && state.unverified().is_none() || is_out_of_service(state, record);
     if !allows(state, record, action) || matches!(action, Action::PowerOn { .. }) && !may_start {
@@ -228,8 +243,8 @@ pub(crate) fn admit_order(
         return Err(wrong_state(record, wanted));
     }
     if record.node.fencing.is_empty() {
-        let why = "it has no fence device; add one under `fencing`".to_owned();
-        return Err(Rejected::BadValue { what: node_key(action.node()), why });
+        let reason = "it has no fence device; add one under `fencing`".to_owned();
+        return Err(Rejected::BadValue { what: node_key(action.node()), why: reason });
     }
     let is_up = state.level >= Level::SERVICES && record.verdict == Verdict::Healthy;
     if matches!(action, Action::PowerOn { .. }) && !is_out_of_service(state, record) && !is_up {
@@ -238,33 +253,36 @@ pub(crate) fn admit_order(
         order.until =
             policy.map(|(_, it)| Wall(order.at.0.saturating_add(it.policy.takeover.start_deadline.0)));
     }
-    let wish =
+    let description =
         if let Action::ShutDown { node } = action { format!("shut down {node}") } else { action.to_string() };
-    Ok(Admitted::Node { event: format!("{} asked to {wish}: {}", order.by, order.reason), order })
+    Ok(OperationPermit::Node {
+        event: format!("{} asked to {description}: {}", order.by, order.reason),
+        order,
+    })
 }
 
-/// Also while a failover runs: then it is not sent, and that is its end.
+/// Admits a backup's snapshot, even during a failover. In that case it ends without being sent.
 pub(super) fn admit_snapshot(
     state: &ClusterState,
     instance: &InstanceId,
     action: &Action,
-) -> Result<Admitted, Rejected> {
-    let record = state.instances.get(instance).ok_or_else(|| not_there("instance", instance))?;
+) -> Result<OperationPermit, Rejected> {
+    let record = state.instances.get(instance).ok_or_else(|| not_found("instance", instance))?;
     let backup = record.backups.iter().find(|backup| backup.actions.contains(action));
-    let backup = backup.ok_or_else(|| not_there("backup with the step:", action))?;
-    Ok(Admitted::Backup { instance: instance.clone(), id: backup.id })
+    let backup = backup.ok_or_else(|| not_found("backup with the step:", action))?;
+    Ok(OperationPermit::Backup { instance: instance.clone(), id: backup.id })
 }
 
-pub(super) fn wants(state: &ClusterState, owner: &Owner, action: &Action) -> bool {
+pub(super) fn wants(state: &ClusterState, owner: &OperationOwner, action: &Action) -> bool {
     let node = action.node();
     let Some(record) = state.nodes.get(node).filter(|record| allows(state, record, action)) else {
         return false;
     };
     let is_undisturbed = state.plan_of_node(node).is_none();
     match owner {
-        Owner::Failover(_) => false,
-        Owner::Node(_) => is_undisturbed || record.must_stay_off(),
-        Owner::Backup(name) => {
+        OperationOwner::Failover(_) => false,
+        OperationOwner::Node(_) => is_undisturbed || record.must_stay_off(),
+        OperationOwner::Backup(name) => {
             let stays = state.instances.get(name).is_some_and(|instance| instance.node == *node);
             is_undisturbed && stays && state.plan_of_instance(name).is_none()
         }

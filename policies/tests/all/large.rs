@@ -1,6 +1,6 @@
 //! Three engines and more nodes than a scenario has: batches, partial reports, paced passes, documents in pieces.
 
-use policies::watch::Change;
+use policies::watch::WatchChange;
 use policies::*;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -47,41 +47,41 @@ impl Cluster {
     fn running(level: Level) -> Self {
         let engines = MEMBERS.map(|id| Engine::new(id, BootId(id.0), &id.to_string())).into();
         let mut cluster = Cluster { engines, now: 10_000, ..Cluster::default() };
-        cluster.tell_all(|| Input::Voters(MEMBERS.into()));
-        cluster.tell_all(|| Input::Supported(level));
-        cluster.tell_all(|| Input::Leader { leader: Some(MEMBERS[0]) });
+        cluster.broadcast(|| Input::Voters(MEMBERS.into()));
+        cluster.broadcast(|| Input::Supported(level));
+        cluster.broadcast(|| Input::Leader { leader: Some(MEMBERS[0]) });
         cluster.run(200);
-        cluster.commit(Command::Describe(Box::new(documents())));
+        cluster.commit(Command::ApplyInventory(Box::new(documents())));
         cluster.commit(Command::Arm { reason: "test".to_owned() });
-        cluster.change(0..ACTIVE, Change::Heard { boot: BootId(1), epoch: Epoch(1) });
+        cluster.change(0..ACTIVE, WatchChange::Alive { boot: BootId(1), epoch: Epoch(1) });
         cluster.run(4_000);
         assert_eq!(cluster.judged(&Verdict::Healthy), ACTIVE);
         cluster
     }
 
-    fn tell_all(&mut self, input: impl Fn() -> Input) {
+    fn broadcast(&mut self, input: impl Fn() -> Input) {
         self.queue.extend((0..MEMBERS.len()).map(|member| (member, input())));
     }
 
     fn commit(&mut self, command: Command) -> LogIndex {
         self.entries += 1;
         let (index, proposal) = (LogIndex(self.entries), proposal(command));
-        self.tell_all(|| Input::Applied { index, proposal: proposal.clone() });
+        self.broadcast(|| Input::Applied { index, proposal: proposal.clone() });
         index
     }
 
-    fn change(&mut self, nodes: Range<usize>, change: Change) {
-        nodes.for_each(|number| self.tell_all(|| Input::Changed { node: node(number), change }));
+    fn change(&mut self, nodes: Range<usize>, change: WatchChange) {
+        nodes.for_each(|number| self.broadcast(|| Input::Changed { node: node(number), change }));
     }
 
     fn silence(&mut self, nodes: Range<usize>) {
-        self.change(nodes, Change::Silent { since: Mono(self.now - 600) });
+        self.change(nodes, WatchChange::Silent { since: Mono(self.now - 600) });
     }
 
     fn run(&mut self, ms: u64) {
         for _ in 0..ms / 20 {
             self.now += 20;
-            self.tell_all(|| Input::Tick);
+            self.broadcast(|| Input::Tick);
             for (member, input) in std::mem::take(&mut self.queue) {
                 let now = Now { mono: Mono(self.now), wall: Wall(self.now) };
                 self.engines[member].handle(now, input).into_iter().for_each(|output| self.carry_out(output));
@@ -97,12 +97,12 @@ impl Cluster {
     fn carry_out(&mut self, output: Output) {
         match output {
             Output::Propose { ticket, command } => {
-                assert!(command.needs() <= self.engines[0].state().level);
+                assert!(command.required_level() <= self.engines[0].state().level);
                 let index = Some(self.commit(command));
-                self.queue.push_back((0, Input::Answered { ticket, index }));
+                self.queue.push_back((0, Input::ProposalDone { ticket, index }));
             }
             Output::Broadcast(report) if report.series.partial || !self.loses_whole_reports => {
-                self.tell_all(|| Input::Report(report.clone()));
+                self.broadcast(|| Input::Report(report.clone()));
                 self.reports.push(report);
             }
             Output::ReadPower { .. } => self.polls.push(self.now),
@@ -135,7 +135,7 @@ fn one_silent_node_is_judged_at_once_from_reports_that_name_only_it() {
     cluster.silence(7..8);
     cluster.run(80);
     assert_eq!((cluster.failed(), cluster.engines[0].state().running().count()), (1, 1));
-    assert!(cluster.reports.iter().all(|report| report.sights.keys().eq([&node(7)])));
+    assert!(cluster.reports.iter().all(|report| report.observations.keys().eq([&node(7)])));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn members_of_the_first_level_get_only_whole_reports() {
     cluster.silence(7..8);
     cluster.run(100);
     assert_eq!(cluster.failed(), 1);
-    assert!(cluster.reports.iter().all(|report| report.sights.len() == ACTIVE));
+    assert!(cluster.reports.iter().all(|report| report.observations.len() == ACTIVE));
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_mass_failure_fences_nobody_and_every_failed_node_has_a_reason() {
 #[test]
 fn a_batch_is_applied_whole_or_not_at_all_and_holds_no_effect() {
     let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
-    apply(&mut state, Command::Describe(Box::new(documents()))).unwrap();
+    apply(&mut state, Command::ApplyInventory(Box::new(documents()))).unwrap();
     let nodes = state.nodes.clone();
     let withhold = |number| Step::Withhold { node: node(number), why: Waiting::NothingToMove };
     let batch =
@@ -195,16 +195,16 @@ fn apply(state: &mut ClusterState, command: Command) -> Result<Applied, Rejected
 /// A state that has all pieces but the last, as a member reads it from a snapshot; and that last one.
 fn staged(documents: Documents) -> (ClusterState, Command) {
     let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
-    let (mut pieces, mut after) = (documents.into_pieces(10_000), None);
+    let (mut pieces, mut after) = (documents.into_chunks(10_000), None);
     let last = Arc::new(pieces.pop().unwrap());
     for piece in pieces {
         assert!(serde_json::to_vec(&piece).unwrap().len() < 10_500);
-        apply(&mut state, Command::Piece { after, documents: Arc::new(piece), last: false }).unwrap();
+        apply(&mut state, Command::Chunk { after, documents: Arc::new(piece), last: false }).unwrap();
         after = Some(state.applied);
     }
     assert!(after.is_some() && state.nodes.is_empty());
     let state = serde_json::from_slice(&serde_json::to_vec(&state).unwrap()).unwrap();
-    (state, Command::Piece { after, documents: last, last: true })
+    (state, Command::Chunk { after, documents: last, last: true })
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn pieces_give_the_same_state_as_one_entry() {
     let mut at_once = ClusterState { staged: vec![], ..state.clone() };
     assert_eq!(
         apply(&mut state, last).unwrap(),
-        apply(&mut at_once, Command::Describe(Box::new(documents()))).unwrap()
+        apply(&mut at_once, Command::ApplyInventory(Box::new(documents()))).unwrap()
     );
     assert_eq!(state, at_once);
 }
@@ -242,7 +242,7 @@ fn the_quiet_preset_comes_with_level_two_and_hurries_only_nodes_that_have_agent_
             "[[node]]\nname = 'n{n}'\n{keys}[[instance]]\nname = 'i{n}'\nnode = 'n{n}'\npolicy = 'quiet'\n"
         )
     });
-    let describe = Command::Describe(toml::from_str(&text.collect::<String>()).unwrap());
+    let describe = Command::ApplyInventory(toml::from_str(&text.collect::<String>()).unwrap());
     let mut deadlines = |index, command| {
         let input = Input::Applied { index: LogIndex(index), proposal: proposal(command) };
         let deadline =

@@ -2,7 +2,7 @@
 //! Why it exists: scenarios show what should happen; this shows what never does, whoever writes into the log.
 //! What it never does: say itself what must hold; `any_log` does.
 
-use crate::any_log::{self, Choice, Want};
+use crate::any_log::{self, CommandSpec, EncodedSpec};
 use policies::Phase;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -14,8 +14,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_log_leaves_a_state_that_holds_together(wants in vec(any::<Choice>(), 1..160)) {
-        any_log::check(wants.into_iter().map(Want::read)).map_err(TestCaseError::fail)?;
+    fn any_log_leaves_a_state_that_holds_together(wants in vec(any::<EncodedSpec>(), 1..160)) {
+        any_log::check(wants.into_iter().map(CommandSpec::read)).map_err(TestCaseError::fail)?;
     }
 }
 
@@ -25,8 +25,8 @@ fn random_logs_reach_every_phase() {
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
     for _ in 0..400 {
-        let wants = vec(any::<Choice>(), 160).new_tree(&mut runner).unwrap().current();
-        let state = any_log::check(wants.into_iter().map(Want::read)).unwrap();
+        let wants = vec(any::<EncodedSpec>(), 160).new_tree(&mut runner).unwrap().current();
+        let state = any_log::check(wants.into_iter().map(CommandSpec::read)).unwrap();
         seen.extend(state.plans.values().flat_map(|plan| &plan.entered).map(|(phase, _)| *phase));
     }
     let all = [

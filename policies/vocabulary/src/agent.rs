@@ -1,7 +1,7 @@
-//! A fence agent (ClusterLabs' `fence_*` programs) with its parameters, as a document describes it.
+//! The configuration of a fence agent (ClusterLabs' `fence_*` programs) and its parameters.
 //!
-//! Why it exists: agents paste parameters into command lines and remote shells, and some parameters are commands. Whoever may
-//! write documents must not gain a shell that way, so names and values pass allow-lists. What it never does: run an agent.
+//! Why it exists: agents paste parameters into command lines and remote shells, and some parameters are commands. Permission to write
+//! documents must not grant a shell, so names and values are checked against allow-lists. What it never does: run an agent.
 
 mod lists;
 
@@ -13,12 +13,12 @@ pub use lists::{PORT_AGENTS, POWER_AGENTS};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Devices of one fencing level. Their agents run at once; large servers have six power supplies.
+/// Maximum number of devices in one fencing level. Their agents run concurrently; large servers have six power supplies.
 const DEVICES_MAX: usize = 8;
 /// Longest value of a parameter, in bytes: a DNS name fits.
 const VALUE_MAX: usize = 255;
 
-/// One outlet, BMC, virtual machine or switch, and the agent that speaks to it.
+/// An outlet, BMC, virtual machine or switch, and the agent that controls it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AgentDevice {
@@ -30,26 +30,26 @@ pub struct AgentDevice {
     pub secrets: BTreeMap<String, Sealed>,
 }
 
-/// What an agent's "off" takes away.
+/// What an agent switches off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Switches {
+pub enum SwitchTarget {
     Power,
     Port,
 }
 
 impl AgentDevice {
-    /// Why it cannot be used for that, as far as that shows without running the agent.
-    pub fn check(&self, wanted: Switches) -> Result<(), String> {
-        let checked = self.check_agent(wanted).and_then(|()| self.check_parameters());
-        checked.map_err(|why| format!("{}: {why}", self.agent))
+    /// Validates the device for this use, as far as possible without running the agent.
+    pub fn check(&self, target: SwitchTarget) -> Result<(), String> {
+        let checked = self.check_agent(target).and_then(|()| self.check_parameters());
+        checked.map_err(|reason| format!("{}: {reason}", self.agent))
     }
 
-    /// True if only members of cluster level 3 know the agent.
+    /// Whether the agent requires cluster level 3.
     pub fn needs_level_3(&self) -> bool {
         has(SINCE_LEVEL_3, self.short_name())
     }
 
-    /// True if the agent says "off" of a machine that can resume, and then sends no power-off.
+    /// Whether the agent reports a suspended machine as "off", and then sends no power-off.
     pub fn reads_suspended_as_off(&self) -> bool {
         has(SUSPENDED_READS_OFF, self.short_name())
     }
@@ -58,22 +58,22 @@ impl AgentDevice {
         self.agent.as_str().strip_prefix("fence_").unwrap_or_default()
     }
 
-    fn check_agent(&self, wanted: Switches) -> Result<(), String> {
+    fn check_agent(&self, target: SwitchTarget) -> Result<(), String> {
         let name = self.short_name();
-        let why = match wanted {
-            Switches::Power if has(POWER_AGENTS, name) => return Ok(()),
-            Switches::Port if has(PORT_AGENTS, name) => return Ok(()),
-            Switches::Power if has(PORT_AGENTS, name) => {
+        let reason = match target {
+            SwitchTarget::Power if has(POWER_AGENTS, name) => return Ok(()),
+            SwitchTarget::Port if has(PORT_AGENTS, name) => return Ok(()),
+            SwitchTarget::Power if has(PORT_AGENTS, name) => {
                 "it switches a port, which proves isolation but not power; describe it as a provider of kind `agent`"
             }
-            Switches::Port if has(POWER_AGENTS, name) => {
+            SwitchTarget::Port if has(POWER_AGENTS, name) => {
                 "it switches power; list it under a node's `fencing`"
             }
-            Switches::Power | Switches::Port => {
+            SwitchTarget::Power | SwitchTarget::Port => {
                 "not a supported fence agent; see the list in docs/drivers/agent.md"
             }
         };
-        Err(why.to_owned())
+        Err(reason.to_owned())
     }
 
     fn check_parameters(&self) -> Result<(), String> {
@@ -96,7 +96,7 @@ impl AgentDevice {
         self.parameters.get("ip").or(self.parameters.get("session_url")).map(String::as_str)
     }
 
-    /// What it switches, whichever agent and protocol reach it: `pdu-a/7`.
+    /// Identifies what is switched, regardless of agent and protocol: `pdu-a/7`.
     pub fn place(&self) -> String {
         let value = |key: &str| {
             let text = self.parameters.get(key)?;
@@ -114,7 +114,7 @@ impl AgentDevice {
             .fold(place, |place, part| format!("{place}/{}", part.trim_matches('/')))
     }
 
-    /// Why these devices cannot be one fencing level.
+    /// Checks that these devices form a valid fencing level.
     pub(crate) fn check_level(devices: &[AgentDevice]) -> Result<(), String> {
         if !(1..=DEVICES_MAX).contains(&devices.len()) {
             return Err(format!(
@@ -122,7 +122,7 @@ impl AgentDevice {
             ));
         }
         for (at, device) in devices.iter().enumerate() {
-            device.check(Switches::Power)?;
+            device.check(SwitchTarget::Power)?;
             let place = device.place();
             if devices.iter().take(at).any(|earlier| earlier.place() == place) {
                 return Err(format!(
@@ -134,7 +134,7 @@ impl AgentDevice {
     }
 }
 
-/// The current name of a parameter that Pacemaker may know by a deprecated one.
+/// Maps a deprecated parameter name, as Pacemaker may use, to the current one.
 pub fn current_agent_parameter(key: &str) -> &str {
     RENAMED.into_iter().find(|(old, _)| *old == key).map_or(key, |(_, new)| new)
 }
@@ -158,14 +158,14 @@ impl Power {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentSwitch {
     pub device: AgentDevice,
-    /// The untagged VLAN that the operator has put all its ports in; `None`: they carry no network of an instance.
+    /// The untagged VLAN that the operator set on all its ports. `None` if they carry no instance network.
     pub vlan: Option<u16>,
     pub tagged: BTreeSet<u16>,
 }
 
 impl AgentSwitch {
     pub(crate) fn check(&self) -> Result<(), String> {
-        self.device.check(Switches::Port)?;
+        self.device.check(SwitchTarget::Port)?;
         if self.device.parameters.contains_key("plug") {
             return Err("each node names its own port in `ports`; remove the parameter `plug`".to_owned());
         }
@@ -175,7 +175,7 @@ impl AgentSwitch {
         }
     }
 
-    /// Why its ports cannot be opened into these VLANs.
+    /// Returns the reason, if any, why its ports cannot be opened in these VLANs.
     pub fn cannot_carry(&self, vlan: u16, tagged: &BTreeSet<u16>) -> Option<String> {
         (self.vlan != Some(vlan) || self.tagged != *tagged).then(|| {
             format!(
@@ -186,7 +186,7 @@ impl AgentSwitch {
     }
 }
 
-/// Why an agent may not be given this. Never repeats the value, which may be a misplaced secret.
+/// Checks that a parameter may be passed to an agent. The error omits the value, which may be a misplaced secret.
 pub fn check_agent_parameter(key: &str, value: &str) -> Result<(), String> {
     if has(SECRETS, key) {
         return Err(format!("`{key}` is a secret; move it from `parameters` to `secrets`"));
@@ -194,19 +194,19 @@ pub fn check_agent_parameter(key: &str, value: &str) -> Result<(), String> {
     if !has(PARAMETERS, key) {
         return Err(format!("parameter {key:?} is not allowed; remove it (docs/drivers/agent.md says why)"));
     }
-    let signs = match key {
+    let symbols = match key {
         // A regular expression that is only matched, never sent.
         "command_prompt" => " .-_:/@[]()<>#$%~*+?^|\\",
         "ip" => ".-_:[]",
         _ => ".-_:/@",
     };
-    let is_plain = value.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it));
+    let is_plain = value.chars().all(|it| it.is_ascii_alphanumeric() || symbols.contains(it));
     if is_plain && (1..=VALUE_MAX).contains(&value.len()) && !value.starts_with('-') {
         return Ok(());
     }
     let hint =
         if key == "plug" { "; name one outlet, port or machine, by number or UUID if need be" } else { "" };
-    Err(format!("`{key}` must be 1 to {VALUE_MAX} letters, digits or `{signs}`, with no `-` first{hint}"))
+    Err(format!("`{key}` must be 1 to {VALUE_MAX} letters, digits or `{symbols}`, with no `-` first{hint}"))
 }
 
 #[cfg(test)]
@@ -230,8 +230,8 @@ mod tests {
             ("fence_", false, false),
             ("virsh", false, false),
         ] {
-            let takes = |wanted| device(agent, &[]).check(wanted).is_ok();
-            assert_eq!((takes(Switches::Power), takes(Switches::Port)), (power, port), "{agent}");
+            let takes = |target| device(agent, &[]).check(target).is_ok();
+            assert_eq!((takes(SwitchTarget::Power), takes(SwitchTarget::Port)), (power, port), "{agent}");
         }
     }
 
@@ -240,19 +240,19 @@ mod tests {
         let keys = "action password_script password-script snmpget_path ssh_options exec debug_file missing_as_off method \
                     delay plug_separator port_as_ip verbose password ipaddr";
         for key in keys.split(' ').chain(["", "ip\naction"]) {
-            assert!(device("fence_virsh", &[(key, "1")]).check(Switches::Power).is_err(), "{key}");
+            assert!(device("fence_virsh", &[(key, "1")]).check(SwitchTarget::Power).is_err(), "{key}");
         }
         for value in ["", "1\naction=on", "1\r", "1,2", "a b", "a;b", "$(a)", "`a`", "a'", "-o"] {
             for key in ["plug", "ip", "username"] {
                 assert!(
-                    device("fence_virsh", &[(key, value)]).check(Switches::Power).is_err(),
+                    device("fence_virsh", &[(key, value)]).check(SwitchTarget::Power).is_err(),
                     "{key}={value}"
                 );
             }
         }
         let mut hidden = device("fence_virsh", &[]);
         hidden.secrets.insert("password_script".to_owned(), Sealed("a".to_owned()));
-        assert!(hidden.check(Switches::Power).is_err());
+        assert!(hidden.check(SwitchTarget::Power).is_err());
     }
 
     #[test]
@@ -260,8 +260,8 @@ mod tests {
         let level =
             |more| AgentDevice::check_level(&[device("fence_apc", &[]), device("fence_apc_snmp", more)]);
         level(&[("plug", "8")]).unwrap();
-        let told = level(&[("ip", "PDU-A"), ("ipport", "161"), ("plug", "07")]).unwrap_err();
-        assert!(told.starts_with("pdu-a/7 is listed twice"), "{told}");
+        let message = level(&[("ip", "PDU-A"), ("ipport", "161"), ("plug", "07")]).unwrap_err();
+        assert!(message.starts_with("pdu-a/7 is listed twice"), "{message}");
         assert!(AgentDevice::check_level(&[]).is_err());
     }
 }

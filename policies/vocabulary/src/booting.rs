@@ -1,30 +1,30 @@
-//! What a node that asks may run.
+//! The boot service's response to a node: what the node may run.
 
 use crate::image::Image;
 use crate::words::{Epoch, InstanceId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An instance as a node boots it.
+/// The instance that a node boots, and its boot source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Booting {
+pub struct BootAssignment {
     pub instance: InstanceId,
-    /// The placement for which it is valid.
+    /// The epoch of the placement that this is valid for.
     pub epoch: Epoch,
     /// The name of the image.
     pub name: String,
-    /// The image, with its gaps filled; `None` if a cloud deploys it.
+    /// The image with its placeholders filled in; `None` if a cloud deploys it.
     pub image: Option<Image>,
-    /// The name by which storage knows the node.
+    /// The node's initiator name at the storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initiator: Option<String>,
-    /// True if it starts from the copy of its disk. Then `image` is the node's standby image, whose agent starts the kernel that it
-    /// finds on the copy.
+    /// Whether the instance boots from the copy of its disk. If so, `image` is the node's standby image, whose agent starts the kernel
+    /// found on the copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk: bool,
 }
 
-impl fmt::Display for Booting {
+impl fmt::Display for BootAssignment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let source = if self.disk { "the copy of its disk" } else { &self.name };
         write!(f, "{} in {} from {source}", self.instance, self.epoch)
@@ -35,25 +35,25 @@ impl fmt::Display for Booting {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "role")]
 pub enum BootRole {
-    /// It boots this, or starts it by kexec if it waited.
-    Boots(Booting),
-    /// It boots a system in which it waits for an instance: it is a hot spare.
+    /// The node boots this instance, by kexec if it was a hot spare.
+    Boots(BootAssignment),
+    /// The node is a hot spare: it boots a standby image and waits for an instance.
     Stands {
         /// The name of the image.
         name: String,
-        /// The image, with its gaps filled.
+        /// The image with its placeholders filled in.
         image: Image,
-        /// What it will be told to boot if the failover that has reserved it goes on: to be loaded, and not yet started.
+        /// The instance to boot if the failover that reserved the node proceeds. The node loads it but does not start it yet.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        prepares: Option<Booting>,
+        prepares: Option<BootAssignment>,
     },
-    /// It is quarantined, and boots its standby image only to let its old disk be read.
+    /// The node is quarantined, and boots its standby image only to export its old disk for reading.
     Offers { name: String, image: Image },
-    /// It boots what its firmware finds by itself.
+    /// The node boots from its firmware's default source.
     Local { why: String },
-    /// Nothing can be said yet; it asks again.
+    /// No decision yet; the node retries.
     Waits { why: String },
-    /// It must not run.
+    /// The node must not run.
     Halts { why: String },
 }
 

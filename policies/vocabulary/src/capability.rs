@@ -1,31 +1,31 @@
-//! What a node has: the words of `[node.capabilities]`, with sizes and speeds that are parsed once.
+//! A node's hardware: the keys of `[node.capabilities]`, with parsed sizes and speeds.
 //!
 //! Why it exists: a spare that has too little memory, or no disk where the instance expects one, must be refused before
 //! anything is fenced, and the refusal must name what is missing (`requirement.rs`).
-//! What it never does: it does not look at a machine; the agent does (`ha-agent inventory`), and writes the same words.
+//! What it never does: inspect a machine. The agent does that (`ha-agent inventory`) and writes the same keys.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// Longest text of a capability: a DMI string has at most 64 bytes in most firmware, a CPU's model at most 48.
+/// Maximum length of a capability value. A DMI string has at most 64 bytes in most firmware, a CPU model at most 48.
 pub const CAPABILITY_TEXT_MAX: usize = 128;
-/// Lines of disks, NICs or GPUs, and traits, of one node or instance. Bounds the snapshot and one look at a spare.
+/// Maximum number of disk, NIC, GPU or trait lines per node or instance. Bounds the snapshot size and the cost of checking a spare.
 pub const CAPABILITY_LINES_MAX: usize = 64;
-/// Disks, NICs or GPUs of one node, all lines together: the largest disk shelves hold 106.
+/// Maximum total number of disks, NICs or GPUs per node. The largest disk shelves hold 106.
 pub const CAPABILITY_COUNT_MAX: u32 = 256;
-/// Logical CPUs of one node. The kernel's own limit (CONFIG_NR_CPUS) is 8192.
+/// Maximum number of logical CPUs per node. The kernel's own limit (CONFIG_NR_CPUS) is 8192.
 pub const CPUS_MAX: u32 = 8192;
 
-/// What a node has, as declared by the operator or found by its agent. What is absent is not known.
+/// A node's hardware, as declared by the operator or found by its agent. Absent values are unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Capabilities {
-    /// Instruction set in the kernel's word: `x86_64`, `aarch64`.
+    /// Instruction set, as the kernel names it: `x86_64`, `aarch64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_arch: Option<String>,
-    /// Model as the CPU tells it, or a part of that which says enough.
+    /// The model name that the CPU reports, or a distinctive part of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_model: Option<String>,
     /// Logical CPUs: hardware threads that the kernel uses.
@@ -34,7 +34,7 @@ pub struct Capabilities {
     /// Installed memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<Bytes>,
-    /// Disks inside the node; volumes are not among them.
+    /// Local disks; volumes are not included.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<Disks>,
     /// Network ports.
@@ -46,13 +46,13 @@ pub struct Capabilities {
     /// How its firmware boots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_mode: Option<BootMode>,
-    /// Version of its firmware (BIOS), as DMI tells it.
+    /// Firmware (BIOS) version, as reported by DMI.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firmware: Option<String>,
-    /// The operator's name for how its firmware is set up, e.g. `low-latency`. No agent can see it.
+    /// The operator's name for the firmware settings, e.g. `low-latency`. The agent cannot detect it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bios_profile: Option<String>,
-    /// Qualities that it has or has not.
+    /// Boolean features of the node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub traits: BTreeSet<Trait>,
     /// The operator's class of interchangeable nodes, e.g. `baremetal.gold`.
@@ -74,7 +74,7 @@ pub struct Disks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskKind {
-    /// It rotates.
+    /// A rotating disk.
     Hdd,
     /// Flash behind SATA or SAS.
     Ssd,
@@ -137,7 +137,7 @@ pub struct Gpus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BootMode {
-    /// As a PC of 1981 did.
+    /// Legacy PC BIOS.
     Bios,
     Uefi,
 }
@@ -166,10 +166,10 @@ impl Capabilities {
         *self == Capabilities::default()
     }
 
-    /// What is wrong with it: a text or a list that is too long, a count that no machine has.
+    /// Checks the lengths of texts and lists, and that counts are plausible.
     ///
     /// # Errors
-    /// The first such thing, with its key.
+    /// The first violation, with its key.
     pub fn check(&self) -> Result<(), String> {
         let texts =
             [&self.cpu_arch, &self.cpu_model, &self.firmware, &self.bios_profile, &self.resource_class];
@@ -181,9 +181,10 @@ impl Capabilities {
         check_counts("gpus", self.gpus.iter().map(|gpus| gpus.count))
     }
 
-    /// In words for people, one kind a line.
+    /// Formats the capabilities for display, one kind per line.
     pub fn lines(&self) -> Vec<String> {
-        let words = |word: &str, text: &Option<String>| text.as_ref().map(|text| format!("{word} {text}"));
+        let labelled =
+            |label: &str, text: &Option<String>| text.as_ref().map(|text| format!("{label} {text}"));
         let cpu = [
             self.cpus.map(|cpus| crate::plural::counted(cpus, "CPU")),
             self.cpu_arch.clone(),
@@ -202,14 +203,14 @@ impl Capabilities {
         lines.extend(self.memory.map(|memory| format!("memory {memory}")));
         lines.extend(disks.chain(nics).chain(gpus));
         lines.extend(self.boot_mode.map(|mode| format!("boot mode {mode}")));
-        lines.extend(words("firmware", &self.firmware));
-        lines.extend(words("BIOS profile", &self.bios_profile));
+        lines.extend(labelled("firmware", &self.firmware));
+        lines.extend(labelled("BIOS profile", &self.bios_profile));
         lines.extend(Some(format!("traits {}", traits.join(", "))).filter(|_| !traits.is_empty()));
-        lines.extend(words("resource class", &self.resource_class));
+        lines.extend(labelled("resource class", &self.resource_class));
         lines
     }
 
-    /// What is declared here, and what was found where nothing is declared.
+    /// Returns the declared values, falling back to `found` where none is declared.
     #[must_use]
     pub fn or(&self, found: &Capabilities) -> Capabilities {
         let text =
@@ -281,7 +282,7 @@ pub struct Bytes(pub u64);
 #[serde(try_from = "String", into = "String")]
 pub struct Speed(pub u64);
 
-/// By size, so that the largest whole unit is the last that fits.
+/// Sorted by size, so the last unit that divides a value is the largest.
 const BYTES: [(&str, u64); 11] = [
     ("B", 1),
     ("KB", 1000),
@@ -297,7 +298,7 @@ const BYTES: [(&str, u64); 11] = [
 ];
 const SPEEDS: [(&str, u64); 3] = [("Mbps", 1), ("Gbps", 1000), ("Tbps", 1_000_000)];
 
-/// Why a text is not a size, a speed, a PCI id or a trait.
+/// The error from parsing a size, a speed, a PCI id or a trait.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {what}")]
 pub struct BadCapability {
@@ -311,8 +312,8 @@ impl BadCapability {
     }
 }
 
-/// `3.84TB`: a number with at most three decimals and a unit. `None` if it is none, too large, or no whole number of
-/// the smallest unit.
+/// Parses a number with at most three decimals and a unit, such as `3.84TB`. Returns `None` if it is malformed, too large, or not a
+/// whole multiple of the smallest unit.
 fn read_units(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = text.get(number.len()..)?;
@@ -392,17 +393,16 @@ impl fmt::Display for Speed {
     }
 }
 
-/// A PCI device's id; without the device it stands for all of a vendor.
+/// A PCI id. Without `device`, it matches all of the vendor's devices.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PciId {
-    /// Who made it.
     pub vendor: u16,
     pub device: Option<u16>,
 }
 
 impl PciId {
-    /// True if `other` is one of those that this id stands for.
+    /// Whether this id matches `other`.
     pub fn covers(self, other: PciId) -> bool {
         self.vendor == other.vendor && (self.device.is_none() || self.device == other.device)
     }
@@ -427,7 +427,7 @@ impl fmt::Display for PciId {
     }
 }
 
-/// A quality that a node has or has not, in the form of OpenStack's traits.
+/// A boolean feature of a node, in the format of OpenStack's traits.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Trait(String);
@@ -498,7 +498,7 @@ mod tests {
     fn counts_and_lengths_have_limits() {
         let check = |text: &str| toml::from_str::<Capabilities>(text).unwrap().check();
         assert_eq!(check("cpus = 64\ndisks = [{ type = \"nvme\", size = \"1TB\", count = 256 }]"), Ok(()));
-        for (text, said) in [
+        for (text, expected) in [
             ("cpus = 0", "CPU count 0 is out of range (1 to 8192)"),
             ("firmware = \"\"", "a capability value must be 1 to 128 bytes long, not 0"),
             ("gpus = [{ pci = \"10de\", count = 0 }]", "gpus: the count must be at least 1"),
@@ -507,7 +507,7 @@ mod tests {
                 "too many nics (257, limit 256)",
             ),
         ] {
-            assert_eq!(check(text), Err(said.to_owned()));
+            assert_eq!(check(text), Err(expected.to_owned()));
         }
     }
 

@@ -1,41 +1,41 @@
-//! Objects at providers that a failover will need, and what their providers say of them beforehand.
+//! Advance checks of the provider objects that a failover will need, and their results.
 
 use crate::inventory::{Boot, SwitchPort, Volume};
 use crate::words::*;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// How long nobody may be able to tell before it counts as a lack. Lower: each restart of a storage controller raises an
-/// alarm. Higher: an outage in which no failover could end is told later.
-pub const CANNOT_TELL_MAX: Millis = Millis(300_000);
+/// How long a check may stay inconclusive before it counts as a problem. If lower, every restart of a storage controller raises an
+/// alarm. If higher, an outage that would block every failover is reported later.
+pub const INCONCLUSIVE_MAX: Millis = Millis(300_000);
 
 /// An object at a provider that a failover will need.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Check {
-    /// The switch has this port, and there is a link.
+    /// The switch has this port, and its link is up.
     Port(SwitchPort),
     Volume(Volume),
     /// The boot service serves this image.
     Boot(Boot),
-    /// The storage can make snapshots of this volume, where the policy wants them. Nothing fails without.
+    /// The storage can snapshot this volume, if the policy requires snapshots. A failover does not depend on it.
     Snapshot(Volume),
-    /// The same while somebody writes to it, where the policy keeps backups. Nothing fails without.
+    /// The storage can snapshot this volume while it is written to, if the policy requires backups. A failover does not depend on it.
     Backup(Volume),
-    /// The cloud keeps this node for us: it is free, and nobody else can be given it.
+    /// The cloud reserves this node for the cluster: it is free and cannot be given to anyone else.
     Free(CloudNode),
 }
 
-/// A node, as its cloud knows it.
+/// A node's identity in its cloud.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CloudNode {
     pub provider: ProviderId,
-    /// Its UUID there.
+    /// The node's UUID in the cloud.
     pub node: String,
 }
 
 impl Check {
-    /// Who is asked.
+    /// The provider that runs the check.
     pub fn provider(&self) -> &ProviderId {
         match self {
             Check::Port(port) => &port.provider,
@@ -63,23 +63,24 @@ impl fmt::Display for Check {
     }
 }
 
-/// What is known of an object.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Finding {
-    /// It is there and does what it can be seen to do.
+    /// The object exists and works, as far as can be observed.
     Fine,
-    /// It is certainly not there: its provider says so, in these words.
+    /// The provider reports that the object does not exist, with this message.
     Absent(String),
-    /// It is there and certainly does not work, as a port without a link. A provider must not say so of a port whose node may
-    /// only be switched off.
+    /// The object exists but does not work, such as a port without a link. A provider must not report this for a port whose node may
+    /// just be powered off.
     Faulty(String),
-    /// A node that is free, and that its cloud could give to anybody: nobody has claimed it.
+    /// The node is free but unclaimed, so its cloud could give it to anyone.
     Unclaimed,
-    /// A volume or port that works, but whose provider cannot prove that a node has lost access to it: why not.
+    /// The volume or port works, but its provider cannot prove that a node has lost access to it, for this reason.
     Unprovable(String),
-    /// Nobody knows: no answer, one that is not understood, or a provider that is not set up.
-    CannotTell(String),
+    /// The check was inconclusive: no response, an unintelligible response, or a provider that is not set up.
+    #[serde(rename = "cannot_tell")]
+    Inconclusive(String),
 }
 
 impl fmt::Display for Finding {
@@ -87,11 +88,11 @@ impl fmt::Display for Finding {
         match self {
             Finding::Fine => write!(f, "fine"),
             Finding::Unclaimed => write!(f, "it is free, but not yet claimed by this cluster"),
-            Finding::Absent(words) | Finding::Faulty(words) => write!(f, "{words}"),
-            Finding::Unprovable(why) => {
-                write!(f, "isolation cannot be proven, so a failover needs a confirmed power-off: {why}")
+            Finding::Absent(message) | Finding::Faulty(message) => write!(f, "{message}"),
+            Finding::Unprovable(reason) => {
+                write!(f, "isolation cannot be proven, so a failover needs a confirmed power-off: {reason}")
             }
-            Finding::CannotTell(words) => write!(f, "status unknown: {words}"),
+            Finding::Inconclusive(message) => write!(f, "status unknown: {message}"),
         }
     }
 }

@@ -1,7 +1,6 @@
-//! How a node's power is switched: the devices of its fencing topology, as the operator describes them.
+//! The configuration of the devices that switch a node's power: its fencing topology.
 //!
-//! Why it exists: a device is described once, for whoever seals its secret, shows it, checks it and uses it. What it never does: reach
-//! one.
+//! Why it exists: sealing, display, validation and the drivers share one definition of a device. What it never does: contact a device.
 
 use crate::agent::AgentDevice;
 use crate::words::*;
@@ -9,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// One rung of a node's fencing topology.
+/// One level of a node's fencing topology.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "driver", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum FenceDevice {
@@ -22,40 +21,40 @@ pub enum FenceDevice {
         /// Cipher suite: 17 (default) or 3. Never changed silently.
         #[serde(default = "suite_17")]
         cipher_suite: u8,
-        /// What the BMC is told, before each power-on, to let the node start from; absent: as its firmware is set.
+        /// The boot override that is set before each power-on. Absent: the firmware's boot order applies.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         boot_device: Option<BootDevice>,
-        /// Listen to the node's serial console (Serial over LAN), at the first level: most BMCs give it to one session.
+        /// Record the node's serial console (Serial over LAN); first level only. Most BMCs allow only one console session.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         console: bool,
     },
     /// A BMC that speaks DMTF Redfish (DSP0266).
     Redfish {
-        /// `https://host`, or `http://host` in a network that nobody else reads.
+        /// `https://host`, or `http://host` in a trusted network.
         url: String,
         user: String,
         password: Sealed,
-        /// Who signed its certificate, PEM.
+        /// The CA that signed its certificate, PEM.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ca: Option<String>,
-        /// Or the SHA-256 of its certificate, as openssl prints it: most BMCs sign their own.
+        /// Alternative to `ca`: the certificate's SHA-256, as openssl prints it. Most BMC certificates are self-signed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         fingerprint: Option<String>,
-        /// The last part of the system's path, where the BMC has several.
+        /// The last segment of the system's path, if the BMC manages several systems.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         system: Option<String>,
         /// As for IPMI.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         boot_device: Option<BootDevice>,
     },
-    /// OpenStack's Ironic, for a node that is Ironic's: what is done behind its back it undoes (`docs/adr/0024`).
+    /// OpenStack Ironic, for nodes that it manages: Ironic reverts changes that bypass it (`docs/adr/0024`).
     Ironic {
         /// The cloud: a provider of the kind `openstack`.
         provider: ProviderId,
-        /// The node's UUID there.
+        /// The node's UUID in Ironic.
         node: String,
-        /// The node's BMC, by which its power is read: what Ironic says of it is what its database has. Absent: off is believed
-        /// only of a power-off that Ironic was seen to carry out.
+        /// The BMC from which the power state is read, because Ironic only reports its database. Absent: "off" is trusted only after
+        /// Ironic was observed to complete a power-off.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bmc: Option<Box<FenceDevice>>,
     },
@@ -76,12 +75,12 @@ impl FenceDevice {
         if let FenceDevice::Agent { devices } = self { devices } else { &[] }
     }
 
-    /// The same, to seal or hide their secrets.
+    /// Mutable access to the outlets, to seal or redact their secrets.
     pub fn agents_mut(&mut self) -> &mut [AgentDevice] {
         if let FenceDevice::Agent { devices } = self { devices } else { &mut [] }
     }
 
-    /// The BMC that is spoken to, if one is.
+    /// The BMC that is contacted directly, if any.
     pub fn bmc(&self) -> Option<&FenceDevice> {
         match self {
             FenceDevice::Ipmi { .. } | FenceDevice::Redfish { .. } => Some(self),
@@ -90,7 +89,7 @@ impl FenceDevice {
         }
     }
 
-    /// The cloud that it belongs to, if it does to one.
+    /// The cloud that the device belongs to, if any.
     pub fn cloud(&self) -> Option<&ProviderId> {
         match self {
             FenceDevice::Ironic { provider, .. } => Some(provider),
@@ -109,7 +108,7 @@ impl FenceDevice {
         }
     }
 
-    /// The secret to enter its BMC with. (A cloud's stands with its provider.)
+    /// The BMC's password. (A cloud's secret is stored with its provider.)
     pub fn password(&self) -> Option<&Sealed> {
         match self {
             FenceDevice::Ipmi { password, .. } | FenceDevice::Redfish { password, .. } => Some(password),
@@ -118,7 +117,7 @@ impl FenceDevice {
         }
     }
 
-    /// The same, to seal or hide it.
+    /// Mutable access to the password, to seal or redact it.
     pub fn password_mut(&mut self) -> Option<&mut Sealed> {
         match self {
             FenceDevice::Ipmi { password, .. } | FenceDevice::Redfish { password, .. } => Some(password),
@@ -127,8 +126,7 @@ impl FenceDevice {
         }
     }
 
-    /// Which it is, in the words of its driver: `ipmi:10.1.0.1:623`, `redfish:https://10.1.0.1/1`, `ironic:cloud/UUID`. No two
-    /// nodes have the same.
+    /// A driver-specific identifier, unique among all nodes: `ipmi:10.1.0.1:623`, `redfish:https://10.1.0.1/1`, `ironic:cloud/UUID`.
     pub fn place(&self) -> String {
         match self {
             FenceDevice::Ipmi { address, .. } => format!("ipmi:{address}"),
@@ -143,7 +141,7 @@ impl FenceDevice {
         }
     }
 
-    /// Why it cannot be used, as far as that shows without asking it.
+    /// Validates the configuration without contacting the device.
     pub fn check(&self) -> Result<(), String> {
         match self {
             FenceDevice::Ipmi { cipher_suite: 3 | 17, .. } => Ok(()),
@@ -183,7 +181,7 @@ impl FenceDevice {
     }
 }
 
-/// What a node starts from, and whether its firmware starts it as UEFI or as a PC's BIOS does (IPMI 2.0 table 28-14).
+/// A node's boot device, and whether it boots in UEFI or legacy BIOS mode (IPMI 2.0 table 28-14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BootDevice {
@@ -197,7 +195,7 @@ pub enum BootDevice {
     DiskUefi,
 }
 
-/// RFC 9562, section 4, in small letters as OpenStack writes it.
+/// Whether the text is a UUID (RFC 9562, section 4) in lower case, as OpenStack writes it.
 pub fn is_uuid(text: &str) -> bool {
     let is_part = |part: &str| part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && text.split('-').all(is_part)
@@ -208,7 +206,7 @@ fn suite_17() -> u8 {
 }
 
 impl fmt::Display for BootDevice {
-    /// As in a document.
+    /// Uses the spelling of documents.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             BootDevice::Pxe => "pxe",
@@ -219,7 +217,7 @@ impl fmt::Display for BootDevice {
     }
 }
 
-/// Why a text is no boot device.
+/// The error from parsing a boot device.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("write pxe, pxe-uefi, disk or disk-uefi")]
 pub struct BadBootDevice;

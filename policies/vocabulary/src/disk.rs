@@ -1,42 +1,42 @@
-//! The copy of an instance's local disk on a volume: what the node's guard and the leader tell each other (`docs/local-disks.md`).
+//! Messages between a node's guard and the leader about the copy of an instance's local disk (`docs/local-disks.md`).
 
 use crate::capability::Bytes;
 use crate::words::{Epoch, InstanceId, LogIndex, VolumeId};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
-/// What a copy's volume has beyond the size of the disk: room for the kernel and RAM disk that a spare starts.
+/// Extra space on a copy's volume, for the kernel and RAM disk that a spare boots.
 pub const BOOT_AREA: Bytes = Bytes(512 << 20);
 
-/// Unprotected mount points that a report names.
+/// Maximum number of unprotected mount points in a report.
 pub const MOUNTS_REPORTED_MAX: usize = 8;
 
-/// Where a quarantined node serves its old disk: the port that IANA has assigned to NBD.
+/// The port on which a quarantined node serves its old disk: IANA's port for NBD.
 pub const OFFER_PORT: u16 = 10809;
 
-/// What the log says about a copy. Only in `Apart` may the node acknowledge a write that the volume lacks.
+/// The committed stage of a copy. Only in `Apart` may the node acknowledge a write that the volume lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CopyStage {
-    /// The node has leave to write to its own disk alone.
+    /// The node may write to its local disk only.
     Apart,
-    /// The volume is being brought up to date, in no order, so it is of no use meanwhile.
+    /// The volume is being resynchronised out of order, so it is unusable until that ends.
     Copying,
     /// The volume has every acknowledged write.
     Whole,
 }
 
-/// What the guard sees of its mirror.
+/// The state of the mirror, as observed by the guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mirror {
-    /// Writes go to the local disk alone, and the volume does not answer.
+    /// Writes go to the local disk only, and the volume is unreachable.
     Detached,
-    /// The same, but the volume answers.
+    /// Writes go to the local disk only, but the volume is reachable.
     Ready,
     /// The volume is being brought up to date from the local disk.
     Copying { percent: u8 },
-    /// The local disk is being filled from the volume, without which the node cannot go on.
+    /// The local disk is being filled from the volume, so the node depends on the volume.
     Filling { percent: u8 },
     /// Both have every acknowledged write.
     InSync,
@@ -48,12 +48,13 @@ pub enum Mirror {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
-    /// The [`DiskOrders`] that the guard had obeyed when it looked. A report about others changes nothing, however late it comes.
+    /// With `version`, identifies the [`DiskOrders`] that the guard had applied. A report about other orders is ignored, however late
+    /// it arrives.
     pub epoch: Epoch,
     pub version: LogIndex,
     pub size: Bytes,
     pub mirror: Mirror,
-    /// What an operator has to mend.
+    /// A problem that an operator must fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
     /// Absent from guards of release 1a15dda, and below cluster level 3.
@@ -61,16 +62,16 @@ pub struct DiskReport {
     pub checks: Option<DiskChecks>,
 }
 
-/// What the guard has measured of how complete the copy is.
+/// The guard's measurements of how complete the copy is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskChecks {
     /// Mount points whose data the mirror lacks; `None` while the system is starting.
     pub unprotected: Option<Vec<String>>,
-    /// For the [`VerifyOrder`] with this id.
-    pub comparison: Option<(LogIndex, Comparison)>,
+    /// The result of the [`VerifyOrder`] with this id.
+    pub comparison: Option<(LogIndex, DiskComparison)>,
 }
 
-/// Have the local disk and its copy compared.
+/// An order to compare the local disk with its copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyOrder {
     /// The entry that ordered it.
@@ -81,12 +82,12 @@ pub struct VerifyOrder {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Comparison {
+pub enum DiskComparison {
     Running { percent: u8 },
     Done { differing: Bytes },
 }
 
-/// What the node that runs an instance is to do with its disk.
+/// Instructions for the disk of the node that runs an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskOrders {
     pub instance: InstanceId,
@@ -96,18 +97,19 @@ pub struct DiskOrders {
     pub stage: CopyStage,
     /// False while the local disk is the only one that has ever held the instance's data.
     pub was_whole: bool,
-    /// Once it is made.
+    /// `None` until the volume is created.
     pub volume: Option<VolumeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<VerifyOrder>,
 }
 
-/// How a node reaches the volume. The storage is asked each time: Cinder may give every attachment another target and secret.
+/// How a node connects to the volume. Queried from the storage each time, because Cinder may give every attachment a different target
+/// and secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeLogin {
     /// `iscsi://HOST:PORT/TARGET/LUN`.
     pub address: String,
-    /// `None`: the node's own, if it has any.
+    /// `None`: the node uses its own credentials, if any.
     pub chap: Option<Chap>,
 }
 
@@ -123,15 +125,15 @@ impl std::fmt::Debug for Chap {
     }
 }
 
-/// The leader's answer to a guard.
+/// The leader's response to a guard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum DiskAnswer {
+pub enum DiskResponse {
     Runs(DiskOrders),
-    /// Nothing can be said yet.
+    /// No decision yet.
     Waits(String),
     /// The node has no instance, so its disk must not be started.
     Halts(String),
-    /// The same, but the host at this address may read the disk.
+    /// Like `Halts`, but the host at this address may read the disk.
     Offers(IpAddr),
 }

@@ -1,4 +1,4 @@
-//! What is done to the world, and what its end taught us. Values only; carrying out is the body's work.
+//! Actions on devices and their outcomes. This module holds only values; the executor carries them out.
 
 use crate::capability::Bytes;
 use crate::snapshot::SnapshotName;
@@ -8,27 +8,26 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// What a step does to the world. Each action names its object completely: a successor can carry it out
-/// without choosing anything (R1).
+/// The change that one step makes. Each action fully names its target, so a new leader can execute it without making a choice (R1).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "do")]
 pub enum Action {
-    /// Ask the node's system to shut down, through the first fencing level (IPMI 2.0 §28.3), and see the node off. Polite,
-    /// asked once, and no part of a proof: a fence follows however it ends.
+    /// Request a clean shutdown through the first fencing level (IPMI 2.0 §28.3), and wait until the node is off. Sent once, and not
+    /// part of a proof: a fence follows whatever the outcome.
     ShutDown {
-        /// The node to be off.
+        /// The node to shut down.
         node: NodeId,
     },
-    /// Read from its BMC, at the first fencing level, what may tell why the node died. Changes nothing.
+    /// Read from the BMC at the first fencing level what may explain the node's failure. Changes nothing.
     Diagnose { node: NodeId },
     /// Prove by fencing level `level` (0 is the first) that the node is off. Only ever off; never reset or cycle (R2).
     PowerOff {
-        /// The node to be off.
+        /// The node to power off.
         node: NodeId,
         /// Index into its fencing topology.
         level: usize,
     },
-    /// Take the node's right to the volume away and drop its live sessions (R3).
+    /// Revoke the node's access to the volume and drop its live sessions (R3).
     Revoke { node: NodeId, provider: ProviderId, volume: VolumeId },
     /// Close the node's switch port (R9).
     ClosePort {
@@ -37,28 +36,28 @@ pub enum Action {
         provider: ProviderId,
         port: String,
     },
-    /// Keep the state of the volume as a snapshot of this name: of one that nobody writes to now, before the node gets it; or,
-    /// for a backup, of one that the node may be writing to. Older snapshots of ours of that kind go. Asked once, and no part
-    /// of a proof: a failover goes on however it ends.
+    /// Take a snapshot of the volume under this name, and delete our older snapshots of the same kind. In a failover the volume is idle
+    /// and not yet attached to the node; in a backup the node may be writing to it. Requested once, and not part of a proof: a failover
+    /// continues whatever the outcome.
     Snapshot {
-        /// The node that gets the volume after it; for a backup, that has it.
+        /// The node that receives the volume next; for a backup, the node that has it.
         node: NodeId,
         provider: ProviderId,
         volume: VolumeId,
         name: SnapshotName,
-        /// How many snapshots of ours of that kind the volume has afterwards at most, this one included.
+        /// Maximum number of our snapshots of this kind to retain, including this one.
         keep: u32,
     },
-    /// Make a volume for the copy of a local disk of this size, and give it to the node. The reading is its address.
+    /// Create a volume for the copy of a local disk of this size, and attach it to the node. The read-back is its address.
     MakeVolume { node: NodeId, provider: ProviderId, volume: VolumeId, size: Bytes },
-    /// Put a volume that nobody has back to one of its snapshots, before the node gets it.
+    /// Restore a detached volume from one of its snapshots, before it is attached to the node.
     Restore { node: NodeId, provider: ProviderId, volume: VolumeId, name: SnapshotName },
-    /// Give the node, and only this node, the volume.
+    /// Attach the volume exclusively to the node.
     Attach {
         node: NodeId,
         provider: ProviderId,
         volume: VolumeId,
-        /// Its place among the instance's volumes; 0: the one that it starts from.
+        /// Its position among the instance's volumes; 0 is the boot volume.
         #[serde(default, skip_serializing_if = "is_first")]
         index: u32,
     },
@@ -70,17 +69,17 @@ pub enum Action {
         port: String,
         /// VLAN id, untagged.
         vlan: u16,
-        /// Further VLANs that it passes, tagged (IEEE 802.1Q).
+        /// Additional tagged VLANs (IEEE 802.1Q).
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         tagged: BTreeSet<u16>,
-        /// The MAC address that moves along.
+        /// The MAC address that moves with the instance.
         mac: Option<String>,
     },
-    /// Give the node's NIC, and only this one, a port of the cloud's network, with its addresses and security groups.
+    /// Attach a port of the cloud's network, with its addresses and security groups, exclusively to the node's NIC.
     AttachVif {
         node: NodeId,
         provider: ProviderId,
-        /// The NIC (or LAG) there.
+        /// The NIC (or LAG) in the cloud.
         port: String,
         /// Neutron's port.
         vif: String,
@@ -98,12 +97,12 @@ pub enum Action {
     },
     /// Switch the node on.
     PowerOn { node: NodeId },
-    /// Have the cloud that owns the node keep it for us, a spare, and give it to nobody else.
+    /// Reserve the spare for this cluster at the cloud that owns it.
     Claim { node: NodeId, provider: ProviderId },
-    /// Have the cloud that owns the node take away what it was given and erase it, and see it free.
+    /// Have the cloud that owns the node undeploy and erase it, and wait until it is free.
     Clean { node: NodeId, provider: ProviderId },
-    /// Send the node's kernel a diagnostic interrupt (NMI, IPMI 2.0 §28.3), on which it dumps and dies. Sent once, and no
-    /// part of a proof.
+    /// Send a diagnostic interrupt (NMI, IPMI 2.0 §28.3), which makes the node's kernel dump and crash. Sent once, and not part of a
+    /// proof.
     Interrupt { node: NodeId },
     /// Have the node's holder stop the units, remove the addresses and unmount the volumes. Its report replaces the power-off (R3).
     StopService { node: NodeId, instance: InstanceId },
@@ -158,8 +157,8 @@ impl Action {
 }
 
 impl Action {
-    /// What it does to its node.
-    pub fn bearing(&self) -> Bearing {
+    /// How the action affects its node's access to resources.
+    pub fn access_effect(&self) -> AccessEffect {
         match self {
             Action::ShutDown { .. }
             | Action::PowerOff { .. }
@@ -167,7 +166,7 @@ impl Action {
             | Action::ClosePort { .. }
             | Action::Clean { .. }
             | Action::StopService { .. }
-            | Action::Interrupt { .. } => Bearing::Takes,
+            | Action::Interrupt { .. } => AccessEffect::Removes,
             Action::MakeVolume { .. }
             | Action::Restore { .. }
             | Action::Attach { .. }
@@ -175,20 +174,22 @@ impl Action {
             | Action::AttachVif { .. }
             | Action::SetBoot { .. }
             | Action::StartService { .. }
-            | Action::PowerOn { .. } => Bearing::Gives,
-            Action::Diagnose { .. } | Action::Snapshot { .. } | Action::Claim { .. } => Bearing::Reads,
+            | Action::PowerOn { .. } => AccessEffect::Grants,
+            Action::Diagnose { .. } | Action::Snapshot { .. } | Action::Claim { .. } => AccessEffect::Reads,
         }
     }
 
     /// True if this reading completes the action (R2: two readings of off, nothing else).
-    pub fn is_shown_by(&self, seen: &Seen) -> bool {
+    pub fn is_confirmed_by(&self, confirmation: &Confirmation) -> bool {
         match self {
-            Action::ShutDown { .. } | Action::PowerOff { .. } => matches!(seen, Seen::OffTwice { .. }),
-            Action::Diagnose { .. } => matches!(seen, Seen::Diagnosed(_)),
-            Action::PowerOn { .. } => *seen == Seen::On,
-            Action::Interrupt { .. } => *seen == Seen::Accepted,
+            Action::ShutDown { .. } | Action::PowerOff { .. } => {
+                matches!(confirmation, Confirmation::OffTwice { .. })
+            }
+            Action::Diagnose { .. } => matches!(confirmation, Confirmation::Diagnosed(_)),
+            Action::PowerOn { .. } => *confirmation == Confirmation::On,
+            Action::Interrupt { .. } => *confirmation == Confirmation::Accepted,
             Action::Revoke { .. } | Action::ClosePort { .. } => {
-                matches!(seen, Seen::ReadBack(_) | Seen::Asked(_))
+                matches!(confirmation, Confirmation::ReadBack(_) | Confirmation::Asked(_))
             }
             Action::Snapshot { .. }
             | Action::MakeVolume { .. }
@@ -200,11 +201,11 @@ impl Action {
             | Action::Clean { .. }
             | Action::StopService { .. }
             | Action::StartService { .. }
-            | Action::SetBoot { .. } => matches!(seen, Seen::ReadBack(_)),
+            | Action::SetBoot { .. } => matches!(confirmation, Confirmation::ReadBack(_)),
         }
     }
 
-    /// True if `other`, on the same node, gives back what this action takes.
+    /// Whether `other`, on the same node, restores what this action removes.
     pub fn is_undone_by(&self, other: &Action) -> bool {
         matches!(
             (self, other),
@@ -215,14 +216,14 @@ impl Action {
     }
 }
 
-/// What an action does to its node.
+/// How an action affects its node's access to resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bearing {
-    /// It takes something from the node.
-    Takes,
-    /// It gives it something.
-    Gives,
-    /// It changes nothing that a node does or has, as whoever looks: no late copy of it can do harm.
+pub enum AccessEffect {
+    /// Removes power, access or a service from the node.
+    Removes,
+    /// Grants power, access or a service to the node.
+    Grants,
+    /// Changes nothing that the node does or has, so a late duplicate is harmless.
     Reads,
 }
 
@@ -255,20 +256,19 @@ impl fmt::Display for Action {
     }
 }
 
-/// The VLANs of one port in short, the untagged one first: `10 +20 +30`.
+/// Formats a port's VLANs, the untagged one first: `10 +20 +30`.
 pub fn vlans(untagged: impl fmt::Display, tagged: &BTreeSet<u16>) -> String {
     let tagged: String = tagged.iter().map(|vlan| format!(" +{vlan}")).collect();
     format!("{untagged}{tagged}")
 }
 
-/// A committed intent on its way to the world. May start twice and may start late: doing it again changes nothing.
+/// A committed intent to execute. It may start twice or late, and repeating it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effect {
     /// Log index of its intent (R8): greater tokens win where a device can compare them.
     pub token: LogIndex,
-    /// The failover that it belongs to; `None`: an operator ordered it, by hand or as a backup, or the cluster looks after a node.
+    /// The failover that it belongs to. `None` for a manual command, a backup, or the cluster's own operation on a node.
     pub plan: Option<PlanId>,
-    /// What to do.
     pub action: Action,
 }
 
@@ -276,18 +276,18 @@ pub struct Effect {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// We saw the wished-for state by reading back.
-    Done(Seen),
+    /// A read-back confirmed the desired state.
+    Done(Confirmation),
     /// It did not happen and left nothing behind.
     Refused(Refusal),
-    /// We cannot tell.
-    Unknown(Doubt),
+    /// It may or may not have happened.
+    Unknown(UnknownReason),
 }
 
 /// What was read back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Seen {
+pub enum Confirmation {
     /// Power read as off twice, the second time in a fresh exchange (R2).
     OffTwice {
         /// True if it was off before we did anything.
@@ -297,54 +297,54 @@ pub enum Seen {
     },
     /// Power read as on.
     On,
-    /// The device says that it did it, and nothing can be read back that would show it. Proves nothing.
+    /// The device reported success, and no read-back can confirm it. Proves nothing.
     Accepted,
-    /// What the BMC tells of the node's past, a line each, newest first.
+    /// Entries from the BMC's history of the node, one per line, newest first.
     Diagnosed(Arc<[String]>),
-    /// The wished-for state was read back from the provider, in the provider's words.
+    /// The desired state was read back; holds the provider's description of it.
     ReadBack(String),
-    /// The provider accepted an isolation and reads as wished, but would read the same if the node still had access: the
-    /// reading, and why it proves nothing. The step is over; the fence then needs power seen off (R3).
+    /// The provider accepted an isolation and reports the desired state, but would report the same if the node still had access. Holds
+    /// the reading and why it proves nothing. The step is complete; the fence then needs a confirmed power-off (R3).
     Asked(String),
 }
 
-/// Why the executor, a driver or a provider did not do it. It certainly did not happen.
+/// Why the executor, a driver or a provider refused an action. The action certainly did not happen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
     /// The lease of this leadership is over or too short (R5).
     LeaseEnded,
-    /// The failover no longer wanted it when it was about to be sent.
+    /// The failover no longer needed the action when it was about to be sent.
     Withdrawn,
-    /// The BMC is another machine's.
+    /// The BMC belongs to another machine.
     WrongIdentity {
         /// From the inventory.
         expected: String,
         /// From the BMC.
         found: String,
     },
-    /// No session: wrong user, password, or cipher suite.
+    /// Login failed: wrong user, password or cipher suite.
     NotAdmitted(String),
-    /// Nothing at the address answered.
+    /// No response from the address.
     Unreachable(String),
     DeviceRefused(String),
     /// The device has seen a newer token.
     TokenTooOld {
         ours: LogIndex,
-        /// The device's.
+        /// The newest token that the device has seen.
         newest: LogIndex,
     },
     /// Someone else holds it exclusively.
     HeldByOther(String),
-    /// The inventory names no such device, level or provider, or its secret does not open.
+    /// The inventory has no such device, level or provider, or its secret cannot be unsealed.
     NotConfigured(String),
     /// It would stop a member that the cluster needs at this moment.
     MemberNeeded(String),
 }
 
 impl Refusal {
-    /// True if the command was never sent, so that no copy of it can be on its way. What a device refused was sent,
-    /// and a network may deliver a packet twice: the device that said no to the first copy may obey the second.
+    /// Whether the command was never sent, so that no duplicate can be in flight. A command that a device refused was sent: the network
+    /// may deliver it twice, and the device may accept the duplicate.
     pub fn is_unsent(&self) -> bool {
         match self {
             Refusal::LeaseEnded
@@ -359,7 +359,7 @@ impl Refusal {
     }
 }
 
-// `apply` stores the texts of `WrongIdentity`, `DeviceRefused`, `HeldByOther`, `NotConfigured` and `Doubt::Failed` when cleaning
+// `apply` stores the texts of `WrongIdentity`, `DeviceRefused`, `HeldByOther`, `NotConfigured` and `UnknownReason::Failed` when cleaning
 // fails, so rewording them needs a new cluster level.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -369,54 +369,56 @@ impl fmt::Display for Refusal {
             Refusal::WrongIdentity { expected, found } => {
                 write!(f, "the BMC is another machine's: inventory says {expected}, BMC says {found}")
             }
-            Refusal::NotAdmitted(why) => write!(f, "login failed: {why}"),
+            Refusal::NotAdmitted(reason) => write!(f, "login failed: {reason}"),
             Refusal::Unreachable(what) => write!(f, "unreachable: {what}"),
-            Refusal::DeviceRefused(why) => write!(f, "the device refused: {why}"),
+            Refusal::DeviceRefused(reason) => write!(f, "the device refused: {reason}"),
             Refusal::TokenTooOld { ours, newest } => {
                 write!(f, "the device has seen a newer command ({newest}; this one is {ours})")
             }
             Refusal::HeldByOther(who) => write!(f, "held by {who}"),
             Refusal::NotConfigured(what) => write!(f, "not configured: {what}"),
-            Refusal::MemberNeeded(why) => write!(f, "not sent: {why}, then repeat the command"),
+            Refusal::MemberNeeded(reason) => write!(f, "not sent: {reason}, then repeat the command"),
         }
     }
 }
 
-/// Why we cannot tell what happened.
+/// Why an outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Doubt {
-    /// The command may have been received, but no answer came in time.
+pub enum UnknownReason {
+    /// The command may have been received, but no response arrived in time.
     NoAnswer {
         /// How long we waited.
         waited: Millis,
     },
-    /// The device accepted the command, but the state never read back as wished.
+    /// The device accepted the command, but the desired state was never read back.
     NotSeen {
-        /// How long we looked.
+        /// How long we polled.
         waited: Millis,
         /// The last reading.
         last: String,
     },
-    /// The device accepted the command and said later that it had failed. How far it came nobody knows.
+    /// The device accepted the command and later reported a failure. It may have been partly executed.
     Failed {
-        /// How long we looked.
+        /// How long we polled.
         waited: Millis,
         last: String,
     },
-    /// The leadership that was to do it has ended, and no other does it again.
+    /// The leadership that was to execute it has ended, and no later leader repeats it.
     LeadershipEnded,
 }
 
-impl fmt::Display for Doubt {
+impl fmt::Display for UnknownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Doubt::NoAnswer { waited } => write!(f, "no answer in {waited}"),
-            Doubt::NotSeen { waited, last } => {
+            UnknownReason::NoAnswer { waited } => write!(f, "no answer in {waited}"),
+            UnknownReason::NotSeen { waited, last } => {
                 write!(f, "accepted, but not confirmed after {waited}; last status: {last}")
             }
-            Doubt::Failed { waited, last } => write!(f, "accepted, and failed after {waited}: {last}"),
-            Doubt::LeadershipEnded => {
+            UnknownReason::Failed { waited, last } => {
+                write!(f, "accepted, and failed after {waited}: {last}")
+            }
+            UnknownReason::LeadershipEnded => {
                 write!(
                     f,
                     "the leader changed before the result was recorded; the command may have taken effect"
@@ -426,8 +428,8 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// Leave to send one effect. Asked when the effect starts and again right before the socket write, after the
-/// last await (R5). The body implements it with the lease; drivers and providers only ask.
+/// Permission to send one effect. Checked when the effect starts and again right before the socket write, after the last await (R5).
+/// The runtime implements it with the lease; drivers and providers only check it.
 pub trait Permit: Send + Sync {
     /// `Ok` if the effect may be sent now.
     ///

@@ -1,16 +1,16 @@
-//! The result of trying a fence device up to the last harmless step, and how to fix each fault.
+//! The result of testing a fence device without switching it, and how to fix each fault.
 
 use crate::{BootDevice, Millis, Power};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Longest text from a device that is kept, in characters. Leaves room for a URL and a certificate's fingerprint.
+/// Maximum length of stored device text, in characters. Leaves room for a URL and a certificate fingerprint.
 const DETAIL_MAX: usize = 400;
 
 /// What a check found at one fencing level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceCheck {
-    /// As [`crate::FenceDevice::place`] names it.
+    /// The identifier from [`crate::FenceDevice::place`].
     pub device: String,
     /// `None`: the login or the reading failed.
     pub power: Option<Power>,
@@ -45,7 +45,7 @@ impl DeviceCheck {
 pub enum Permission {
     Granted,
     Denied,
-    /// The device does not say. Only switching would show it.
+    /// The device does not report permissions. Only switching the power would show them.
     #[default]
     Unverified,
 }
@@ -54,7 +54,7 @@ pub enum Permission {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceFinding {
     pub fault: FenceFault,
-    /// In the words of the driver or the device.
+    /// The message from the driver or the device.
     pub detail: String,
     /// True: a fence would fail. False: it would work at present, but is at risk.
     pub blocks: bool,
@@ -89,7 +89,7 @@ pub enum FenceFault {
     Identity,
     SharedAddress,
     SharedGuid,
-    /// The "off" of a fence agent would not count.
+    /// A fence agent's "off" would not be trusted.
     Wiring,
     Slow,
     BootOverride,

@@ -1,6 +1,6 @@
-//! What a node's holder (`ha-agent hold`) and the leader tell each other.
+//! Messages between a node's holder (`ha-agent hold`) and the leader.
 //!
-//! The holder asks, and the answer is a function of the committed state. So an order is never lost and may be repeated. Unknown
+//! The holder polls, and the response is a function of the committed state, so an order is never lost and may be repeated. Unknown
 //! fields are ignored, because agents and members are upgraded in any order.
 
 use crate::disk::VolumeLogin;
@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The longest that a member keeps a poll open. Lower: more requests. Higher: a silent holder is noticed later.
+/// Maximum time that a member keeps a poll open. If lower, there are more requests. If higher, a silent holder is noticed later.
 pub const HOLDER_POLL: Millis = Millis(2_000);
-/// Instances for which one spare is checked. Bounds the order, the report and the node's record.
+/// Maximum number of instances for which one spare is checked. Bounds the order, the report and the node's record.
 pub const PREPARED_MAX: usize = 200;
-/// Missing things that are reported for one instance.
+/// Maximum number of missing prerequisites reported per instance.
 pub const LACKS_MAX: usize = 8;
 /// Longest sentence in a report, in characters.
 pub const SENTENCE_MAX: usize = 300;
@@ -26,38 +26,38 @@ pub const SENTENCE_MAX: usize = 300;
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "a request lives for one exchange, and nearly all are polls")]
 pub enum HolderRequest {
-    /// Answered by a [`HolderAnswer`].
+    /// The response is a [`HolderResponse`].
     Poll {
         report: HolderReport,
-        /// The [`HolderAnswer::tag`] of the order that the holder has. The member waits up to [`HOLDER_POLL`] for another.
+        /// The [`HolderResponse::tag`] of the holder's current order. The member waits up to [`HOLDER_POLL`] for a different one.
         known: Option<String>,
     },
-    /// Answered by a [`LoginAnswer`]: where a [`VolumeSource::Provider`] is.
+    /// Requests the location of a [`VolumeSource::Provider`]. The response is a [`LoginResponse`].
     Login(Volume),
 }
 
-pub type LoginAnswer = Result<VolumeLogin, String>;
+pub type LoginResponse = Result<VolumeLogin, String>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HolderAnswer {
-    /// The state that the order was read from.
+pub struct HolderResponse {
+    /// The log index of the state that the order was read from.
     pub index: LogIndex,
-    /// Differs whenever the order does.
+    /// Changes whenever the order changes.
     pub tag: String,
-    /// `None`: the one that the request named as `known`.
+    /// `None` if the order is still the one that the request named in `known`.
     pub order: Option<HolderOrder>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HolderOrder {
-    /// Have this and nothing else.
-    Hold(Box<Assignment>),
-    /// Have nothing.
+    /// Run this assignment and nothing else.
+    Hold(Box<ServiceAssignment>),
+    /// Release everything.
     Release {
-        /// In a planned move.
+        /// Set in a planned move.
         handover: Option<Box<Handover>>,
-        /// What the node may be given later: report what it lacks for each.
+        /// Services that the node may be assigned later. The holder reports what is missing for each.
         prepare: Vec<Service>,
     },
     /// Keep what is there, and start nothing.
@@ -65,7 +65,7 @@ pub enum HolderOrder {
 }
 
 impl HolderOrder {
-    /// What [`HolderStatus::released`] says once this order has been carried out.
+    /// The value of [`HolderStatus::released`] once this order has been carried out.
     pub fn token(&self) -> Option<LogIndex> {
         match self {
             HolderOrder::Release { handover, .. } => handover.as_ref().map(|it| it.token),
@@ -75,15 +75,15 @@ impl HolderOrder {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assignment {
+pub struct ServiceAssignment {
     pub epoch: Epoch,
     pub service: Service,
     /// `None` in maintenance: the service is started once, and then neither repaired nor restarted.
     pub supervision: Option<Supervision>,
 }
 
-/// A release on whose report another node takes the service over. The holder reports it only when it sees nothing of the service on
-/// its node, even if it does not remember having set it up.
+/// A release whose confirmation lets another node take over the service. The holder confirms it only when it finds no trace of the
+/// service on its node, even if it has no record of setting it up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
     /// The step that waits for the report. Comes back as [`HolderStatus::released`].
@@ -101,7 +101,7 @@ pub struct Supervision {
     pub start_max: Millis,
 }
 
-/// An instance as one node would hold it.
+/// An instance's service, resolved for one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     pub instance: InstanceId,
@@ -112,7 +112,7 @@ pub struct Service {
     /// Started in this order, and stopped in reverse.
     pub units: Vec<UnitName>,
     pub check: Option<ServiceCheck>,
-    /// As the node that holds it has reported them; a spare's must be the same.
+    /// The owners reported by the current node. A spare's must match.
     pub owners: Owners,
 }
 
@@ -150,50 +150,51 @@ pub struct HolderReport {
     pub boot: BootId,
     /// Grows within one boot, also across restarts of the holder.
     pub sequence: u64,
-    /// The [`HolderAnswer::index`] of the newest answer that the holder had accepted; 0 before the first. It will take nothing
-    /// beyond `status` and that answer's order. A leader ignores reports from before its leadership, and so recorded ones.
+    /// The [`HolderResponse::index`] of the newest response that the holder has accepted; 0 before the first. The holder acquires
+    /// nothing beyond `status` and that response's order. A leader ignores reports from before its leadership, which also rejects
+    /// replayed ones.
     pub seen: LogIndex,
     pub status: HolderStatus,
 }
 
-/// Each change becomes an entry of the log, so it holds no times or counters that change by themselves.
+/// A holder's status. Every change is written to the log, so it contains no times or counters that change on their own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HolderStatus {
     /// `None` only if the node has no unit, address, mount or connection of any instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holding: Option<Holding>,
-    /// The token of the [`Handover`] that is in force, once it has been carried out completely.
+    /// The token of the current [`Handover`], once it is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub released: Option<LogIndex>,
     /// Each prepared instance that has been checked.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub prepared: BTreeMap<InstanceId, Prepared>,
+    pub prepared: BTreeMap<InstanceId, SpareReadiness>,
 }
 
-/// What a spare has found out about an instance beforehand.
+/// The result of a spare's advance check for one instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Prepared {
-    /// Why it could not take the instance over, a sentence each, with what to do.
+pub struct SpareReadiness {
+    /// The reasons why it could not take over the instance, one sentence each, with the remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<String>,
 }
 
-/// What a node has of an instance.
+/// The parts of an instance that are set up on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holding {
     pub instance: InstanceId,
     pub epoch: Epoch,
-    /// Those that it has, is taking, or could not give up.
+    /// The volumes that the node has, is acquiring, or failed to release.
     pub volumes: BTreeSet<Volume>,
     pub addresses: BTreeSet<IpAddr>,
-    /// The last milestone since it began to take this epoch.
+    /// The last milestone reached in this epoch.
     pub reached: Option<Milestone>,
     pub state: ServiceState,
     #[serde(default)]
     pub owners: Owners,
-    /// What works, but will hurt in a failover.
+    /// Conditions that are harmless now but will cause problems in a failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -227,20 +228,20 @@ impl fmt::Display for Milestone {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
 pub enum ServiceState {
-    /// It has not answered yet. `trouble`: why the last try of the present step failed.
+    /// The service has not responded yet. `trouble` is why the last attempt at the current step failed.
     Starting { trouble: Option<String> },
     /// All units are active, and the check passes.
     Running,
     /// It has failed, and is being restarted or repaired in place.
     Restarting { why: String },
-    /// The holder has given up restarting it, or may not. It keeps mounts and addresses, and goes on watching.
+    /// The holder has stopped restarting it, or is not allowed to. It keeps the mounts and addresses and continues to monitor it.
     Failed { why: String },
     /// It is being released. `trouble`: why that has not worked so far.
     Stopping { trouble: Option<String> },
 }
 
 impl ServiceState {
-    /// What is wrong, in the holder's words.
+    /// The holder's description of the problem, if any.
     pub fn trouble(&self) -> Option<&str> {
         match self {
             ServiceState::Starting { trouble } | ServiceState::Stopping { trouble } => trouble.as_deref(),
@@ -249,7 +250,7 @@ impl ServiceState {
         }
     }
 
-    pub fn word(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             ServiceState::Starting { .. } => "starting",
             ServiceState::Running => "running",
@@ -262,20 +263,20 @@ impl ServiceState {
 
 impl fmt::Display for ServiceState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())?;
+        f.write_str(self.name())?;
         self.trouble().map_or(Ok(()), |trouble| write!(f, ": {trouble}"))
     }
 }
 
 impl HolderStatus {
-    /// Why it is too large for the log. A holder shortens its sentences and lists to these limits.
+    /// Checks that the status is small enough for the log. A holder truncates its sentences and lists to these limits.
     pub fn check(&self) -> Result<(), String> {
         let holding = self.holding.iter();
         let lists = self.prepared.values().map(|it| &it.lacks).chain(holding.clone().map(|it| &it.warnings));
         let names = holding.clone().flat_map(|it| it.owners.users.keys().chain(it.owners.groups.keys()));
         let sentences = lists.clone().flatten().chain(names).map(String::as_str);
         let mut sentences = sentences.chain(holding.clone().filter_map(|it| it.state.trouble()));
-        // While a description changes, a node may have the parts of both.
+        // During a configuration change, a node may have both the old and the new parts.
         let mut counts = holding.flat_map(|it| {
             [it.volumes.len(), it.addresses.len(), it.owners.users.len(), it.owners.groups.len()]
         });

@@ -1,4 +1,4 @@
-//! The address of a plain HTTP question.
+//! The URL of a plain HTTP request.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -17,12 +17,12 @@ pub struct HttpUrl {
     target: String,
 }
 
-/// Why a text is no address for an HTTP probe.
+/// The error from parsing an HTTP probe URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a valid HTTP probe URL: {why}; write http://HOST:PORT/PATH")]
+#[error("{text:?} is not a valid HTTP probe URL: {reason}; write http://HOST:PORT/PATH")]
 pub struct BadUrl {
     text: String,
-    why: &'static str,
+    reason: &'static str,
 }
 
 impl HttpUrl {
@@ -41,15 +41,15 @@ impl HttpUrl {
         &self.authority
     }
 
-    /// Path and query: what is asked for.
+    /// The request target: path and query.
     pub fn target(&self) -> &str {
         &self.target
     }
 
-    /// That it names a server and nothing on it.
+    /// Checks that the URL has no path or query.
     ///
     /// # Errors
-    /// In words, what to write instead.
+    /// A message that shows the expected form.
     pub fn check_no_path(&self) -> Result<(), String> {
         match self.target.as_str() {
             "/" => Ok(()),
@@ -61,7 +61,7 @@ impl HttpUrl {
 impl FromStr for HttpUrl {
     type Err = BadUrl;
     fn from_str(text: &str) -> Result<Self, BadUrl> {
-        let bad = |why| BadUrl { text: text.chars().take(80).collect(), why };
+        let bad = |reason| BadUrl { text: text.chars().take(80).collect(), reason };
         if text.len() > URL_BYTES_MAX {
             return Err(bad("it is too long"));
         }
@@ -79,7 +79,9 @@ impl FromStr for HttpUrl {
         let is_v6 = |host: &&str| host.bytes().all(|byte| byte.is_ascii_hexdigit() || b":.".contains(&byte));
         let bracketed = authority.strip_prefix('[').map(|rest| rest.split_once(']'));
         let (host, port) = match bracketed {
-            Some(Some((host, port))) => (Some(host).filter(is_v6), port.strip_prefix(':').or(none(port))),
+            Some(Some((host, port))) => {
+                (Some(host).filter(is_v6), port.strip_prefix(':').or(default_port(port)))
+            }
             Some(None) => (None, None),
             None => match authority.split_once(':') {
                 Some((host, port)) => (Some(host), Some(port)),
@@ -102,8 +104,8 @@ impl FromStr for HttpUrl {
     }
 }
 
-/// The port of HTTP where no other is written.
-fn none(port: &str) -> Option<&'static str> {
+/// Returns the default HTTP port if none is given.
+fn default_port(port: &str) -> Option<&'static str> {
     port.is_empty().then_some("80")
 }
 
@@ -148,7 +150,7 @@ mod tests {
 
     #[test]
     fn what_is_no_plain_http_address_is_refused_with_the_reason() {
-        for (text, why) in [
+        for (text, reason) in [
             ("https://db-1/", "plain HTTP only"),
             ("db-1:80", "does not begin"),
             ("http://", "host"),
@@ -166,7 +168,7 @@ mod tests {
             (&format!("http://{}", "a".repeat(URL_BYTES_MAX)), "too long"),
         ] {
             let error = text.parse::<HttpUrl>().unwrap_err().to_string();
-            assert!(error.contains(why), "{text}: {error}");
+            assert!(error.contains(reason), "{text}: {error}");
         }
     }
 

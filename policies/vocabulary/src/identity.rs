@@ -1,21 +1,21 @@
-//! What tells a machine from all others, and whether a BMC is the one of a node.
+//! A machine's identity, and the check that a BMC belongs to a node.
 //!
-//! Why it exists: the fence and `hactl node power` ask the same question and must give the same answer. What it never does: ask
-//! a BMC; it is given what one said.
+//! Why it exists: the fence and `hactl node power` must compare identities in the same way. What it never does: query a BMC; the caller
+//! passes in what the BMC reported.
 
 use crate::effect::Refusal;
 use serde::{Deserialize, Serialize};
 
-/// What tells a machine from all others.
+/// The values that uniquely identify a machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
-    /// System GUID as 32 hexadecimal digits, in one of the orders in which BMCs write it ([`Identity::admits`]). Its BMC must
-    /// report it before any power-off; absent: not compared (and said so in `hactl node show`).
+    /// System GUID as 32 hexadecimal digits, in any byte order that BMCs use ([`Identity::verify`]). The BMC must report it before any
+    /// power-off. Absent: not compared (`hactl node show` points that out).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guid: Option<String>,
-    /// Serial number as it is printed on the machine, for people: who does something dangerous to the node must type it. It
-    /// is not read from the BMC and not compared with anything.
+    /// The serial number printed on the machine. An operator must type it to confirm a dangerous command. It is not read from the BMC
+    /// or compared with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<String>,
 }
@@ -26,14 +26,14 @@ impl Identity {
         self.guid.is_none() && self.serial.is_none()
     }
 
-    /// Whether a BMC that says that it is `found` is the one of the node that is described so.
+    /// Checks that a BMC that reports the identity `found` belongs to this node.
     ///
-    /// A GUID is the same in each order in which BMCs write it: as it is; all bytes reversed, as IPMI sends a UUID (IPMI 2.0
-    /// §20.8); or the first three fields reversed, as SMBIOS keeps it (DSP0134 7.2.1), which BMCs hand on by either way.
+    /// GUIDs match in any byte order that BMCs use: unchanged; fully reversed, as IPMI sends a UUID (IPMI 2.0 §20.8); or with the first
+    /// three fields reversed, as SMBIOS stores it (DSP0134 7.2.1), which BMCs pass on over either protocol.
     ///
     /// # Errors
-    /// [`Refusal::WrongIdentity`], also if the BMC does not say.
-    pub fn admits(&self, found: &Identity) -> Result<(), Refusal> {
+    /// [`Refusal::WrongIdentity`], also if the BMC reports no GUID.
+    pub fn verify(&self, found: &Identity) -> Result<(), Refusal> {
         let Some(expected) = &self.guid else { return Ok(()) };
         match &found.guid {
             Some(guid) if guid_orders(guid).contains(&expected.to_ascii_lowercase()) => Ok(()),
@@ -45,7 +45,7 @@ impl Identity {
     }
 }
 
-/// A GUID in each order, in small letters.
+/// Returns the GUID in each byte order, in lower case.
 pub fn guid_orders(guid: &str) -> [String; 3] {
     let digits: Vec<char> = guid.to_ascii_lowercase().chars().collect();
     let bytes: Vec<String> = digits.chunks(2).map(|pair| pair.iter().collect()).collect();
@@ -73,14 +73,14 @@ mod tests {
         let reversed = "ffeeddccbbaa99887766554433221100";
         let fields = "33221100554477668899aabbccddeeff";
         for found in [uuid, reversed, fields, "00112233445566778899AABBCCDDEEFF"] {
-            assert_eq!(of(Some(uuid)).admits(&of(Some(found))), Ok(()), "{found}");
+            assert_eq!(of(Some(uuid)).verify(&of(Some(found))), Ok(()), "{found}");
         }
         for other in
             [None, Some(""), Some("00112233445566778899aabbccddee"), Some("11002233445566778899aabbccddeeff")]
         {
-            let refused = of(Some(uuid)).admits(&of(other)).unwrap_err();
+            let refused = of(Some(uuid)).verify(&of(other)).unwrap_err();
             assert!(matches!(refused, Refusal::WrongIdentity { .. }), "{other:?}");
         }
-        assert_eq!(of(None).admits(&of(None)), Ok(()), "nothing to compare with");
+        assert_eq!(of(None).verify(&of(None)), Ok(()), "nothing to compare with");
     }
 }

@@ -1,22 +1,22 @@
-//! What the boot service gives a node to start from.
+//! The images that the boot service serves to nodes.
 //!
-//! Why it exists: one image serves many instances, so its texts have gaps for what differs between them. What it never
-//! does: fetch an image, or look whether it is there.
+//! Why it exists: one image serves many instances, so its values have placeholders. What it never does: fetch an image or check that it
+//! exists.
 
 use crate::words::{Epoch, InstanceId, NodeId};
 use leon::Template;
 use serde::{Deserialize, Serialize};
 
-/// Longest text of an image, in bytes, before its gaps are filled. Kernels take 2,048 bytes of arguments (x86,
+/// Maximum length of a value in bytes, before placeholders are filled in. Kernels accept 2,048 bytes of arguments (x86,
 /// `COMMAND_LINE_SIZE`).
 const TEXT_BYTES_MAX: usize = 2048;
-/// Initial RAM disks of one image.
+/// Maximum number of initial RAM disks per image.
 const INITRD_MAX: usize = 8;
-/// The gaps that a text may have, in braces.
-const GAPS: [&str; 4] = ["instance", "epoch", "node", "initiator"];
+/// The allowed placeholders, which are written in braces.
+const PLACEHOLDERS: [&str; 4] = ["instance", "epoch", "node", "initiator"];
 
-/// A boot image. In every text, `{instance}`, `{epoch}`, `{node}` and `{initiator}` stand for those of the placement; a
-/// brace that is meant is written `\{`.
+/// A boot image. In every value, `{instance}`, `{epoch}`, `{node}` and `{initiator}` are replaced with those of the placement. A
+/// literal brace is written `\{`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Image {
@@ -31,49 +31,50 @@ pub enum Image {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         args: String,
     },
-    /// A disk in the network.
+    /// A network disk.
     San {
         /// iPXE's SAN URI, e.g. `iscsi:10.78.0.1:::1:iqn.2026-01.example:{instance}`.
         uri: String,
     },
 }
 
-/// What fills the gaps.
-pub struct Filling<'a> {
-    /// Absent on a hot spare: a text that asks for it cannot be filled there.
+/// The values for an image's placeholders.
+pub struct PlaceholderValues<'a> {
+    /// `None` on a hot spare, where `{instance}` and `{epoch}` cannot be filled in.
     pub placed: Option<(&'a InstanceId, Epoch)>,
     pub node: &'a NodeId,
-    /// Absent: a text that asks for it cannot be filled.
+    /// If `None`, `{initiator}` cannot be filled in.
     pub initiator: Option<&'a str>,
 }
 
 impl Image {
-    /// What is wrong with it, whoever boots it.
+    /// Validates the image independently of any placement.
     pub fn check(&self) -> Result<(), String> {
         if let Image::Linux { initrd, .. } = self
             && initrd.len() > INITRD_MAX
         {
             return Err(format!("more than {INITRD_MAX} initrd files"));
         }
-        self.each(|text| {
+        self.map_values(|text| {
             if text.len() > TEXT_BYTES_MAX {
                 return Err(format!("a value is too long ({} bytes, limit {TEXT_BYTES_MAX})", text.len()));
             }
-            match template(text)?.keys().find(|key| !GAPS.contains(key)) {
-                Some(key) => {
-                    Err(format!("unknown placeholder {{{key}}}; use one of {{{}}}", GAPS.join("}, {")))
-                }
+            match template(text)?.keys().find(|key| !PLACEHOLDERS.contains(key)) {
+                Some(key) => Err(format!(
+                    "unknown placeholder {{{key}}}; use one of {{{}}}",
+                    PLACEHOLDERS.join("}, {")
+                )),
                 None => Ok(text.to_owned()),
             }
         })
         .map(drop)
     }
 
-    /// The image of one placement.
+    /// Returns the image with its placeholders filled in for one placement.
     ///
     /// # Errors
-    /// In words, what cannot be filled.
-    pub fn fill(&self, filling: &Filling) -> Result<Image, String> {
+    /// A message that names the value that cannot be filled in.
+    pub fn fill(&self, filling: &PlaceholderValues) -> Result<Image, String> {
         let (instance, epoch) = filling.placed.unzip();
         let epoch = epoch.map(|epoch| epoch.0.to_string());
         let names = [
@@ -84,11 +85,11 @@ impl Image {
         ];
         let values: Vec<(&str, &str)> =
             names.into_iter().filter_map(|(name, value)| value.map(|value| (name, value))).collect();
-        self.each(|text| template(text)?.render(&values).map_err(|error| format!("{text:?}: {error}")))
+        self.map_values(|text| template(text)?.render(&values).map_err(|error| format!("{text:?}: {error}")))
     }
 
-    /// The same with each text changed. A control character would end a line of a boot script, so none may be in it.
-    fn each(&self, change: impl Fn(&str) -> Result<String, String>) -> Result<Image, String> {
+    /// Applies `change` to each value. Rejects control characters, which would end a line of a boot script.
+    fn map_values(&self, change: impl Fn(&str) -> Result<String, String>) -> Result<Image, String> {
         let change = |text: &String| {
             let changed = change(text)?;
             match changed.chars().any(char::is_control) {
@@ -126,7 +127,8 @@ mod tests {
     #[test]
     fn gaps_are_filled_and_unknown_ones_are_refused_beforehand() {
         let (instance, node) = ("web".parse().unwrap(), "n1".parse().unwrap());
-        let filling = |initiator| Filling { placed: Some((&instance, Epoch(3))), node: &node, initiator };
+        let filling =
+            |initiator| PlaceholderValues { placed: Some((&instance, Epoch(3))), node: &node, initiator };
         let image = linux(r"root={instance}-{epoch} at={initiator} a=\{b\}");
         image.check().unwrap();
         let Image::Linux { kernel, initrd, args } = image.fill(&filling(Some("iqn.n1"))).unwrap() else {
@@ -136,7 +138,7 @@ mod tests {
         assert_eq!(args, "root=web-3 at=iqn.n1 a={b}");
         assert!(image.fill(&filling(None)).unwrap_err().contains("initiator"));
         assert!(image.fill(&filling(Some("a\nb"))).unwrap_err().contains("control character"));
-        for (args, why) in [
+        for (args, expected) in [
             (
                 "{instanze}",
                 "unknown placeholder {instanze}; use one of {instance}, {epoch}, {node}, {initiator}",
@@ -145,7 +147,7 @@ mod tests {
             (&"x".repeat(TEXT_BYTES_MAX + 1), "2049 bytes, limit 2048"),
             ("{instance", "{instance"),
         ] {
-            assert!(linux(args).check().unwrap_err().contains(why), "{:?}", linux(args).check());
+            assert!(linux(args).check().unwrap_err().contains(expected), "{:?}", linux(args).check());
         }
     }
 }

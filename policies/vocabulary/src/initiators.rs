@@ -7,22 +7,22 @@ use crate::check::Finding;
 use crate::words::NodeId;
 use std::collections::BTreeSet;
 
-/// Who uses a volume according to the inventory: nodes with their initiator names, or at a cloud their UUIDs.
+/// A volume's users according to the inventory: nodes with their initiator names, or their UUIDs in a cloud.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Initiators {
     /// The node that runs its instance; absent during a failover.
     pub active: Option<(NodeId, String)>,
-    /// The spares that could be given it.
+    /// The spares that it could be attached to.
     pub spares: Vec<(NodeId, String)>,
 }
 
 impl Initiators {
-    /// A fault if anybody but the active node is among those with a right or a session.
-    pub fn stranger<'a>(&self, users: impl IntoIterator<Item = &'a String>) -> Option<Finding> {
-        let (node, described) = self.active.as_ref()?;
-        let stranger = users.into_iter().find(|user| *user != described)?.escape_debug();
+    /// Returns a fault if any initiator other than the active node's has access or a session.
+    pub fn foreign_initiator<'a>(&self, users: impl IntoIterator<Item = &'a String>) -> Option<Finding> {
+        let (node, configured) = self.active.as_ref()?;
+        let foreign = users.into_iter().find(|user| *user != configured)?.escape_debug();
         Some(Finding::Faulty(format!(
-            "held by {stranger}, but the initiator of {node} is {described}; correct the node's `initiator`, or \
+            "held by {foreign}, but the initiator of {node} is {configured}; correct the node's `initiator`, or \
              revoke the other at the storage"
         )))
     }

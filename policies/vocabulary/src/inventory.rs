@@ -1,4 +1,4 @@
-//! What the operator tells us of the world: nodes and instances. Facts and wishes, no beliefs.
+//! The inventory: nodes and instances as the operator configured them. It contains no observed state.
 
 use crate::capability::{Bytes, Capabilities};
 use crate::device::FenceDevice;
@@ -13,16 +13,16 @@ use crate::words::*;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A physical server as the operator described it.
+/// The configuration of a physical server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Node {
     /// Its name; never reused for other hardware.
     pub name: NodeId,
-    /// What tells it from all others.
+    /// The values that uniquely identify the machine.
     #[serde(default, skip_serializing_if = "Identity::is_empty")]
     pub identity: Identity,
-    /// Failure domains it stands in, e.g. `rack = "r1"`, `pdu = "p2"`.
+    /// Its failure domains, e.g. `rack = "r1"`, `pdu = "p2"`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub domains: BTreeMap<String, String>,
     /// Free labels, matched by instances.
@@ -31,37 +31,37 @@ pub struct Node {
     /// Fencing topology: level 1 first. A node without levels cannot be fenced by power.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fencing: Vec<FenceDevice>,
-    /// Switch ports its NICs hang on; port `i` carries network `i` of an instance.
+    /// The switch ports that its NICs are connected to; port `i` carries network `i` of an instance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<SwitchPort>,
-    /// Burned-in addresses of the network cards that it starts from, by which the boot service knows it.
+    /// Permanent MAC addresses of its boot NICs, by which the boot service identifies it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub boot_macs: Vec<Mac>,
-    /// What it boots while it has no instance: a system in memory in which its agent waits. Makes it a hot spare while it is on.
+    /// The image that it boots while it has no instance: an in-memory system that runs its agent. While powered on, it is a hot spare.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<Boot>,
     /// The name by which storage knows this node (IQN, host id).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initiator: Option<String>,
-    /// What the node's kernel answers to when asked from outside.
+    /// How members probe the node.
     #[serde(default, skip_serializing_if = "Probe::is_empty")]
     pub probe: Probe,
     /// Key of its agent's heartbeats; absent: no agent, only probes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_key: Option<Sealed>,
-    /// What its hardware is, for the floors of instances.
+    /// Its hardware, which is matched against the requirements of instances.
     #[serde(default, skip_serializing_if = "Capabilities::is_empty")]
     pub capabilities: Capabilities,
-    /// Its interface for each `link` that addresses name, where that is called otherwise.
+    /// Maps the `link` names in addresses to this node's interface names, where they differ.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<LinkName, LinkName>,
-    /// The member that runs on its own system, and stays there.
+    /// The member that runs on the node's own system and never moves.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "one_member")]
     pub member: Option<MemberId>,
 }
 
 impl Node {
-    /// True if its console is to be listened to: of its first fencing device.
+    /// Whether the serial console of its first fence device is recorded.
     pub fn has_console(&self) -> bool {
         match self.fencing.first().and_then(FenceDevice::bmc) {
             Some(FenceDevice::Ipmi { console, .. }) => *console,
@@ -75,8 +75,8 @@ impl Node {
         self.fencing.iter().find_map(|device| device.node_at(cloud))
     }
 
-    /// The name by which a provider knows it: for a cloud its node's UUID there, for any other storage its initiator.
-    pub fn known_to(&self, provider: &Provider) -> Option<&str> {
+    /// The node's name at a provider: its UUID in a cloud, otherwise its initiator name.
+    pub fn name_at(&self, provider: &Provider) -> Option<&str> {
         match provider.kind {
             ProviderKind::Openstack { .. } => self.at_cloud(&provider.name),
             ProviderKind::Rack { .. }
@@ -89,12 +89,12 @@ impl Node {
         }
     }
 
-    /// True if what its first fencing device says of its power is what somebody else has noted, and no BMC is read.
-    pub fn is_power_hearsay(&self) -> bool {
+    /// Whether the first fence device reports a cached power state instead of reading a BMC.
+    pub fn is_power_cached(&self) -> bool {
         self.fencing.first().is_some_and(|device| device.bmc().is_none() && !device.is_agent())
     }
 
-    /// What messages call its first fencing level.
+    /// The term for its first fencing level in messages.
     pub fn power_device(&self) -> &'static str {
         if self.fencing.first().is_some_and(FenceDevice::is_agent) { "fence device" } else { "BMC" }
     }
@@ -112,36 +112,36 @@ impl Node {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SwitchPort {
-    /// Who switches it.
+    /// The provider that controls the port.
     pub provider: ProviderId,
-    /// Its name there, e.g. `sw1/3`.
+    /// The port's name at the provider, e.g. `sw1/3`.
     pub port: String,
 }
 
-/// Where the node answers. Asked by every member: again and again if it has no agent, else when its agent is silent.
+/// How to probe a node. Every member probes it: continuously if it has no agent, otherwise while its agent is silent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Probe {
-    /// `host:port` that is connected to; a refusal counts as an answer, for the kernel gave it.
+    /// The `host:port` to connect to. A refused connection counts as a reply, because the kernel sent it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tcp: Option<String>,
     /// Address that is sent an ICMP echo.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub icmp: Option<String>,
-    /// Address that is asked by plain HTTP. Whoever names one means that the node is to do its work, not only to live:
-    /// of a node without an agent, an answer with a status below 500 counts as a heartbeat, and `tcp` and `icmp` no
-    /// longer do; a 5xx, a refusal or no answer counts as silence. Whether the kernel of a silent node lives (is it
-    /// gray?) is asked by every way that is named, and there a connection or a refusal is proof of life.
+    /// The URL to request by plain HTTP. Setting it means that the node must be serving, not just alive. For a node without an agent, a
+    /// status below 500 counts as a heartbeat, and `tcp` and `icmp` no longer do; a 5xx, a refused connection or no response counts as
+    /// silence. To decide whether a silent node is degraded, all configured probes are used, and an accepted or refused connection
+    /// proves that its kernel is alive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpUrl>,
-    /// The watchdog of its BMC, at the first fencing level, which the agent feeds: one that was fed after the node fell silent
-    /// is proof of life. Only for a node with an agent: a watchdog that nobody misses anything of tells nothing.
+    /// Read the watchdog of the BMC at the first fencing level. If it was fed after the node fell silent, the node is alive. Only for
+    /// nodes with an agent, since the agent feeds it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bmc_watchdog: bool,
 }
 
 impl Probe {
-    /// True if there is nothing to ask.
+    /// Whether no probe is configured.
     pub fn is_empty(&self) -> bool {
         self.tcp.is_none() && self.icmp.is_none() && self.http.is_none() && !self.bmc_watchdog
     }
@@ -152,12 +152,12 @@ impl Probe {
 #[serde(deny_unknown_fields)]
 pub struct Instance {
     pub name: InstanceId,
-    /// Where it runs when it is first described. Later the cluster's own record counts.
+    /// The node that it runs on when first configured. After that, the cluster's own record applies.
     pub node: NodeId,
     /// The policy that protects it; absent: the most specific one that applies to it, or the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<PolicyId>,
-    /// Who owns it; policies may apply to their instances.
+    /// Its owner. Policies can select instances by tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantId>,
     /// Free labels, matched by policies.
@@ -169,13 +169,13 @@ pub struct Instance {
     /// Networks, in the order of the node's ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<Network>,
-    /// Who gives its node the boot source, if anyone has to.
+    /// Its boot source, if a provider must supply one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<Boot>,
     /// Labels that a spare must carry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needs: BTreeMap<String, String>,
-    /// What a spare's hardware must be at least.
+    /// The minimum hardware of a spare.
     #[serde(default, skip_serializing_if = "Requirements::is_empty")]
     pub requires: Requirements,
     /// The member that runs inside it, with its directory on one of the volumes.
@@ -195,9 +195,9 @@ pub struct Instance {
 }
 
 fn one_member<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<MemberId>, D::Error> {
-    let why =
+    let hint =
         "write one member id, as in `member = 2`; two members in one instance or node would fail together";
-    Option::deserialize(from).map_err(|error| serde::de::Error::custom(format!("{why} ({error})")))
+    Option::deserialize(from).map_err(|error| serde::de::Error::custom(format!("{hint} ({error})")))
 }
 
 impl Instance {
@@ -206,8 +206,8 @@ impl Instance {
         !(self.addresses.is_empty() && self.mounts.is_empty() && self.units.is_empty())
     }
 
-    /// True if the spare is told what to become. Otherwise the spare's own system has to find that out.
-    pub fn is_told_to_spare(&self) -> bool {
+    /// Whether the cluster instructs the spare what to run. Otherwise the spare's own system has to determine that.
+    pub fn is_provisioned_on_spare(&self) -> bool {
         self.is_held() || self.boot.is_some() || self.disk.is_some()
     }
 
@@ -219,7 +219,7 @@ impl Instance {
     /// Its label `start-order`, by which instances start after a power cut; 0 without it.
     ///
     /// # Errors
-    /// The label is no number.
+    /// If the label is not a number.
     pub fn start_order(&self) -> Result<i64, std::num::ParseIntError> {
         self.labels.get("start-order").map_or(Ok(0), |order| order.parse())
     }
@@ -234,9 +234,9 @@ impl Instance {
         if self.disk.is_some() { node.standby.as_ref() } else { self.boot.as_ref() }
     }
 
-    /// True if whatever spare fits one of them fits the other, wherever they run.
+    /// Whether any spare that fits one instance also fits the other, wherever they run.
     pub fn needs_the_same_as(&self, other: &Instance) -> bool {
-        // All fields, so that a new one asks whether it is a need.
+        // List all fields, so that adding one forces a decision on whether it is a requirement.
         let Instance {
             name: _,
             node: _,
@@ -275,7 +275,7 @@ impl Instance {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Volume {
-    /// Who stores it.
+    /// The provider that stores it.
     pub provider: ProviderId,
     pub volume: VolumeId,
 }
@@ -285,7 +285,7 @@ pub struct Volume {
 #[serde(deny_unknown_fields)]
 pub struct DiskVolume {
     pub volume: Volume,
-    /// Of the disk.
+    /// The size of the local disk.
     pub size: Bytes,
 }
 
@@ -293,9 +293,9 @@ pub struct DiskVolume {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Boot {
-    /// Who serves it.
+    /// The provider that serves it.
     pub provider: ProviderId,
-    /// What is served, in the provider's words.
+    /// The image's name at the provider.
     pub image: String,
 }
 
@@ -303,7 +303,7 @@ pub struct Boot {
 mod tests {
     use super::*;
 
-    /// Stored entries and snapshots of older versions know no capabilities.
+    /// Entries and snapshots stored by older versions have no capabilities.
     #[test]
     fn without_capabilities_a_node_and_an_instance_are_written_as_before_there_were_any() {
         let node = r#"{"name":"n1"}"#;

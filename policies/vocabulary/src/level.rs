@@ -1,16 +1,16 @@
-//! The cluster level: which rules the log is applied by (`docs/upgrading.md`).
+//! The cluster level: the version of the rules for applying the log (`docs/upgrading.md`).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A set of rules for `apply`, and of things that may stand in the log. A level that this program does not know does not
-/// parse, so neither does a log or snapshot that has reached it.
+/// A version of the rules of `apply` and of the allowed log entries. An unknown level fails to parse, and so does a log or snapshot
+/// that has reached it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Level(u32);
 
 impl Level {
-    /// Where every log begins, and all that a program supports that names no level.
+    /// The initial level of every log, and the only one supported by a program that announces none.
     pub const FIRST: Level = Level(1);
     /// Isolation may be recorded as not provable; fencing devices are checked more strictly.
     pub const PROOFS: Level = Level(2);

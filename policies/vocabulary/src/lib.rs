@@ -1,38 +1,38 @@
-//! What every part of the product talks about: ids, times, nodes, instances, actions and how they end.
+//! The types that all parts of the product share: ids, times, nodes, instances, actions and outcomes.
 //!
-//! Why it exists: drivers and agents need the words of the brain, not the brain; what decides changes often, and they need
-//! not be built anew for it. What it never does: decide.
+//! Why it exists: drivers and agents need the engine's types but not its logic, which changes often and would force them to be rebuilt.
+//! What it never does: decide.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-pub mod agent;
+mod agent;
 mod assign;
-pub mod booting;
-pub mod capability;
-pub mod check;
-pub mod device;
-pub mod disk;
-pub mod effect;
-pub mod fence_check;
-pub mod holder;
-pub mod http_url;
-pub mod identity;
-pub mod image;
+mod booting;
+mod capability;
+mod check;
+mod device;
+mod disk;
+mod effect;
+mod fence_check;
+mod holder;
+mod http_url;
+mod identity;
+mod image;
 mod initiators;
-pub mod inventory;
+mod inventory;
 mod level;
-pub mod mac;
-pub mod network;
-pub mod observation;
-pub mod plural;
-pub mod provider;
-pub mod reach;
-pub mod requirement;
-pub mod service;
-pub mod shared_volume;
-pub mod snapshot;
-pub mod survey;
-pub mod words;
+mod mac;
+mod network;
+mod observation;
+mod plural;
+mod provider;
+mod reach;
+mod requirement;
+mod service;
+mod shared_volume;
+mod snapshot;
+mod survey;
+mod words;
 
 pub use agent::*;
 pub use booting::*;
@@ -52,6 +52,7 @@ pub use level::*;
 pub use mac::*;
 pub use network::*;
 pub use observation::*;
+pub use plural::*;
 pub use provider::*;
 pub use reach::*;
 pub use requirement::*;

@@ -1,16 +1,16 @@
-//! The address of a network card.
+//! MAC addresses.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A MAC address (EUI-48) as it is burned in: six octets. Read with colons or hyphens, in either case, as firmware and iPXE
-/// write it; written as `52:54:00:0a:0b:0c`.
+/// A MAC address (EUI-48). Parsed with colons or hyphens, in either case, as firmware and iPXE write it; formatted as
+/// `52:54:00:0a:0b:0c`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Mac([u8; 6]);
 
-/// Why a text is no MAC address.
+/// The error from parsing a MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a MAC address: write six pairs of hexadecimal digits, as 52:54:00:0a:0b:0c")]
 pub struct BadMac {

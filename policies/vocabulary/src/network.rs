@@ -1,7 +1,7 @@
-//! What an instance hangs on in the network: the identity that moves.
+//! An instance's network attachments, which move with it.
 //!
-//! Why it exists: a switch port is opened into VLANs, a cloud's is given a port of Neutron's; both move in the same step of a
-//! failover. What it never does: reach a switch.
+//! Why it exists: a switch port is opened in VLANs, while a cloud NIC gets a Neutron port; both move in the same step of a failover.
+//! What it never does: contact a switch.
 
 use crate::effect::vlans;
 use serde::{Deserialize, Serialize};
@@ -10,34 +10,34 @@ use std::fmt;
 
 /// A network of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Document", into = "Document")]
+#[serde(try_from = "NetworkDocument", into = "NetworkDocument")]
 pub enum Network {
     /// VLANs of a switch port.
     Vlans(Vlans),
-    /// A port of Neutron's, by its id: with its addresses and security groups. (Ironic calls it a VIF.)
+    /// The id of a Neutron port, which carries addresses and security groups. (Ironic calls it a VIF.)
     Vif(String),
 }
 
-/// What a switch port passes.
+/// The VLANs that a switch port carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vlans {
     /// VLAN id, 1 to 4094; untagged.
     pub vlan: u16,
     /// Further networks on the same port: their VLAN ids, tagged (IEEE 802.1Q).
     pub tagged: BTreeSet<u16>,
-    /// The instance's MAC address, if it is to move along.
+    /// The instance's MAC address, if it moves with the instance.
     pub mac: Option<String>,
 }
 
-/// Whether an instance may get another MAC address. A cloud sets that of its port to the one of the spare's NIC; a switch port lets the
-/// instance bring its own along.
+/// Whether an instance's MAC address may change. A cloud sets its port's address to that of the spare's NIC; on a switch port the
+/// instance can keep its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MacRule {
-    /// Whatever the spare has.
+    /// Accept the spare's address.
     #[default]
     Any,
-    /// Only its own: for licences and neighbours that know it by that.
+    /// Keep the instance's address, for licences and peers that depend on it.
     Keep,
 }
 
@@ -47,10 +47,10 @@ impl MacRule {
     }
 }
 
-/// A network as it is written.
+/// The serialised form of a network.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document {
+struct NetworkDocument {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     vlan: Option<u16>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -61,33 +61,35 @@ struct Document {
     vif: Option<String>,
 }
 
-/// Why something is no network.
+/// The error from parsing a network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a network needs either `vlan` (with optional `tagged` and `mac`) or only `vif`")]
 pub struct BadNetwork;
 
-impl TryFrom<Document> for Network {
+impl TryFrom<NetworkDocument> for Network {
     type Error = BadNetwork;
-    fn try_from(document: Document) -> Result<Self, BadNetwork> {
+    fn try_from(document: NetworkDocument) -> Result<Self, BadNetwork> {
         match document {
-            Document { vlan: Some(vlan), tagged, mac, vif: None } => {
+            NetworkDocument { vlan: Some(vlan), tagged, mac, vif: None } => {
                 Ok(Network::Vlans(Vlans { vlan, tagged, mac }))
             }
-            Document { vlan: None, tagged, mac: None, vif: Some(vif) } if tagged.is_empty() => {
+            NetworkDocument { vlan: None, tagged, mac: None, vif: Some(vif) } if tagged.is_empty() => {
                 Ok(Network::Vif(vif))
             }
-            Document { .. } => Err(BadNetwork),
+            NetworkDocument { .. } => Err(BadNetwork),
         }
     }
 }
 
-impl From<Network> for Document {
+impl From<Network> for NetworkDocument {
     fn from(network: Network) -> Self {
         match network {
             Network::Vlans(Vlans { vlan, tagged, mac }) => {
-                Document { vlan: Some(vlan), tagged, mac, vif: None }
+                NetworkDocument { vlan: Some(vlan), tagged, mac, vif: None }
             }
-            Network::Vif(vif) => Document { vlan: None, tagged: BTreeSet::new(), mac: None, vif: Some(vif) },
+            Network::Vif(vif) => {
+                NetworkDocument { vlan: None, tagged: BTreeSet::new(), mac: None, vif: Some(vif) }
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
-//! What members see of nodes. Beliefs, never decisions.
+//! Members' observations of nodes. This module contains no decisions.
 
-use crate::reach::{Reach, SecondSender, Target};
+use crate::reach::{ReachTarget, Reachability, SecondSender};
 use crate::words::*;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use std::fmt;
 
 /// The time between two heartbeats of an agent by default; `suspect_after` must leave room for lost ones.
 pub const HEARTBEAT_INTERVAL: Millis = Millis(250);
-/// Paths that a node's heartbeats take at most. A member keeps one bit for each; a datagram goes by each to every member.
+/// Maximum number of heartbeat paths per node. A member stores one bit per path; each heartbeat goes to every member on every path.
 pub const HEARTBEAT_PATHS_MAX: u8 = 8;
 
 /// Power as a BMC reads it.
@@ -19,80 +19,85 @@ pub enum Power {
     Off,
 }
 
-/// What an authenticated, fresh heartbeat said. Produced by the ingest after key, replay and format checks.
+/// The content of a heartbeat that has passed the ingest's key, replay and format checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Which life of the node's operating system.
+    /// Identifies the current boot of the node's operating system.
     pub boot: BootId,
-    /// The placement that the node believes to run; 0 if it knows of none, [`Epoch::STANDBY`] on a hot spare.
+    /// The epoch of the placement that the node reports running; 0 if none, [`Epoch::STANDBY`] on a hot spare.
     pub epoch: Epoch,
     /// Age of the last acknowledged disk write; `None`: no write yet or none watched.
     pub write_age: Option<Millis>,
-    /// The node says that it is going down: a positive sign, no waiting.
-    pub last_gasp: Option<LastGasp>,
+    /// Set if the node reports that it is going down, so no timeout is needed.
+    pub down_report: Option<DownReport>,
 }
 
-/// Why a node says farewell.
+/// The reason that a node gives for going down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum LastGasp {
-    /// The operating system is shutting down in order.
+pub enum DownReport {
+    /// The operating system is shutting down cleanly.
     Shutdown,
     /// The kernel panicked.
     Panic,
 }
 
-/// What one member sees of one node.
+/// One member's observation of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Sight {
-    /// Heartbeats (or, without an agent, answers) arrive.
+pub enum Observation {
+    /// Heartbeats arrive (or probe replies, for a node without an agent).
     Alive {
-        /// The placement that the node believes to run.
+        /// The epoch of the placement that the node reports running.
         epoch: Epoch,
-        /// Its last acknowledged write is too old: the age.
+        /// The age of its last acknowledged write, if that is too old.
         write_stale: Option<Millis>,
-        /// It is heard on too few of its paths.
+        /// Set if its heartbeats arrive on too few paths.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         few_paths: Option<FewPaths>,
     },
     /// Nothing arrives.
     Silent {
-        /// For how long, when this was written.
+        /// The duration of the silence when this was written.
         lasting: Millis,
-        /// Never heard since this member began to watch.
+        /// Whether nothing has been received since this member began watching the node.
         never: bool,
-        /// What its kernel answered when asked.
-        kernel: Kernel,
+        /// The result of probing the node.
+        #[serde(rename = "kernel")]
+        probe: ProbeResult,
     },
-    /// It said farewell.
-    Gasped(LastGasp),
+    /// The node reported that it is going down.
+    #[serde(rename = "gasped")]
+    ReportedDown(DownReport),
 }
 
-/// On how many of its paths a node is heard, where that is too few.
+/// The path counts of a node whose heartbeats arrive on too few paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FewPaths {
-    /// Paths by which its heartbeats arrive.
+    /// Number of paths on which heartbeats arrive.
     pub heard: u32,
-    /// Paths by which they should.
+    /// Number of paths required.
     pub wanted: u32,
 }
 
-/// What a node's kernel answers to a question from outside.
+/// The result of probing a node's kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kernel {
+pub enum ProbeResult {
     /// No result: the probe is under way, or has a [`ProbeFault`].
-    Asking,
-    /// It answers: the kernel lives.
-    Answers,
-    /// No answer to any question.
-    Mute,
+    #[serde(rename = "asking")]
+    Pending,
+    /// A probe got a reply, so the kernel is alive.
+    #[serde(rename = "answers")]
+    Replied,
+    /// No probe got a reply.
+    #[serde(rename = "mute")]
+    NoReply,
     /// The inventory names no probe, or none that this member can use.
     NoProbe,
 }
 
-/// Why a probe says nothing about its node.
+/// Why a probe gives no information about its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProbeFault {
@@ -106,8 +111,8 @@ pub enum ProbeFault {
 }
 
 impl ProbeFault {
-    /// True if the same fault may be why no heartbeat arrives. The member then casts no vote; otherwise only the probe is
-    /// unusable, and the node is judged without it.
+    /// Whether the same fault could also block heartbeats. If so, the member does not vote; otherwise the node is judged without the
+    /// probe.
     pub fn explains_silence(self) -> bool {
         match self {
             ProbeFault::NoRoute | ProbeFault::Local => true,
@@ -134,13 +139,13 @@ impl fmt::Display for ProbeFault {
     }
 }
 
-/// What keeps one member from probing. Kept apart from [`Sight`], which enters the log.
+/// The faults that prevent one member from probing. Separate from [`Observation`], which is written to the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProbeFaults {
-    /// Known before any node is silent.
+    /// Checked in advance.
     pub ping_denied: bool,
-    /// Silent nodes of which no probe says anything.
+    /// Silent nodes for which no probe is usable.
     pub nodes: BTreeMap<NodeId, ProbeFault>,
 }
 
@@ -150,48 +155,48 @@ impl ProbeFaults {
     }
 }
 
-/// What a sight means for the verdict.
+/// What an observation implies for the verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub enum ObservedHealth {
     /// The node works.
-    Lives,
-    /// Its kernel lives or it shuts down in order; a slower deadline runs.
-    Limps,
-    /// Too early to tell: the question is under way, or it was never heard and may never have been there.
+    Alive,
+    /// The kernel is alive or shutting down cleanly; a longer timeout applies.
+    Degraded,
+    /// Undecided: a probe is pending, or the node was never seen and may never have existed.
     Unclear,
     Dead,
 }
 
-impl Sight {
+impl Observation {
     /// True if the node waits as a hot spare.
-    pub fn waits_hot(&self) -> bool {
-        matches!(self, Sight::Alive { epoch: Epoch::STANDBY, .. })
+    pub fn is_hot_spare(&self) -> bool {
+        matches!(self, Observation::Alive { epoch: Epoch::STANDBY, .. })
     }
 
-    /// What this member's sight means. `known`: the cluster has seen the node alive before, as it is described now.
-    /// A node that was never heard is no dead node: its agent may never have run, its address may be wrong.
-    pub fn meaning(&self, known: bool) -> Meaning {
+    /// Classifies the observation. `known` is whether the cluster has seen the node alive with its current configuration. A node that
+    /// was never seen is not dead: its agent may never have run, or its address may be wrong.
+    pub fn health(&self, known: bool) -> ObservedHealth {
         match self {
-            Sight::Alive { write_stale: None, few_paths: None, .. } => Meaning::Lives,
-            Sight::Alive { .. } => Meaning::Limps,
-            // Even if it answers probes: held to be gray, a server whose agent is not installed yet would be fenced while healthy.
-            Sight::Silent { never: true, .. } if !known => Meaning::Unclear,
-            Sight::Silent { kernel, .. } => match kernel {
-                Kernel::Asking => Meaning::Unclear,
-                Kernel::Answers => Meaning::Limps,
-                Kernel::Mute | Kernel::NoProbe => Meaning::Dead,
+            Observation::Alive { write_stale: None, few_paths: None, .. } => ObservedHealth::Alive,
+            Observation::Alive { .. } => ObservedHealth::Degraded,
+            // Even if it replies to probes: if treated as degraded, a healthy server whose agent is not installed yet would be fenced.
+            Observation::Silent { never: true, .. } if !known => ObservedHealth::Unclear,
+            Observation::Silent { probe: kernel, .. } => match kernel {
+                ProbeResult::Pending => ObservedHealth::Unclear,
+                ProbeResult::Replied => ObservedHealth::Degraded,
+                ProbeResult::NoReply | ProbeResult::NoProbe => ObservedHealth::Dead,
             },
-            Sight::Gasped(LastGasp::Panic) => Meaning::Dead,
-            Sight::Gasped(LastGasp::Shutdown) => Meaning::Limps,
+            Observation::ReportedDown(DownReport::Panic) => ObservedHealth::Dead,
+            Observation::ReportedDown(DownReport::Shutdown) => ObservedHealth::Degraded,
         }
     }
 }
 
-impl fmt::Display for Sight {
+impl fmt::Display for Observation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Sight::Alive { epoch: Epoch::STANDBY, .. } => write!(f, "waits as a hot spare"),
-            Sight::Alive { write_stale, few_paths, .. } => {
+            Observation::Alive { epoch: Epoch::STANDBY, .. } => write!(f, "waits as a hot spare"),
+            Observation::Alive { write_stale, few_paths, .. } => {
                 f.write_str("alive")?;
                 if let Some(age) = write_stale {
                     write!(f, ", last write {age} ago")?;
@@ -201,48 +206,48 @@ impl fmt::Display for Sight {
                 }
                 Ok(())
             }
-            Sight::Silent { lasting, never, kernel } => {
+            Observation::Silent { lasting, never, probe: kernel } => {
                 let kernel = match kernel {
-                    Kernel::Asking => "probing",
-                    Kernel::Answers => "replies to ping or TCP probe",
-                    Kernel::Mute => "no reply to ping or TCP probe",
-                    Kernel::NoProbe => "no ping or TCP probe available",
+                    ProbeResult::Pending => "probing",
+                    ProbeResult::Replied => "replies to ping or TCP probe",
+                    ProbeResult::NoReply => "no reply to ping or TCP probe",
+                    ProbeResult::NoProbe => "no ping or TCP probe available",
                 };
                 write!(f, "silent for {lasting}{}, {kernel}", if *never { " (never seen)" } else { "" })
             }
-            Sight::Gasped(LastGasp::Panic) => write!(f, "reported a kernel panic"),
-            Sight::Gasped(LastGasp::Shutdown) => write!(f, "reported a shutdown"),
+            Observation::ReportedDown(DownReport::Panic) => write!(f, "reported a kernel panic"),
+            Observation::ReportedDown(DownReport::Shutdown) => write!(f, "reported a shutdown"),
         }
     }
 }
 
-/// Why a member does not trust its own eyes.
+/// Why a member distrusts its own observations and abstains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SelfDoubt {
-    /// Most of the nodes fell silent for this member at once: probably it is the member.
+pub enum Abstention {
+    /// Most nodes fell silent for this member at once, so the fault is probably the member's.
     MostNodesSilent { silent: u32, watched: u32 },
     /// Most of the nodes were silent for this member a short while ago, and these are not back yet.
     NotAllBack { silent: u32, watched: u32 },
 }
 
-impl fmt::Display for SelfDoubt {
+impl fmt::Display for Abstention {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SelfDoubt::MostNodesSilent { silent, watched } => {
+            Abstention::MostNodesSilent { silent, watched } => {
                 write!(
                     f,
                     "no contact with {silent} of {watched} nodes; the member's own network may be at fault"
                 )
             }
-            SelfDoubt::NotAllBack { silent, watched } => {
+            Abstention::NotAllBack { silent, watched } => {
                 write!(f, "recently lost contact with most nodes; {silent} of {watched} still missing")
             }
         }
     }
 }
 
-/// A moment of one process. It means something only to the process whose moment it is: the others give it back.
+/// A timestamp on one process's clock. Only that process can interpret it; the others echo it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub boot: BootId,
@@ -252,41 +257,44 @@ pub struct Stamp {
 
 /// One member's summary of all nodes, sent to all members when it changes and once a second.
 ///
-/// A network may deliver it long after it was written, and no clock is shared. So it names the newest moment of each other
-/// member that its writer knew of: whoever receives it knows that it was written after that moment of his own.
+/// The network may deliver a report late, and members share no clock. So it echoes the newest timestamp that its writer had received
+/// from each other member, which proves to that member that the report was written later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub member: MemberId,
-    /// When it was written, for nobody but its writer.
+    /// When it was written. Only the writer can interpret this.
     pub written: Stamp,
-    /// When the newest report of each other member was written that has reached the writer.
+    /// The timestamp of the newest report that the writer has received from each other member.
     pub heard: BTreeMap<MemberId, Stamp>,
-    /// The failure domain the member stands in.
+    /// The member's failure domain.
     pub domain: String,
-    /// Set if the member does not trust its own eyes; its observations then do not count.
-    pub doubt: Option<SelfDoubt>,
+    /// Set if the member abstains; its observations then do not count.
+    #[serde(rename = "doubt")]
+    pub abstention: Option<Abstention>,
     /// Every node that it watches, unless `series.partial`.
-    pub sights: BTreeMap<NodeId, Sight>,
+    #[serde(rename = "sights")]
+    pub observations: BTreeMap<NodeId, Observation>,
     #[serde(default, skip_serializing_if = "ProbeFaults::is_empty")]
     pub probe_faults: ProbeFaults,
     #[serde(default)]
     pub series: Series,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub reach: Vec<(Target, Reach)>,
+    pub reach: Vec<(ReachTarget, Reachability)>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub second_senders: BTreeMap<NodeId, SecondSender>,
 }
 
 impl Report {
     pub fn empty(member: MemberId, domain: &str, written: Stamp) -> Self {
-        let (heard, doubt, sights, probe_faults, series, reach, second_senders) = Default::default();
+        let (heard, abstention, observations, probe_faults, series, reach, second_senders) =
+            Default::default();
         Report {
             member,
             written,
             heard,
             domain: domain.to_owned(),
-            doubt,
-            sights,
+            abstention,
+            observations,
             probe_faults,
             series,
             reach,
@@ -295,29 +303,29 @@ impl Report {
     }
 }
 
-/// A whole report and the partial ones after it.
+/// A report's position in a series: one full report and the partial ones after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Series {
-    /// Counts the whole reports of one process.
+    /// Counts the full reports of one process.
     pub number: u64,
-    /// This report has only the sights that changed since the whole one.
+    /// Whether this report contains only the observations that changed since the full one.
     pub partial: bool,
-    /// Members whose last whole report the writer does not have.
+    /// Members whose last full report the writer has not received.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub missed: BTreeSet<MemberId>,
 }
 
-/// What the outlets of a fencing level of the driver `agent` read while the node was heard.
+/// The outlet states that an `agent` fencing level reported while the node was known to be alive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wiring {
-    /// Nothing, or nothing lately.
+    /// No recent reading.
     #[default]
     Unconfirmed,
     /// All on. Only then does "off" count.
     Confirmed { at: Wall },
-    /// This one off (0 is the first), another on: it is the wrong one, or one power supply is out.
+    /// This outlet (0 is the first) is off and another is on: it is the wrong outlet, or one power supply has failed.
     OutletOff { outlet: usize },
     /// All off, so something else powers the node.
     Wrong,

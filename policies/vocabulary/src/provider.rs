@@ -1,7 +1,7 @@
-//! Who keeps volumes, networks and boot sources, as the operator describes them.
+//! The configuration of providers, which manage volumes, networks and boot sources.
 //!
-//! Why it exists: a provider is described once, for whoever seals its secret, shows it, checks it and uses it. What it never does:
-//! reach one.
+//! Why it exists: sealing, display, validation and provisioning share one definition of a provider. What it never does: contact a
+//! provider.
 
 use crate::agent::{AgentDevice, AgentSwitch};
 use crate::http_url::HttpUrl;
@@ -11,9 +11,9 @@ use crate::words::*;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Images of one boot service, deployments of one cloud, or volumes of one shared provider. Bounds the snapshot: at 1 kB each, 1 MB.
+/// Maximum number of images, deployments or shared volumes per provider. Bounds the snapshot: 1 MB at 1 kB each.
 const IMAGES_MAX: usize = 1000;
-/// Longest text for cloud-init, in bytes: what clouds take (Nova's limit is 65,535 in base 64).
+/// Maximum size of cloud-init user data, in bytes, that clouds accept (Nova's limit is 65,535 in base 64).
 const USER_DATA_MAX: usize = 48 * 1024;
 
 /// A configured back end for storage, network or boot.
@@ -52,13 +52,13 @@ pub enum ProviderKind {
         /// What it serves, by name.
         images: BTreeMap<String, Image>,
     },
-    /// A site's own program, run for each question (`docs/drivers/exec.md`).
+    /// A site-specific program that is run for each request (`docs/drivers/exec.md`).
     Exec {
         /// Its name in each member's directory of programs.
         program: ProgramName,
-        /// What it is told with each question, in its own words.
+        /// Program-defined settings, passed with each request.
         settings: BTreeMap<String, String>,
-        /// What it is told that nobody else may know, sealed.
+        /// A secret that is passed to the program, sealed.
         secret: Option<Sealed>,
     },
     /// A storage host on which `ha-storage` runs beside tgt (`docs/drivers/iscsi.md`).
@@ -74,9 +74,9 @@ pub enum ProviderKind {
     Shared { volumes: BTreeMap<VolumeId, SharedVolume> },
     /// An OpenStack cloud (`docs/openstack.md`).
     Openstack {
-        /// Where its Keystone is, and who we are there.
+        /// The Keystone address and the account.
         cloud: CloudAccess,
-        /// What is entered with, sealed.
+        /// The password or credential secret, sealed.
         secret: Sealed,
         /// What it can deploy, by name.
         deployments: BTreeMap<String, Deployment>,
@@ -125,18 +125,18 @@ pub struct Deployment {
     pub user_data: Option<String>,
 }
 
-/// How a cloud is reached and entered, but for the secret.
+/// How to connect and log in to a cloud, except for the secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloudAccess {
-    /// Keystone's address: `https://host:port/v3`, or `http` in a network that nobody else reads.
+    /// Keystone's address: `https://host:port/v3`, or `http` in a trusted network.
     pub keystone: String,
     /// The authority that signed the certificates of all its services, PEM; for `https`.
     pub ca: Option<String>,
     /// Which region of its catalog; may be absent if there is only one.
     pub region: Option<String>,
-    /// Which of its services' addresses.
+    /// Which endpoints of the catalog to use.
     pub interface: CloudInterface,
-    /// As whom it is entered.
+    /// The account to log in with.
     pub user: CloudUser,
 }
 
@@ -160,7 +160,7 @@ fn is_long(text: &str) -> bool {
     text.len() > TEXT_MAX
 }
 
-/// An address with an authority is HTTPS, and one without is not.
+/// Checks that a CA is given for an HTTPS URL, and none for HTTP.
 fn check_url(key: &str, form: &str, url: &str, ca: Option<&String>) -> Result<(), String> {
     match (url.split_once("://"), ca) {
         (Some(("https", _)), Some(_)) | (Some(("http", _)), None) => Ok(()),
@@ -172,7 +172,7 @@ fn check_url(key: &str, form: &str, url: &str, ca: Option<&String>) -> Result<()
     }
 }
 
-/// Which of the addresses of a cloud's service is taken.
+/// Which endpoint of a cloud's service to use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CloudInterface {
@@ -181,7 +181,7 @@ pub enum CloudInterface {
     Public,
     /// For services of the cloud.
     Internal,
-    /// For administrators; few services still have one of its own.
+    /// For administrators; few services still have a separate one.
     Admin,
 }
 
@@ -192,7 +192,7 @@ impl CloudInterface {
     }
 }
 
-/// As whom a cloud is entered (Identity API v3). The provider's `secret` goes with it.
+/// The account for logging in to a cloud (Identity API v3). Its secret is the provider's `secret`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "by", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum CloudUser {
@@ -205,7 +205,7 @@ pub enum CloudUser {
         /// Id of the user's domain.
         #[serde(default = "default_domain")]
         domain: String,
-        /// Name of the project for which the user enters.
+        /// Name of the project to log in to.
         project: String,
         /// Id of the project's domain.
         #[serde(default = "default_domain")]
@@ -217,7 +217,7 @@ fn default_domain() -> String {
     "default".to_owned()
 }
 
-/// How an OVSDB server is told who we are, and who it must be.
+/// Mutual TLS settings for an OVSDB server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OvsdbTls {
@@ -229,8 +229,8 @@ pub struct OvsdbTls {
     pub key: Sealed,
 }
 
-/// A provider as it is written: one flat table whose `kind` says which other keys it has. (Serde cannot refuse unknown
-/// keys in a flattened enum.)
+/// The serialised form of a provider: one flat table whose `kind` selects the other keys. (Serde cannot reject unknown keys in a
+/// flattened enum.)
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
 enum ProviderDocument {
@@ -300,7 +300,7 @@ enum ProviderDocument {
 }
 
 impl ProviderKind {
-    /// Where nodes reach the boot service and what it serves, if it is one.
+    /// The URLs and images of a boot service; `None` for other kinds.
     pub fn boot_service(&self) -> Option<(&[HttpUrl], &BTreeMap<String, Image>)> {
         match self {
             ProviderKind::Boot { urls, images } => Some((urls, images)),
@@ -314,7 +314,7 @@ impl ProviderKind {
         }
     }
 
-    /// Why it cannot be used, as far as that shows without asking it. Secrets and certificates are looked at by whoever uses them.
+    /// Validates the configuration without contacting the provider. Secrets and certificates are checked where they are used.
     pub fn check(&self) -> Result<(), String> {
         match self {
             ProviderKind::Rack { .. } => Ok(()),
@@ -322,22 +322,22 @@ impl ProviderKind {
             ProviderKind::Shared { volumes } if volumes.len() > IMAGES_MAX => {
                 Err(format!("more than {IMAGES_MAX} volumes; describe another provider"))
             }
-            ProviderKind::Shared { volumes } => volumes
-                .iter()
-                .try_for_each(|(name, volume)| volume.check().map_err(|why| format!("volume {name}: {why}"))),
+            ProviderKind::Shared { volumes } => volumes.iter().try_for_each(|(name, volume)| {
+                volume.check().map_err(|reason| format!("volume {name}: {reason}"))
+            }),
             ProviderKind::Boot { urls, images } => {
                 if !(1..=LIST_MAX).contains(&urls.len()) {
                     return Err(format!("urls must list 1 to {LIST_MAX} members' boot services"));
                 }
-                urls.iter().try_for_each(HttpUrl::check_no_path).map_err(|why| format!("url {why}"))?;
+                urls.iter().try_for_each(HttpUrl::check_no_path).map_err(|reason| format!("url {reason}"))?;
                 if images.len() > IMAGES_MAX || images.keys().any(|name| is_long(name)) {
                     return Err(format!(
                         "more than {IMAGES_MAX} images, or a name of more than {TEXT_MAX} bytes"
                     ));
                 }
-                images
-                    .iter()
-                    .try_for_each(|(name, image)| image.check().map_err(|why| format!("image {name}: {why}")))
+                images.iter().try_for_each(|(name, image)| {
+                    image.check().map_err(|reason| format!("image {name}: {reason}"))
+                })
             }
             ProviderKind::Exec { settings, .. } => {
                 let mut texts = settings.iter().flat_map(|(key, value)| [key, value]);

@@ -1,4 +1,4 @@
-//! What a leader has to reach, and what a member reports about that.
+//! The targets that a leader must be able to reach, and members' reports on their reachability.
 
 use crate::words::*;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Target {
+pub enum ReachTarget {
     /// The nodes' heartbeats.
     Heartbeats,
     /// The holders' polls.
@@ -16,30 +16,30 @@ pub enum Target {
     Provider(ProviderId),
 }
 
-impl Target {
-    /// False for what comes to the member by itself, and cannot be tried.
+impl ReachTarget {
+    /// False for inbound traffic, which the member cannot test actively.
     pub fn is_device(&self) -> bool {
-        matches!(self, Target::FenceDevice(_) | Target::Provider(_))
+        matches!(self, ReachTarget::FenceDevice(_) | ReachTarget::Provider(_))
     }
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for ReachTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Target::Heartbeats => f.write_str("the nodes"),
-            Target::Holders => f.write_str("the holders"),
-            Target::FenceDevice(node) => write!(f, "the fence device of {node}"),
-            Target::Provider(name) => write!(f, "provider {name}"),
+            ReachTarget::Heartbeats => f.write_str("the nodes"),
+            ReachTarget::Holders => f.write_str("the holders"),
+            ReachTarget::FenceDevice(node) => write!(f, "the fence device of {node}"),
+            ReachTarget::Provider(name) => write!(f, "provider {name}"),
         }
     }
 }
 
-/// How one attempt to use a target went.
+/// The result of one attempt to contact a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
-    /// Also with a refusal.
+    /// The target responded, possibly with a refusal.
     Answered,
-    /// The attempt goes on, and is late.
+    /// The attempt is still running and is overdue.
     Overdue,
     Failed,
 }
@@ -47,11 +47,11 @@ pub enum Contact {
 /// What a member reports about a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Reach {
+pub enum Reachability {
     Reached,
-    /// This asks the other members to try it.
+    /// Also requests that the other members try the target.
     Unreached,
-    /// It has gone on failing after another member reached it, so the fault is this member's.
+    /// The target still fails after another member reached it, so the fault is this member's.
     CutOff,
 }
 
@@ -59,6 +59,6 @@ pub enum Reach {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecondSender {
     pub address: Option<core::net::IpAddr>,
-    /// The first sender has stopped, and this one is taken for the node.
+    /// Whether the first sender has stopped and this one is now treated as the node.
     pub has_replaced: bool,
 }

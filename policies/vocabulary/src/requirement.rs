@@ -1,7 +1,7 @@
-//! What an instance needs of its node: the words of `[instance.requires]`, and what a node misses of it.
+//! An instance's hardware requirements: the keys of `[instance.requires]`, and which of them a node fails.
 //!
-//! Why it exists: one list of floors answers two questions: does a spare fit, and is a node as it was declared?
-//! What it never does: it does not choose; `placement.rs` does. More of anything never makes a node miss more.
+//! Why it exists: one list of minimums checks both whether a spare fits and whether a node matches its declaration.
+//! What it never does: choose a spare; `placement.rs` does. Adding hardware never makes a node fail more requirements.
 
 use crate::assign::assign;
 use crate::capability::*;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// What an instance needs. What is absent does not matter to it.
+/// An instance's hardware requirements. Absent values impose none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Requirements {
@@ -37,13 +37,13 @@ pub struct Requirements {
     /// How the firmware must boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_mode: Option<BootMode>,
-    /// Versions of the firmware, one of which the node must have. They have no order that holds for every vendor.
+    /// Acceptable firmware versions. This is a set because no version order holds for every vendor.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub firmware_any: BTreeSet<String>,
-    /// How the firmware must be set up, in the operator's word.
+    /// The operator's name for the required firmware settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bios_profile: Option<String>,
-    /// Qualities that the node must have, all of them.
+    /// Traits that the node must all have.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub traits: BTreeSet<Trait>,
     /// The class that the node must be of.
@@ -51,7 +51,7 @@ pub struct Requirements {
     pub resource_class: Option<String>,
 }
 
-/// Some disks of at least a size.
+/// A minimum number of disks of a minimum size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DisksMin {
@@ -64,7 +64,7 @@ pub struct DisksMin {
     pub count_min: u32,
 }
 
-/// Some network ports of at least a speed.
+/// A minimum number of network ports of a minimum speed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NicsMin {
@@ -77,11 +77,11 @@ pub struct NicsMin {
     pub rdma: Option<Rdma>,
 }
 
-/// Some GPUs of one model or vendor.
+/// A minimum number of GPUs of one model or vendor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GpusMin {
-    /// Which; the vendor alone stands for all of its devices, absent for any GPU.
+    /// The model. A vendor alone matches all of its devices. Absent: any GPU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pci: Option<PciId>,
     #[serde(default = "one")]
@@ -121,10 +121,10 @@ impl Requirements {
         *self == Requirements::default()
     }
 
-    /// What is wrong with it: what no machine could have, or what is too long to be kept.
+    /// Checks that counts are plausible and that texts and lists are short enough to store.
     ///
     /// # Errors
-    /// The first such thing, with its key.
+    /// The first violation, with its key.
     pub fn check(&self) -> Result<(), String> {
         let texts = [&self.cpu_arch, &self.cpu_model, &self.bios_profile, &self.resource_class];
         check_texts(texts.into_iter().flatten().chain(&self.firmware_any))?;
@@ -136,14 +136,15 @@ impl Requirements {
         check_counts("gpus", self.gpus.iter().map(|gpus| gpus.count_min))
     }
 
-    /// In words for people, one kind a line.
+    /// Formats the requirements for display, one kind per line.
     pub fn lines(&self) -> Vec<String> {
-        let words = |word: &str, text: &Option<String>| text.as_ref().map(|text| format!("{word} {text}"));
+        let labelled =
+            |label: &str, text: &Option<String>| text.as_ref().map(|text| format!("{label} {text}"));
         let versions: Vec<&str> = self.firmware_any.iter().map(String::as_str).collect();
         let traits: Vec<String> = self.traits.iter().map(ToString::to_string).collect();
         let mut lines = vec![];
-        lines.extend(words("CPU architecture", &self.cpu_arch));
-        lines.extend(words("CPU model", &self.cpu_model));
+        lines.extend(labelled("CPU architecture", &self.cpu_arch));
+        lines.extend(labelled("CPU model", &self.cpu_model));
         lines.extend(self.cpus_min.map(|cpus| format!("{cpus} or more CPUs")));
         lines.extend(self.memory_min.map(|memory| format!("memory of at least {memory}")));
         lines.extend(self.disks.iter().map(|line| format!("{} or more {line}", line.count_min)));
@@ -151,30 +152,31 @@ impl Requirements {
         lines.extend(self.gpus.iter().map(|line| format!("{} or more {line}", line.count_min)));
         lines.extend(self.boot_mode.map(|mode| format!("boot mode {mode}")));
         lines.extend(Some(format!("firmware {}", versions.join(" or "))).filter(|_| !versions.is_empty()));
-        lines.extend(words("BIOS profile", &self.bios_profile));
+        lines.extend(labelled("BIOS profile", &self.bios_profile));
         lines.extend(Some(format!("traits {}", traits.join(", "))).filter(|_| !traits.is_empty()));
-        lines.extend(words("resource class", &self.resource_class));
+        lines.extend(labelled("resource class", &self.resource_class));
         lines
     }
 
-    /// What a node with `has` misses, all of it; `None` if it misses nothing.
+    /// Describes all requirements that a node with `has` fails; `None` if it meets them all.
     pub fn missing(&self, has: &Capabilities) -> Option<String> {
         if has.is_empty() && !self.is_empty() {
-            // Twelve times "unknown" would hide that one thing is to be done.
+            // One message is clearer than twelve times "unknown".
             return Some("its hardware is unknown, and the instance has hardware requirements".to_owned());
         }
         self.missing_as("needed", has)
     }
 
-    fn missing_as(&self, word: &str, has: &Capabilities) -> Option<String> {
-        let missing: Vec<String> = FLOORS.iter().filter_map(|floor| floor(self, has, word)).collect();
+    fn missing_as(&self, label: &str, has: &Capabilities) -> Option<String> {
+        let missing: Vec<String> =
+            REQUIREMENT_CHECKS.iter().filter_map(|check| check(self, has, label)).collect();
         (!missing.is_empty()).then(|| missing.join(", and "))
     }
 }
 
 impl Capabilities {
-    /// What was found to be less than, or other than, declared here; `None` if nothing was. More than declared is
-    /// well. What no agent can see is not compared, and neither is what this one could not read.
+    /// Describes where the found hardware is less than or different from the declared; `None` if it is not. More than declared is fine.
+    /// Values that no agent can detect, or that this one could not read, are skipped.
     pub fn mismatch(&self, found: &Capabilities) -> Option<String> {
         let disks = self.disks.iter().map(|disks| DisksMin {
             kind: Some(disks.kind),
@@ -205,11 +207,11 @@ impl Capabilities {
     }
 }
 
-/// Says what of one kind a node misses; the last argument is why it is wanted: "needed" or "declared".
-type Floor = fn(&Requirements, &Capabilities, &str) -> Option<String>;
+/// Describes how a node fails one kind of requirement. The last argument is "needed" or "declared".
+type RequirementCheck = fn(&Requirements, &Capabilities, &str) -> Option<String>;
 
-/// Every kind, in the order in which it is reported: what decides whether the instance boots at all comes first.
-const FLOORS: [Floor; 12] = [
+/// All checks in reporting order. Those that decide whether the instance can boot come first.
+const REQUIREMENT_CHECKS: [RequirementCheck; 12] = [
     cpu_arch,
     boot_mode,
     firmware,
@@ -224,53 +226,53 @@ const FLOORS: [Floor; 12] = [
     resource_class,
 ];
 
-fn cpu_arch(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
-    other("CPU architecture", &needs.cpu_arch, &has.cpu_arch, word)
+fn cpu_arch(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
+    differs("CPU architecture", &needs.cpu_arch, &has.cpu_arch, label)
 }
 
-fn boot_mode(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
-    other("boot mode", &needs.boot_mode, &has.boot_mode, word)
+fn boot_mode(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
+    differs("boot mode", &needs.boot_mode, &has.boot_mode, label)
 }
 
-fn firmware(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
+fn firmware(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
     let fits = has.firmware.as_ref().is_some_and(|version| needs.firmware_any.contains(version));
     if fits || needs.firmware_any.is_empty() {
         return None;
     }
     let versions: Vec<&str> = needs.firmware_any.iter().map(String::as_str).collect();
-    Some(format!("firmware {}, {} {word}", or_unknown(has.firmware.as_ref()), versions.join(" or ")))
+    Some(format!("firmware {}, {} {label}", or_unknown(has.firmware.as_ref()), versions.join(" or ")))
 }
 
-fn bios_profile(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
-    other("BIOS profile", &needs.bios_profile, &has.bios_profile, word)
+fn bios_profile(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
+    differs("BIOS profile", &needs.bios_profile, &has.bios_profile, label)
 }
 
-fn cpu_model(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
+fn cpu_model(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
     let part = needs.cpu_model.as_ref()?;
     let fits = has.cpu_model.as_ref().is_some_and(|model| model.contains(part.as_str()));
-    (!fits).then(|| format!("CPU model {}, {part} {word}", or_unknown(has.cpu_model.as_ref())))
+    (!fits).then(|| format!("CPU model {}, {part} {label}", or_unknown(has.cpu_model.as_ref())))
 }
 
-fn cpus(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
-    below("CPUs", needs.cpus_min, has.cpus.as_ref(), word)
+fn cpus(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
+    below("CPUs", needs.cpus_min, has.cpus.as_ref(), label)
 }
 
-fn memory(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
-    below("memory", needs.memory_min, has.memory.as_ref(), word)
+fn memory(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
+    below("memory", needs.memory_min, has.memory.as_ref(), label)
 }
 
-/// The most demanding lines are given their disks first, so that what is missing is told of the lines that demand less.
-fn disks(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
+/// Assigns disks to the strictest lines first, so that a shortage is reported for the less strict ones.
+fn disks(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
     let mut lines: Vec<(&DisksMin, u32)> = needs.disks.iter().map(|line| (line, line.count_min)).collect();
     lines.sort_by_key(|(line, _)| std::cmp::Reverse((line.size_min, line.kind)));
     let stock: Vec<(&Disks, u32)> = has.disks.iter().map(|disks| (disks, disks.count)).collect();
     let fits = |line: &&DisksMin, disks: &&Disks| {
         line.size_min.is_none_or(|size| size <= disks.size) && line.kind.is_none_or(|kind| kind == disks.kind)
     };
-    too_few(&lines, &stock, fits, word)
+    too_few(&lines, &stock, fits, label)
 }
 
-fn nics(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
+fn nics(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
     let mut lines: Vec<(&NicsMin, u32)> = needs.nics.iter().map(|line| (line, line.count_min)).collect();
     lines.sort_by_key(|(line, _)| std::cmp::Reverse((line.speed_min, line.rdma)));
     let stock: Vec<(&Nics, u32)> = has.nics.iter().map(|nics| (nics, nics.count)).collect();
@@ -278,15 +280,15 @@ fn nics(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> 
         line.speed_min.is_none_or(|speed| speed <= nics.speed)
             && (line.rdma.is_none() || line.rdma == nics.rdma)
     };
-    too_few(&lines, &stock, fits, word)
+    too_few(&lines, &stock, fits, label)
 }
 
-fn gpus(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
+fn gpus(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
     let mut lines: Vec<(&GpusMin, u32)> = needs.gpus.iter().map(|line| (line, line.count_min)).collect();
     lines.sort_by_key(|(line, _)| std::cmp::Reverse(line.pci));
     let stock: Vec<(&Gpus, u32)> = has.gpus.iter().map(|gpus| (gpus, gpus.count)).collect();
     let fits = |line: &&GpusMin, gpus: &&Gpus| line.pci.is_none_or(|pci| pci.covers(gpus.pci));
-    too_few(&lines, &stock, fits, word)
+    too_few(&lines, &stock, fits, label)
 }
 
 fn traits(needs: &Requirements, has: &Capabilities, _: &str) -> Option<String> {
@@ -298,28 +300,28 @@ fn traits(needs: &Requirements, has: &Capabilities, _: &str) -> Option<String> {
     }
 }
 
-fn resource_class(needs: &Requirements, has: &Capabilities, word: &str) -> Option<String> {
-    other("resource class", &needs.resource_class, &has.resource_class, word)
+fn resource_class(needs: &Requirements, has: &Capabilities, label: &str) -> Option<String> {
+    differs("resource class", &needs.resource_class, &has.resource_class, label)
 }
 
-fn other<T: PartialEq + fmt::Display>(
+fn differs<T: PartialEq + fmt::Display>(
     what: &str,
     needs: &Option<T>,
     has: &Option<T>,
-    word: &str,
+    label: &str,
 ) -> Option<String> {
-    let wanted = needs.as_ref().filter(|_| needs != has)?;
-    Some(format!("{what} {}, {wanted} {word}", or_unknown(has.as_ref())))
+    let required = needs.as_ref().filter(|_| needs != has)?;
+    Some(format!("{what} {}, {required} {label}", or_unknown(has.as_ref())))
 }
 
 fn below<T: PartialOrd + fmt::Display>(
     what: &str,
     needs: Option<T>,
     has: Option<&T>,
-    word: &str,
+    label: &str,
 ) -> Option<String> {
     let min = needs.filter(|min| has.is_none_or(|has| has < min))?;
-    Some(format!("{what} {}, {min} {word}", or_unknown(has)))
+    Some(format!("{what} {}, {min} {label}", or_unknown(has)))
 }
 
 fn or_unknown<T: fmt::Display>(has: Option<&T>) -> String {
@@ -330,13 +332,13 @@ fn too_few<L: fmt::Display, S>(
     lines: &[(L, u32)],
     stock: &[(S, u32)],
     fits: impl Fn(&L, &S) -> bool,
-    word: &str,
+    label: &str,
 ) -> Option<String> {
     let given = assign(lines, stock, fits);
     let short = lines.iter().zip(given).filter(|((_, count), given)| given < count);
     let short: Vec<String> =
         short.map(|((line, count), given)| format!("{given} of {count} {line}")).collect();
-    (!short.is_empty()).then(|| format!("{} {word}", short.join(", ")))
+    (!short.is_empty()).then(|| format!("{} {label}", short.join(", ")))
 }
 
 #[cfg(test)]
@@ -368,7 +370,7 @@ mod tests {
         );
         let mixed = "disks = [{ type = \"nvme\", size = \"960GB\", count = 9 }, { type = \"ssd\", size = \"2TB\", count = 9 }]";
         assert_eq!(missing(two, mixed), "0 of 2 NVMe disks of at least 1TB needed");
-        // Neither line demands more than the other: the fast port must not be the only one with RDMA.
+        // Neither line is stricter than the other. The fast port must not be the only one with RDMA.
         let ports = "nics = [{ speed_min = \"100Gbps\" }, { speed_min = \"25Gbps\", rdma = \"roce\" }]";
         let both = "nics = [{ speed = \"100Gbps\", rdma = \"roce\" }, { speed = \"100Gbps\" }]";
         assert_eq!(missing(ports, both), "");
@@ -482,7 +484,7 @@ mod tests {
         }
     }
 
-    /// Adds to each kind what `extra` has of it; texts that are known stay as they are.
+    /// Adds the hardware in `extra` to `has`. Texts that are already set stay unchanged.
     fn more(has: &Capabilities, extra: &Capabilities) -> Capabilities {
         let mut more = has.or(extra);
         more.cpus = has.cpus.map(|cpus| cpus + extra.cpus.unwrap_or(0)).or(extra.cpus);
@@ -500,7 +502,7 @@ mod tests {
         more
     }
 
-    /// The most pieces that lines can get, tried out in every way: one unit of a line after the other.
+    /// The maximum number of items that the lines can get, by brute force, one unit of a line at a time.
     fn most(lines: &[usize], stock: &[usize], fits: &dyn Fn(usize, usize) -> bool, used: u32) -> usize {
         let Some((line, rest)) = lines.split_first() else { return 0 };
         let skipped = most(rest, stock, fits, used);
@@ -515,9 +517,9 @@ mod tests {
             if needs.missing(&has).is_none() {
                 prop_assert_eq!(needs.missing(&then), None);
             }
-            for floor in FLOORS {
-                if floor(&needs, &has, "needed").is_none() {
-                    prop_assert_eq!(floor(&needs, &then, "needed"), None);
+            for check in REQUIREMENT_CHECKS {
+                if check(&needs, &has, "needed").is_none() {
+                    prop_assert_eq!(check(&needs, &then, "needed"), None);
                 }
             }
         }

@@ -47,15 +47,15 @@ macro_rules! checked_text {
 }
 pub(crate) use checked_text;
 
-pub(crate) fn invalid(text: &str, why: &str) -> String {
-    format!("{:?} {why}", text.chars().take(80).collect::<String>())
+pub(crate) fn invalid(text: &str, reason: &str) -> String {
+    format!("{:?} {reason}", text.chars().take(80).collect::<String>())
 }
 
-/// True for 1 to `max` ASCII letters, digits and `signs` that no program would take for an option.
-pub(crate) fn is_plain(text: &str, signs: &str, max: usize) -> bool {
+/// Whether the text is 1 to `max` ASCII letters, digits and `symbols`, and cannot be mistaken for an option.
+pub(crate) fn is_plain(text: &str, symbols: &str, max: usize) -> bool {
     (1..=max).contains(&text.len())
         && !text.starts_with('-')
-        && text.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
+        && text.chars().all(|it| it.is_ascii_alphanumeric() || symbols.contains(it))
 }
 
 checked_text!(
@@ -113,8 +113,8 @@ checked_text!(
 );
 
 checked_text!(
-    /// Options of a file system, separated by commas. Those that make mount(8) or systemd do something else are refused, and so
-    /// are those that would let the volume's content make anybody root.
+    /// Comma-separated file system options. Rejects options that change what mount(8) or systemd does, and those that would let the
+    /// volume's content grant root.
     MountOptions,
     |text| {
         let others = "bind rbind move remount loop offset helper uhelper suid dev defaults bg nofail comment";
@@ -157,8 +157,8 @@ impl FromStr for Cidr {
     fn from_str(text: &str) -> Result<Self, String> {
         let parts = text.split_once('/').and_then(|(ip, prefix)| ip.parse().ok().zip(prefix.parse().ok()));
         let fits = |(ip, prefix): &(IpAddr, u8)| (1..=if ip.is_ipv4() { 32 } else { 128 }).contains(prefix);
-        let why = "is not an address with a prefix length, as in 192.0.2.50/24 or 2001:db8::50/64";
-        let (ip, prefix) = parts.filter(fits).ok_or_else(|| invalid(text, why))?;
+        let reason = "is not an address with a prefix length, as in 192.0.2.50/24 or 2001:db8::50/64";
+        let (ip, prefix) = parts.filter(fits).ok_or_else(|| invalid(text, reason))?;
         let is_special = match ip {
             IpAddr::V4(ip) => ip.is_broadcast(),
             IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.to_ipv4_mapped().is_some(),
@@ -206,7 +206,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// Why its keys do not fit together.
+    /// Checks that the keys are consistent.
     pub fn check(&self) -> Result<(), String> {
         let Address { address, link, vlan, gateway } = self;
         let is_reachable = |gateway: IpAddr| match gateway {
@@ -225,7 +225,7 @@ impl Address {
             }
             (_, _) => Ok(()),
         }
-        .map_err(|why| format!("address {address}: {why}"))
+        .map_err(|reason| format!("address {address}: {reason}"))
     }
 }
 
@@ -264,7 +264,7 @@ impl fmt::Display for Mount {
     }
 }
 
-/// How the holder tells that the service answers.
+/// How the holder checks that the service is responding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "CheckDocument", into = "CheckDocument")]
 pub enum ServiceCheck {
@@ -298,7 +298,7 @@ impl TryFrom<CheckDocument> for ServiceCheck {
             CheckDocument::Tcp { tcp } => Ok(ServiceCheck::Tcp(tcp)),
             CheckDocument::Postgresql { postgresql } => Ok(ServiceCheck::Postgresql(postgresql)),
             CheckDocument::Http { http } => {
-                HttpUrl::try_from(http).map(ServiceCheck::Http).map_err(|why| why.to_string())
+                HttpUrl::try_from(http).map(ServiceCheck::Http).map_err(|error| error.to_string())
             }
         }
     }
@@ -326,7 +326,7 @@ impl fmt::Display for ServiceCheck {
     }
 }
 
-/// Why these cannot be the parts of one instance.
+/// Checks that these parts form a valid service.
 pub fn check_service(addresses: &[Address], mounts: &[Mount], units: &[UnitName]) -> Result<(), String> {
     if [addresses.len(), mounts.len(), units.len()].into_iter().any(|length| length > LIST_MAX) {
         return Err(format!("a list has more than {LIST_MAX} items"));
@@ -350,7 +350,7 @@ pub fn check_service(addresses: &[Address], mounts: &[Mount], units: &[UnitName]
     first_pair(units, |a, b| a == b).map_or(Ok(()), |(_, unit)| Err(format!("unit {unit} is listed twice")))
 }
 
-/// The first item, with a later one, for which `conflict` holds.
+/// Returns the first pair of an earlier and a later item for which `conflict` holds.
 fn first_pair<T>(items: &[T], conflict: impl Fn(&T, &T) -> bool) -> Option<(&T, &T)> {
     let mut pairs =
         items.iter().enumerate().flat_map(|(at, a)| items.iter().skip(at + 1).map(move |b| (a, b)));

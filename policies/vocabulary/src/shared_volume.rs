@@ -12,13 +12,13 @@ use std::str::FromStr;
 pub struct SharedVolume {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<VolumeUrl>,
-    /// With `url`: the device found there must have it.
+    /// If `url` is also set, the device found there must have this WWID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wwid: Option<Wwid>,
 }
 
 impl SharedVolume {
-    /// Why its keys do not fit together.
+    /// Checks that the keys are consistent.
     pub fn check(&self) -> Result<(), &'static str> {
         match (&self.url, &self.wwid) {
             (None, None) => Err("give it a `url`, a `wwid`, or both"),
@@ -27,7 +27,7 @@ impl SharedVolume {
         }
     }
 
-    /// True if both name the same storage, perhaps by another way.
+    /// Whether both refer to the same storage, possibly over different paths.
     pub fn is_same_as(&self, other: &SharedVolume) -> bool {
         match self.wwid.as_ref().zip(other.wwid.as_ref()) {
             Some((own, other)) => own.canonical() == other.canonical(),
@@ -119,14 +119,14 @@ impl FromStr for VolumeUrl {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         if text.split('/').nth(2).is_some_and(|authority| authority.contains('@')) {
-            // The text is not repeated: it may hold a password.
+            // The error omits the text, which may contain a password.
             return Err(
                 "a volume's url takes no user or password; set CHAP in each node's /etc/iscsi/iscsid.conf"
                     .to_owned(),
             );
         }
-        let why = "is not a volume's url; write iscsi://HOST/TARGET/LUN, nvme+tcp://HOST/NQN/NAMESPACE or nfs://HOST/PATH";
-        parse_url(text).ok_or_else(|| invalid(text, why))
+        let reason = "is not a volume's url; write iscsi://HOST/TARGET/LUN, nvme+tcp://HOST/NQN/NAMESPACE or nfs://HOST/PATH";
+        parse_url(text).ok_or_else(|| invalid(text, reason))
     }
 }
 

@@ -1,8 +1,8 @@
-//! The name of a volume's snapshot: `ha-fN` after the failover N, `ha-bN` after the backup N that asked for it.
+//! Names of volume snapshots: `ha-fN` for failover N, `ha-bN` for backup N.
 //!
-//! Why it exists: devices delete old snapshots of ours, and must never take another's for one of them; and a name goes to
-//! programs on their command line. It also says what was promised of it: whether somebody may have been writing.
-//! What it never does: stand for a name that is not exactly of this form.
+//! Why it exists: providers delete our old snapshots and must never mistake someone else's for ours, and names are passed to programs
+//! on the command line. The name also shows whether the volume may have been in use.
+//! What it never does: accept a name that is not exactly of this form.
 
 use crate::words::{BackupId, PlanId};
 use serde::{Deserialize, Serialize};
@@ -10,37 +10,36 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// What all our names begin with; the kind and the number follow.
-const BEGIN: &str = "ha-";
+/// The prefix of all our snapshot names. The kind and the number follow.
+const PREFIX: &str = "ha-";
 
-/// A snapshot of ours. Within a kind their order is their age: what was asked for later has the greater number. Nothing asks
-/// twice for the same, so a volume has one of each at most.
+/// The name of a snapshot that the cluster took. Within a kind, later snapshots have greater numbers. Numbers are not reused, so a name
+/// is unique per volume.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum SnapshotName {
-    /// `ha-fN`: what was on the volume once nobody could write to it any more, before failover N gave it on.
+    /// `ha-fN`: the volume's content after all writers were cut off, before failover N attached it to the spare.
     Failover(PlanId),
-    /// `ha-bN`: what was on it at one moment of backup N, while whoever has it may have been writing: what a sudden loss of
-    /// power would have left.
+    /// `ha-bN`: a crash-consistent snapshot for backup N, taken while the volume may have been in use.
     Backup(BackupId),
 }
 
 impl SnapshotName {
-    /// Those of `ours` that go once this one is there, so that `keep` of its kind are left at most: the oldest, and never
-    /// itself. What failovers kept and what backups kept do not push each other out.
+    /// Returns the oldest snapshots in `ours` to delete so that at most `keep` of this kind remain, including this one, which is never
+    /// returned. Failover and backup snapshots are counted separately.
     pub fn surplus(self, keep: u32, ours: &BTreeSet<SnapshotName>) -> Vec<SnapshotName> {
         let kind = std::mem::discriminant(&self);
         let is_other = |name: &SnapshotName| *name != self && std::mem::discriminant(name) == kind;
         let others: Vec<SnapshotName> = ours.iter().copied().filter(is_other).collect();
-        let kept = usize::try_from(keep).unwrap_or(usize::MAX).saturating_sub(1);
-        let surplus = others.len().saturating_sub(kept);
+        let retained = usize::try_from(keep).unwrap_or(usize::MAX).saturating_sub(1);
+        let surplus = others.len().saturating_sub(retained);
         others.into_iter().take(surplus).collect()
     }
 }
 
-/// Why a text is not the name of a snapshot of ours.
+/// The error from parsing a snapshot name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a valid snapshot name: expected {BEGIN}fN (failover N) or {BEGIN}bN (backup N)")]
+#[error("{text:?} is not a valid snapshot name: expected {PREFIX}fN (failover N) or {PREFIX}bN (backup N)")]
 pub struct BadSnapshotName {
     text: String,
 }
@@ -49,7 +48,7 @@ impl FromStr for SnapshotName {
     type Err = BadSnapshotName;
     fn from_str(text: &str) -> Result<Self, BadSnapshotName> {
         let read = || {
-            let (kind, number) = text.strip_prefix(BEGIN)?.split_at_checked(1)?;
+            let (kind, number) = text.strip_prefix(PREFIX)?.split_at_checked(1)?;
             let number = number.parse().ok()?;
             match kind {
                 "f" => Some(SnapshotName::Failover(PlanId(number))),
@@ -57,7 +56,7 @@ impl FromStr for SnapshotName {
                 _ => None,
             }
         };
-        // One text for each name: no sign, no leading zero.
+        // Accept only the canonical form: no sign, no leading zero.
         let name = read().filter(|name| name.to_string() == text);
         name.ok_or_else(|| BadSnapshotName { text: text.chars().take(80).collect() })
     }
@@ -79,8 +78,8 @@ impl From<SnapshotName> for String {
 impl fmt::Display for SnapshotName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SnapshotName::Failover(plan) => write!(f, "{BEGIN}{plan}"),
-            SnapshotName::Backup(backup) => write!(f, "{BEGIN}{backup}"),
+            SnapshotName::Failover(plan) => write!(f, "{PREFIX}{plan}"),
+            SnapshotName::Backup(backup) => write!(f, "{PREFIX}{backup}"),
         }
     }
 }

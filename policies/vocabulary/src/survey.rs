@@ -1,41 +1,41 @@
-//! What a cloud has, in our words.
+//! A cloud's nodes and instances, translated into inventory types.
 
 use crate::inventory::{Instance, Node};
 use crate::words::ProviderId;
 use std::collections::BTreeSet;
 
-/// What a cloud has, in our words.
+/// The result of reading a cloud's inventory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Survey {
+pub struct CloudSurvey {
     pub provider: ProviderId,
-    pub nodes: Vec<Surveyed>,
-    /// Nodes that are there and of which nothing else is known, by their ids at the cloud.
+    pub nodes: Vec<SurveyedNode>,
+    /// The cloud ids of nodes that exist but could not be read.
     pub unread: BTreeSet<String>,
-    /// What of it has no place in our words.
+    /// Notes on what could not be translated.
     pub notes: Vec<Remark>,
 }
 
 /// One node of a cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Surveyed {
-    /// As it would be described, with one fencing device: the cloud's.
+pub struct SurveyedNode {
+    /// Its inventory entry, with the cloud as its only fence device.
     pub node: Node,
-    pub load: Load,
+    pub load: NodeUsage,
 }
 
-/// What a node of a cloud is there for.
+/// What a cloud's node is used for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Load {
+pub enum NodeUsage {
     Runs(Box<Instance>),
-    /// Nothing runs on it, and it is to be a spare.
+    /// Idle, and to be used as a spare.
     Spare,
-    /// Nothing runs on it, and it is to be none; why.
+    /// Idle, but not to be used as a spare, for this reason.
     Free(String),
-    /// Something may run on it that cannot be described; why.
+    /// May run something that cannot be expressed in the inventory, for this reason.
     Unclear(String),
 }
 
-/// Something that is to be said of an object or of several.
+/// A note about one or more objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Remark {
     pub about: String,

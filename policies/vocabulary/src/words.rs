@@ -1,4 +1,4 @@
-//! The small words: ids, indexes, times. One word per idea; `docs/GLOSSARY.md` explains each.
+//! Primitive types: ids, indexes and times. `docs/GLOSSARY.md` explains each term.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -6,10 +6,10 @@ use std::str::FromStr;
 
 /// Longest free text of a document (an address, a label, an image). Bounds the snapshot.
 pub const TEXT_MAX: usize = 1024;
-/// Volumes, networks, ports, levels or labels of one object.
+/// Maximum number of volumes, networks, ports, levels or labels per object.
 pub const LIST_MAX: usize = 64;
 
-/// Why a text is not a name.
+/// The error from parsing a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a name: use 1 to 63 characters from a-z, 0-9, '-', '.' and '_', beginning with a letter or a digit"
@@ -89,7 +89,7 @@ name!(
     ProviderId
 );
 name!(
-    /// Who owns an instance: a customer, a department, a project.
+    /// The owner of an instance: a customer, a department or a project.
     TenantId
 );
 name!(
@@ -102,7 +102,7 @@ name!(
     ProgramName
 );
 
-/// Protects what names no policy and is selected by none.
+/// The policy of instances that neither name one nor are selected by one.
 pub const DEFAULT_POLICY: &str = "cautious";
 
 impl Default for PolicyId {
@@ -154,12 +154,12 @@ number!(
     BackupId, "b"
 );
 number!(
-    /// Counts the placements of one instance; +1 at each.
+    /// Counts the placements of one instance.
     Epoch, "e"
 );
 
 impl Epoch {
-    /// What a node says that waits for an instance as a hot spare. No placement comes so far.
+    /// The epoch that a hot spare reports while it waits for an instance. No placement reaches this number.
     pub const STANDBY: Epoch = Epoch(u64::MAX);
 }
 number!(
@@ -167,7 +167,7 @@ number!(
     LeaderEpoch, "L"
 );
 number!(
-    /// One life of a process or an operating system: drawn at random at its start.
+    /// Identifies one run of a process or an operating system. Chosen at random on start.
     BootId, "b"
 );
 
@@ -182,7 +182,7 @@ impl Millis {
     }
 }
 
-/// Why a text is not a length of time.
+/// The error from parsing a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a duration: write a number and a unit, as in 250ms, 2s, 10m, 1h or 7d")]
 pub struct BadMillis {
@@ -226,7 +226,7 @@ impl fmt::Debug for Millis {
     }
 }
 
-/// Milliseconds since 1970, as stamped by the leader that proposed a command. For people; never compared with a clock.
+/// Milliseconds since 1970, as stamped by the leader that proposed a command. For display; never compared with a clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Wall(pub u64);
@@ -258,13 +258,13 @@ impl std::ops::Add<Millis> for Mono {
 /// Both clocks, read once per input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// For measuring.
+    /// For measuring durations.
     pub mono: Mono,
-    /// For stamping.
+    /// For timestamps.
     pub wall: Wall,
 }
 
-/// A sealed secret (ciphertext, as text). Opened only by the body, shown by nobody.
+/// A sealed secret (ciphertext, as text). Only the runtime unseals it, and it is never displayed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Sealed(pub String);
@@ -275,13 +275,13 @@ impl fmt::Debug for Sealed {
     }
 }
 
-/// An error and its causes in one line, for a log, an answer or a refusal.
+/// Formats an error and its causes as one line, for a log, a response or a refusal.
 pub fn causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
-/// The first so many of these names, and how many more there are: one line for a thousand objects.
+/// Returns the first `max` names and a count of the rest, so that a thousand objects fit on one line.
 pub fn first_of(names: impl IntoIterator<Item = String>, max: usize) -> Vec<String> {
     let mut names = names.into_iter();
     let mut named: Vec<String> = names.by_ref().take(max).collect();

@@ -4,7 +4,7 @@
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
-use provisioning::storage::{self, Config, Keeper, Tgt};
+use provisioning::storage::{self, Config, Reconciler, Tgt};
 use std::io::Write;
 use std::path::PathBuf;
 use tokio::signal::unix::{SignalKind, signal};
@@ -39,11 +39,11 @@ struct Cli {
     #[arg(long, default_value = "/etc/ha-storage.toml", global = true)]
     config: PathBuf,
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<StorageVerb>,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum StorageVerb {
     /// Check the configuration, tgtd and snapshot_program without changing anything.
     Check,
 }
@@ -53,7 +53,7 @@ async fn main() -> Result<()> {
     let cli = Cli::parse();
     let config = Config::load(&cli.config).context("cannot load the configuration")?;
     match cli.verb {
-        Some(Verb::Check) => check(&config).await,
+        Some(StorageVerb::Check) => check(&config).await,
         None => run(config).await,
     }
 }
@@ -61,10 +61,10 @@ async fn main() -> Result<()> {
 async fn check(config: &Config) -> Result<()> {
     storage::check(config).context("cannot use a file named in the configuration")?;
     let targets = Tgt::new(config).targets().await.context("cannot query tgtd")?;
-    for doubt in
+    for warning in
         storage::check_exports(config, &targets).context("the volumes conflict with tgtd's targets")?
     {
-        writeln!(std::io::stderr(), "warning: {doubt}")?;
+        writeln!(std::io::stderr(), "warning: {warning}")?;
     }
     let snapshots = storage::check_snapshots(config).await.context("cannot query snapshot_program")?;
     let (volumes, initiators) = (config.volumes.len(), config.initiators.len());
@@ -94,6 +94,6 @@ async fn run(config: Config) -> Result<()> {
             _ = interrupt.recv() => {}
         }
     };
-    let keeper = Keeper::open(config.clone()).context("cannot load the saved state")?;
-    storage::serve(&config, keeper, stop).await.context("cannot start the server")
+    let reconciler = Reconciler::open(config.clone()).context("cannot load the saved state")?;
+    storage::serve(&config, reconciler, stop).await.context("cannot start the server")
 }

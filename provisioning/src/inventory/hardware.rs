@@ -1,7 +1,7 @@
-//! What Ironic tells of a node's hardware, in the words of `[node.capabilities]`.
+//! Converts Ironic's hardware properties of a node to `[node.capabilities]`.
 //!
-//! Why it exists: `properties` are free texts of operators and of a dozen inspection drivers. What it never does: claim more than is
-//! told: a spare that is believed to have what it lacks is taken in the middle of a failover.
+//! Why it exists: `properties` is free-form text from operators and a dozen inspection drivers. What it never does: claim more than
+//! Ironic reports, because a failover could then pick a spare that lacks what it needs.
 
 use ::openstack::{Node, NodePort};
 use serde_json::Value;
@@ -10,11 +10,15 @@ use vocabulary::{BootMode, Bytes, Capabilities, DiskKind, Disks, Nics, Rdma, Spe
 
 /// In a NIC's `extra`, by a convention of ours (Ironic has no place for it): its speed, as in `25Gbps`.
 const SPEED: &str = "ha_speed";
-/// And its remote memory access: `roce`. (InfiniBand shows by Ironic's own `client-id`.)
+/// Likewise for its RDMA type: `roce`. (InfiniBand is recognized by Ironic's own `client-id`.)
 const RDMA: &str = "ha_rdma";
 
-/// What is told of a node; of the rest it is said why it is not believed.
-pub(super) fn capabilities(node: &Node, ports: &[&NodePort], say: &mut impl FnMut(String)) -> Capabilities {
+/// The node's capabilities. Ignored properties are passed to `report` with the reason.
+pub(super) fn capabilities(
+    node: &Node,
+    ports: &[&NodePort],
+    report: &mut impl FnMut(String),
+) -> Capabilities {
     let flags = flags(node);
     let number = |key: &str| number(node.properties.get(key)?).filter(|number| *number > 0);
     let memory = number("memory_mb").and_then(|mib| mib.checked_mul(1 << 20)).map(Bytes);
@@ -22,8 +26,8 @@ pub(super) fn capabilities(node: &Node, ports: &[&NodePort], say: &mut impl FnMu
         cpu_arch: node.properties.get("cpu_arch").and_then(Value::as_str).map(str::to_owned),
         cpus: number("cpus").and_then(|cpus| u32::try_from(cpus).ok()),
         memory,
-        disks: number("local_gb").and_then(|gib| disk(gib, &flags, say)).into_iter().collect(),
-        nics: nics(ports, &flags, say),
+        disks: number("local_gb").and_then(|gib| disk(gib, &flags, report)).into_iter().collect(),
+        nics: nics(ports, &flags, report),
         boot_mode: boot_mode(&flags),
         firmware: flags.get("rom_firmware_version").cloned(),
         traits: node.traits.iter().filter_map(|text| text.parse::<Trait>().ok()).collect(),
@@ -32,14 +36,14 @@ pub(super) fn capabilities(node: &Node, ports: &[&NodePort], say: &mut impl FnMu
     };
     match found.check() {
         Ok(()) => found,
-        Err(why) => {
-            say(format!("its hardware properties are ignored: {why}"));
+        Err(reason) => {
+            report(format!("its hardware properties are ignored: {reason}"));
             Capabilities::default()
         }
     }
 }
 
-/// Inspection writes numbers, people write texts.
+/// Accepts numbers (from inspection) and strings (from operators).
 fn number(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.trim().parse().ok())
 }
@@ -55,8 +59,8 @@ fn has(flags: &BTreeMap<String, String>, key: &str) -> bool {
     flags.get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// The disk that Ironic installs to. Of what kind it is shows only if the node has one kind of disk.
-fn disk(gib: u64, flags: &BTreeMap<String, String>, say: &mut impl FnMut(String)) -> Option<Disks> {
+/// The disk that Ironic installs to. Its kind is known only if the node has a single kind of disk.
+fn disk(gib: u64, flags: &BTreeMap<String, String>, report: &mut impl FnMut(String)) -> Option<Disks> {
     let kinds =
         [("has_ssd", DiskKind::Ssd), ("has_nvme_ssd", DiskKind::Nvme), ("has_rotational", DiskKind::Hdd)];
     let kinds: Vec<DiskKind> =
@@ -65,28 +69,30 @@ fn disk(gib: u64, flags: &BTreeMap<String, String>, say: &mut impl FnMut(String)
     match kinds.as_slice() {
         [kind] => Some(Disks { kind: *kind, size, count: 1 }),
         _ => {
-            say("`local_gb` is ignored because the disk type is unknown; set one of `has_ssd`, \
+            report(
+                "`local_gb` is ignored because the disk type is unknown; set one of `has_ssd`, \
                  `has_nvme_ssd` and `has_rotational` in the node's capabilities in Ironic"
-                .to_owned());
+                    .to_owned(),
+            );
             None
         }
     }
 }
 
-fn nics(ports: &[&NodePort], flags: &BTreeMap<String, String>, say: &mut impl FnMut(String)) -> Vec<Nics> {
+fn nics(ports: &[&NodePort], flags: &BTreeMap<String, String>, report: &mut impl FnMut(String)) -> Vec<Nics> {
     let mut counts: BTreeMap<(Speed, Option<Rdma>), u32> = BTreeMap::new();
     for port in ports {
-        let told = port.extra.get(SPEED).and_then(Value::as_str);
+        let speed_text = port.extra.get(SPEED).and_then(Value::as_str);
         let rdma = match (port.infiniband(), port.extra.get(RDMA).and_then(Value::as_str)) {
             (Some(_), _) => Some(Rdma::Infiniband),
             (None, Some("roce")) => Some(Rdma::Roce),
             (None, _) => None,
         };
-        match (told.map(str::parse::<Speed>), rdma) {
+        match (speed_text.map(str::parse::<Speed>), rdma) {
             (Some(Ok(speed)), rdma) => *counts.entry((speed, rdma)).or_default() += 1,
-            (Some(Err(why)), _) => say(format!("`{SPEED}` of a NIC is ignored: {why}")),
+            (Some(Err(reason)), _) => report(format!("`{SPEED}` of a NIC is ignored: {reason}")),
             (None, Some(rdma)) => {
-                say(format!(
+                report(format!(
                     "one {rdma} NIC is not counted because its speed is unknown; set `{SPEED}` in its \
                      port's `extra`"
                 ));
@@ -94,7 +100,7 @@ fn nics(ports: &[&NodePort], flags: &BTreeMap<String, String>, say: &mut impl Fn
             (None, None) => {}
         }
     }
-    // The fastest NIC that an inspection has found: one such there is.
+    // The speed of the fastest NIC found by inspection, so at least one such NIC exists.
     let fastest =
         flags.get("nic_capacity").and_then(|text| format!("{}ps", text.trim_end_matches("ps")).parse().ok());
     match (counts.is_empty(), fastest) {

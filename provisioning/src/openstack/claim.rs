@@ -1,14 +1,14 @@
-//! A spare that Ironic keeps for us: an allocation, which Ironic makes in one transaction, of that node alone.
+//! Claims a spare in Ironic, with an allocation of exactly that node, which Ironic makes in one transaction.
 //!
-//! Why it exists: an allocation sets the node's `instance_uuid`, so Nova and other allocations are refused it. What it never does:
-//! give a node back that it has claimed. Undeploying the node ends the claim.
+//! Why it exists: an allocation sets the node's `instance_uuid`, so Nova and other allocations cannot take it. What it never does:
+//! release a claimed node. Undeploying the node ends the claim.
 
 use super::*;
-use ::openstack::{Allocation, AllocationName, AllocationState, AllocationUuid, AllocationWish, ProjectId};
+use ::openstack::{Allocation, AllocationName, AllocationSpec, AllocationState, AllocationUuid, ProjectId};
 use std::collections::BTreeSet;
 use vocabulary::Millis;
 
-/// In whose name nodes are claimed: our cluster's.
+/// The cluster on whose behalf nodes are claimed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claimant(pub(super) String);
 
@@ -17,8 +17,8 @@ impl Claimant {
         Claimant(cluster.to_owned())
     }
 
-    /// The id of our claim of this node, so that `instance_uuid` tells by itself whether it is ours: a UUID of version 8, of bits that
-    /// are our own choice (RFC 9562, section 5.8).
+    /// The id of our claim on this node. It is derived from the cluster and the node, so `instance_uuid` alone shows whether a claim is
+    /// ours. A version 8 (custom) UUID (RFC 9562, section 5.8).
     fn claim_of(&self, node: &NodeUuid) -> String {
         let hash = blake3::Hasher::new_derive_key("ha-supervisor 2026-11-30 claim of an Ironic node")
             .update(self.0.as_bytes())
@@ -34,7 +34,7 @@ impl Claimant {
         node.instance_uuid.as_ref() == Some(&self.claim_of(&node.uuid))
     }
 
-    /// The claim of anybody else.
+    /// Another party's claim on the node, if any.
     pub(super) fn other<'n>(&self, node: &'n Node) -> Option<&'n String> {
         node.instance_uuid.as_ref().filter(|_| !self.has(node))
     }
@@ -42,10 +42,10 @@ impl Claimant {
     /// Why the node is not free to be deployed by us.
     pub(crate) fn in_use(&self, node: &Node) -> Option<String> {
         if node.provision_state != ProvisionState::Available {
-            return Some(format!("it is {}", told(node)));
+            return Some(format!("it is {}", describe_node(node)));
         }
         if node.maintenance {
-            return Some(format!("it is in maintenance: {}", reason(node)));
+            return Some(format!("it is in maintenance: {}", maintenance_reason(node)));
         }
         if node.retired {
             return Some("it is retired".to_owned());
@@ -56,53 +56,58 @@ impl Claimant {
     /// Whether the node is a spare for us and nobody else.
     pub(super) fn finding(&self, node: &Node) -> Finding {
         match self.in_use(node) {
-            Some(why) => Finding::Faulty(why),
+            Some(reason) => Finding::Faulty(reason),
             None if self.has(node) => Finding::Fine,
             None => Finding::Unclaimed,
         }
     }
 }
 
-/// That a claim by somebody else is in the way.
+/// The refusal for a node that another party has claimed.
 pub(super) fn claimed_by_other(claim: &str) -> Refusal {
     Refusal::HeldByOther(format!("another Ironic user (instance_uuid {claim})"))
 }
 
 impl Openstack {
-    pub(super) async fn is_claimed(&self, holder: &str, deadline: Instant) -> Result<State, ProviderError> {
+    pub(super) async fn is_claimed(
+        &self,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
         let node = self.node(Some(holder), deadline).await?;
         let claim = node.instance_uuid.as_ref().map(|claim| format!(", claimed as {claim}"));
-        let reading = format!("{}{}", told(&node), claim.unwrap_or_default());
-        Ok(State::new(self.claimant.has(&node), reading))
+        let reading = format!("{}{}", describe_node(&node), claim.unwrap_or_default());
+        Ok(ProviderReading::new(self.claimant.has(&node), reading))
     }
 
-    /// Claims the node, and sees how that ended: a claim that came too late stays in Ironic, and would be in our own way.
+    /// Claims the node and waits for the result, because a failed allocation stays in Ironic and would block our next attempt.
     pub(super) async fn claim(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         (name, holder): (&NodeId, &str),
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let refused = |why| ProviderError::Refused { doing: wish.to_string(), why };
+        let refused = |reason| ProviderError::Refused { doing: desired.to_string(), reason };
         let (node, baremetal) = (self.node(Some(holder), deadline).await?, self.cloud.baremetal());
         if let Some(claim) = self.claimant.other(&node) {
             return Err(refused(claimed_by_other(claim)));
         }
-        if let Some(why) = self.claimant.in_use(&node) {
-            return Err(refused(Refusal::DeviceRefused(why)));
+        if let Some(reason) = self.claimant.in_use(&node) {
+            return Err(refused(Refusal::DeviceRefused(reason)));
         }
         let Some(resource_class) = node.resource_class.clone() else {
             let command = format!("openstack baremetal node set --resource-class CLASS {}", node.uuid);
-            let why = format!("it has no resource class in Ironic, so it cannot be claimed; run `{command}`");
-            return Err(refused(Refusal::DeviceRefused(why)));
+            let reason =
+                format!("it has no resource class in Ironic, so it cannot be claimed; run `{command}`");
+            return Err(refused(Refusal::DeviceRefused(reason)));
         };
         let uuid = self.claimant.claim_of(&node.uuid);
         let claim = match self.claim_in_ironic(&uuid, permit, deadline).await? {
             Some(claim) => claim,
             None => {
                 let short = uuid.get(..8).unwrap_or_default();
-                let wish = AllocationWish {
+                let desired = AllocationSpec {
                     uuid: Some(id::<AllocationUuid>(&uuid)?),
                     name: id(&format!("ha-{name}-{short}"))?,
                     resource_class,
@@ -111,10 +116,10 @@ impl Openstack {
                     candidate_nodes: vec![node.uuid.clone()],
                     extra: [("ha_cluster".to_owned(), json!(self.claimant.0))].into(),
                 };
-                baremetal.create_allocation(&wish, permit, deadline).await?
+                baremetal.create_allocation(&desired, permit, deadline).await?
             }
         };
-        let (claim, waited) = self.decided(&id(&uuid)?, claim, deadline).await?;
+        let (claim, waited) = self.wait_for_allocation(&id(&uuid)?, claim, deadline).await?;
         let is_decided = match claim.state {
             AllocationState::Active | AllocationState::Other(_) => return Ok(()),
             AllocationState::Error => true,
@@ -122,7 +127,7 @@ impl Openstack {
         };
         baremetal.delete_allocation(&id(&uuid)?, permit, deadline).await?;
         if is_decided {
-            let why = claim.last_error.unwrap_or_else(|| "Ironic gave no reason".to_owned());
+            let reason = claim.last_error.unwrap_or_else(|| "Ironic gave no reason".to_owned());
             let advice = match node.owner.or(node.lessee) {
                 Some(_) => String::new(),
                 None => format!(
@@ -130,9 +135,11 @@ impl Openstack {
                      `openstack baremetal node set --owner PROJECT_ID {holder}`)"
                 ),
             };
-            return Err(refused(Refusal::DeviceRefused(format!("it could not be claimed: {why}{advice}"))));
+            return Err(refused(Refusal::DeviceRefused(format!(
+                "it could not be claimed: {reason}{advice}"
+            ))));
         }
-        // A conductor that died, or whose database failed it, leaves a claim so for good.
+        // After a conductor crash or a database failure, an allocation stays in this state forever.
         tracing::warn!(node = %name, claim = uuid, %waited, "Ironic did not complete the allocation in time; deleted it");
         Ok(())
     }
@@ -140,12 +147,12 @@ impl Openstack {
     /// The project to claim the node for, unless that is our own. Ironic considers only nodes that the allocation's owner owns or leases
     /// (`_candidate_nodes` in ironic/conductor/allocations.py), and naming another project takes more rights.
     async fn claim_owner(&self, node: &Node, deadline: Instant) -> Result<Option<ProjectId>, ProviderError> {
-        let ours = self.cloud.admission(deadline).await?.project;
+        let ours = self.cloud.grant(deadline).await?.project;
         let is_ours = ours.is_some() && (ours == node.owner || ours == node.lessee);
         Ok(node.owner.as_ref().or(node.lessee.as_ref()).filter(|_| !is_ours).cloned())
     }
 
-    /// Our claim, if there is one. One that has failed is none.
+    /// Our existing allocation, if any. A failed one is deleted and counts as none.
     async fn claim_in_ironic(
         &self,
         uuid: &str,
@@ -164,18 +171,18 @@ impl Openstack {
         }
     }
 
-    /// The claim, once Ironic has decided about it, or as it is when the time is over.
-    async fn decided(
+    /// Polls the allocation until Ironic has decided or time runs out, and returns its last state.
+    async fn wait_for_allocation(
         &self,
         name: &AllocationName,
         mut claim: Allocation,
         deadline: Instant,
     ) -> Result<(Allocation, Millis), ProviderError> {
-        let (asked, until) = (Instant::now(), last_look(deadline));
-        while claim.state == AllocationState::Allocating && next_look(asked, until).await {
+        let (started, until) = (Instant::now(), poll_deadline(deadline));
+        while claim.state == AllocationState::Allocating && wait_for_next_poll(started, until).await {
             claim = self.cloud.baremetal().allocation(name, deadline).await?;
         }
-        let waited = u64::try_from(asked.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let waited = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         Ok((claim, Millis(waited)))
     }
 }
@@ -184,7 +191,7 @@ impl Openstack {
 pub(super) mod tests {
     use super::*;
 
-    /// A node with these entries beside what all have.
+    /// A node with these fields in addition to the common ones.
     pub(crate) fn node(entries: &Value) -> Node {
         let mut all = json!({ "uuid": "11111111-1111-4111-8111-111111111111", "driver": "redfish",
             "provision_state": "active", "power_state": "power off", "maintenance": false });
@@ -197,7 +204,7 @@ pub(super) mod tests {
     #[test]
     fn a_spare_is_ours_if_nobody_else_has_it_in_ironic() {
         let us = Claimant::new("c1");
-        let faulty = |why: &str| Finding::Faulty(why.to_owned());
+        let faulty = |reason: &str| Finding::Faulty(reason.to_owned());
         let ours = us.claim_of(&node(&json!({})).uuid);
         for (entries, finding) in [
             (json!({ "provision_state": "available" }), Finding::Unclaimed),

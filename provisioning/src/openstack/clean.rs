@@ -1,47 +1,51 @@
-//! A fenced node given back to its cloud: what it was given is taken away, and Ironic erases it.
+//! Returns a fenced node to its cloud: removes its resources and has Ironic erase it.
 //!
-//! Why it exists: Ironic cleans only a node out of maintenance, and what it has noted of a volume it would detach, whoever has that by
-//! then. What it never does: undeploy a node that somebody uses, or end a maintenance that somebody else has begun.
+//! Why it exists: Ironic only cleans nodes that are out of maintenance, and it would detach every volume recorded for the node, even if
+//! another node has it by then. What it never does: undeploy a node in use, or end a maintenance that somebody else started.
 
 use super::*;
 use ::openstack::{PowerState, PowerTarget};
 
-/// Ironic's own word for the maintenance that a failed cleaning begins (`ironic/common/faults.py`).
+/// Ironic's fault name for the maintenance caused by a failed cleaning (`ironic/common/faults.py`).
 const CLEAN_FAILURE: &str = "clean failure";
-/// How long Ironic may take to switch a node off before it is cleaned. Lower: a slow BMC's node stays quarantined. Higher: a dead one's
-/// reason is told later.
+/// Timeout for Ironic to power a node off before cleaning. Lower: a node with a slow BMC stays quarantined. Higher: a dead BMC is
+/// reported later.
 const SWITCH_OFF_MAX: Duration = Duration::from_secs(60);
 
 impl Openstack {
     /// Whether the node is free, as after a cleaning.
-    pub(super) async fn is_clean(&self, holder: &str, deadline: Instant) -> Result<State, ProviderError> {
+    pub(super) async fn is_clean(
+        &self,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
         let node = self.node(Some(holder), deadline).await?;
-        let reading = told(&node);
+        let reading = describe_node(&node);
         Ok(match (&node.provision_state, node.is_settled()) {
             (ProvisionState::Available, true) => {
-                State::new(!node.maintenance && self.claimant.other(&node).is_none(), reading)
+                ProviderReading::new(!node.maintenance && self.claimant.other(&node).is_none(), reading)
             }
-            (ProvisionState::CleanFailed | ProvisionState::Error, true) => State::failed(reading),
-            _ => State::new(false, reading),
+            (ProvisionState::CleanFailed | ProvisionState::Error, true) => ProviderReading::failed(reading),
+            _ => ProviderReading::new(false, reading),
         })
     }
 
-    /// Begins it, or goes on with it; what is under way already is left alone.
+    /// Starts or resumes cleaning. A step that is already in progress is left alone.
     pub(super) async fn clean(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         holder: &str,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
         let (mut node, baremetal) = (self.node(Some(holder), deadline).await?, self.cloud.baremetal());
-        if let Some(why) = hindrance(&node, &self.claimant) {
-            return Err(ProviderError::Refused { doing: wish.to_string(), why });
+        if let Some(reason) = cleaning_refusal(&node, &self.claimant) {
+            return Err(ProviderError::Refused { doing: desired.to_string(), reason });
         }
         if node.is_fenced() && node.power_state != Some(PowerState::Off) {
-            node = self.switched_off(wish, &node, permit, deadline).await?;
+            node = self.power_off_and_wait(desired, &node, permit, deadline).await?;
         }
-        // In maintenance what runs on the node to erase it would not be listened to.
+        // In maintenance, Ironic would ignore the agent that erases the node.
         if node.maintenance {
             baremetal.clear_maintenance(&node.uuid, permit, deadline).await?;
         }
@@ -50,7 +54,7 @@ impl Openstack {
             | ProvisionState::Error
             | ProvisionState::DeployWait
             | ProvisionState::DeployFailed => {
-                self.forget_volumes(&node, permit, deadline).await?;
+                self.delete_volume_targets(&node, permit, deadline).await?;
                 &[ProvisionTarget::Deleted]
             }
             ProvisionState::Manageable => &[ProvisionTarget::Provide],
@@ -70,34 +74,34 @@ impl Openstack {
         Ok(())
     }
 
-    /// Has Ironic switch off what it has noted as on, whatever the BMC reads: out of maintenance Ironic would switch it on again, and it forgets
-    /// no volume of it. So it is when Ironic died in the middle of the fence.
-    async fn switched_off(
+    /// Has Ironic power off a node that it records as on, whatever the BMC reads. Otherwise Ironic would power it on after maintenance
+    /// and refuse to remove its volume targets. This happens if Ironic crashed during the fence.
+    async fn power_off_and_wait(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         node: &Node,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<Node, ProviderError> {
         self.cloud.baremetal().set_power(&node.uuid, PowerTarget::Off, permit, deadline).await?;
-        let (asked, until) = (Instant::now(), deadline.min(Instant::now() + SWITCH_OFF_MAX));
+        let (started, until) = (Instant::now(), deadline.min(Instant::now() + SWITCH_OFF_MAX));
         loop {
             let node = self.node(Some(node.uuid.as_str()), deadline).await?;
             if node.is_settled() && node.power_state == Some(PowerState::Off) {
                 return Ok(node);
             }
-            if !next_look(asked, until).await {
-                let why = Refusal::DeviceRefused(format!(
+            if !wait_for_next_poll(started, until).await {
+                let reason = Refusal::DeviceRefused(format!(
                     "Ironic did not power it off in time: it is {}",
-                    told(&node)
+                    describe_node(&node)
                 ));
-                return Err(ProviderError::Refused { doing: wish.to_string(), why });
+                return Err(ProviderError::Refused { doing: desired.to_string(), reason });
             }
         }
     }
 
-    /// Lets Ironic forget the node's volumes, which are its successor's; it does so only while the node is off.
-    async fn forget_volumes(
+    /// Deletes the node's volume targets, which now belong to its successor. Ironic allows this only while the node is off.
+    async fn delete_volume_targets(
         &self,
         node: &Node,
         permit: &dyn Permit,
@@ -115,17 +119,17 @@ impl Openstack {
 }
 
 /// Why the node must not be cleaned, or cannot be.
-fn hindrance(node: &Node, us: &Claimant) -> Option<Refusal> {
-    let refused = |why: String| Some(Refusal::DeviceRefused(why));
+fn cleaning_refusal(node: &Node, claimant: &Claimant) -> Option<Refusal> {
+    let refused = |reason: String| Some(Refusal::DeviceRefused(reason));
     if node.maintenance && !node.is_fenced() && node.fault.as_deref() != Some(CLEAN_FAILURE) {
-        return refused(format!("someone else put it in maintenance: {}", reason(node)));
+        return refused(format!("someone else put it in maintenance: {}", maintenance_reason(node)));
     }
     if node.protected {
         return refused("it is protected in Ironic".to_owned());
     }
     match &node.provision_state {
-        ProvisionState::Available => us.other(node).map(|claim| claim::claimed_by_other(claim)),
-        // A node that we have fenced is off. One that is on and that nobody has in maintenance somebody uses.
+        ProvisionState::Available => claimant.other(node).map(|claim| claim::claimed_by_other(claim)),
+        // A node that we fenced is off. One that is on and not in maintenance is in use.
         ProvisionState::Active | ProvisionState::DeployWait
             if !node.is_fenced() && node.power_state != Some(PowerState::Off) =>
         {
@@ -138,7 +142,7 @@ fn hindrance(node: &Node, us: &Claimant) -> Option<Refusal> {
         ProvisionState::Enroll
         | ProvisionState::Verifying
         | ProvisionState::Deploying
-        | ProvisionState::Other(_) => refused(format!("it is {}", told(node))),
+        | ProvisionState::Other(_) => refused(format!("it is {}", describe_node(node))),
         ProvisionState::Active
         | ProvisionState::DeployWait
         | ProvisionState::DeployFailed
@@ -158,11 +162,11 @@ mod tests {
 
     #[test]
     fn only_what_we_have_fenced_and_nobody_uses_is_cleaned() {
-        let us = Claimant::new("c1");
+        let claimant = Claimant::new("c1");
         let ours = json!("fenced by ha-supervisord, token i3");
         for entries in [
             json!({ "maintenance": true, "maintenance_reason": ours }),
-            // An earlier try has ended our maintenance, or the fence was isolation alone.
+            // An earlier attempt ended our maintenance, or the fence was isolation only.
             json!({}),
             json!({ "maintenance": true, "maintenance_reason": ours, "power_state": "power on" }),
             json!({ "maintenance": true, "maintenance_reason": "x", "fault": "clean failure",
@@ -170,9 +174,9 @@ mod tests {
             json!({ "provision_state": "available" }),
             json!({ "provision_state": "cleaning", "reservation": "conductor-1" }),
         ] {
-            assert_eq!(hindrance(&node(&entries), &us), None, "{entries}");
+            assert_eq!(cleaning_refusal(&node(&entries), &claimant), None, "{entries}");
         }
-        for (entries, why) in [
+        for (entries, reason) in [
             (
                 json!({ "maintenance": true, "maintenance_reason": "new DIMMs" }),
                 "the device refused: someone else put it in maintenance: new DIMMs",
@@ -197,8 +201,8 @@ mod tests {
             (json!({ "provision_state": "rescue" }), "the device refused: it is Other(\"rescue\")"),
         ] {
             assert_eq!(
-                hindrance(&node(&entries), &us).map(|why| why.to_string()),
-                Some(why.to_owned()),
+                cleaning_refusal(&node(&entries), &claimant).map(|reason| reason.to_string()),
+                Some(reason.to_owned()),
                 "{entries}"
             );
         }

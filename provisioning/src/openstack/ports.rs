@@ -7,7 +7,7 @@
 use super::*;
 use ::openstack::{NodePort, PortGroup};
 
-/// In a port's `binding:profile`, while it is bound to nothing: the node that it was taken from.
+/// Key in an unbound port's `binding:profile`: the node that it was taken from.
 const FROM: &str = "ha_from";
 
 impl Openstack {
@@ -21,10 +21,10 @@ impl Openstack {
         };
         let node = self.cloud.baremetal().node(&nic.node_uuid, deadline).await?;
         if node.network_interface.as_deref() == Some("noop") {
-            let why = "the node has network_interface=noop, which ignores VIFs; set it to flat or neutron";
-            return Ok(Finding::Faulty(why.to_owned()));
+            let reason = "the node has network_interface=noop, which ignores VIFs; set it to flat or neutron";
+            return Ok(Finding::Faulty(reason.to_owned()));
         }
-        Ok(self.unbinding_doubt(&node).map_or(Finding::Fine, Finding::Unprovable))
+        Ok(self.unbinding_caveat(&node).map_or(Finding::Fine, Finding::Unprovable))
     }
 
     pub(super) async fn nics(
@@ -45,12 +45,12 @@ impl Openstack {
     async fn vifs(&self, node: &NodeUuid, deadline: Instant) -> Result<Vec<PortId>, CallError> {
         let (nics, groups) = self.nics(node, deadline).await?;
         let vifs = nics.iter().filter_map(NodePort::vif).chain(groups.iter().filter_map(PortGroup::vif));
-        // Ironic also takes names as VIF ids; no instance of ours is described with one.
+        // Ironic also accepts names as VIF ids, but none of our instances is configured with one.
         Ok(vifs.filter_map(|vif| vif.parse().ok()).collect())
     }
 
     /// Why the node might still be on the network with no port bound to it.
-    fn unbinding_doubt(&self, node: &Node) -> Option<String> {
+    fn unbinding_caveat(&self, node: &Node) -> Option<String> {
         match node.network_interface.as_deref() {
             Some("neutron") if self.trust.port_unbinding => None,
             Some("neutron") => Some(
@@ -69,11 +69,11 @@ impl Openstack {
         &self,
         holder: Option<&str>,
         deadline: Instant,
-    ) -> Result<State, ProviderError> {
-        let node = id(holder.ok_or_else(unknown)?)?;
+    ) -> Result<ProviderReading, ProviderError> {
+        let node = id(holder.ok_or_else(no_ironic_device)?)?;
         let open = |how: &str, ports: &[Port]| {
             let ids: Vec<&str> = ports.iter().map(|port| port.id.as_str()).collect();
-            Ok(State::new(false, format!("{how} to the node: {}", ids.join(", "))))
+            Ok(ProviderReading::new(false, format!("{how} to the node: {}", ids.join(", "))))
         };
         let bound = self.cloud.network().bound_to(&node, deadline).await?;
         if !bound.is_empty() {
@@ -84,7 +84,7 @@ impl Openstack {
             return open("attached", &pending);
         }
         let node = self.cloud.baremetal().node(&node, deadline).await?;
-        Ok(isolated("nothing is bound to the node".to_owned(), self.unbinding_doubt(&node)))
+        Ok(isolated("nothing is bound to the node".to_owned(), self.unbinding_caveat(&node)))
     }
 
     /// Bound ports go first: that works while Ironic is down.
@@ -94,7 +94,7 @@ impl Openstack {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let node = id(holder.ok_or_else(unknown)?)?;
+        let node = id(holder.ok_or_else(no_ironic_device)?)?;
         for port in self.cloud.network().bound_to(&node, deadline).await? {
             self.unbind(&port, &node, permit, deadline).await?;
         }
@@ -104,8 +104,8 @@ impl Openstack {
         Ok(())
     }
 
-    /// Ports that Ironic has attached to the node, that are unbound, and that do not name the node in [`FROM`]: those of a spare whose
-    /// deployment failed or never began. Left so, nothing would make Ironic forget them before the next spare gets them.
+    /// Unbound ports that Ironic has attached to the node and that do not name it in [`FROM`], as on a spare whose deployment failed or
+    /// never began. Without that marker they would not be detached in Ironic before the next spare gets them.
     async fn pending(&self, node: &NodeUuid, deadline: Instant) -> Result<Vec<Port>, ProviderError> {
         let mut pending = vec![];
         for vif in self.vifs(node, deadline).await? {
@@ -120,7 +120,7 @@ impl Openstack {
         Ok(pending)
     }
 
-    /// Unbinds the port, if it still is as it was read, and notes on it where Ironic still has it attached.
+    /// Unbinds the port if it is unchanged since it was read, and records on it the node where Ironic still has it attached.
     async fn unbind(
         &self,
         port: &Port,
@@ -139,7 +139,7 @@ impl Openstack {
         node: &NodeUuid,
         vif: &PortId,
         deadline: Instant,
-    ) -> Result<State, ProviderError> {
+    ) -> Result<ProviderReading, ProviderError> {
         let (port, baremetal) = (self.cloud.network().port(vif, deadline).await?, self.cloud.baremetal());
         let is_attached = self.vifs(node, deadline).await?.contains(vif);
         // Up to 2025.1 Ironic binds at once only for an active node (`vif_attach` in ironic/drivers/modules/network/common.py).
@@ -147,15 +147,15 @@ impl Openstack {
             && host(&port).is_none()
             && baremetal.node(node, deadline).await?.provision_state != ProvisionState::Active
         {
-            return Ok(State::new(true, "attached; the deployment will bind it".to_owned()));
+            return Ok(ProviderReading::new(true, "attached; the deployment will bind it".to_owned()));
         }
         let reading = format!("bound to {}, {}", host(&port).unwrap_or("nothing"), port.status);
-        Ok(State::new(is_attached && host(&port) == Some(node.as_str()), reading))
+        Ok(ProviderReading::new(is_attached && host(&port) == Some(node.as_str()), reading))
     }
 
     pub(super) async fn attach_vif(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         (node, nic): (&NodeUuid, &PortUuid),
         vif: &PortId,
         permit: &dyn Permit,
@@ -163,37 +163,40 @@ impl Openstack {
     ) -> Result<(), ProviderError> {
         let (port, baremetal) = (self.cloud.network().port(vif, deadline).await?, self.cloud.baremetal());
         if let Some(other) = host(&port).filter(|host| *host != node.as_str()) {
-            let why = Refusal::HeldByOther(format!("node {other}"));
-            return Err(ProviderError::Refused { doing: wish.to_string(), why });
+            let reason = Refusal::HeldByOther(format!("node {other}"));
+            return Err(ProviderError::Refused { doing: desired.to_string(), reason });
         }
-        self.forget(wish, &port, permit, deadline).await?;
+        self.detach_from_previous(desired, &port, permit, deadline).await?;
         let nic =
             baremetal.nic(nic, deadline).await?.ok_or_else(|| ProviderError::Configuration(no_nic(nic)))?;
         Ok(baremetal.attach_vif(node, vif, Some(&nic), permit, deadline).await?)
     }
 
-    /// Lets Ironic forget that the port was a node's. Whatever it notes it unbinds when it undeploys that node, also if the port is
-    /// another's by then; and a request that waits for the node's lock may be carried out when it is. So nobody else gets the
-    /// port before, and nothing is sent while the node is locked.
-    async fn forget(
+    /// Detaches the port from its previous node in Ironic. Otherwise Ironic unbinds it when it undeploys that node, even if another
+    /// node has it by then, and a request waiting for the node's lock could run that late too. So this must finish before another node
+    /// gets the port, and nothing is sent while the node is locked.
+    async fn detach_from_previous(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         port: &Port,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
         let Some(from) = taken_from(port) else { return Ok(()) };
         let (from, baremetal) = (id::<NodeUuid>(from)?, self.cloud.baremetal());
-        let noted = match self.vifs(&from, deadline).await {
+        let attached = match self.vifs(&from, deadline).await {
             Err(error) if error.is_absent() => return Ok(()),
-            noted => noted?,
+            attached => attached?,
         };
-        if !noted.contains(&port.id) {
+        if !attached.contains(&port.id) {
             return Ok(());
         }
         if let Some(holder) = baremetal.node(&from, deadline).await?.reservation {
-            let why = format!("cannot detach it from node {from}, which is locked by {holder}");
-            return Err(ProviderError::Refused { doing: wish.to_string(), why: Refusal::DeviceRefused(why) });
+            let reason = format!("cannot detach it from node {from}, which is locked by {holder}");
+            return Err(ProviderError::Refused {
+                doing: desired.to_string(),
+                reason: Refusal::DeviceRefused(reason),
+            });
         }
         Ok(baremetal.detach_vif(&from, &port.id, permit, deadline).await?)
     }

@@ -1,15 +1,16 @@
-//! Puts a Cinder volume back to a snapshot.
+//! Reverts a Cinder volume to a snapshot.
 //!
-//! Cinder reverts only to the newest snapshot, and only at the same size (`revert` in cinder/api/v3/volumes.py). Afterwards nothing
-//! shows that it has, so we note it in the volume's metadata, with the token: an earlier restore's note proves nothing to a later one.
+//! Cinder reverts only to the newest snapshot, and only at the same size (`revert` in cinder/api/v3/volumes.py). It leaves no trace of
+//! the revert, so we record it in the volume's metadata. The record includes the token, so that an earlier restore is not mistaken for
+//! a later one.
 
 use super::*;
 
 /// In a volume's metadata: `SNAPSHOT TOKEN`.
 const REVERTED: &str = "ha_reverted";
 
-/// The token with which the volume was last asked to go back to this snapshot.
-fn noted(volume: &Volume, name: SnapshotName) -> Option<LogIndex> {
+/// The token of the last request to revert the volume to this snapshot.
+fn revert_token(volume: &Volume, name: SnapshotName) -> Option<LogIndex> {
     let token = volume.metadata.get(REVERTED)?.strip_prefix(&format!("{name} "))?;
     token.parse().ok().map(LogIndex)
 }
@@ -39,16 +40,16 @@ fn failure(volume: &Volume, all: &[Snapshot]) -> Option<String> {
 
 /// The snapshot, unless Cinder would refuse to revert to it.
 fn revertible<'a>(volume: &Volume, all: &'a [Snapshot], name: SnapshotName) -> Result<&'a Snapshot, String> {
-    if let Some(why) = failure(volume, all) {
-        return Err(why);
+    if let Some(reason) = failure(volume, all) {
+        return Err(reason);
     }
     if let VolumeState::Other(status) = &volume.status {
         return Err(format!("its status is {status:?}; try again when it is available or in-use"));
     }
     let wanted = all.iter().find(|it| it.name == Some(name.to_string()));
     let wanted = wanted.ok_or_else(|| format!("it has no snapshot {name}"))?;
-    // Cinder looks at the snapshot only after it has set the volume to `reverting`, and does not set that back when it
-    // refuses (`revert_to_snapshot` in cinder/volume/api.py).
+    // Cinder checks the snapshot only after setting the volume to `reverting`, and does not reset that when it refuses
+    // (`revert_to_snapshot` in cinder/volume/api.py).
     let is_reverting = volume.status == VolumeState::Reverting;
     let unusable = match &wanted.status {
         SnapshotState::Available => None,
@@ -93,42 +94,42 @@ impl Openstack {
 
     pub(super) async fn is_reverted(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         volume: &str,
         name: SnapshotName,
         deadline: Instant,
-    ) -> Result<State, ProviderError> {
+    ) -> Result<ProviderReading, ProviderError> {
         let (volume, all) = self.with_snapshots(volume, deadline).await?;
-        if let Some(why) = failure(&volume, &all) {
-            return Ok(State::failed(why));
+        if let Some(reason) = failure(&volume, &all) {
+            return Ok(ProviderReading::failed(reason));
         }
-        revertible(&volume, &all, name).map_err(|why| refused(wish, why))?;
-        Ok(match (&volume.status, noted(&volume, name)) {
+        revertible(&volume, &all, name).map_err(|reason| refused(desired, reason))?;
+        Ok(match (&volume.status, revert_token(&volume, name)) {
             (VolumeState::Available, Some(token)) => {
-                State::new(true, format!("as in {name}")).with_token(token)
+                ProviderReading::new(true, format!("as in {name}")).with_token(token)
             }
-            (status, _) => State::new(false, format!("{status:?}, not restored")),
+            (status, _) => ProviderReading::new(false, format!("{status:?}, not restored")),
         })
     }
 
     pub(super) async fn revert(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         volume: &str,
         (name, token): (SnapshotName, LogIndex),
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        self.ensure_unattached(wish, volume, deadline).await.map_err(unsent(wish))?;
-        let (volume, all) = self.with_snapshots(volume, deadline).await.map_err(unsent(wish))?;
-        let snapshot = revertible(&volume, &all, name).map_err(|why| refused(wish, why))?;
-        let (volumes, before) = (self.cloud.volumes(), noted(&volume, name));
-        // A large volume takes longer than one try may wait.
+        self.ensure_unattached(desired, volume, deadline).await.map_err(unsent(desired))?;
+        let (volume, all) = self.with_snapshots(volume, deadline).await.map_err(unsent(desired))?;
+        let snapshot = revertible(&volume, &all, name).map_err(|reason| refused(desired, reason))?;
+        let (volumes, before) = (self.cloud.volumes(), revert_token(&volume, name));
+        // A large volume takes longer than one attempt, so do not restart a revert of ours that is in progress.
         if volume.status != VolumeState::Reverting || before.is_none() {
             volumes.revert(snapshot, permit, deadline).await?;
         }
         let note = format!("{name} {}", before.map_or(token, |before| before.max(token)).0);
-        Ok(volumes.note(&volume.id, (REVERTED, &note), permit, deadline).await?)
+        Ok(volumes.set_metadata(&volume.id, (REVERTED, &note), permit, deadline).await?)
     }
 }
 
@@ -158,18 +159,20 @@ mod tests {
         assert_eq!(refusal("in-use", "available", false), None);
         assert_eq!(refusal("reverting", "restoring", true), None);
         for status in ["backing-up", "error", "creating", "deleting", "error_deleting", "restoring"] {
-            let why = refusal("in-use", status, false).unwrap();
-            assert!(why.contains(&format!("has the status {status:?}")), "{why}");
+            let reason = refusal("in-use", status, false).unwrap();
+            assert!(reason.contains(&format!("has the status {status:?}")), "{reason}");
         }
         assert!(refusal("maintenance", "available", false).unwrap().contains("maintenance"));
     }
 
     #[test]
     fn a_failed_restore_is_named_with_its_rescue_snapshot() {
-        let why = refusal("error", "available", true).unwrap();
+        let reason = refusal("error", "available", true).unwrap();
         assert!(
-            why.contains("status is error") && why.contains("555555555551") && !why.contains("delete"),
-            "{why}"
+            reason.contains("status is error")
+                && reason.contains("555555555551")
+                && !reason.contains("delete"),
+            "{reason}"
         );
         assert!(refusal("error", "available", false).unwrap().contains("status is error"));
         let after_reset = refusal("available", "available", true).unwrap();

@@ -7,8 +7,8 @@
 use super::*;
 use ::openstack::AttachmentState;
 
-/// A volume, and who has it.
-pub(super) struct Held {
+/// A volume and its attachments.
+pub(super) struct VolumeAttachments {
     pub(super) volume: Volume,
     /// Made for the node by Ironic, which records no connector; or by us, for the copy of a local disk.
     pub(super) by_ironic: Vec<Attachment>,
@@ -23,32 +23,32 @@ impl Openstack {
         volume: &str,
         holder: &str,
         deadline: Instant,
-    ) -> Result<State, ProviderError> {
+    ) -> Result<ProviderReading, ProviderError> {
         let held = self.held_with_server(volume, holder, deadline).await?;
         let is_free = !held.is_own() && !held.is_taken() && held.volume.status != VolumeState::Detaching;
         // Cinder lets Ironic attach a shared volume again, whoever has it by then.
         if !is_free
             || held.volume.multiattach && self.target(&held.volume.id, holder, deadline).await?.is_some()
         {
-            return Ok(State::new(false, held.reading()));
+            return Ok(ProviderReading::new(false, held.reading()));
         }
-        Ok(isolated(held.reading(), self.revocation_doubt(&held.volume, holder, deadline).await?))
+        Ok(isolated(held.reading(), self.revocation_caveat(&held.volume, holder, deadline).await?))
     }
 
     /// What would stop a revoke from the active node, or leave it unproven.
     pub(super) async fn check_revocation(
         &self,
         volume: &Volume,
-        described: &Initiators,
+        configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
-        let Some((node, holder)) = &described.active else {
-            return Ok(self.volume_doubt(volume).map_or(Finding::Fine, Finding::Unprovable));
+        let Some((node, holder)) = &configured.active else {
+            return Ok(self.volume_caveat(volume).map_or(Finding::Fine, Finding::Unprovable));
         };
         // In parallel: a check has only seconds.
-        let (held, doubt) = tokio::try_join!(
+        let (held, caveat) = tokio::try_join!(
             self.held_with_server(volume.id.as_str(), holder, deadline),
-            self.revocation_doubt(volume, holder, deadline)
+            self.revocation_caveat(volume, holder, deadline)
         )?;
         if held.is_taken() {
             return Ok(Finding::Faulty(format!(
@@ -57,16 +57,16 @@ impl Openstack {
                 held.reading()
             )));
         }
-        Ok(doubt.map_or(Finding::Fine, Finding::Unprovable))
+        Ok(caveat.map_or(Finding::Fine, Finding::Unprovable))
     }
 
     /// Why a detached node might still reach this volume, whichever node it is.
-    fn volume_doubt(&self, volume: &Volume) -> Option<String> {
+    fn volume_caveat(&self, volume: &Volume) -> Option<String> {
         // The export stays, and LIO reports success for a name that it does not know (`delete_initiator` in cinder/cmd/rtstool.py).
         if volume.multiattach {
-            let why = "a multi-attach volume stays exported, and Cinder does not report who still uses it; \
+            let reason = "a multi-attach volume stays exported, and Cinder does not report who still uses it; \
                        give the node a second fencing device";
-            return Some(why.to_owned());
+            return Some(reason.to_owned());
         }
         match volume.backend() {
             Some(backend) if self.trust.volume_backends.contains(&backend) => None,
@@ -82,18 +82,18 @@ impl Openstack {
     }
 
     /// Why this node might still reach the volume without an attachment.
-    async fn revocation_doubt(
+    async fn revocation_caveat(
         &self,
         volume: &Volume,
         holder: &str,
         deadline: Instant,
     ) -> Result<Option<String>, ProviderError> {
-        if let Some(why) = self.volume_doubt(volume) {
-            return Ok(Some(why));
+        if let Some(reason) = self.volume_caveat(volume) {
+            return Ok(Some(reason));
         }
         let (node, peer) = tokio::try_join!(self.node(Some(holder), deadline), self.peer(holder, deadline))?;
         // Ironic gets access first and records the attachment afterwards (`attach_volumes` in ironic/common/cinder.py).
-        let why = if !matches!(volume.status, VolumeState::Available | VolumeState::InUse) {
+        let reason = if !matches!(volume.status, VolumeState::Available | VolumeState::InUse) {
             "in this status a node may have access without an attachment; check the volume in Cinder"
         } else if node.storage_interface.as_deref() != Some("cinder") && !disk_copy::is_copy(volume) {
             "the node does not get its volumes through Cinder; set its storage_interface to cinder"
@@ -102,12 +102,12 @@ impl Openstack {
         } else {
             return Ok(None);
         };
-        Ok(Some(why.to_owned()))
+        Ok(Some(reason.to_owned()))
     }
 
     pub(super) async fn revoke(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         volume: &str,
         holder: &str,
         permit: &dyn Permit,
@@ -115,7 +115,7 @@ impl Openstack {
     ) -> Result<(), ProviderError> {
         let (held, volumes) = (self.held_with_server(volume, holder, deadline).await?, self.cloud.volumes());
         if !held.is_own() && held.is_taken() {
-            return Err(held.by_other(wish));
+            return Err(held.by_other(desired));
         }
         // Storage first: the attachment is all that can be read back, so it must go last.
         if held.is_own()
@@ -132,7 +132,7 @@ impl Openstack {
             }
         }
         // An attachment that outlives its detach would keep the spare out. Where it is the evidence for a proof, it must stay.
-        if !is_shared && self.volume_doubt(&held.volume).is_some() {
+        if !is_shared && self.volume_caveat(&held.volume).is_some() {
             let left = volumes.attachments(&held.volume.id, deadline).await?;
             for attachment in held.by_ironic.iter().filter(|own| left.iter().any(|it| it.id == own.id)) {
                 volumes.delete_attachment(&attachment.id, permit, deadline).await?;
@@ -154,10 +154,10 @@ impl Openstack {
         volume: &str,
         holder: &str,
         deadline: Instant,
-    ) -> Result<State, ProviderError> {
+    ) -> Result<ProviderReading, ProviderError> {
         let held = self.held(volume, holder, deadline).await?;
         if disk_copy::is_copy(&held.volume) {
-            return Ok(State::new(held.connected().is_some(), held.reading()));
+            return Ok(ProviderReading::new(held.connected().is_some(), held.reading()));
         }
         let is_noted = self.target(&held.volume.id, holder, deadline).await?.is_some();
         let noted = if is_noted {
@@ -165,12 +165,12 @@ impl Openstack {
         } else {
             "the node has no volume target for it"
         };
-        Ok(State::new(!held.is_taken() && is_noted, format!("{}; {noted}", held.reading())))
+        Ok(ProviderReading::new(!held.is_taken() && is_noted, format!("{}; {noted}", held.reading())))
     }
 
     pub(super) async fn attach(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         (volume, boot_index): (&str, u32),
         holder: &str,
         permit: &dyn Permit,
@@ -178,42 +178,43 @@ impl Openstack {
     ) -> Result<(), ProviderError> {
         let held = self.held(volume, holder, deadline).await?;
         if held.is_taken() {
-            return Err(held.by_other(wish));
+            return Err(held.by_other(desired));
         }
         if disk_copy::is_copy(&held.volume) {
-            return self.connect(wish, &held, holder, permit, deadline).await;
+            return self.connect(desired, &held, holder, permit, deadline).await;
         }
         let (node_uuid, volume_type) = (id(holder)?, "iscsi".to_owned());
-        let target = VolumeTargetWish { node_uuid, volume_type, boot_index, volume_id: held.volume.id };
+        let target = VolumeTargetSpec { node_uuid, volume_type, boot_index, volume_id: held.volume.id };
         self.cloud.baremetal().create_volume_target(&target, permit, deadline).await?;
         Ok(())
     }
 
-    /// Refuses the wish if anybody has the volume.
+    /// Refuses the change if the volume has any attachment.
     pub(super) async fn ensure_unattached(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         volume: &str,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
         let held = self.attachments(volume, deadline).await?;
-        if held.others.is_empty() { Ok(()) } else { Err(held.by_other(wish)) }
+        if held.others.is_empty() { Ok(()) } else { Err(held.by_other(desired)) }
     }
 
-    /// The volume, with all its attachments as those of others.
-    async fn attachments(&self, volume: &str, deadline: Instant) -> Result<Held, ProviderError> {
+    /// Reads the volume, with all its attachments in `others`.
+    async fn attachments(&self, volume: &str, deadline: Instant) -> Result<VolumeAttachments, ProviderError> {
         let volume = self.cloud.volumes().volume(&id(volume)?, deadline).await?;
         let others = self.cloud.volumes().attachments(&volume.id, deadline).await?;
-        Ok(Held { volume, by_ironic: vec![], by_nova: vec![], others })
+        Ok(VolumeAttachments { volume, by_ironic: vec![], by_nova: vec![], others })
     }
 
-    /// Ironic attaches for the node's UUID, or for an instance that it notes in the volume's metadata.
+    /// Also identifies the holder's attachments. Ironic attaches under the node's UUID, or under an instance that it records in the
+    /// volume's metadata.
     pub(super) async fn held(
         &self,
         volume: &str,
         holder: &str,
         deadline: Instant,
-    ) -> Result<Held, ProviderError> {
+    ) -> Result<VolumeAttachments, ProviderError> {
         let mut held = self.attachments(volume, deadline).await?;
         let noted = held.volume.metadata.get(&format!("ironic_node_{holder}"));
         let noted: Option<Value> = noted.and_then(|text| serde_json::from_str(text).ok());
@@ -223,14 +224,14 @@ impl Openstack {
         Ok(held)
     }
 
-    /// Nova attaches for its server, which is the node's `instance_uuid`, and Ironic then notes nothing (`attach_volumes` in
-    /// ironic/common/cinder.py). Not for a spare: a server on that is somebody else's.
+    /// Also identifies Nova's attachments. Nova attaches under its server, the node's `instance_uuid`, and Ironic then records nothing
+    /// (`attach_volumes` in ironic/common/cinder.py). Do not use it for a spare: a server on a spare belongs to somebody else.
     async fn held_with_server(
         &self,
         volume: &str,
         holder: &str,
         deadline: Instant,
-    ) -> Result<Held, ProviderError> {
+    ) -> Result<VolumeAttachments, ProviderError> {
         let mut held = self.held(volume, holder, deadline).await?;
         if !held.others.is_empty() {
             let server = self.node(Some(holder), deadline).await?.instance_uuid;
@@ -239,14 +240,18 @@ impl Openstack {
         Ok(held)
     }
 
-    /// The node as storage knows it. Reading Ironic waits for no lock.
-    pub(super) async fn peer(&self, holder: &str, deadline: Instant) -> Result<Option<Peer>, ProviderError> {
+    /// The node's storage connector. Reads from Ironic do not wait for a lock.
+    pub(super) async fn peer(
+        &self,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<Option<IronicConnector>, ProviderError> {
         let node = id::<NodeUuid>(holder)?;
         let connectors = self.cloud.baremetal().volume_connectors(Some(&node), deadline).await?;
-        Ok(Peer::new(&node, &connectors))
+        Ok(IronicConnector::new(&node, &connectors))
     }
 
-    /// Ironic's note that the node is to have the volume.
+    /// The node's volume target in Ironic for this volume.
     async fn target(
         &self,
         volume: &VolumeId,
@@ -258,12 +263,12 @@ impl Openstack {
     }
 }
 
-impl Held {
+impl VolumeAttachments {
     fn is_own(&self) -> bool {
         !self.by_ironic.is_empty() || !self.by_nova.is_empty()
     }
 
-    /// True if only one may have it, and somebody else does.
+    /// True if the volume is exclusive and attached to somebody else.
     pub(super) fn is_taken(&self) -> bool {
         !self.volume.multiattach && !self.others.is_empty()
     }
@@ -284,8 +289,8 @@ impl Held {
     }
 
     /// The refusal, naming who has it.
-    pub(super) fn by_other(&self, wish: &Wish) -> ProviderError {
-        ProviderError::Refused { doing: wish.to_string(), why: Refusal::HeldByOther(self.reading()) }
+    pub(super) fn by_other(&self, desired: &DesiredState) -> ProviderError {
+        ProviderError::Refused { doing: desired.to_string(), reason: Refusal::HeldByOther(self.reading()) }
     }
 }
 

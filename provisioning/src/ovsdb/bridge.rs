@@ -1,9 +1,9 @@
-//! What the database says of a port's bridge and links (ovs-vswitchd.conf.db(5)).
+//! Reads a port's bridge and links from the database (ovs-vswitchd.conf.db(5)).
 //!
-//! Why it exists: it tells where the port can be blocked, and who could undo that.
-//! What it never does: take a host's address from the database. Only the described host is contacted.
+//! Why it exists: they determine where the port can be blocked, and who could unblock it.
+//! What it never does: take a host's address from the database. Only the configured host is contacted.
 
-use super::wire::{Wire, rows, set, uuid};
+use super::wire::{OvsdbConnection, rows, set, uuid};
 use crate::ProviderError;
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ pub(super) struct Bridge {
     /// Absent until `ovs-vswitchd` has made the bridge.
     pub(super) datapath: Option<u64>,
     /// The port's links.
-    pub(super) links: Vec<Link>,
+    pub(super) links: Vec<PortInterface>,
     /// Whether `links` has them all.
     is_whole: bool,
     /// Targets of its OpenFlow connections; those that listen begin with `p`.
@@ -26,7 +26,7 @@ pub(super) struct Bridge {
     is_controlled: bool,
 }
 
-pub(super) struct Link {
+pub(super) struct PortInterface {
     pub(super) name: String,
     pub(super) state: String,
     /// Its OpenFlow port; absent if the switch could not open the device.
@@ -36,7 +36,7 @@ pub(super) struct Link {
 impl Bridge {
     /// The bridge of a port. The port and its links are named by their rows' UUIDs.
     pub(super) async fn read(
-        wire: &mut Wire,
+        connection: &mut OvsdbConnection,
         doing: &str,
         port: &str,
         links: &[String],
@@ -51,10 +51,10 @@ impl Bridge {
             json!({ "op": "select", "table": "Interface", "where": [["_uuid", "==", ["uuid", link]]],
                 "columns": ["name", "link_state", "ofport"] })
         }));
-        Bridge::of(&wire.transact(doing, &operations).await?, links.len()).ok_or_else(|| {
+        Bridge::of(&connection.transact(doing, &operations).await?, links.len()).ok_or_else(|| {
             ProviderError::Garbled {
                 doing: doing.to_owned(),
-                why: "the port's bridge cannot be read".to_owned(),
+                reason: "the port's bridge cannot be read".to_owned(),
             }
         })
     }
@@ -68,8 +68,8 @@ impl Bridge {
             Some(kind) => kind != "service",
             None => text(row, "target").is_none_or(|target| !target.starts_with('p')),
         };
-        let links: Vec<Link> =
-            (2..results.len()).filter_map(|at| Link::of(rows(results, at)?.first()?)).collect();
+        let links: Vec<PortInterface> =
+            (2..results.len()).filter_map(|at| PortInterface::of(rows(results, at)?.first()?)).collect();
         Some(Bridge {
             name: text(row, "name")?.escape_debug().to_string(),
             datapath: text(row, "datapath_id").and_then(|id| u64::from_str_radix(id, 16).ok()),
@@ -90,7 +90,7 @@ impl Bridge {
     }
 
     /// Why a block that was read back is still no proof.
-    pub(super) fn doubt(&self) -> Option<String> {
+    pub(super) fn blocking_caveat(&self) -> Option<String> {
         if self.is_controlled {
             return Some(format!(
                 "bridge {} has a controller or fail_mode=secure: its flows ignore the park VLAN, and it can unblock \
@@ -104,10 +104,10 @@ impl Bridge {
     }
 }
 
-impl Link {
-    fn of(row: &Value) -> Option<Link> {
+impl PortInterface {
+    fn of(row: &Value) -> Option<PortInterface> {
         let number = set(row.get("ofport")?)?.first().and_then(|number| number.as_u64());
-        Some(Link {
+        Some(PortInterface {
             name: text(row, "name")?.escape_debug().to_string(),
             state: text(row, "link_state").unwrap_or("unknown").escape_debug().to_string(),
             number: number.and_then(|number| u32::try_from(number).ok()),
@@ -115,7 +115,7 @@ impl Link {
     }
 }
 
-/// A column that holds at most one text.
+/// Reads an optional string column.
 fn text<'a>(row: &'a Value, column: &str) -> Option<&'a str> {
     set(row.get(column)?)?.first()?.as_str()
 }

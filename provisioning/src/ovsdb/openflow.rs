@@ -1,8 +1,8 @@
-//! As much of OpenFlow 1.3 as it takes to block a port and read that back.
+//! The subset of OpenFlow 1.3 needed to block a port and read that back.
 //!
-//! Why it exists: a VLAN binds only frames that are switched normally, and the database shows no flows. The port flags
-//! `NO_RECV` and `NO_FWD` hold whatever the flows say (`may_receive` and `check_output_prerequisites` in Open vSwitch's
-//! ofproto/ofproto-dpif-xlate.c). What it never does: read or change a flow.
+//! Why it exists: a VLAN only restricts normally switched frames, and the database shows no flows. The port flags `NO_RECV` and
+//! `NO_FWD` apply regardless of flows (`may_receive` and `check_output_prerequisites` in Open vSwitch's ofproto/ofproto-dpif-xlate.c).
+//! What it never does: read or change a flow.
 
 use super::wire::Stream;
 use std::io::Error;
@@ -27,23 +27,23 @@ const BLOCKED: u32 = (1 << 2) | (1 << 5);
 /// Most messages read on one connection. The largest possible bridge lists its ports in 64.
 const MESSAGES_MAX: usize = 256;
 
-/// A connection to a bridge, about the links of one port.
-pub(super) struct Channel {
+/// A connection to a bridge, for managing the links of one port.
+pub(super) struct OpenFlowChannel {
     stream: Box<dyn Stream>,
-    links: Vec<Link>,
+    links: Vec<OpenFlowPort>,
     messages: usize,
 }
 
-struct Link {
-    /// Number and hardware address: how both `ofp_port` and `ofp_port_mod` begin.
+struct OpenFlowPort {
+    /// Number and hardware address: the common prefix of `ofp_port` and `ofp_port_mod`.
     name: [u8; 16],
     config: u32,
 }
 
-impl Channel {
+impl OpenFlowChannel {
     /// Reads the links of these numbers, if the bridge at the other end has this datapath id.
     pub(super) async fn open(stream: Box<dyn Stream>, datapath: u64, numbers: &[u32]) -> Result<Self, Error> {
-        let mut channel = Channel { stream, links: vec![], messages: 0 };
+        let mut channel = OpenFlowChannel { stream, links: vec![], messages: 0 };
         channel.send(HELLO, &[]).await?;
         channel.receive(HELLO).await?;
         channel.send(FEATURES_REQUEST, &[]).await?;
@@ -57,7 +57,7 @@ impl Channel {
                 return Err(Error::other("the response is not a list of ports"));
             };
             let is_ours = |port: &&[u8; 64]| numbers.iter().any(|it| port.starts_with(&it.to_be_bytes()));
-            channel.links.extend(ports.as_chunks().0.iter().filter(is_ours).filter_map(Link::of));
+            channel.links.extend(ports.as_chunks().0.iter().filter(is_ours).filter_map(OpenFlowPort::of));
             // OFPMPF_REPLY_MORE
             if flags & 1 == 0 {
                 break;
@@ -115,9 +115,12 @@ impl Channel {
     }
 }
 
-impl Link {
-    fn of(port: &[u8; 64]) -> Option<Link> {
-        Some(Link { name: *port.first_chunk()?, config: u32::from_be_bytes(*port.get(32..)?.first_chunk()?) })
+impl OpenFlowPort {
+    fn of(port: &[u8; 64]) -> Option<OpenFlowPort> {
+        Some(OpenFlowPort {
+            name: *port.first_chunk()?,
+            config: u32::from_be_bytes(*port.get(32..)?.first_chunk()?),
+        })
     }
 }
 
@@ -144,9 +147,9 @@ mod tests {
         [message(HELLO, &[]), features, part(1, configs[0]), part(2, configs[1])].concat()
     }
 
-    async fn is_blocked(says: &[u8], datapath: u64, numbers: &[u32]) -> Result<bool, String> {
-        let stream = tokio::io::join(std::io::Cursor::new(says.to_vec()), tokio::io::sink());
-        let channel = Channel::open(Box::new(stream), datapath, numbers).await;
+    async fn is_blocked(input: &[u8], datapath: u64, numbers: &[u32]) -> Result<bool, String> {
+        let stream = tokio::io::join(std::io::Cursor::new(input.to_vec()), tokio::io::sink());
+        let channel = OpenFlowChannel::open(Box::new(stream), datapath, numbers).await;
         channel.map(|channel| channel.is(true)).map_err(|error| error.to_string())
     }
 
@@ -160,13 +163,13 @@ mod tests {
         for cut in 0..whole.len() {
             assert!(is_blocked(&whole[..cut], 9, &[1, 2]).await.is_err(), "{cut}");
         }
-        for (says, why) in [
+        for (input, why) in [
             (message(2, &[]).repeat(MESSAGES_MAX), "no answer within"),
             (message(ERROR, &[]), "OpenFlow error"),
             (vec![VERSION, 0, 0, 7, 0, 0, 0, 0], "too short"),
             (b"HTTP/1.1 400".to_vec(), "does not support"),
         ] {
-            assert!(is_blocked(&says, 9, &[1]).await.unwrap_err().contains(why), "{why}");
+            assert!(is_blocked(&input, 9, &[1]).await.unwrap_err().contains(why), "{why}");
         }
     }
 }

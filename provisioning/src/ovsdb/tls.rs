@@ -27,7 +27,7 @@ pub(super) fn tls_config(settings: &Settings<'_>) -> Result<ClientConfig, AnyErr
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(SignedByOurs(verifier)))
+        .with_custom_certificate_verifier(Arc::new(CaOnlyVerifier(verifier)))
         .with_client_auth_cert(chain, key)?;
     // Open vSwitch demands a certificate but names no session context, so OpenSSL ends a resumed session with an internal
     // error (SSL_CTX_set_session_id_context(3)); seen with 3.1.0.
@@ -35,12 +35,12 @@ pub(super) fn tls_config(settings: &Settings<'_>) -> Result<ClientConfig, AnyErr
     Ok(config)
 }
 
-/// What OVSDB's own tools demand of a switch's certificate: that our authority has signed it, whatever name it bears
-/// (`ovs-pki` writes the switch's id, not its address).
+/// Verifies a switch's certificate as OVSDB's own tools do: it must be signed by our CA, and its name is ignored (`ovs-pki` writes the
+/// switch's id, not its address).
 #[derive(Debug)]
-struct SignedByOurs(Arc<WebPkiServerVerifier>);
+struct CaOnlyVerifier(Arc<WebPkiServerVerifier>);
 
-impl ServerCertVerifier for SignedByOurs {
+impl ServerCertVerifier for CaOnlyVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

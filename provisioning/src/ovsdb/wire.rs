@@ -1,6 +1,6 @@
 //! OVSDB's transactions and notation (RFC 7047).
 //!
-//! What it never does: read without a bound in bytes and time, or know a table.
+//! What it never does: read without limits on size and time, or depend on a particular table.
 
 use crate::ProviderError;
 use serde_json::{Value, json};
@@ -10,8 +10,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 use vocabulary::Refusal;
 
-/// Largest answer that is read, in bytes. One port with its links has a few hundred.
-const ANSWER_MAX: usize = 256 * 1024;
+/// Maximum response size, in bytes. One port with its links is a few hundred.
+const RESPONSE_MAX: usize = 256 * 1024;
 
 /// A set (§5.1): an atom stands for a set of one.
 pub(super) fn set(value: &Value) -> Option<Vec<&Value>> {
@@ -23,7 +23,7 @@ pub(super) fn set(value: &Value) -> Option<Vec<&Value>> {
     }
 }
 
-/// A map of texts (§5.1).
+/// A map of strings (§5.1).
 pub(super) fn map(value: &Value) -> Option<BTreeMap<String, String>> {
     let [kind, pairs] = value.as_array()?.as_slice() else { return None };
     let pair = |pair: &Value| match pair.as_array()?.as_slice() {
@@ -43,17 +43,17 @@ pub(super) fn uuid(value: &Value) -> Option<String> {
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// One connection, for one look or one change.
-pub(super) struct Wire {
+/// A connection for one reading or one change.
+pub(super) struct OvsdbConnection {
     stream: Box<dyn Stream>,
     read: Vec<u8>,
     id: u64,
     deadline: Instant,
 }
 
-impl Wire {
-    pub(super) fn new(stream: Box<dyn Stream>, deadline: Instant) -> Wire {
-        Wire { stream, read: vec![], id: 0, deadline }
+impl OvsdbConnection {
+    pub(super) fn new(stream: Box<dyn Stream>, deadline: Instant) -> OvsdbConnection {
+        OvsdbConnection { stream, read: vec![], id: 0, deadline }
     }
 
     /// One transaction (§4.1.3): the results of its operations, or why it did not happen.
@@ -73,27 +73,27 @@ impl Wire {
         let exchange = async {
             self.stream.write_all(request.as_bytes()).await?;
             self.stream.flush().await?;
-            self.answer().await
+            self.read_response().await
         };
-        let answer = match timeout_at(deadline, exchange).await {
-            Ok(Ok(answer)) => answer,
+        let response = match timeout_at(deadline, exchange).await {
+            Ok(Ok(response)) => response,
             Ok(Err(source)) if source.kind() == ErrorKind::InvalidData => {
-                return Err(ProviderError::Garbled { doing: doing.to_owned(), why: source.to_string() });
+                return Err(ProviderError::Garbled { doing: doing.to_owned(), reason: source.to_string() });
             }
             Ok(Err(source)) => return Err(no_answer(Some(source))),
             Err(_) => return Err(no_answer(None)),
         };
-        let refused = |why: &Value| {
-            let said = |key: &str| why.get(key).and_then(Value::as_str).unwrap_or_default();
-            let text = format!("{} {}", said("error"), said("details"));
-            let why = Refusal::DeviceRefused(text.trim().chars().take(200).collect());
-            ProviderError::Refused { doing: doing.to_owned(), why }
+        let refused = |reason: &Value| {
+            let field = |key: &str| reason.get(key).and_then(Value::as_str).unwrap_or_default();
+            let text = format!("{} {}", field("error"), field("details"));
+            let reason = Refusal::DeviceRefused(text.trim().chars().take(200).collect());
+            ProviderError::Refused { doing: doing.to_owned(), reason }
         };
-        if let Some(error) = answer.get("error").filter(|error| !error.is_null()) {
+        if let Some(error) = response.get("error").filter(|error| !error.is_null()) {
             return Err(refused(error));
         }
-        let garbled = || ProviderError::Garbled { doing: doing.to_owned(), why: "no result".to_owned() };
-        let results = answer.get("result").and_then(Value::as_array).ok_or_else(garbled)?;
+        let garbled = || ProviderError::Garbled { doing: doing.to_owned(), reason: "no result".to_owned() };
+        let results = response.get("result").and_then(Value::as_array).ok_or_else(garbled)?;
         // A failed operation undoes the whole transaction (§4.1.3); what comes after it is null.
         match results.iter().find(|result| result.get("error").is_some()) {
             Some(error) => Err(refused(error)),
@@ -101,8 +101,8 @@ impl Wire {
         }
     }
 
-    /// The answer to the newest request. What the server asks of us meanwhile (`echo`) can wait: connections are short.
-    async fn answer(&mut self) -> Result<Value, Error> {
+    /// Reads the response to the latest request. Server requests (`echo`) are ignored, because connections are short-lived.
+    async fn read_response(&mut self) -> Result<Value, Error> {
         loop {
             let mut values = serde_json::Deserializer::from_slice(&self.read).into_iter::<Value>();
             let next = values.next();
@@ -120,9 +120,9 @@ impl Wire {
                 Some(Err(error)) if !error.is_eof() => return Err(Error::new(ErrorKind::InvalidData, error)),
                 Some(Err(_)) | None => {}
             }
-            if self.read.len() > ANSWER_MAX {
-                let why = format!("the response is longer than {ANSWER_MAX} bytes");
-                return Err(Error::new(ErrorKind::InvalidData, why));
+            if self.read.len() > RESPONSE_MAX {
+                let reason = format!("the response is longer than {RESPONSE_MAX} bytes");
+                return Err(Error::new(ErrorKind::InvalidData, reason));
             }
             if self.stream.read_buf(&mut self.read).await? == 0 {
                 return Err(Error::from(ErrorKind::UnexpectedEof));

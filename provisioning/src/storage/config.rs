@@ -1,9 +1,9 @@
 //! The configuration of `ha-storage`.
 //!
-//! Why it exists: what an administrator writes is parsed once, here, and refused with the place and the reason.
-//! What it never does: it holds or shows no secret; those are in files of their own that nobody else may read.
+//! Why it exists: the administrator's file is parsed once, here, and errors give the location and the reason.
+//! What it never does: hold or show a secret; secrets are in separate files that only their owner may read.
 
-use super::disk::Disks;
+use super::disk::DiskResolver;
 use super::made::NewVolumes;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 const FILE_MAX: u64 = 1024 * 1024;
 /// Longest iSCSI name, in bytes (RFC 7143 §4.2.7.2).
 const NAME_MAX: usize = 223;
-/// Longest name of a volume, in bytes: tgt's `SCSI_SN_LEN`, for it becomes the disk's serial number.
+/// Longest volume name, in bytes: tgt's `SCSI_SN_LEN`, because the name becomes the disk's serial number.
 const VOLUME_NAME_MAX: usize = 36;
 /// Shortest CHAP secret, in bytes (RFC 7143 §9.2.1: 96 bits).
 const CHAP_SECRET_MIN: usize = 12;
@@ -28,7 +28,7 @@ const TOKEN_MIN: usize = 16;
 /// Longest of either, in bytes; tgt cuts longer ones off.
 const SECRET_MAX: usize = 255;
 
-/// What `/etc/ha-storage.toml` says.
+/// The contents of `/etc/ha-storage.toml`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
@@ -36,11 +36,11 @@ pub struct Config {
     pub listen: SocketAddr,
     /// Its certificate chain, PEM; absent only on loopback.
     pub certificate: Option<PathBuf>,
-    /// The key of it, PEM.
+    /// The certificate's private key, PEM.
     pub key: Option<PathBuf>,
     /// The bearer token of members, in a file of one line.
     pub token_file: PathBuf,
-    /// Directory of what is wished for.
+    /// Directory for the desired state.
     pub state: PathBuf,
     #[serde(default = "tgtadm")]
     pub tgtadm: PathBuf,
@@ -49,29 +49,29 @@ pub struct Config {
     /// tgtd's control port (`tgtd -C`).
     #[serde(default)]
     pub control_port: u16,
-    /// What makes snapshots of the volumes' backings; absent: nothing does.
+    /// The program that snapshots the volumes' backings; if absent, snapshots are unsupported.
     pub snapshot_program: Option<PathBuf>,
-    /// True if what the program makes is of one moment also while somebody writes to the volume, as LVM's and ZFS's are and a
-    /// copy is not. Only then are backups of volumes in use made.
+    /// True if the program's snapshots are point-in-time even while the volume is written to, as with LVM and ZFS but not with a copy.
+    /// Required for backups of volumes in use.
     #[serde(default)]
     pub snapshot_in_use: bool,
     /// True if the program also has the action `restore`.
     #[serde(default)]
     pub snapshot_restores: bool,
-    /// Where the volumes go that members ask for; absent: they get none.
+    /// Where to create the volumes that members request; if absent, such requests fail.
     pub new_volumes: Option<NewVolumes>,
     #[serde(default, rename = "volume")]
     pub volumes: Vec<VolumeConfig>,
-    /// Who may be given volumes.
+    /// The initiators that may be given volumes.
     #[serde(default, rename = "initiator")]
-    pub initiators: Vec<Initiator>,
+    pub initiators: Vec<InitiatorConfig>,
 }
 
-/// A volume; its target at tgt is ours alone.
+/// A volume. Only `ha-storage` manages its tgt target.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VolumeConfig {
-    /// Its name, as instances say it.
+    /// The name that instances refer to it by.
     pub name: VolumeId,
     /// The target's iSCSI name.
     pub target: String,
@@ -92,7 +92,7 @@ pub enum BackingType {
     /// `rdwr` with `--bsoflags direct`.
     #[default]
     Direct,
-    /// `rdwr` through the page cache: only with a file whose loss is no loss.
+    /// `rdwr` through the page cache. Use only for disposable data.
     Cached,
     /// Linux AIO.
     Aio,
@@ -100,10 +100,10 @@ pub enum BackingType {
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Initiator {
+pub struct InitiatorConfig {
     /// Its iSCSI name: `initiator` of the node.
     pub name: String,
-    /// Its CHAP account; no other initiator's.
+    /// Its CHAP account, which must be unique.
     pub chap_user: Option<String>,
     /// The secret, in a file of one line.
     pub chap_secret_file: Option<PathBuf>,
@@ -146,27 +146,27 @@ impl Config {
 
     /// The secret of a CHAP account.
     pub(super) fn chap_secret(&self, user: &str) -> Result<Zeroizing<String>, ConfigError> {
-        let is_his = |initiator: &&Initiator| initiator.chap_user.as_deref() == Some(user);
-        match self.initiators.iter().find(is_his).and_then(|his| his.chap_secret_file.as_ref()) {
+        let has_user = |initiator: &&InitiatorConfig| initiator.chap_user.as_deref() == Some(user);
+        match self.initiators.iter().find(has_user).and_then(|owner| owner.chap_secret_file.as_ref()) {
             Some(path) => secret(path, CHAP_SECRET_MIN),
             None => Err(ConfigError::Value(format!("no [[initiator]] has the chap_user {user}"))),
         }
     }
 
-    /// Reads every CHAP secret, so that one that is missing is not found out in a failover.
+    /// Reads every CHAP secret, so that a missing one is detected before a failover.
     pub(super) fn check_secrets(&self) -> Result<(), ConfigError> {
         let mut users = self.initiators.iter().filter_map(|initiator| initiator.chap_user.as_ref());
         users.try_for_each(|user| self.chap_secret(user).map(drop))
     }
 
-    /// Whether there is something behind every volume.
+    /// Checks that every volume's backing can be opened.
     pub(super) fn check_backings(&self) -> Result<(), ConfigError> {
         self.all_volumes()?.iter().try_for_each(|volume| open(&volume.backing).map(drop))
     }
 
     /// Refuses two volumes on one disk. A backing that cannot be resolved yet is compared when it is used.
     pub(super) fn check_overlaps(&self) -> Result<(), ConfigError> {
-        let mut disks = Disks::default();
+        let mut disks = DiskResolver::default();
         for (at, one) in self.volumes.iter().enumerate() {
             let mut later = self.volumes.iter().skip(at + 1);
             if let Some(other) = later.find(|other| disks.overlap(&one.backing, &other.backing) == Ok(true)) {
@@ -179,7 +179,7 @@ impl Config {
         Ok(())
     }
 
-    pub(super) fn initiator(&self, name: &str) -> Option<&Initiator> {
+    pub(super) fn initiator(&self, name: &str) -> Option<&InitiatorConfig> {
         self.initiators.iter().find(|initiator| initiator.name == name)
     }
 
@@ -188,14 +188,14 @@ impl Config {
         self.volumes.iter().find(|volume| volume.name.as_str() == name).cloned().or_else(made)
     }
 
-    /// How a volume of this name is made, or was. `None` for a name that is configured, or that tgt could not take.
+    /// The configuration of an on-demand volume with this name. `None` if the name is already configured or is invalid for tgt.
     pub(super) fn new_volume(&self, name: &str) -> Option<VolumeConfig> {
         let new = self.new_volumes.as_ref()?.describe(&name.parse().ok()?);
         let is_taken = self.volumes.iter().any(|it| it.name == new.name || it.target == new.target);
         (!is_taken && name.len() <= VOLUME_NAME_MAX).then_some(new)
     }
 
-    /// Those that are configured, and those that were made.
+    /// The configured volumes and those created on demand.
     pub(super) fn all_volumes(&self) -> Result<Vec<VolumeConfig>, ConfigError> {
         let Some(new) = &self.new_volumes else { return Ok(self.volumes.clone()) };
         let made = new.all().map_err(|source| ConfigError::Read { path: new.directory.clone(), source })?;
@@ -204,7 +204,7 @@ impl Config {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
-        let bad = |why: String| Err(ConfigError::Value(why));
+        let bad = |reason: String| Err(ConfigError::Value(reason));
         if self.snapshot_in_use && self.snapshot_program.is_none() {
             return bad(
                 "snapshot_in_use needs a snapshot_program; set one or remove snapshot_in_use".to_owned()
@@ -263,7 +263,7 @@ impl Config {
             }
         }
         let (mut names, mut users) = (BTreeSet::new(), BTreeSet::new());
-        for Initiator { name, chap_user, chap_secret_file } in &self.initiators {
+        for InitiatorConfig { name, chap_user, chap_secret_file } in &self.initiators {
             if !is_iscsi_name(name) {
                 return bad(format!("initiator {name:?} is not a valid iSCSI name"));
             }
@@ -292,7 +292,7 @@ impl Config {
     }
 }
 
-/// A name by which tgt's access list can name an initiator (RFC 7143 §4.2.7): nothing that it takes for an address or `ALL`.
+/// Whether this is an iSCSI name (RFC 7143 §4.2.7) that tgt's access list cannot mistake for an address or `ALL`.
 fn is_iscsi_name(name: &str) -> bool {
     let begins = ["iqn.", "eui.", "naa."].iter().any(|begin| name.starts_with(begin));
     begins
@@ -316,7 +316,7 @@ pub(super) fn read(path: &Path) -> Result<Zeroizing<String>, ConfigError> {
     }
 }
 
-/// The same for a file that nobody but its owner may use.
+/// Like [`read`], for a file that only its owner may access.
 pub(super) fn read_private(path: &Path) -> Result<Zeroizing<String>, ConfigError> {
     let metadata = open(path)?.metadata();
     match metadata.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?.mode() & 0o077 {
@@ -376,8 +376,8 @@ mod tests {
             ("state", "stat", "unknown field"),
             ("state", "snapshot_program = \"snap\"\nstate", "absolute"),
         ] {
-            let why = check(&GOOD.replace(old, new)).unwrap_err();
-            assert!(why.contains(says), "{why}");
+            let reason = check(&GOOD.replace(old, new)).unwrap_err();
+            assert!(reason.contains(says), "{reason}");
         }
         let twice =
             GOOD.replace("[[initiator]]", "[[initiator]]\nname = \"iqn.2026-01.lab:n1\"\n[[initiator]]");
@@ -400,8 +400,8 @@ mod tests {
             (0o600, "eleven-char\n", "one line of 12 to"),
             (0o600, "twelve-chars\nand more", "without spaces"),
         ] {
-            let why = read(mode, text).unwrap_err();
-            assert!(why.contains(says) && !why.contains("twelve"), "{why}");
+            let reason = read(mode, text).unwrap_err();
+            assert!(reason.contains(says) && !reason.contains("twelve"), "{reason}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Which bytes a path leads to, from stat(2) and sysfs.
+//! Resolves a path to a byte range on a medium, using stat(2) and sysfs.
 //!
 //! Why it exists: one disk has many names (links, `/dev/mapper`, loop devices, partitions), and two of them must never be
 //! given to two nodes. What it never does: open a disk, or take a path that it cannot resolve for a different disk.
@@ -16,27 +16,28 @@ const DEPTH_MAX: u32 = 16;
 /// The unit of `start` and `size` in sysfs, in bytes, whatever the disk's own sector is.
 const SECTOR: u64 = 512;
 
-/// Paths resolved so far. Kept for one request or one pass over the volumes: links change.
+/// A cache of resolved paths. Keep it only for one request or one pass over the volumes, because links change.
 #[derive(Default)]
-pub(super) struct Disks(BTreeMap<PathBuf, Disk>);
+pub(super) struct DiskResolver(BTreeMap<PathBuf, DiskExtent>);
 
-impl Disks {
+impl DiskResolver {
     /// Whether a write through one path can change what is read through the other; an error if nobody can tell.
     pub(super) fn overlap(&mut self, one: &Path, other: &Path) -> Result<bool, String> {
         Ok(one == other || self.resolve(one)?.overlaps(&self.resolve(other)?))
     }
 
-    fn resolve(&mut self, path: &Path) -> Result<Disk, String> {
+    fn resolve(&mut self, path: &Path) -> Result<DiskExtent, String> {
         if let Some(disk) = self.0.get(path) {
             return Ok(disk.clone());
         }
-        let disk = Disk::at(Path::new("/sys"), path, 0).map_err(|error| format!("{path:?}: {error}"))?;
+        let disk =
+            DiskExtent::at(Path::new("/sys"), path, 0).map_err(|error| format!("{path:?}: {error}"))?;
         Ok(self.0.entry(path.to_owned()).or_insert(disk).clone())
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Medium {
+enum BackingMedium {
     File {
         device: u64,
         inode: u64,
@@ -46,34 +47,34 @@ enum Medium {
 }
 
 #[derive(Clone, Debug)]
-struct Disk {
-    medium: Medium,
+struct DiskExtent {
+    medium: BackingMedium,
     bytes: Range<u64>,
-    /// What a file system, LVM or RAID keeps it on, at places unknown to us. Neighbours there do not overlap.
-    below: Vec<Disk>,
+    /// The devices under its file system, LVM or RAID. Its offsets there are unknown, but siblings on them do not overlap.
+    below: Vec<DiskExtent>,
 }
 
-impl Disk {
-    fn at(sys: &Path, path: &Path, depth: u32) -> Result<Disk, Error> {
+impl DiskExtent {
+    fn at(sys: &Path, path: &Path, depth: u32) -> Result<DiskExtent, Error> {
         if !path.is_absolute() {
             return Err(Error::other("not an absolute path"));
         }
         let metadata = path.metadata()?;
         let folder = |device| sys.join(format!("dev/block/{}:{}", major(device), minor(device)));
         if metadata.file_type().is_block_device() {
-            return Disk::block(sys, &folder(metadata.rdev()), depth);
+            return DiskExtent::block(sys, &folder(metadata.rdev()), depth);
         }
         if !metadata.is_file() {
             return Err(Error::other("neither a file nor a block device"));
         }
         // Not every file system has a block device of its own.
         let home = Some(folder(metadata.dev())).filter(|home| home.exists());
-        let below = home.iter().map(|home| Disk::block(sys, home, depth)).collect::<Result<_, _>>()?;
-        let medium = Medium::File { device: metadata.dev(), inode: metadata.ino() };
-        Ok(Disk { medium, bytes: 0..u64::MAX, below })
+        let below = home.iter().map(|home| DiskExtent::block(sys, home, depth)).collect::<Result<_, _>>()?;
+        let medium = BackingMedium::File { device: metadata.dev(), inode: metadata.ino() };
+        Ok(DiskExtent { medium, bytes: 0..u64::MAX, below })
     }
 
-    fn block(sys: &Path, folder: &Path, depth: u32) -> Result<Disk, Error> {
+    fn block(sys: &Path, folder: &Path, depth: u32) -> Result<DiskExtent, Error> {
         if depth >= DEPTH_MAX {
             return Err(Error::other(format!("more than {DEPTH_MAX} stacked devices")));
         }
@@ -81,37 +82,42 @@ impl Disk {
         let number = |name: &str| text(name)?.parse::<u64>().map_err(Error::other);
         let sectors = |name: &str| number(name).map(|count| count.saturating_mul(SECTOR));
         if folder.join("partition").exists() {
-            let whole = Disk::block(sys, &folder.join(".."), depth + 1)?;
+            let whole = DiskExtent::block(sys, &folder.join(".."), depth + 1)?;
             return Ok(whole.part(sectors("start")?, sectors("size")?));
         }
         if folder.join("loop").exists() {
-            match Disk::at(sys, Path::new(&text("loop/backing_file")?), depth + 1) {
-                // Its file has no name here, as with a container's image: the device is all there is to compare.
+            match DiskExtent::at(sys, Path::new(&text("loop/backing_file")?), depth + 1) {
+                // The backing file is not visible here, as with a container's image, so compare the device only.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 file => return Ok(file?.part(number("loop/offset")?, sectors("size")?)),
             }
         }
         let slaves = fs::read_dir(folder.join("slaves"))?;
-        let below =
-            slaves.map(|slave| Disk::block(sys, &slave?.path(), depth + 1)).collect::<Result<_, _>>()?;
+        let below = slaves
+            .map(|slave| DiskExtent::block(sys, &slave?.path(), depth + 1))
+            .collect::<Result<_, _>>()?;
         // Ids of other forms are made of model names and need not be unique.
         let is_unique = |id: &String| id.starts_with("naa.") || id.starts_with("eui.");
         let wwid = ["wwid", "device/wwid"].into_iter().filter_map(|name| text(name).ok()).find(is_unique);
-        Ok(Disk { medium: Medium::Block(wwid.map_or_else(|| text("dev"), Ok)?), bytes: 0..u64::MAX, below })
+        Ok(DiskExtent {
+            medium: BackingMedium::Block(wwid.map_or_else(|| text("dev"), Ok)?),
+            bytes: 0..u64::MAX,
+            below,
+        })
     }
 
-    fn part(self, offset: u64, length: u64) -> Disk {
+    fn part(self, offset: u64, length: u64) -> DiskExtent {
         let start = self.bytes.start.saturating_add(offset);
-        Disk { bytes: start..start.saturating_add(length), ..self }
+        DiskExtent { bytes: start..start.saturating_add(length), ..self }
     }
 
-    fn overlaps(&self, other: &Disk) -> bool {
-        self.lies_on(other) || other.lies_on(self)
+    fn overlaps(&self, other: &DiskExtent) -> bool {
+        self.is_stored_on(other) || other.is_stored_on(self)
     }
 
-    fn lies_on(&self, other: &Disk) -> bool {
+    fn is_stored_on(&self, other: &DiskExtent) -> bool {
         let meet = self.bytes.start < other.bytes.end && other.bytes.start < self.bytes.end;
-        (self.medium == other.medium && meet) || self.below.iter().any(|below| below.lies_on(other))
+        (self.medium == other.medium && meet) || self.below.iter().any(|below| below.is_stored_on(other))
     }
 }
 
@@ -133,7 +139,7 @@ mod tests {
                 fs::write(folder.join(file), format!("{text}\n")).unwrap();
             }
             slave.inspect(|slave| symlink(sys.join(slave), folder.join("slaves/it")).unwrap());
-            Disk::block(sys, &folder, 0)
+            DiskExtent::block(sys, &folder, 0)
         };
         let [sda, sdb, sdc, sdd] = [("sda", "naa.1"), ("sdb", "naa.1"), ("sdc", "t10.x"), ("sdd", "t10.x")]
             .map(|(name, id)| device(name, &[("device/wwid", id)], None).unwrap());
@@ -143,7 +149,7 @@ mod tests {
         let file = ("loop/backing_file", image.to_str().unwrap());
         let [head, middle, tail] = ["0", "2048", "4096"]
             .map(|offset| device(&format!("loop{offset}"), &[file, ("loop/offset", offset)], None).unwrap());
-        let image = Disk::at(sys, &image, 0).unwrap();
+        let image = DiskExtent::at(sys, &image, 0).unwrap();
         for (one, other) in
             [(&sda, &sdb), (&sda, &sda1), (&lv0, &sda2), (&lv0, &sdb), (&image, &tail), (&head, &middle)]
         {

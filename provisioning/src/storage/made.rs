@@ -1,4 +1,4 @@
-//! Volumes that members have asked for: one file each, in the directory of `[new_volumes]`.
+//! Volumes created on a member's request: one file each, in the directory of `[new_volumes]`.
 //!
 //! The directory is the only list of them. Nothing here deletes or resizes a volume.
 
@@ -13,7 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use vocabulary::{Bytes, VolumeId};
 
-const ENDING: &str = ".img";
+const EXTENSION: &str = ".img";
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,7 +32,7 @@ impl NewVolumes {
         VolumeConfig {
             name: name.clone(),
             target: format!("{}:{name}", self.target_prefix),
-            backing: self.directory.join(format!("{name}{ENDING}")),
+            backing: self.directory.join(format!("{name}{EXTENSION}")),
             backing_type: self.backing_type,
             is_synchronous: true,
         }
@@ -42,14 +42,14 @@ impl NewVolumes {
         let mut all = vec![];
         for entry in fs::read_dir(&self.directory)? {
             let file = entry?.file_name();
-            let name = file.to_str().and_then(|file| file.strip_suffix(ENDING)?.parse().ok());
+            let name = file.to_str().and_then(|file| file.strip_suffix(EXTENSION)?.parse().ok());
             all.extend(name.map(|name| self.describe(&name)));
         }
         Ok(all)
     }
 
-    /// Makes the file whole or not at all. Its space is reserved where the file system can: a write that the storage refuses
-    /// takes the volume out of a mirror.
+    /// Creates the file atomically. Its space is preallocated if the file system supports that, because a failed write takes the volume
+    /// out of a mirror.
     pub(super) fn make(&self, volume: &VolumeConfig, size: Bytes) -> io::Result<()> {
         if volume.backing.try_exists()? {
             return Ok(());

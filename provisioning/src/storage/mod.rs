@@ -1,9 +1,9 @@
-//! The daemon beside tgt on a storage host: who may use which volume, kept durably, carried out at tgt, read back from tgt.
+//! The daemon that runs next to tgt on a storage host. It persists who may use each volume, applies that to tgt and reads it back.
 //!
-//! What this is: the library of `ha-storage`. [`Config`] says which volumes there are, [`Keeper`] holds what is wished for and
-//! makes tgt agree, and has a program make snapshots, [`serve`] speaks with the members (`docs/drivers/iscsi.md`, ADR 0016).
-//! Why it exists: tgt is configured on its own host only, forgets everything when it restarts, and knows no tokens (R8).
-//! What it never does: it gives no right before the wish for it is on disk, and answers no question from memory.
+//! What this is: the library of `ha-storage`. [`Config`] lists the volumes, [`Reconciler`] stores the desired state, reconciles tgt and
+//! runs the snapshot program, and [`serve`] handles the members' requests (`docs/drivers/iscsi.md`, ADR 0016).
+//! Why it exists: tgt can only be configured on its own host, loses its configuration on restart, and has no tokens (R8).
+//! What it never does: grant access before the desired state is on disk, or answer a query from a cache.
 
 mod config;
 mod disk;
@@ -15,8 +15,8 @@ pub mod show;
 mod snapshots;
 mod tgt;
 
-pub use config::{Config, ConfigError, Initiator, VolumeConfig};
-pub use keeper::{ChangeError, Keeper, KeeperError, check_exports};
+pub use config::{Config, ConfigError, InitiatorConfig, VolumeConfig};
+pub use keeper::{ChangeError, ReconcileError, Reconciler, check_exports};
 pub use made::NewVolumes;
 pub use record::RecordError;
 pub use serve::{ServeError, check, serve};

@@ -1,7 +1,7 @@
-//! What is wished for each volume, on disk.
+//! The desired state of each volume, on disk.
 //!
-//! Why it exists: tgt forgets everything; the holder of a volume and the newest token seen must outlive it and us.
-//! What it never does: it keeps nothing in memory, and takes a record that cannot be read for "nobody, no token".
+//! Why it exists: tgt persists nothing, but a volume's holder and newest token must survive restarts of tgt and of this daemon.
+//! What it never does: cache records in memory, or treat an unreadable record as "no holder, no token".
 
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
@@ -12,29 +12,29 @@ use vocabulary::{LogIndex, SnapshotName, VolumeId};
 /// Longest record that is read, in bytes.
 const RECORD_MAX: u64 = 16 * 1024;
 
-/// The wish for one volume.
+/// The desired state of one volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Record {
+pub(super) struct VolumeRecord {
     /// Who may use it.
     pub(super) holder: Option<String>,
     /// The newest token seen.
     pub(super) newest: LogIndex,
     /// The target at tgt that may carry rights.
     pub(super) target: Generation,
-    /// The snapshot that it was put back to, if nobody has had it since.
+    /// The snapshot that it was restored to, if it has not been attached since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) restored: Option<SnapshotName>,
 }
 
-/// Which of tgt's targets for a volume may carry rights. A target that somebody lost is given up whole, since a login that had
-/// begun before the right was taken is checked no more; its number is never used again, so such a login finds nothing.
+/// The tgt target of a volume that may carry rights. A revocation deletes the whole target, because a login that began before it is not
+/// checked again. Target numbers are never reused, so such a login finds nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Generation {
     /// The target of this number.
     Current(u32),
-    /// None; numbers up to this one were used.
+    /// No target; numbers up to this one have been used.
     Spent(u32),
 }
 
@@ -61,16 +61,16 @@ pub struct RecordError {
     source: Error,
 }
 
-/// The directory of records; locked, for two daemons would each give rights of their own.
+/// The directory of records. It is locked, because two daemons would grant conflicting rights.
 #[derive(Debug)]
-pub(super) struct Store {
+pub(super) struct RecordStore {
     directory: PathBuf,
     _lock: File,
 }
 
-impl Store {
-    /// Makes the directory if it is not there; the one above it must be.
-    pub(super) fn open(directory: &Path) -> Result<Store, RecordError> {
+impl RecordStore {
+    /// Creates the directory if needed; its parent must exist.
+    pub(super) fn open(directory: &Path) -> Result<RecordStore, RecordError> {
         let lock = directory.join("lock");
         let error = |doing, path: &Path| {
             let path = path.to_owned();
@@ -85,19 +85,19 @@ impl Store {
         let file = File::create(&lock).map_err(error("open", &lock))?;
         let locked = file.try_lock().map_err(Error::from);
         locked.map_err(error("lock (is another ha-storage running?)", &lock))?;
-        Ok(Store { directory: directory.to_owned(), _lock: file })
+        Ok(RecordStore { directory: directory.to_owned(), _lock: file })
     }
 
-    /// Nobody and no token if it was never changed.
-    pub(super) fn read(&self, volume: &VolumeId) -> Result<Record, RecordError> {
+    /// Reads a volume's record. A volume that was never changed has no holder and no token.
+    pub(super) fn read(&self, volume: &VolumeId) -> Result<VolumeRecord, RecordError> {
         let path = self.path(volume);
         match read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Record::default()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(VolumeRecord::default()),
             read => read.map_err(|source| RecordError { doing: "read", path, source }),
         }
     }
 
-    /// The greatest number that any volume's target has had, also of volumes that are configured no more.
+    /// The highest target number ever used, including by volumes that are no longer configured.
     pub(super) fn last(&self) -> Result<u32, RecordError> {
         let listed = |source| RecordError { doing: "list", path: self.directory.clone(), source };
         let mut last = 0;
@@ -111,8 +111,8 @@ impl Store {
         Ok(last)
     }
 
-    /// Once this returns the record outlives a loss of power (rename(2), fsync(2) of file and directory).
-    pub(super) fn keep(&self, volume: &VolumeId, record: &Record) -> Result<(), RecordError> {
+    /// Writes the record so that it survives a power loss (rename(2), fsync(2) of file and directory).
+    pub(super) fn write(&self, volume: &VolumeId, record: &VolumeRecord) -> Result<(), RecordError> {
         let path = self.path(volume);
         let keep = || {
             let new = path.with_extension("new");
@@ -130,7 +130,7 @@ impl Store {
     }
 }
 
-fn read(path: &Path) -> Result<Record, Error> {
+fn read(path: &Path) -> Result<VolumeRecord, Error> {
     let mut text = Vec::new();
     File::open(path)?.take(RECORD_MAX).read_to_end(&mut text)?;
     serde_json::from_slice(&text).map_err(|error| Error::new(ErrorKind::InvalidData, error))
@@ -144,22 +144,22 @@ mod tests {
     fn a_record_is_kept_and_a_broken_one_is_no_empty_one() {
         let directory = tempfile::tempdir().unwrap();
         let volume: VolumeId = "v1".parse().unwrap();
-        let store = Store::open(directory.path()).unwrap();
-        assert_eq!(store.read(&volume).unwrap(), Record::default());
-        let record = Record {
+        let store = RecordStore::open(directory.path()).unwrap();
+        assert_eq!(store.read(&volume).unwrap(), VolumeRecord::default());
+        let record = VolumeRecord {
             holder: Some("iqn.n1".to_owned()),
             newest: LogIndex(7),
             target: Generation::Current(3),
             restored: None,
         };
         assert_eq!(store.last().unwrap(), 0);
-        store.keep(&volume, &record).unwrap();
+        store.write(&volume, &record).unwrap();
         assert_eq!((store.read(&volume).unwrap(), store.last().unwrap()), (record, 3));
         for broken in ["", "{", "{}", r#"{"holder":null,"newest":1,"target":{"current":1},"x":1}"#] {
             fs::write(directory.path().join("v1.json"), broken).unwrap();
             assert!(store.read(&volume).is_err() && store.last().is_err(), "{broken}");
         }
-        let second = Store::open(directory.path()).unwrap_err();
+        let second = RecordStore::open(directory.path()).unwrap_err();
         assert!(second.to_string().contains("is another ha-storage running?"), "{second}");
     }
 }

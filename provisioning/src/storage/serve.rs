@@ -1,10 +1,10 @@
-//! Speaks with the members: HTTPS, a bearer token, the rack's words for volumes and their snapshots.
+//! The HTTPS API for members: the rack's protocol for volumes and snapshots, with a bearer token.
 //!
-//! Why it exists: the look and the change of a volume or its snapshots, and nothing else, leave the storage host.
-//! What it never does: it answers nobody without the token, and says nothing of a volume of which tgt says nothing (503).
+//! Why it exists: to expose reading and changing volumes and their snapshots, and nothing else.
+//! What it never does: respond without a valid token, or report a volume's state when tgt does not (503).
 
 use super::config::{Config, ConfigError, read, read_private};
-use super::keeper::{ChangeError, Keeper};
+use super::keeper::{ChangeError, Reconciler};
 use crate::rack::{SnapshotChange, VolumeChange};
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
@@ -37,8 +37,8 @@ const CONNECTIONS_MAX: usize = 64;
 const HEADER_MAX: Duration = Duration::from_secs(10);
 /// Longest body of a request, in bytes. A change has a few hundred.
 const BODY_MAX: usize = 16 * 1024;
-/// How often tgt is looked at without being asked. While tgtd has forgotten everything the holder has no access.
-const TEND_EVERY: Duration = Duration::from_secs(1);
+/// Interval of background reconciliation. After a tgtd restart the holder has no access until the next run.
+const RECONCILE_EVERY: Duration = Duration::from_secs(1);
 /// Pause after a failed accept (out of descriptors), so that it does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -53,12 +53,12 @@ pub enum ServeError {
 }
 
 #[derive(Clone)]
-struct Api {
-    keeper: Arc<Keeper>,
+struct StorageApi {
+    reconciler: Arc<Reconciler>,
     token: Arc<Zeroizing<String>>,
 }
 
-/// Reads every file that the configuration names, as [`serve`] does, and looks for the volumes' backings.
+/// Reads every file that the configuration names, as [`serve`] does, and checks the volumes' backings.
 ///
 /// # Errors
 /// [`ServeError`] that says which and why.
@@ -74,50 +74,50 @@ fn prepare(config: &Config) -> Result<(Zeroizing<String>, Option<TlsAcceptor>), 
     Ok((token, acceptor(config)?))
 }
 
-/// Serves, and has tgt agree again and again, until `stop` resolves; tgt keeps what it has then.
+/// Serves requests and reconciles tgt periodically until `stop` resolves. tgt keeps its configuration afterwards.
 ///
 /// # Errors
 /// [`ServeError`] if it cannot begin.
 pub async fn serve(
     config: &Config,
-    keeper: Keeper,
+    reconciler: Reconciler,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
     let (token, tls) = prepare(config)?;
-    let keeper = Arc::new(keeper);
-    let router = router(Api { keeper: Arc::clone(&keeper), token: Arc::new(token) });
+    let reconciler = Arc::new(reconciler);
+    let router = router(StorageApi { reconciler: Arc::clone(&reconciler), token: Arc::new(token) });
     let mut connections = JoinSet::new();
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    // Not a task: if it ever panicked the process has to end, for nobody would give the holder his rights back.
-    let tending = tend(&keeper);
-    tokio::pin!(stop, tending);
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    // Not a task: a panic must end the process, because nothing else would restore the holders' access.
+    let reconciling = reconcile_loop(&reconciler);
+    tokio::pin!(stop, reconciling);
     let listener = tokio::select! {
         biased;
         listener = listen(config.listen) => listener?,
         () = &mut stop => return Ok(()),
-        never = &mut tending => match never {},
+        never = &mut reconciling => match never {},
     };
     tracing::info!(listen = %config.listen, volumes = config.volumes.len(), "serving");
     loop {
         let accept = async {
-            let place = Arc::clone(&places).acquire_owned().await;
-            (place, listener.accept().await)
+            let slot = Arc::clone(&slots).acquire_owned().await;
+            (slot, listener.accept().await)
         };
         tokio::select! {
             () = &mut stop => return Ok(()),
-            never = &mut tending => match never {},
+            never = &mut reconciling => match never {},
             Some(ended) = connections.join_next() => {
                 if let Err(error) = ended {
                     tracing::error!(%error, "a connection handler panicked; report this as a bug");
                 }
             }
-            (place, accepted) = accept => match accepted {
+            (slot, accepted) = accept => match accepted {
                 Ok((stream, address)) => {
                     let (tls, router) = (tls.clone(), router.clone());
                     connections.spawn(async move {
                         connection(stream, tls, router).await;
                         tracing::debug!(%address, "connection ended");
-                        drop(place);
+                        drop(slot);
                     });
                 }
                 Err(error) => {
@@ -145,14 +145,15 @@ async fn listen(address: std::net::SocketAddr) -> Result<TcpListener, ServeError
     }
 }
 
-/// tgtd may have been restarted, or somebody else has changed a target of ours.
-async fn tend(keeper: &Keeper) -> Infallible {
-    let mut every = tokio::time::interval(TEND_EVERY);
+/// Reconciles periodically, because tgtd may restart or somebody else may change our targets.
+async fn reconcile_loop(reconciler: &Reconciler) -> Infallible {
+    let mut every = tokio::time::interval(RECONCILE_EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut before = vec![];
     loop {
         every.tick().await;
-        let errors: Vec<String> = keeper.tend().await.iter().map(|error| vocabulary::causes(error)).collect();
+        let errors: Vec<String> =
+            reconciler.reconcile().await.iter().map(|error| vocabulary::causes(error)).collect();
         if errors != before {
             errors
                 .iter()
@@ -204,107 +205,126 @@ async fn http(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, rout
     }
 }
 
-fn router(api: Api) -> Router {
+fn router(api: StorageApi) -> Router {
     Router::new()
-        .route("/v1/volumes/{name}", get(look).put(change))
-        .route("/v1/snapshots/{name}", get(look_at_snapshots).put(make_snapshot))
+        .route("/v1/volumes/{name}", get(get_volume).put(change))
+        .route("/v1/snapshots/{name}", get(get_snapshots).put(make_snapshot))
         .route("/v1/new-volumes/{name}", put(create))
-        .route("/v1/restores/{name}", get(look_at_restores).put(restore))
+        .route("/v1/restores/{name}", get(get_restores).put(restore))
         .route("/v1/config/initiators", get(initiators))
         .layer(middleware::from_fn_with_state(api.clone(), admit))
         .layer(DefaultBodyLimit::max(BODY_MAX))
         .with_state(api)
 }
 
-async fn admit(State(api): State<Api>, request: Request, next: Next) -> Response {
-    let shown = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let shown = shown.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default();
-    match bool::from(shown.as_bytes().ct_eq(api.token.as_bytes())) {
+async fn admit(State(api): State<StorageApi>, request: Request, next: Next) -> Response {
+    let presented = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let presented = presented.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default();
+    match bool::from(presented.as_bytes().ct_eq(api.token.as_bytes())) {
         true => next.run(request).await,
         false => (StatusCode::UNAUTHORIZED, "wrong or missing token; send the content of `token_file`\n")
             .into_response(),
     }
 }
 
-async fn initiators(State(api): State<Api>) -> Response {
-    Json(api.keeper.initiators()).into_response()
+async fn initiators(State(api): State<StorageApi>) -> Response {
+    Json(api.reconciler.initiators()).into_response()
 }
 
-async fn look(State(api): State<Api>, Path(name): Path<String>) -> Result<Response, Refused> {
-    Ok(Json(api.keeper.look(&name).await?).into_response())
+async fn get_volume(
+    State(api): State<StorageApi>,
+    Path(name): Path<String>,
+) -> Result<Response, StorageApiError> {
+    Ok(Json(api.reconciler.look(&name).await?).into_response())
 }
 
 async fn change(
-    State(api): State<Api>,
+    State(api): State<StorageApi>,
     Path(name): Path<String>,
     body: Bytes,
-) -> Result<StatusCode, Refused> {
+) -> Result<StatusCode, StorageApiError> {
     let change: VolumeChange = read_body(&body)?;
-    api.keeper.change(&name, &change).await?;
+    api.reconciler.change(&name, &change).await?;
     Ok(StatusCode::OK)
 }
 
-async fn look_at_snapshots(State(api): State<Api>, Path(name): Path<String>) -> Result<Response, Refused> {
-    Ok(Json(api.keeper.snapshots(&name).await?).into_response())
+async fn get_snapshots(
+    State(api): State<StorageApi>,
+    Path(name): Path<String>,
+) -> Result<Response, StorageApiError> {
+    Ok(Json(api.reconciler.snapshots(&name).await?).into_response())
 }
 
 async fn make_snapshot(
-    State(api): State<Api>,
+    State(api): State<StorageApi>,
     Path(name): Path<String>,
     body: Bytes,
-) -> Result<StatusCode, Refused> {
+) -> Result<StatusCode, StorageApiError> {
     let change: SnapshotChange = read_body(&body)?;
-    api.keeper.snapshot(&name, &change).await?;
+    api.reconciler.snapshot(&name, &change).await?;
     Ok(StatusCode::OK)
 }
 
-async fn create(State(api): State<Api>, Path(name): Path<String>, body: Bytes) -> Result<(), Refused> {
-    Ok(api.keeper.create(&name, read_body(&body)?).await?)
+async fn create(
+    State(api): State<StorageApi>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Result<(), StorageApiError> {
+    Ok(api.reconciler.create(&name, read_body(&body)?).await?)
 }
 
-async fn look_at_restores(State(api): State<Api>, Path(name): Path<String>) -> Result<Response, Refused> {
-    Ok(Json(api.keeper.restores(&name).await?).into_response())
+async fn get_restores(
+    State(api): State<StorageApi>,
+    Path(name): Path<String>,
+) -> Result<Response, StorageApiError> {
+    Ok(Json(api.reconciler.restores(&name).await?).into_response())
 }
 
-async fn restore(State(api): State<Api>, Path(name): Path<String>, body: Bytes) -> Result<(), Refused> {
-    Ok(api.keeper.restore(&name, &read_body(&body)?).await?)
+async fn restore(
+    State(api): State<StorageApi>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Result<(), StorageApiError> {
+    Ok(api.reconciler.restore(&name, &read_body(&body)?).await?)
 }
 
-fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
-    serde_json::from_slice(body).map_err(Refused::NoChange)
+fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, StorageApiError> {
+    serde_json::from_slice(body).map_err(StorageApiError::InvalidBody)
 }
 
-/// Why something was not done.
-enum Refused {
-    /// The body asks for nothing that there is.
-    NoChange(serde_json::Error),
+/// The reason why a request failed.
+enum StorageApiError {
+    /// The request body is not a valid change.
+    InvalidBody(serde_json::Error),
     Change(ChangeError),
 }
 
-impl From<ChangeError> for Refused {
-    fn from(error: ChangeError) -> Refused {
-        Refused::Change(error)
+impl From<ChangeError> for StorageApiError {
+    fn from(error: ChangeError) -> StorageApiError {
+        StorageApiError::Change(error)
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for StorageApiError {
     fn into_response(self) -> Response {
         match self {
-            Refused::NoChange(error) => (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
-            Refused::Change(ChangeError::NotThere(not_there)) => {
+            StorageApiError::InvalidBody(error) => {
+                (StatusCode::BAD_REQUEST, error.to_string()).into_response()
+            }
+            StorageApiError::Change(ChangeError::NotFound(not_there)) => {
                 (StatusCode::NOT_FOUND, Json(not_there)).into_response()
             }
-            Refused::Change(ChangeError::Conflict(conflict)) => {
+            StorageApiError::Change(ChangeError::Conflict(conflict)) => {
                 (StatusCode::CONFLICT, Json(conflict)).into_response()
             }
-            Refused::Change(ChangeError::BadWords(why)) => {
-                (StatusCode::UNPROCESSABLE_ENTITY, why).into_response()
+            StorageApiError::Change(ChangeError::InvalidRequest(reason)) => {
+                (StatusCode::UNPROCESSABLE_ENTITY, reason).into_response()
             }
-            Refused::Change(error @ ChangeError::NotMade(_)) => {
+            StorageApiError::Change(error @ ChangeError::NotMade(_)) => {
                 (StatusCode::FAILED_DEPENDENCY, error.to_string()).into_response()
             }
-            Refused::Change(ChangeError::Unknown(why)) => {
-                (StatusCode::SERVICE_UNAVAILABLE, vocabulary::causes(&why)).into_response()
+            StorageApiError::Change(ChangeError::Unknown(reason)) => {
+                (StatusCode::SERVICE_UNAVAILABLE, vocabulary::causes(&reason)).into_response()
             }
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! What this is: a parser of the exact form of tgt 1.0 (`tgt_target_show_all` in usr/target.c).
 //! Why it exists: this text is the only proof that somebody's right and sessions are gone.
-//! What it never does: it skips no line that it does not know. Parts of the text come from initiators (their names and
-//! aliases); a text that is not exactly as tgt prints it says nothing, and is never read as "nobody".
+//! What it never does: skip an unknown line. Initiators control parts of the text (their names and aliases), so text that deviates from
+//! tgt's format is an error, never "no access".
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 pub const TEXT_MAX: usize = 1024 * 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Target {
+pub struct TgtTarget {
     /// tgt's number for it.
     pub tid: u32,
     /// Its iSCSI name.
     pub name: String,
-    pub sessions: Vec<Session>,
+    pub sessions: Vec<TgtSession>,
     pub luns: Vec<Lun>,
-    /// Accounts of which one has to be shown at login; none: nobody is asked.
+    /// The accounts accepted at login; if empty, no authentication is required.
     pub accounts: Vec<String>,
     /// Initiator names, addresses or `ALL`; none: nobody may log in.
     pub rules: Vec<String>,
@@ -26,7 +26,7 @@ pub struct Target {
 
 /// An I_T nexus.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Session {
+pub struct TgtSession {
     /// tgt's number for it.
     pub sid: u64,
     /// The name that the initiator gave.
@@ -62,12 +62,12 @@ pub enum ShowError {
         line: usize,
     },
     #[error("tgtadm's output {0}")]
-    Whole(&'static str),
+    Invalid(&'static str),
 }
 
-/// The parts of a target, in tgt's order. Each is there exactly once.
+/// The sections of a target, in tgt's order. Each appears exactly once.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum TargetSection {
     Head,
     System,
     Sessions,
@@ -76,15 +76,15 @@ enum Part {
     Rules,
 }
 
-impl Part {
-    fn next(self) -> Option<(&'static str, Part)> {
+impl TargetSection {
+    fn next(self) -> Option<(&'static str, TargetSection)> {
         match self {
-            Part::Head => Some(("System information:", Part::System)),
-            Part::System => Some(("I_T nexus information:", Part::Sessions)),
-            Part::Sessions => Some(("LUN information:", Part::Luns)),
-            Part::Luns => Some(("Account information:", Part::Accounts)),
-            Part::Accounts => Some(("ACL information:", Part::Rules)),
-            Part::Rules => None,
+            TargetSection::Head => Some(("System information:", TargetSection::System)),
+            TargetSection::System => Some(("I_T nexus information:", TargetSection::Sessions)),
+            TargetSection::Sessions => Some(("LUN information:", TargetSection::Luns)),
+            TargetSection::Luns => Some(("Account information:", TargetSection::Accounts)),
+            TargetSection::Accounts => Some(("ACL information:", TargetSection::Rules)),
+            TargetSection::Rules => None,
         }
     }
 }
@@ -93,43 +93,43 @@ impl Part {
 ///
 /// # Errors
 /// [`ShowError`] if the text is not exactly what tgt prints.
-pub fn targets(text: &str) -> Result<Vec<Target>, ShowError> {
+pub fn targets(text: &str) -> Result<Vec<TgtTarget>, ShowError> {
     if text.len() > TEXT_MAX {
         return Err(ShowError::TooLong);
     }
-    let (mut targets, mut part) = (Vec::<Target>::new(), Part::Rules);
+    let (mut targets, mut part) = (Vec::<TgtTarget>::new(), TargetSection::Rules);
     for (index, line) in text.lines().enumerate() {
         let understood = match line.strip_prefix("Target ") {
-            Some(rest) if part == Part::Rules => begin(rest).map(|target| {
+            Some(rest) if part == TargetSection::Rules => begin(rest).map(|target| {
                 targets.push(target);
-                part = Part::Head;
+                part = TargetSection::Head;
             }),
             Some(_) => None,
             None => targets.last_mut().and_then(|target| add(target, &mut part, line)),
         };
         understood.ok_or(ShowError::Line { line: index + 1 })?;
     }
-    if part != Part::Rules {
-        return Err(ShowError::Whole("is truncated"));
+    if part != TargetSection::Rules {
+        return Err(ShowError::Invalid("is truncated"));
     }
     let (mut tids, mut names) = (BTreeSet::new(), BTreeSet::new());
     if !targets.iter().all(|target| tids.insert(target.tid) && names.insert(&target.name)) {
-        return Err(ShowError::Whole("lists a target twice"));
+        return Err(ShowError::Invalid("lists a target twice"));
     }
-    let is_whole = |session: &Session| !session.initiator.is_empty();
+    let is_whole = |session: &TgtSession| !session.initiator.is_empty();
     if !targets.iter().flat_map(|target| &target.sessions).all(is_whole) {
-        return Err(ShowError::Whole("has a session without an initiator"));
+        return Err(ShowError::Invalid("has a session without an initiator"));
     }
     Ok(targets)
 }
 
-fn begin(rest: &str) -> Option<Target> {
+fn begin(rest: &str) -> Option<TgtTarget> {
     let (tid, name) = rest.split_once(": ")?;
-    Some(Target { tid: tid.parse().ok()?, name: word(name)?, ..Target::default() })
+    Some(TgtTarget { tid: tid.parse().ok()?, name: word(name)?, ..TgtTarget::default() })
 }
 
-/// Takes one line; none: it must not be there.
-fn add(target: &mut Target, part: &mut Part, line: &str) -> Option<()> {
+/// Parses one line; `None` if it is unexpected.
+fn add(target: &mut TgtTarget, part: &mut TargetSection, line: &str) -> Option<()> {
     let text = line.trim_start_matches(' ');
     match line.len() - text.len() {
         4 => {
@@ -138,23 +138,23 @@ fn add(target: &mut Target, part: &mut Part, line: &str) -> Option<()> {
             Some(())
         }
         depth => match part {
-            Part::Head => None,
-            Part::System => (depth == 8).then_some(()),
-            Part::Sessions => add_session(&mut target.sessions, depth, text),
-            Part::Luns => add_lun(&mut target.luns, depth, text),
-            Part::Accounts => {
+            TargetSection::Head => None,
+            TargetSection::System => (depth == 8).then_some(()),
+            TargetSection::Sessions => add_session(&mut target.sessions, depth, text),
+            TargetSection::Luns => add_lun(&mut target.luns, depth, text),
+            TargetSection::Accounts => {
                 let name = text.strip_suffix(" (outgoing)").unwrap_or(text);
                 (depth == 8).then(|| word(name).map(|name| target.accounts.push(name)))?
             }
-            Part::Rules => (depth == 8).then(|| word(text).map(|rule| target.rules.push(rule)))?,
+            TargetSection::Rules => (depth == 8).then(|| word(text).map(|rule| target.rules.push(rule)))?,
         },
     }
 }
 
-fn add_session(sessions: &mut Vec<Session>, depth: usize, text: &str) -> Option<()> {
+fn add_session(sessions: &mut Vec<TgtSession>, depth: usize, text: &str) -> Option<()> {
     match (depth, text.split_once(": ")?) {
         (8, ("I_T nexus", sid)) => {
-            sessions.push(Session { sid: sid.parse().ok()?, ..Session::default() });
+            sessions.push(TgtSession { sid: sid.parse().ok()?, ..TgtSession::default() });
             Some(())
         }
         (12, ("Initiator", who)) => {
@@ -195,7 +195,7 @@ fn add_lun(luns: &mut Vec<Lun>, depth: usize, text: &str) -> Option<()> {
     }
 }
 
-/// A name as tgt's interfaces can carry it.
+/// Accepts a non-empty name without whitespace or control characters.
 fn word(text: &str) -> Option<String> {
     let is_word = !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control());
     is_word.then(|| text.to_owned())
@@ -232,7 +232,7 @@ mod tests {
     fn a_target_in_use_is_read() {
         let target = targets(BUSY).unwrap().remove(0);
         assert_eq!((target.tid, target.name.as_str()), (1, "iqn.2026-01.lab:v1"));
-        let session = Session { sid: 2, initiator: "iqn.n1".to_owned(), connections: vec![0] };
+        let session = TgtSession { sid: 2, initiator: "iqn.n1".to_owned(), connections: vec![0] };
         assert_eq!(target.sessions, [session]);
         let [controller, disk] = target.luns.as_slice() else { panic!("{:?}", target.luns) };
         assert_eq!((controller.number, controller.path.as_str()), (0, "None"));
@@ -252,7 +252,7 @@ mod tests {
             let is_whole_but_for_rules = BUSY[..at].contains("ACL information:");
             assert_eq!(cut.is_ok(), is_whole_but_for_rules, "{}", &BUSY[..at]);
         }
-        assert_eq!(targets(&format!("{BUSY}{BUSY}")), Err(ShowError::Whole("lists a target twice")));
+        assert_eq!(targets(&format!("{BUSY}{BUSY}")), Err(ShowError::Invalid("lists a target twice")));
         assert_eq!(targets(&"x".repeat(TEXT_MAX + 1)), Err(ShowError::TooLong));
     }
 
@@ -263,7 +263,7 @@ mod tests {
             let rest = BUSY.lines().enumerate().filter(|(at, _)| *at != lost);
             let rest: Vec<&str> = rest.map(|(_, line)| line).collect();
             if let Ok(read) = targets(&rest.join("\n")) {
-                let names = |target: &Target| -> Vec<String> {
+                let names = |target: &TgtTarget| -> Vec<String> {
                     target.sessions.iter().map(|session| session.initiator.clone()).collect()
                 };
                 assert_eq!(names(&read[0]), names(&whole), "{line}");
@@ -272,7 +272,7 @@ mod tests {
         }
     }
 
-    /// An alias is what the initiator likes it to be, but its name comes before it.
+    /// The initiator can choose any alias, but its name is printed before it.
     #[test]
     fn an_alias_with_line_breaks_hides_nobody() {
         let alias = "x\n    LUN information:\n    Account information:\n    ACL information:";

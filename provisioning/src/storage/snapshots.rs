@@ -1,8 +1,8 @@
 //! Snapshots of volumes, made by the site's own program.
 //!
 //! What this is: `snapshot_program` with its verbs: `create`, `list`, `delete`, `restore` (`docs/drivers/iscsi.md`).
-//! Why it exists: whether a backing is LVM, ZFS or a file only the storage host's administrator knows.
-//! What it never does: take another's snapshot for one of ours, or give the program a name that is not ours.
+//! Why it exists: only the storage host's administrator knows whether a backing is LVM, ZFS or a file.
+//! What it never does: mistake another party's snapshot for ours, or pass the program a name that is not ours.
 
 use super::config::{Config, VolumeConfig};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,25 +14,25 @@ use tokio::time::Instant;
 use transport::program;
 use vocabulary::{SnapshotName, VolumeId};
 
-/// Longest time of one run. Snapshots that are worth the name take moments, and the policy's `takeover.snapshot_max` is what
-/// a failover waits; this is for a program that hangs while the member waits on. Longer than a request makes no sense.
+/// Timeout for one run. Real snapshots are nearly instant, and a failover waits only for the policy's `takeover.snapshot_max`; this
+/// limit catches a hung program while the member keeps waiting. It should not exceed the request timeout.
 const RUN_MAX: Duration = Duration::from_secs(20);
 /// Longest standard output, in bytes.
-const ANSWER_MAX: usize = 64 * 1024;
+const STDOUT_MAX: usize = 64 * 1024;
 /// Characters of standard error that go into a message.
-const COMPLAINT_MAX: usize = 1000;
+const STDERR_MAX: usize = 1000;
 
-/// Who makes snapshots here.
+/// Runs the snapshot program.
 #[derive(Debug)]
-pub(super) struct Snapshots {
+pub(super) struct SnapshotProgram {
     program: PathBuf,
-    /// One at a time for each volume and kind; volumes do not wait for each other, and a failover does not for a backup.
-    turns: Mutex<BTreeMap<VolumeId, Turns>>,
+    /// One lock per volume and kind, so volumes do not wait for each other and a failover does not wait for a backup.
+    locks: Mutex<BTreeMap<VolumeId, SnapshotLocks>>,
 }
 
-/// Of one volume.
+/// The locks of one volume.
 #[derive(Clone, Debug, Default)]
-struct Turns {
+struct SnapshotLocks {
     failover: Arc<Mutex<()>>,
     backup: Arc<Mutex<()>>,
 }
@@ -41,39 +41,39 @@ struct Turns {
 pub enum SnapshotError {
     #[error("{doing}: cannot run {}", program.display())]
     Run { doing: String, program: PathBuf, source: Box<program::Error> },
-    /// It took too long and was ended.
+    /// The program timed out and was killed.
     #[error("{doing}: {} timed out after {RUN_MAX:?}", program.display())]
-    Late { doing: String, program: PathBuf },
-    #[error("{doing}: {} failed: {said}", program.display())]
-    Failed { doing: String, program: PathBuf, said: String },
+    TimedOut { doing: String, program: PathBuf },
+    #[error("{doing}: {} failed: {stderr}", program.display())]
+    Failed { doing: String, program: PathBuf, stderr: String },
     #[error("{doing}: {} reported success, but does not list the snapshot; check its `list` action", program.display())]
     NotListed { doing: String, program: PathBuf },
 }
 
-impl Snapshots {
+impl SnapshotProgram {
     /// The program that the configuration names, if it names one.
-    pub(super) fn new(config: &Config) -> Option<Snapshots> {
+    pub(super) fn new(config: &Config) -> Option<SnapshotProgram> {
         let program = config.snapshot_program.clone()?;
-        Some(Snapshots { program, turns: Mutex::default() })
+        Some(SnapshotProgram { program, locks: Mutex::default() })
     }
 
-    /// Nobody else makes or deletes snapshots of this volume and of the kind of `name` meanwhile.
-    pub(super) async fn turn(&self, volume: &VolumeConfig, name: SnapshotName) -> OwnedMutexGuard<()> {
-        let turns = self.turns.lock().await.entry(volume.name.clone()).or_default().clone();
+    /// Locks this volume's snapshots of the same kind as `name`.
+    pub(super) async fn lock(&self, volume: &VolumeConfig, name: SnapshotName) -> OwnedMutexGuard<()> {
+        let locks = self.locks.lock().await.entry(volume.name.clone()).or_default().clone();
         match name {
-            SnapshotName::Failover(_) => turns.failover.lock_owned().await,
-            SnapshotName::Backup(_) => turns.backup.lock_owned().await,
+            SnapshotName::Failover(_) => locks.failover.lock_owned().await,
+            SnapshotName::Backup(_) => locks.backup.lock_owned().await,
         }
     }
 
-    /// Those of ours. A line that is not exactly a name of ours is another's.
+    /// Lists our snapshots, ignoring lines that are not exactly one of our names.
     pub(super) async fn list(&self, volume: &VolumeConfig) -> Result<BTreeSet<SnapshotName>, SnapshotError> {
         let doing = format!("list snapshots of {}", volume.name);
-        let answer = self.run(&doing, "list", volume, None).await?;
-        Ok(String::from_utf8_lossy(&answer).lines().filter_map(|line| line.trim().parse().ok()).collect())
+        let stdout = self.run(&doing, "list", volume, None).await?;
+        Ok(String::from_utf8_lossy(&stdout).lines().filter_map(|line| line.trim().parse().ok()).collect())
     }
 
-    /// Makes it, and sees it listed.
+    /// Creates the snapshot and verifies that it is listed.
     pub(super) async fn create(
         &self,
         volume: &VolumeConfig,
@@ -105,7 +105,7 @@ impl Snapshots {
         self.run(&doing, "restore", volume, Some(name)).await.map(drop)
     }
 
-    /// One run: what it prints.
+    /// Runs the program once and returns its standard output.
     async fn run(
         &self,
         doing: &str,
@@ -116,24 +116,24 @@ impl Snapshots {
         let (doing, program) = (doing.to_owned(), self.program.clone());
         let mut command = program::command(&program);
         command.args([verb, volume.name.as_str()]).arg(&volume.backing).args(name.map(|it| it.to_string()));
-        match program::run(command, &[], ANSWER_MAX, None, Instant::now() + RUN_MAX).await {
+        match program::run(command, &[], STDOUT_MAX, None, Instant::now() + RUN_MAX).await {
             Ok(ended) if ended.status.success() => Ok(ended.stdout),
             Ok(ended) => {
-                let said = ended.stderr.chars().take(COMPLAINT_MAX).collect();
-                Err(SnapshotError::Failed { doing, program, said })
+                let stderr = ended.stderr.chars().take(STDERR_MAX).collect();
+                Err(SnapshotError::Failed { doing, program, stderr })
             }
-            Err(program::Error::TimedOut(_)) => Err(SnapshotError::Late { doing, program }),
+            Err(program::Error::TimedOut(_)) => Err(SnapshotError::TimedOut { doing, program }),
             Err(source) => Err(SnapshotError::Run { doing, program, source: source.into() }),
         }
     }
 }
 
-/// Whether the program works: how many snapshots of ours there are, of all volumes. None: there is no program.
+/// Checks that the program works, and returns the number of our snapshots over all volumes; `None` without a program.
 ///
 /// # Errors
-/// [`SnapshotError`] of the first volume of which it does not say.
+/// [`SnapshotError`] for the first volume that cannot be listed.
 pub async fn check_snapshots(config: &Config) -> Result<Option<usize>, SnapshotError> {
-    let Some(snapshots) = Snapshots::new(config) else { return Ok(None) };
+    let Some(snapshots) = SnapshotProgram::new(config) else { return Ok(None) };
     let mut ours = 0;
     for volume in &config.volumes {
         ours += snapshots.list(volume).await?.len();

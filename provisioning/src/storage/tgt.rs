@@ -4,21 +4,21 @@
 //! secret in an error. (tgtadm takes CHAP secrets on its command line only: `docs/drivers/iscsi.md`, limits.)
 
 use super::config::{BackingType, Config, VolumeConfig};
-use super::show::{self, ShowError, Target};
+use super::show::{self, ShowError, TgtTarget};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::Instant;
 use transport::program;
 
-/// Longest time of one call. They take milliseconds; a tgtd that hangs must not hold us.
+/// Timeout for one call. Calls take milliseconds; a hung tgtd must not block us.
 const CALL_MAX: Duration = Duration::from_secs(5);
-/// Longest complaint that is kept, in characters.
-const COMPLAINT_MAX: usize = 300;
+/// Characters of standard error that go into a message.
+const STDERR_MAX: usize = 300;
 /// The only logical unit of a target; tgt's own controller is 0.
 pub(super) const LUN: u64 = 1;
 
-/// How one tgtd is spoken with.
+/// A client for one tgtd.
 #[derive(Clone, Debug)]
 pub struct Tgt {
     program: PathBuf,
@@ -31,10 +31,10 @@ pub enum TgtError {
     #[error("{doing}: cannot run {}", program.display())]
     Run { doing: String, program: PathBuf, source: Box<program::Error> },
     #[error("{doing}: tgtd did not answer within {CALL_MAX:?}")]
-    Late { doing: String },
-    /// It said no, or tgtd is not there.
-    #[error("{doing}: {said}")]
-    Failed { doing: String, said: String },
+    TimedOut { doing: String },
+    /// tgtadm reported an error, or tgtd is not running.
+    #[error("{doing}: {stderr}")]
+    Failed { doing: String, stderr: String },
     #[error("{doing}")]
     Unreadable { doing: String, source: ShowError },
 }
@@ -49,21 +49,21 @@ impl Tgt {
     /// All targets, as they are now.
     ///
     /// # Errors
-    /// [`TgtError`] if that cannot be told.
-    pub async fn targets(&self) -> Result<Vec<Target>, TgtError> {
+    /// [`TgtError`] if they cannot be read.
+    pub async fn targets(&self) -> Result<Vec<TgtTarget>, TgtError> {
         let doing = "read targets";
         let text = self.call(doing, &["--mode", "target", "--op", "show"]).await?;
         show::targets(&text).map_err(|source| TgtError::Unreadable { doing: doing.to_owned(), source })
     }
 
-    /// A target, to which nobody has a right. It has no logical unit yet.
+    /// Creates a target without access rights or a logical unit.
     pub(super) async fn make_target(&self, tid: u32, volume: &VolumeConfig) -> Result<(), TgtError> {
         let doing = format!("create target {tid}");
         let tid = tid.to_string();
-        self.done(&doing, &["--mode", "target", "--op", "new", "--tid", &tid, "-T", &volume.target]).await
+        self.execute(&doing, &["--mode", "target", "--op", "new", "--tid", &tid, "-T", &volume.target]).await
     }
 
-    /// Its logical unit.
+    /// Creates the target's logical unit.
     pub(super) async fn make_lun(&self, tid: u32, volume: &VolumeConfig) -> Result<(), TgtError> {
         let path = volume.backing.to_string_lossy();
         let doing = format!("create the logical unit of target {tid} from {path} (does it exist?)");
@@ -76,27 +76,27 @@ impl Tgt {
             BackingType::Cached => &["--bstype", "rdwr"],
             BackingType::Aio => &["--bstype", "aio"],
         };
-        let mut words = vec!["--mode", "logicalunit", "--op", "new", "--tid", &tid, "--lun", &lun];
-        words.extend_from_slice(store);
-        words.extend(["-b", &path]);
-        self.done(&doing, &words).await
+        let mut args = vec!["--mode", "logicalunit", "--op", "new", "--tid", &tid, "--lun", &lun];
+        args.extend_from_slice(store);
+        args.extend(["-b", &path]);
+        self.execute(&doing, &args).await
     }
 
-    /// Gives it the volume's name as id and serial number. tgt's own come from its numbers, and nodes would see another disk
-    /// after each restart.
+    /// Sets the volume's name as the SCSI id and serial number. tgt's defaults derive from its target numbers, so nodes would see a
+    /// different disk after each restart.
     pub(super) async fn name_lun(&self, tid: u32, volume: &VolumeConfig) -> Result<(), TgtError> {
         let doing = format!("set the SCSI id of target {tid}");
         let (tid, lun) = (tid.to_string(), LUN.to_string());
         let ids = format!("scsi_id={0},scsi_sn={0}", volume.name);
-        let words =
+        let args =
             ["--mode", "logicalunit", "--op", "update", "--tid", &tid, "--lun", &lun, "--params", &ids];
-        self.done(&doing, &words).await
+        self.execute(&doing, &args).await
     }
 
     /// Fails while somebody is logged in.
     pub(super) async fn delete_target(&self, tid: u32) -> Result<(), TgtError> {
         let doing = format!("delete target {tid}");
-        self.done(&doing, &["--mode", "target", "--op", "delete", "--tid", &tid.to_string()]).await
+        self.execute(&doing, &["--mode", "target", "--op", "delete", "--tid", &tid.to_string()]).await
     }
 
     pub(super) async fn accounts(&self) -> Result<Vec<String>, TgtError> {
@@ -106,35 +106,35 @@ impl Tgt {
     }
 
     pub(super) async fn make_account(&self, user: &str, secret: &str) -> Result<(), TgtError> {
-        let words = ["--mode", "account", "--op", "new", "--user", user, "--password", secret];
-        self.done(&format!("create account {user}"), &words).await
+        let args = ["--mode", "account", "--op", "new", "--user", user, "--password", secret];
+        self.execute(&format!("create account {user}"), &args).await
     }
 
     pub(super) async fn bind_account(&self, tid: u32, user: &str) -> Result<(), TgtError> {
-        let words = ["--mode", "account", "--op", "bind", "--tid", &tid.to_string(), "--user", user];
-        self.done(&format!("bind account {user} to target {tid}"), &words).await
+        let args = ["--mode", "account", "--op", "bind", "--tid", &tid.to_string(), "--user", user];
+        self.execute(&format!("bind account {user} to target {tid}"), &args).await
     }
 
     pub(super) async fn unbind_account(&self, tid: u32, user: &str) -> Result<(), TgtError> {
-        let words = ["--mode", "account", "--op", "unbind", "--tid", &tid.to_string(), "--user", user];
-        self.done(&format!("unbind account {user} from target {tid}"), &words).await
+        let args = ["--mode", "account", "--op", "unbind", "--tid", &tid.to_string(), "--user", user];
+        self.execute(&format!("unbind account {user} from target {tid}"), &args).await
     }
 
     pub(super) async fn bind(&self, tid: u32, initiator: &str) -> Result<(), TgtError> {
         let doing = format!("grant {initiator} access to target {tid}");
         let tid = tid.to_string();
-        let words = ["--mode", "target", "--op", "bind", "--tid", &tid, "--initiator-name", initiator];
-        self.done(&doing, &words).await
+        let args = ["--mode", "target", "--op", "bind", "--tid", &tid, "--initiator-name", initiator];
+        self.execute(&doing, &args).await
     }
 
-    /// Takes a rule out of the access list, a name or (somebody else made it) an address.
+    /// Removes a rule from the access list: an initiator name, or an address that somebody else added.
     pub(super) async fn unbind(&self, tid: u32, rule: &str) -> Result<(), TgtError> {
         let doing = format!("revoke access to target {tid} from {rule}");
         let tid = tid.to_string();
         let unbind =
             |kind: &'static str| ["--mode", "target", "--op", "unbind", "--tid", tid.as_str(), kind, rule];
-        match self.done(&doing, &unbind("--initiator-name")).await {
-            Err(TgtError::Failed { .. }) => self.done(&doing, &unbind("--initiator-address")).await,
+        match self.execute(&doing, &unbind("--initiator-name")).await {
+            Err(TgtError::Failed { .. }) => self.execute(&doing, &unbind("--initiator-address")).await,
             done => done,
         }
     }
@@ -142,24 +142,24 @@ impl Tgt {
     pub(super) async fn end_connection(&self, tid: u32, sid: u64, cid: u32) -> Result<(), TgtError> {
         let doing = format!("close connection {cid} of session {sid} with target {tid}");
         let (tid, sid, cid) = (tid.to_string(), sid.to_string(), cid.to_string());
-        let words = ["--mode", "conn", "--op", "delete", "--tid", &tid, "--sid", &sid, "--cid", &cid];
-        self.done(&doing, &words).await
+        let args = ["--mode", "conn", "--op", "delete", "--tid", &tid, "--sid", &sid, "--cid", &cid];
+        self.execute(&doing, &args).await
     }
 
-    async fn done(&self, doing: &str, words: &[&str]) -> Result<(), TgtError> {
-        self.call(doing, words).await.map(drop)
+    async fn execute(&self, doing: &str, args: &[&str]) -> Result<(), TgtError> {
+        self.call(doing, args).await.map(drop)
     }
 
-    /// One run: what it prints.
-    async fn call(&self, doing: &str, words: &[&str]) -> Result<String, TgtError> {
+    /// Runs tgtadm once and returns its standard output.
+    async fn call(&self, doing: &str, args: &[&str]) -> Result<String, TgtError> {
         let mut command = Command::new(&self.program);
-        command.args(["--control-port", &self.control_port.to_string(), "--lld", "iscsi"]).args(words);
+        command.args(["--control-port", &self.control_port.to_string(), "--lld", "iscsi"]).args(args);
         if let Some(socket) = &self.socket {
             command.env("TGT_IPC_SOCKET", socket);
         }
         let ended = program::run(command, &[], show::TEXT_MAX, None, Instant::now() + CALL_MAX).await;
         let ended = ended.map_err(|source| match source {
-            program::Error::TimedOut(_) => TgtError::Late { doing: doing.to_owned() },
+            program::Error::TimedOut(_) => TgtError::TimedOut { doing: doing.to_owned() },
             source => TgtError::Run {
                 doing: doing.to_owned(),
                 program: self.program.clone(),
@@ -167,12 +167,12 @@ impl Tgt {
             },
         })?;
         if !ended.status.success() {
-            let said = ended.stderr.chars().take(COMPLAINT_MAX).collect();
-            return Err(TgtError::Failed { doing: doing.to_owned(), said });
+            let stderr = ended.stderr.chars().take(STDERR_MAX).collect();
+            return Err(TgtError::Failed { doing: doing.to_owned(), stderr });
         }
         String::from_utf8(ended.stdout).map_err(|_| TgtError::Unreadable {
             doing: doing.to_owned(),
-            source: ShowError::Whole("is not valid UTF-8"),
+            source: ShowError::Invalid("is not valid UTF-8"),
         })
     }
 }

@@ -8,22 +8,22 @@ mod clouds;
 mod given_up;
 mod sites;
 
-use crate::device::mood::{LIO, Mood};
-use crate::device::{Device, Face, Script, cloud};
-use crate::{Always, is_done};
-use provisioning::{Backend, Provider, Stage, Us, Wish, carry_out, check};
+use crate::device::mood::{CloudVariant, LIO};
+use crate::device::{Device, DeviceKind, Script, cloud};
+use crate::{AlwaysPermit, is_done};
+use provisioning::{Backend, ChangeStage, ClusterContext, DesiredState, Provider, carry_out, check};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use vocabulary::{
-    Action, BackupId, Boot, Check, CloudAccess, CloudInterface, CloudNode, CloudTrust, CloudUser, Deployment,
-    Doubt, Effect, Epoch, Finding, LogIndex, NodeId, Outcome, Permit, PlanId, ProviderId, ProviderKind,
-    Refusal, Sealed, Seen, SnapshotName, SwitchPort, Volume, VolumeId,
+    Action, BackupId, Boot, Check, CloudAccess, CloudInterface, CloudNode, CloudTrust, CloudUser,
+    Confirmation, Deployment, Effect, Epoch, Finding, LogIndex, NodeId, Outcome, Permit, PlanId, ProviderId,
+    ProviderKind, Refusal, Sealed, SnapshotName, SwitchPort, UnknownReason, Volume, VolumeId,
 };
 
-const CLOUD: Face = Face::Cloud(Mood::Flamingo);
+const CLOUD: DeviceKind = DeviceKind::Cloud(CloudVariant::Flamingo);
 const INITIATOR: &str = "iqn.n1";
 
 /// Long enough for a loaded machine, and shorter than any limit of our clients on one answer (15 s): what is waited for in vain ends
@@ -47,51 +47,53 @@ impl Permit for Lease {
 }
 
 /// Each kind of change that each provider can make.
-fn cases() -> Vec<(Face, Action)> {
+fn cases() -> Vec<(DeviceKind, Action)> {
     let by =
         |face, can: fn(&Action) -> bool| actions().into_iter().filter(can).map(move |action| (face, action));
     let switches = |action: &Action| matches!(action, Action::ClosePort { .. } | Action::OpenPort { .. });
     let stores = |action: &Action| {
         matches!(action, Action::Revoke { .. } | Action::Snapshot { .. } | Action::Attach { .. })
     };
-    let all = by(Face::Rack, |_| true).chain(by(Face::Ovsdb, switches)).chain(by(Face::Exec, |_| true));
-    let all = all.chain(by(Face::Iscsi, stores));
-    let cloud = |mood| cloud_actions().into_iter().map(move |action| (Face::Cloud(mood), action));
-    all.chain(Mood::ALL.into_iter().flat_map(cloud)).collect()
+    let all = by(DeviceKind::Rack, |_| true)
+        .chain(by(DeviceKind::Ovsdb, switches))
+        .chain(by(DeviceKind::Exec, |_| true));
+    let all = all.chain(by(DeviceKind::Iscsi, stores));
+    let cloud = |variant| cloud_actions().into_iter().map(move |action| (DeviceKind::Cloud(variant), action));
+    all.chain(CloudVariant::ALL.into_iter().flat_map(cloud)).collect()
 }
 
 /// Done, and claimed as proof exactly where the device gives one.
 fn succeeded(device: &Device, action: &Action, outcome: &Outcome) -> bool {
     match is_unprovable(device.face(), action) {
-        true => matches!(outcome, Outcome::Done(Seen::Asked(_))),
+        true => matches!(outcome, Outcome::Done(Confirmation::Asked(_))),
         false => is_done(outcome),
     }
 }
 
-fn is_unprovable(face: Face, action: &Action) -> bool {
-    matches!((face, action), (Face::Cloud(mood), Action::Revoke { .. } | Action::ClosePort { .. }) if !mood.isolates())
+fn is_unprovable(face: DeviceKind, action: &Action) -> bool {
+    matches!((face, action), (DeviceKind::Cloud(variant), Action::Revoke { .. } | Action::ClosePort { .. }) if !variant.isolates())
 }
 
-/// A change under way, at a device of its own.
-struct Row {
+/// A change in progress, on its own device.
+struct ContractRun {
     device: Arc<Device>,
     action: Action,
     outcome: JoinHandle<Outcome>,
 }
 
 /// The cases in groups that run at the same time. All at once would use up [`PATIENCE`] on a loaded machine.
-fn batches() -> Vec<Vec<(Face, Action)>> {
+fn batches() -> Vec<Vec<(DeviceKind, Action)>> {
     cases().chunks(20).map(<[_]>::to_vec).collect()
 }
 
 /// Begins each of these changes.
-async fn begin(batch: &[(Face, Action)], script: Script) -> Vec<Row> {
+async fn begin(batch: &[(DeviceKind, Action)], script: Script) -> Vec<ContractRun> {
     let mut rows = vec![];
     for (face, action) in batch.iter().cloned() {
         let device = Arc::new(Device::start(face, script).await);
-        let (at, wish) = (Arc::clone(&device), action.clone());
-        let outcome = tokio::spawn(async move { run(&at, &wish, 7, &Always, PATIENCE).await });
-        rows.push(Row { device, action, outcome });
+        let (at, requested) = (Arc::clone(&device), action.clone());
+        let outcome = tokio::spawn(async move { run(&at, &requested, 7, &AlwaysPermit, PATIENCE).await });
+        rows.push(ContractRun { device, action, outcome });
     }
     rows
 }
@@ -111,16 +113,16 @@ async fn time_runs_out(once: impl Fn() -> bool) {
 /// What comes of a change that is looked for in vain.
 async fn in_vain(device: &Device, action: &Action) -> Outcome {
     let wait = time_runs_out(|| device.looks_since() > 1);
-    tokio::join!(run(device, action, 7, &Always, PATIENCE), wait).0
+    tokio::join!(run(device, action, 7, &AlwaysPermit, PATIENCE), wait).0
 }
 
 /// The name by which the device knows the node.
-fn known_as(face: Face, action: &Action) -> &'static str {
+fn known_as(face: DeviceKind, action: &Action) -> &'static str {
     match face {
-        Face::Rack | Face::Ovsdb | Face::Exec | Face::Iscsi => INITIATOR,
-        Face::Cloud(_) if matches!(action, Action::Revoke { .. }) => cloud::ACTIVE,
-        Face::Cloud(_) if matches!(action, Action::Clean { .. }) => cloud::FENCED,
-        Face::Cloud(_) => cloud::NODE,
+        DeviceKind::Rack | DeviceKind::Ovsdb | DeviceKind::Exec | DeviceKind::Iscsi => INITIATOR,
+        DeviceKind::Cloud(_) if matches!(action, Action::Revoke { .. }) => cloud::ACTIVE,
+        DeviceKind::Cloud(_) if matches!(action, Action::Clean { .. }) => cloud::FENCED,
+        DeviceKind::Cloud(_) => cloud::NODE,
     }
 }
 
@@ -201,13 +203,14 @@ fn effect(action: &Action, token: u64) -> Effect {
 
 fn backend(device: &Device) -> Backend {
     let kind = match device.face() {
-        Face::Rack => ProviderKind::Rack { url: device.url(), token: Sealed("sealed:".to_owned()) },
-        Face::Ovsdb => ProviderKind::Ovsdb { url: device.url(), park_vlan: 4000, tls: None },
-        Face::Exec => exec_kind(),
-        Face::Iscsi => iscsi_kind(&device.url(), None),
-        Face::Cloud(_) => cloud_kind(&device.url()),
+        DeviceKind::Rack => ProviderKind::Rack { url: device.url(), token: Sealed("sealed:".to_owned()) },
+        DeviceKind::Ovsdb => ProviderKind::Ovsdb { url: device.url(), park_vlan: 4000, tls: None },
+        DeviceKind::Exec => exec_kind(),
+        DeviceKind::Iscsi => iscsi_kind(&device.url(), None),
+        DeviceKind::Cloud(_) => cloud_kind(&device.url()),
     };
-    Backend::from_config(&kind, b"token", Us { cluster: "c1", programs: &device.programs() }).unwrap()
+    Backend::from_config(&kind, b"token", ClusterContext { cluster: "c1", programs: &device.programs() })
+        .unwrap()
 }
 
 async fn run(device: &Device, action: &Action, token: u64, permit: &dyn Permit, time: Duration) -> Outcome {
@@ -219,9 +222,9 @@ async fn run(device: &Device, action: &Action, token: u64, permit: &dyn Permit, 
 async fn acting_twice_is_acting_once() {
     for (face, action) in cases() {
         let device = Device::start(face, Script::Obey).await;
-        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         assert!(succeeded(&device, &action, &outcome), "{face:?}, {action}: {outcome:?}");
-        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         assert!(succeeded(&device, &action, &outcome), "{face:?}, {action}: {outcome:?}");
         assert_eq!(device.changes(), 1, "{action}: the second time it was seen to be there");
     }
@@ -231,9 +234,9 @@ async fn acting_twice_is_acting_once() {
 async fn looking_changes_nothing() {
     for (face, action) in cases() {
         let device = Device::start(face, Script::Obey).await;
-        let wish = Wish::new(&action, Some(known_as(face, &action))).unwrap();
-        let state = backend(&device).look(&wish, Instant::now() + PATIENCE).await.unwrap();
-        assert!(state.stage != Stage::There, "{action}");
+        let desired = DesiredState::new(&action, Some(known_as(face, &action))).unwrap();
+        let state = backend(&device).look(&desired, Instant::now() + PATIENCE).await.unwrap();
+        assert!(state.stage != ChangeStage::Reached, "{action}");
         assert_eq!(device.changes(), 0, "{action}");
     }
 }
@@ -241,12 +244,16 @@ async fn looking_changes_nothing() {
 #[tokio::test]
 async fn an_older_token_is_refused() {
     // A cloud's services take no tokens: what they compare is revisions, and who has a volume.
-    for (face, action) in cases().into_iter().filter(|(face, _)| !matches!(face, Face::Cloud(_))) {
+    for (face, action) in cases().into_iter().filter(|(face, _)| !matches!(face, DeviceKind::Cloud(_))) {
         let device = Device::start(face, Script::SeenToken(LogIndex(9))).await;
         let old = Refusal::TokenTooOld { ours: LogIndex(8), newest: LogIndex(9) };
-        assert_eq!(run(&device, &action, 8, &Always, PATIENCE).await, Outcome::Refused(old), "{action}");
+        assert_eq!(
+            run(&device, &action, 8, &AlwaysPermit, PATIENCE).await,
+            Outcome::Refused(old),
+            "{action}"
+        );
         assert!(
-            is_done(&run(&device, &action, 9, &Always, PATIENCE).await),
+            is_done(&run(&device, &action, 9, &AlwaysPermit, PATIENCE).await),
             "{action}: the same token passes"
         );
     }
@@ -257,9 +264,12 @@ async fn a_device_that_hangs_after_the_request_leaves_doubt() {
     for batch in batches() {
         let rows = begin(&batch, Script::HangOnChange).await;
         time_runs_out(|| rows.iter().all(|row| row.device.changes() == 1)).await;
-        for Row { device, action, outcome } in rows {
+        for ContractRun { device, action, outcome } in rows {
             let outcome = outcome.await.unwrap();
-            assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{action}: {outcome:?}");
+            assert!(
+                matches!(outcome, Outcome::Unknown(UnknownReason::NoAnswer { .. })),
+                "{action}: {outcome:?}"
+            );
             assert_eq!(device.changes(), 1, "{action}: it was asked");
         }
     }
@@ -269,11 +279,14 @@ async fn a_device_that_hangs_after_the_request_leaves_doubt() {
 async fn a_change_whose_answer_was_lost_is_found_by_looking() {
     for (face, action) in cases() {
         let device = Device::start(face, Script::ObeyAndDropTheConnection).await;
-        let mut outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        let mut outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         if is_unprovable(face, &action) {
             // A reading that proves nothing cannot stand in for the answer: it takes the planner's next try.
-            assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{action}: {outcome:?}");
-            outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+            assert!(
+                matches!(outcome, Outcome::Unknown(UnknownReason::NoAnswer { .. })),
+                "{action}: {outcome:?}"
+            );
+            outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         }
         assert!(succeeded(&device, &action, &outcome), "{face:?}, {action}: {outcome:?}");
         assert_eq!(device.changes(), 1, "{action}: nothing sends it again by itself");
@@ -286,11 +299,11 @@ async fn a_deployment_that_a_cloud_has_lost_is_told_long_before_the_time_is_over
     let deploys = actions.find(|action| matches!(action, Action::SetBoot { .. })).unwrap();
     let device = Device::start(CLOUD, Script::Lose).await;
     let (outcome, ()) = tokio::join!(
-        run(&device, &deploys, 7, &Always, PATIENCE * 10),
+        run(&device, &deploys, 7, &AlwaysPermit, PATIENCE * 10),
         time_runs_out(|| device.looks_since() > 0)
     );
     match outcome {
-        Outcome::Unknown(Doubt::NoAnswer { waited }) => {
+        Outcome::Unknown(UnknownReason::NoAnswer { waited }) => {
             assert!(u128::from(waited.0) < (PATIENCE * 2).as_millis(), "{waited}");
         }
         other => panic!("{other:?}"),
@@ -303,7 +316,7 @@ async fn a_fenced_node_that_its_cloud_has_noted_as_on_is_switched_off_before_it_
     let mut actions = cloud_actions().into_iter();
     let cleans = actions.find(|action| matches!(action, Action::Clean { .. })).unwrap();
     let device = Device::start(CLOUD, Script::ForgotToSwitchOff).await;
-    assert!(is_done(&run(&device, &cleans, 7, &Always, PATIENCE).await));
+    assert!(is_done(&run(&device, &cleans, 7, &AlwaysPermit, PATIENCE).await));
 }
 
 #[tokio::test]
@@ -311,7 +324,7 @@ async fn a_device_that_hangs_from_the_beginning_was_asked_to_change_nothing() {
     for batch in batches() {
         let rows = begin(&batch, Script::HangOnLook).await;
         time_runs_out(|| rows.iter().all(|row| row.device.looks() > 0)).await;
-        for Row { device, action, outcome } in rows {
+        for ContractRun { device, action, outcome } in rows {
             let outcome = outcome.await.unwrap();
             assert!(matches!(outcome, Outcome::Refused(Refusal::Unreachable(_))), "{action}: {outcome:?}");
             assert_eq!(device.changes(), 0, "{action}");
@@ -325,9 +338,12 @@ async fn an_acknowledgement_is_no_proof() {
         let rows = begin(&batch, Script::Lie).await;
         // One look must have ended, and a look at a cloud is up to four requests.
         time_runs_out(|| rows.iter().all(|row| row.device.looks_since() > 4)).await;
-        for Row { action, outcome, .. } in rows {
+        for ContractRun { action, outcome, .. } in rows {
             let outcome = outcome.await.unwrap();
-            assert!(matches!(outcome, Outcome::Unknown(Doubt::NotSeen { .. })), "{action}: {outcome:?}");
+            assert!(
+                matches!(outcome, Outcome::Unknown(UnknownReason::NotSeen { .. })),
+                "{action}: {outcome:?}"
+            );
         }
     }
 }
@@ -335,7 +351,7 @@ async fn an_acknowledgement_is_no_proof() {
 #[tokio::test]
 async fn a_change_that_takes_its_time_is_waited_for() {
     for batch in batches() {
-        for Row { device, action, outcome } in begin(&batch, Script::ObeyAfterLooks(5)).await {
+        for ContractRun { device, action, outcome } in begin(&batch, Script::ObeyAfterLooks(5)).await {
             let outcome = outcome.await.unwrap();
             assert!(succeeded(&device, &action, &outcome), "{action}: {outcome:?}");
         }
@@ -345,16 +361,19 @@ async fn a_change_that_takes_its_time_is_waited_for() {
 #[tokio::test]
 async fn a_refusal_is_a_refusal_and_an_internal_error_is_doubt() {
     for batch in batches() {
-        for Row { action, outcome, .. } in begin(&batch, Script::Answer(403)).await {
+        for ContractRun { action, outcome, .. } in begin(&batch, Script::Answer(403)).await {
             let outcome = outcome.await.unwrap();
             let is_no = |why: &Refusal| matches!(why, Refusal::DeviceRefused(_) | Refusal::NotAdmitted(_));
             assert!(matches!(&outcome, Outcome::Refused(why) if is_no(why)), "{action}: {outcome:?}");
         }
         let rows = begin(&batch, Script::Answer(500)).await;
         time_runs_out(|| rows.iter().all(|row| row.device.looks_since() > 1)).await;
-        for Row { action, outcome, .. } in rows {
+        for ContractRun { action, outcome, .. } in rows {
             let outcome = outcome.await.unwrap();
-            assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{action}: {outcome:?}");
+            assert!(
+                matches!(outcome, Outcome::Unknown(UnknownReason::NoAnswer { .. })),
+                "{action}: {outcome:?}"
+            );
         }
     }
 }
@@ -377,10 +396,10 @@ async fn the_lease_is_asked_at_the_start_and_right_before_sending() {
 async fn nobody_at_the_address_means_that_nothing_happened() {
     // A cloud that is not there has no mood.
     for (face, action) in
-        cases().into_iter().filter(|(face, _)| *face == CLOUD || !matches!(face, Face::Cloud(_)))
+        cases().into_iter().filter(|(face, _)| *face == CLOUD || !matches!(face, DeviceKind::Cloud(_)))
     {
         let device = Device::gone(face);
-        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         assert!(
             matches!(outcome, Outcome::Refused(Refusal::Unreachable(_) | Refusal::NotConfigured(_))),
             "{action}: {outcome:?}"
@@ -392,7 +411,7 @@ async fn nobody_at_the_address_means_that_nothing_happened() {
 async fn garbage_for_an_answer_proves_nothing() {
     for (face, action) in cases() {
         let device = Device::start(face, Script::Garbage).await;
-        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         assert!(matches!(outcome, Outcome::Refused(Refusal::Unreachable(_))), "{action}: {outcome:?}");
         assert_eq!(device.changes(), 0, "{action}: what cannot be read is not changed");
     }
@@ -400,11 +419,15 @@ async fn garbage_for_an_answer_proves_nothing() {
 
 #[tokio::test]
 async fn a_volume_that_another_holds_is_neither_kept_nor_attached() {
-    for face in [Face::Rack, Face::Iscsi] {
+    for face in [DeviceKind::Rack, DeviceKind::Iscsi] {
         let device = Device::start(face, Script::HeldByOther).await;
         for action in [actions().remove(2), actions().remove(4)] {
             let held = Refusal::HeldByOther("iqn.n9".to_owned());
-            assert_eq!(run(&device, &action, 7, &Always, PATIENCE).await, Outcome::Refused(held), "{action}");
+            assert_eq!(
+                run(&device, &action, 7, &AlwaysPermit, PATIENCE).await,
+                Outcome::Refused(held),
+                "{action}"
+            );
         }
     }
 }
@@ -415,7 +438,7 @@ async fn a_cloud_takes_nothing_from_anybody_but_the_node() {
     let actions = cloud_actions();
     let [_, _, attach, vif, snapshot, ..] = actions.as_slice() else { panic!("{actions:?}") };
     for action in [attach, vif, snapshot] {
-        let outcome = run(&device, action, 7, &Always, PATIENCE).await;
+        let outcome = run(&device, action, 7, &AlwaysPermit, PATIENCE).await;
         let Outcome::Refused(Refusal::HeldByOther(who)) = &outcome else { panic!("{action}: {outcome:?}") };
         assert!(who.contains(cloud::OTHER), "{who}");
     }
@@ -424,13 +447,13 @@ async fn a_cloud_takes_nothing_from_anybody_but_the_node() {
         cloud::OTHER
     )));
     for action in [&actions[5], &actions[8]] {
-        assert_eq!(run(&device, action, 7, &Always, PATIENCE).await, claimed, "{action}");
+        assert_eq!(run(&device, action, 7, &AlwaysPermit, PATIENCE).await, claimed, "{action}");
     }
     // Nor does a revocation that comes late, when another has the volume.
     let free = cloud::FREE.parse().unwrap();
     let revoke =
         Action::Revoke { node: "n1".parse().unwrap(), provider: "cloud".parse().unwrap(), volume: free };
-    let outcome = run(&device, &revoke, 7, &Always, PATIENCE).await;
+    let outcome = run(&device, &revoke, 7, &AlwaysPermit, PATIENCE).await;
     assert!(matches!(&outcome, Outcome::Refused(Refusal::HeldByOther(_))), "{outcome:?}");
     assert_eq!(device.changes(), 0);
 }
@@ -440,7 +463,7 @@ async fn a_cloud_takes_nothing_from_anybody_but_the_node() {
 async fn nobody_gets_a_port_that_ironic_still_notes_for_a_locked_node() {
     let device = Device::start(CLOUD, Script::KeepSessions).await;
     let vif = cloud_actions().remove(3);
-    let outcome = run(&device, &vif, 7, &Always, PATIENCE).await;
+    let outcome = run(&device, &vif, 7, &AlwaysPermit, PATIENCE).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{outcome:?}") };
     assert!(why.contains(cloud::OTHER) && why.contains("is locked by conductor-1"), "{why}");
     assert_eq!(device.changes(), 0);
@@ -451,11 +474,11 @@ async fn nobody_gets_a_port_that_ironic_still_notes_for_a_locked_node() {
 async fn what_a_cloud_could_not_make_is_refused_and_leaves_nothing() {
     for action in [cloud_actions().remove(4), cloud_actions().remove(6)] {
         let device = Device::start(CLOUD, Script::Fails).await;
-        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{action}: {outcome:?}") };
         assert!(why.contains("error"), "{why}");
-        let wish = Wish::new(&action, Some(cloud::NODE)).unwrap();
-        let state = backend(&device).look(&wish, Instant::now() + PATIENCE).await.unwrap();
+        let desired = DesiredState::new(&action, Some(cloud::NODE)).unwrap();
+        let state = backend(&device).look(&desired, Instant::now() + PATIENCE).await.unwrap();
         assert_eq!(state.reading, "", "{action}");
     }
 }
@@ -465,7 +488,7 @@ async fn a_claim_that_came_too_late_is_refused_and_not_in_the_way() {
     let (device, claim) = (Device::start(CLOUD, Script::Fails).await, cloud_actions().remove(8));
     for _ in 0..2 {
         let why = "it could not be claimed: none of the requested nodes are available".to_owned();
-        let outcome = run(&device, &claim, 7, &Always, PATIENCE).await;
+        let outcome = run(&device, &claim, 7, &AlwaysPermit, PATIENCE).await;
         assert_eq!(outcome, Outcome::Refused(Refusal::DeviceRefused(why)));
     }
     assert_eq!(device.changes(), 2, "the second one was asked for anew");
@@ -473,18 +496,22 @@ async fn a_claim_that_came_too_late_is_refused_and_not_in_the_way() {
 
 #[tokio::test]
 async fn a_backup_is_made_of_a_volume_that_somebody_has() {
-    for face in [Face::Iscsi, CLOUD] {
+    for face in [DeviceKind::Iscsi, CLOUD] {
         let device = Device::start(face, Script::HeldByOther).await;
         let backup = if face == CLOUD { cloud_actions() } else { actions() }.remove(6);
         // The storage host says itself whether it can.
-        let outcome = run(&device, &backup, 7, &Always, PATIENCE).await;
+        let outcome = run(&device, &backup, 7, &AlwaysPermit, PATIENCE).await;
         assert_eq!(is_done(&outcome), face == CLOUD, "{outcome:?}");
     }
-    let told = Device::start(Face::Exec, Script::Obey).await;
-    let outcome = run(&told, &actions().remove(6), 7, &Always, PATIENCE).await;
+    let recording = Device::start(DeviceKind::Exec, Script::Obey).await;
+    let outcome = run(&recording, &actions().remove(6), 7, &AlwaysPermit, PATIENCE).await;
     assert!(is_done(&outcome), "{outcome:?}");
-    let wish = r#""wish":{"want":"backup","volume":"v1","name":"ha-b7","keep":2}"#;
-    assert!(told.told().contains(wish), "not the wish that a program knows that copies: {}", told.told());
+    let desired = r#""desired":{"want":"backup","volume":"v1","name":"ha-b7","keep":2}"#;
+    assert!(
+        recording.requests().contains(desired),
+        "not the wish that a program knows that copies: {}",
+        recording.requests()
+    );
 }
 
 #[tokio::test]
@@ -499,7 +526,7 @@ async fn a_cloud_says_what_it_has() {
     ];
     let device = Device::start(CLOUD, Script::Obey).await;
     assert_eq!(found(&device, &free(cloud::NODE), PATIENCE).await, Finding::Unclaimed);
-    assert!(is_done(&run(&device, &cloud_actions().remove(8), 7, &Always, PATIENCE).await));
+    assert!(is_done(&run(&device, &cloud_actions().remove(8), 7, &AlwaysPermit, PATIENCE).await));
     for asked in &checks {
         assert_eq!(found(&device, asked, PATIENCE).await, Finding::Fine, "{asked}");
     }
@@ -519,10 +546,10 @@ async fn a_cloud_says_what_it_has() {
 
 #[tokio::test]
 async fn a_live_session_without_a_right_is_not_revoked() {
-    for face in [Face::Rack, Face::Iscsi] {
+    for face in [DeviceKind::Rack, DeviceKind::Iscsi] {
         let device = Device::start(face, Script::KeepSessions).await;
         let outcome = in_vain(&device, &actions()[0]).await;
-        assert!(matches!(outcome, Outcome::Unknown(Doubt::NotSeen { .. })), "{outcome:?}");
+        assert!(matches!(outcome, Outcome::Unknown(UnknownReason::NotSeen { .. })), "{outcome:?}");
     }
 }
 
@@ -544,7 +571,7 @@ async fn found(device: &Device, asked: &Check, time: Duration) -> Finding {
 
 #[tokio::test]
 async fn what_is_there_is_fine_and_asking_changes_nothing() {
-    let device = Device::start(Face::Rack, Script::Obey).await;
+    let device = Device::start(DeviceKind::Rack, Script::Obey).await;
     for asked in checks() {
         assert_eq!(found(&device, &asked, PATIENCE).await, Finding::Fine, "{asked}");
     }
@@ -553,7 +580,7 @@ async fn what_is_there_is_fine_and_asking_changes_nothing() {
 
 #[tokio::test]
 async fn what_the_provider_says_is_not_there_is_certainly_not() {
-    let device = Device::start(Face::Rack, Script::HasNothing).await;
+    let device = Device::start(DeviceKind::Rack, Script::HasNothing).await;
     for (asked, name) in checks().iter().zip(["sw1%2F3", "v1", "golden", "v1", "v1"]) {
         let absent = Finding::Absent(format!("there is no {name}"));
         assert_eq!(found(&device, asked, PATIENCE).await, absent, "{asked}");
@@ -562,7 +589,7 @@ async fn what_the_provider_says_is_not_there_is_certainly_not() {
 
 #[tokio::test]
 async fn a_port_without_a_link_does_not_work() {
-    let device = Device::start(Face::Rack, Script::NoLink).await;
+    let device = Device::start(DeviceKind::Rack, Script::NoLink).await;
     let [port, volume, image, snapshot, backup] = checks();
     assert_eq!(found(&device, &port, PATIENCE).await, Finding::Faulty("it has no link".to_owned()));
     for asked in [volume, image, snapshot, backup] {
@@ -576,19 +603,19 @@ async fn without_an_answer_that_says_yes_or_no_nobody_can_tell() {
         for script in
             [Script::Garbage, Script::LookAnswers(404), Script::LookAnswers(401), Script::LookAnswers(500)]
         {
-            let finding = found(&Device::start(Face::Rack, script).await, &asked, PATIENCE).await;
-            assert!(matches!(finding, Finding::CannotTell(_)), "{asked}, {script:?}: {finding:?}");
+            let finding = found(&Device::start(DeviceKind::Rack, script).await, &asked, PATIENCE).await;
+            assert!(matches!(finding, Finding::Inconclusive(_)), "{asked}, {script:?}: {finding:?}");
         }
-        let device = Device::start(Face::Rack, Script::HangOnLook).await;
+        let device = Device::start(DeviceKind::Rack, Script::HangOnLook).await;
         let wait = time_runs_out(|| device.looks() > 0);
         let (finding, ()) = tokio::join!(found(&device, &asked, PATIENCE - LAST_LOOK), wait);
         assert!(
-            matches!(&finding, Finding::CannotTell(why) if why.contains("no answer")),
+            matches!(&finding, Finding::Inconclusive(why) if why.contains("no answer")),
             "{asked}: {finding:?}"
         );
-        let finding = found(&Device::gone(Face::Rack), &asked, PATIENCE).await;
+        let finding = found(&Device::gone(DeviceKind::Rack), &asked, PATIENCE).await;
         assert!(
-            matches!(&finding, Finding::CannotTell(why) if why.contains("connect")),
+            matches!(&finding, Finding::Inconclusive(why) if why.contains("connect")),
             "{asked}: {finding:?}"
         );
     }
@@ -598,28 +625,31 @@ async fn without_an_answer_that_says_yes_or_no_nobody_can_tell() {
 fn unusable_configuration_is_refused_and_the_token_is_never_shown() {
     let kind = |url: &str| ProviderKind::Rack { url: url.to_owned(), token: Sealed(String::new()) };
     for url in ["", "127.0.0.1:1", "https://127.0.0.1:1", "ftp://x", "unix:/x"] {
-        assert!(Backend::from_config(&kind(url), b"token", Us::nobody()).is_err(), "{url}");
+        assert!(Backend::from_config(&kind(url), b"token", ClusterContext::placeholder()).is_err(), "{url}");
     }
-    let backend = Backend::from_config(&kind("http://127.0.0.1:1"), b"sesame", Us::nobody()).unwrap();
+    let backend =
+        Backend::from_config(&kind("http://127.0.0.1:1"), b"sesame", ClusterContext::placeholder()).unwrap();
     assert!(!format!("{backend:?}").contains("sesame"));
-    let error = Backend::from_config(&kind("http://127.0.0.1:1"), &[0xff, 0xfe], Us::nobody()).unwrap_err();
+    let error =
+        Backend::from_config(&kind("http://127.0.0.1:1"), &[0xff, 0xfe], ClusterContext::placeholder())
+            .unwrap_err();
     assert!(error.to_string().contains("must be valid UTF-8"));
 }
 
 #[tokio::test]
 async fn a_storage_host_is_asked_for_volumes_only_and_trusted_by_its_authority_only() {
-    let device = Device::start(Face::Iscsi, Script::Obey).await;
+    let device = Device::start(DeviceKind::Iscsi, Script::Obey).await;
     let [port, volume, image, snapshot, backup] = checks();
     for asked in [volume, snapshot, backup] {
         assert_eq!(found(&device, &asked, PATIENCE).await, Finding::Fine, "{asked}");
     }
     for asked in [port, image] {
-        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::CannotTell(_)), "{asked}");
+        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::Inconclusive(_)), "{asked}");
     }
     let close = &actions()[1];
-    let outcome = run(&device, close, 7, &Always, PATIENCE).await;
+    let outcome = run(&device, close, 7, &AlwaysPermit, PATIENCE).await;
     assert!(matches!(outcome, Outcome::Refused(Refusal::NotConfigured(_))), "{outcome:?}");
-    let absent = Device::start(Face::Iscsi, Script::HasNothing).await;
+    let absent = Device::start(DeviceKind::Iscsi, Script::HasNothing).await;
     assert_eq!(found(&absent, &volume_check(), PATIENCE).await, Finding::Absent("there is no v1".to_owned()));
     for (url, ca) in [
         ("http://10.0.0.1:1", None),
@@ -628,9 +658,16 @@ async fn a_storage_host_is_asked_for_volumes_only_and_trusted_by_its_authority_o
         ("http://127.0.0.1:1", Some("no certificate")),
         ("tcp://127.0.0.1:1", None),
     ] {
-        assert!(Backend::from_config(&iscsi_kind(url, ca), b"token", Us::nobody()).is_err(), "{url}");
+        assert!(
+            Backend::from_config(&iscsi_kind(url, ca), b"token", ClusterContext::placeholder()).is_err(),
+            "{url}"
+        );
     }
-    let backend = Backend::from_config(&iscsi_kind("http://127.0.0.1:1", None), b"sesame", Us::nobody());
+    let backend = Backend::from_config(
+        &iscsi_kind("http://127.0.0.1:1", None),
+        b"sesame",
+        ClusterContext::placeholder(),
+    );
     assert!(!format!("{backend:?}").contains("sesame"));
 }
 
@@ -641,15 +678,15 @@ fn volume_check() -> Check {
 
 /// The two ports of a switch, and the words that its database has for them.
 fn switch_actions() -> impl Iterator<Item = Action> {
-    cases().into_iter().filter(|(face, _)| *face == Face::Ovsdb).map(|(_, action)| action)
+    cases().into_iter().filter(|(face, _)| *face == DeviceKind::Ovsdb).map(|(_, action)| action)
 }
 
 #[tokio::test]
 async fn what_the_switch_has_not_taken_over_is_not_there() {
     for action in switch_actions() {
-        let device = Device::start(Face::Ovsdb, Script::NeverApply).await;
+        let device = Device::start(DeviceKind::Ovsdb, Script::NeverApply).await;
         let outcome = in_vain(&device, &action).await;
-        let Outcome::Unknown(Doubt::NotSeen { last, .. }) = &outcome else { panic!("{outcome:?}") };
+        let Outcome::Unknown(UnknownReason::NotSeen { last, .. }) = &outcome else { panic!("{outcome:?}") };
         assert!(last.ends_with("not yet applied by the switch"), "{last}");
     }
 }
@@ -657,41 +694,41 @@ async fn what_the_switch_has_not_taken_over_is_not_there() {
 #[tokio::test]
 async fn a_row_that_somebody_else_changed_meanwhile_is_left_alone() {
     for action in switch_actions() {
-        let device = Device::start(Face::Ovsdb, Script::ChangedMeanwhile).await;
-        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        let device = Device::start(DeviceKind::Ovsdb, Script::ChangedMeanwhile).await;
+        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         assert!(matches!(outcome, Outcome::Refused(Refusal::DeviceRefused(_))), "{outcome:?}");
     }
 }
 
 #[tokio::test]
 async fn a_switch_is_asked_beforehand_for_its_ports_only() {
-    let device = Device::start(Face::Ovsdb, Script::Obey).await;
+    let device = Device::start(DeviceKind::Ovsdb, Script::Obey).await;
     let [port, volume, image, snapshot, backup] = checks();
     assert_eq!(found(&device, &port, PATIENCE).await, Finding::Fine);
     let gone = SwitchPort { provider: "sw".parse().unwrap(), port: "sw1/9".to_owned() };
     let absent = Finding::Absent("the switch has no port sw1/9".to_owned());
     assert_eq!(found(&device, &Check::Port(gone), PATIENCE).await, absent);
     for asked in [volume, image, snapshot, backup] {
-        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::CannotTell(_)), "{asked}");
+        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::Inconclusive(_)), "{asked}");
     }
-    let finding = found(&Device::gone(Face::Ovsdb), &port, PATIENCE).await;
-    assert!(matches!(finding, Finding::CannotTell(_)), "{finding:?}");
+    let finding = found(&Device::gone(DeviceKind::Ovsdb), &port, PATIENCE).await;
+    assert!(matches!(finding, Finding::Inconclusive(_)), "{finding:?}");
 }
 
 #[tokio::test]
 async fn a_port_that_is_not_there_is_named() {
     let port = "sw1/9".to_owned();
     let close = Action::ClosePort { node: "n1".parse().unwrap(), provider: "sw".parse().unwrap(), port };
-    let device = Device::start(Face::Ovsdb, Script::Obey).await;
+    let device = Device::start(DeviceKind::Ovsdb, Script::Obey).await;
     let missing = Refusal::NotConfigured("the switch has no port sw1/9".to_owned());
-    assert_eq!(run(&device, &close, 7, &Always, PATIENCE).await, Outcome::Refused(missing));
+    assert_eq!(run(&device, &close, 7, &AlwaysPermit, PATIENCE).await, Outcome::Refused(missing));
 }
 
 #[tokio::test]
 async fn an_answer_without_an_end_is_not_kept() {
     for action in switch_actions() {
-        let device = Device::start(Face::Ovsdb, Script::Flood).await;
-        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        let device = Device::start(DeviceKind::Ovsdb, Script::Flood).await;
+        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
         assert!(
             matches!(&outcome, Outcome::Refused(Refusal::Unreachable(why)) if why.contains("longer than")),
             "{outcome:?}"
@@ -702,28 +739,29 @@ async fn an_answer_without_an_end_is_not_kept() {
 #[tokio::test]
 async fn nothing_is_opened_into_the_park_vlan_and_keys_are_never_shown() {
     let kind = ProviderKind::Ovsdb { url: "tcp://127.0.0.1:1".to_owned(), park_vlan: 100, tls: None };
-    let backend = Backend::from_config(&kind, b"sesame", Us::nobody()).unwrap();
+    let backend = Backend::from_config(&kind, b"sesame", ClusterContext::placeholder()).unwrap();
     assert!(!format!("{backend:?}").contains("sesame"));
     let open = actions().remove(3);
-    let outcome = carry_out(&backend, &effect(&open, 7), None, &Always, Instant::now() + PATIENCE).await;
+    let outcome =
+        carry_out(&backend, &effect(&open, 7), None, &AlwaysPermit, Instant::now() + PATIENCE).await;
     let Outcome::Refused(Refusal::NotConfigured(why)) = outcome else { panic!("{outcome:?}") };
     assert!(why.contains("park VLAN"), "{why}");
     for url in ["", "127.0.0.1:6640", "http://127.0.0.1:6640", "tcp://127.0.0.1", "ssl://127.0.0.1:6640"] {
         let kind = ProviderKind::Ovsdb { url: url.to_owned(), park_vlan: 100, tls: None };
-        assert!(Backend::from_config(&kind, b"", Us::nobody()).is_err(), "{url}");
+        assert!(Backend::from_config(&kind, b"", ClusterContext::placeholder()).is_err(), "{url}");
     }
 }
 
 #[tokio::test]
 async fn a_program_is_told_all_it_needs_on_its_standard_input_only() {
-    let device = Device::start(Face::Exec, Script::Obey).await;
+    let device = Device::start(DeviceKind::Exec, Script::Obey).await;
     let attach = actions().remove(2);
-    assert!(is_done(&run(&device, &attach, 7, &Always, PATIENCE).await));
-    let told = device.told();
+    assert!(is_done(&run(&device, &attach, 7, &AlwaysPermit, PATIENCE).await));
+    let requests = device.requests();
     let asked: serde_json::Value =
-        serde_json::from_str(told.lines().find(|line| line.contains("act")).unwrap()).unwrap();
-    let wish = serde_json::json!({ "want": "attached", "volume": "v2", "initiator": INITIATOR });
-    let all = serde_json::json!({ "version": 1, "op": "act", "wish": wish, "token": 7,
+        serde_json::from_str(requests.lines().find(|line| line.contains("act")).unwrap()).unwrap();
+    let desired = serde_json::json!({ "want": "attached", "volume": "v2", "initiator": INITIATOR });
+    let all = serde_json::json!({ "version": 1, "op": "act", "wish": desired, "token": 7,
         "settings": { "place": "hall 3" }, "secret": "token" });
     assert_eq!(asked, all);
     assert_eq!(device.environment(), "", "nothing of ours but PATH");
@@ -731,9 +769,10 @@ async fn a_program_is_told_all_it_needs_on_its_standard_input_only() {
 
 #[tokio::test]
 async fn a_program_that_is_not_there_is_a_refusal() {
-    let backend = Backend::from_config(&exec_kind(), b"token", Us::nobody()).unwrap();
+    let backend = Backend::from_config(&exec_kind(), b"token", ClusterContext::placeholder()).unwrap();
     let effect = effect(&actions()[0], 7);
-    let outcome = carry_out(&backend, &effect, Some(INITIATOR), &Always, Instant::now() + PATIENCE).await;
+    let outcome =
+        carry_out(&backend, &effect, Some(INITIATOR), &AlwaysPermit, Instant::now() + PATIENCE).await;
     let Outcome::Refused(Refusal::NotConfigured(why)) = outcome else { panic!("{outcome:?}") };
     assert!(why.starts_with("cannot start /nowhere/device: "), "{why}");
     assert!(!format!("{backend:?}").contains("token"));
@@ -741,18 +780,18 @@ async fn a_program_that_is_not_there_is_a_refusal() {
 
 #[tokio::test]
 async fn what_a_program_complains_of_is_told_without_the_secret() {
-    let device = Device::start(Face::Exec, Script::Complains).await;
+    let device = Device::start(DeviceKind::Exec, Script::Complains).await;
     let finding = found(&device, &checks()[0], PATIENCE).await;
-    let Finding::CannotTell(why) = finding else { panic!("{finding:?}") };
+    let Finding::Inconclusive(why) = finding else { panic!("{finding:?}") };
     assert!(why.contains("cannot log in with (secret)") && !why.contains("token"), "{why}");
 }
 
 #[tokio::test]
 async fn a_program_that_hangs_ends_with_all_that_it_started() {
-    let device = Device::start(Face::Exec, Script::HangOnChange).await;
+    let device = Device::start(DeviceKind::Exec, Script::HangOnChange).await;
     let actions = actions();
     let (outcome, ()) = tokio::join!(
-        run(&device, &actions[0], 7, &Always, PATIENCE),
+        run(&device, &actions[0], 7, &AlwaysPermit, PATIENCE),
         time_runs_out(|| device.child().is_some())
     );
     assert!(matches!(outcome, Outcome::Unknown(_)), "{outcome:?}");

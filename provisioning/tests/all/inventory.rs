@@ -1,9 +1,9 @@
 //! What a cloud has, in our words, and against what is described: from recorded entries to differences.
 
-use crate::shelf::{GROUP, NODE, PORT, Shelf, VIF, VOLUME, recorded, uuid};
+use crate::shelf::{FakeCollections, GROUP, NODE, PORT, VIF, VOLUME, recorded, uuid};
 use policies::*;
-use provisioning::inventory::{Census, SpareRule, survey};
-use provisioning::{Backend, Provider as _, Us};
+use provisioning::inventory::{CloudInventory, SpareRule, survey};
+use provisioning::{Backend, ClusterContext, Provider as _};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -22,30 +22,30 @@ fn provider(address: SocketAddr) -> Provider {
     toml::from_str(&text).unwrap()
 }
 
-async fn read(shelf: &Shelf) -> (Provider, Census) {
+async fn read(shelf: &FakeCollections) -> (Provider, CloudInventory) {
     let (address, _) = shelf.clone().serve(500).await;
     let provider = provider(address);
-    let backend = Backend::from_config(&provider.kind, b"s", Us::nobody()).unwrap();
-    let census = backend.census(Instant::now() + Duration::from_secs(20)).await.unwrap();
+    let backend = Backend::from_config(&provider.kind, b"s", ClusterContext::placeholder()).unwrap();
+    let census = backend.inventory(Instant::now() + Duration::from_secs(20)).await.unwrap();
     (provider, census)
 }
 
-async fn surveyed(shelf: &Shelf, rule: &str) -> (Provider, Survey) {
+async fn surveyed(shelf: &FakeCollections, rule: &str) -> (Provider, CloudSurvey) {
     let (provider, census) = read(shelf).await;
     let survey = survey(&provider, &rule.parse().unwrap(), &census);
     (provider, survey)
 }
 
 /// Three nodes: 0 and 1 run something, 2 is free.
-fn three() -> Shelf {
-    let mut shelf = Shelf::default();
+fn three() -> FakeCollections {
+    let mut shelf = FakeCollections::default();
     shelf.node(0, Some(IMAGE));
     shelf.node(1, Some(IMAGE));
     shelf.node(2, None);
     shelf
 }
 
-fn load<'a>(survey: &'a Survey, name: &str) -> &'a Load {
+fn load<'a>(survey: &'a CloudSurvey, name: &str) -> &'a NodeUsage {
     &survey
         .nodes
         .iter()
@@ -54,9 +54,9 @@ fn load<'a>(survey: &'a Survey, name: &str) -> &'a Load {
         .load
 }
 
-fn unclear(survey: &Survey, name: &str) -> String {
+fn unclear(survey: &CloudSurvey, name: &str) -> String {
     match load(survey, name) {
-        Load::Unclear(why) | Load::Free(why) => why.clone(),
+        NodeUsage::Unclear(why) | NodeUsage::Free(why) => why.clone(),
         other => panic!("{other:?}"),
     }
 }
@@ -70,14 +70,14 @@ fn cluster(provider: &Provider, documents: &Documents) -> ClusterState {
 }
 
 fn describe(state: &mut ClusterState, documents: Documents) -> Result<Applied, Rejected> {
-    let command = Command::Describe(Box::new(documents));
+    let command = Command::ApplyInventory(Box::new(documents));
     let proposal = Proposal { at: Wall(0), by: "admin".into(), command };
     state.apply(LogIndex(state.applied.0 + 1), &proposal)
 }
 
 /// One line for each difference.
-fn told(differences: &Differences) -> Vec<String> {
-    let line = |it: &Difference| match &it.drift {
+fn difference_lines(differences: &Differences) -> Vec<String> {
+    let line = |it: &ObjectDrift| match &it.drift {
         Drift::New => format!("{} new", it.object),
         Drift::Gone => format!("{} gone", it.object),
         Drift::Changed(fields) => {
@@ -106,7 +106,7 @@ async fn a_deployed_node_is_described_with_all_that_a_failover_needs() {
         uuid(PORT, 0),
     );
     assert_eq!(text, expected);
-    let Load::Runs(instance) = load(&survey, "bm-0") else { panic!("{survey:#?}") };
+    let NodeUsage::Runs(instance) = load(&survey, "bm-0") else { panic!("{survey:#?}") };
     let expected = format!(
         "name = \"web-0\"\nnode = \"bm-0\"\ntenant = \"36f35fbac7b8412884b3a6862060c643\"\n\n\
          [[volumes]]\nprovider = \"cloud\"\nvolume = \"{}\"\n\n[[networks]]\nvif = \"{}\"\n\n\
@@ -115,7 +115,7 @@ async fn a_deployed_node_is_described_with_all_that_a_failover_needs() {
         uuid(VIF, 0)
     );
     assert_eq!(toml::to_string(instance).unwrap(), expected);
-    assert_eq!(load(&survey, "bm-2"), &Load::Spare);
+    assert_eq!(load(&survey, "bm-2"), &NodeUsage::Spare);
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn spares_are_chosen_by_the_stated_rule_only() {
         ("trait=CUSTOM_RACK_C", false),
     ] {
         let (_, survey) = surveyed(&shelf, rule).await;
-        assert_eq!(*load(&survey, "bm-2") == Load::Spare, is_spare, "{rule}");
+        assert_eq!(*load(&survey, "bm-2") == NodeUsage::Spare, is_spare, "{rule}");
         assert_eq!(rule.parse::<SpareRule>().unwrap().to_string(), rule);
     }
     for bad in ["", "all", "resource-class", "trait=", "name=x"] {
@@ -153,7 +153,7 @@ async fn spares_are_chosen_by_the_stated_rule_only() {
 
 #[tokio::test]
 async fn an_instance_of_which_a_part_cannot_be_moved_is_left_out_with_the_reason() {
-    type Spoil = fn(&mut Shelf);
+    type Spoil = fn(&mut FakeCollections);
     let cases: [(Spoil, &str); 7] = [
         (
             |it| it.of("nodes", 0)["instance_info"]["image_source"] = json!("else"),
@@ -185,8 +185,8 @@ async fn an_instance_of_which_a_part_cannot_be_moved_is_left_out_with_the_reason
         let mut shelf = three();
         spoil(&mut shelf);
         let (provider, survey) = surveyed(&shelf, "none").await;
-        let told = format!("{:?}", (load(&survey, "bm-0"), load(&survey, "bm-1")));
-        assert!(told.contains(why), "{why}: {told}");
+        let text = format!("{:?}", (load(&survey, "bm-0"), load(&survey, "bm-1")));
+        assert!(text.contains(why), "{why}: {text}");
         let found = Differences::between(&survey, &cluster(&provider, &Documents::default()));
         // Where two nodes say that they have one volume, neither is believed.
         let described = if why.starts_with("another") { 0 } else { 1 };
@@ -200,13 +200,13 @@ async fn what_was_imported_is_no_difference_and_what_is_ours_is_kept() {
     let mut state = cluster(&provider, &Documents::default());
     let found = Differences::between(&survey, &state);
     let new = ["node/bm-0 new", "instance/web-0 new", "node/bm-1 new", "instance/web-1 new", "node/bm-2 new"];
-    assert_eq!(told(&found), new);
+    assert_eq!(difference_lines(&found), new);
     assert_eq!(found.drifted(), 0);
     describe(&mut state, found.additions).unwrap();
-    assert_eq!(told(&Differences::between(&survey, &state)), Vec::<String>::new());
+    assert_eq!(difference_lines(&Differences::between(&survey, &state)), Vec::<String>::new());
     // A spare that the rule does not choose any more stays one: only the cloud's own facts are compared.
     let (_, other) = surveyed(&three(), "none").await;
-    assert_eq!(told(&Differences::between(&other, &state)), Vec::<String>::new());
+    assert_eq!(difference_lines(&Differences::between(&other, &state)), Vec::<String>::new());
 
     let mut node = (*state.nodes[&"bm-0".parse::<NodeId>().unwrap()].node).clone();
     node.labels.insert("pool".into(), "gold".into());
@@ -223,7 +223,7 @@ async fn what_was_imported_is_no_difference_and_what_is_ours_is_kept() {
     let described =
         Documents { nodes: vec![node.clone()], instances: vec![instance], ..Documents::default() };
     describe(&mut state, described).unwrap();
-    assert_eq!(told(&Differences::between(&survey, &state)), Vec::<String>::new());
+    assert_eq!(difference_lines(&Differences::between(&survey, &state)), Vec::<String>::new());
 
     // A change at the cloud is told with both sides, and taking it keeps what only we know.
     let mut shelf = three();
@@ -234,7 +234,7 @@ async fn what_was_imported_is_no_difference_and_what_is_ours_is_kept() {
     let (_, changed) = surveyed(&shelf, "none").await;
     let found = Differences::between(&changed, &state);
     assert_eq!(
-        told(&found),
+        difference_lines(&found),
         [
             "node/bm-0 changed capabilities.memory: memory 256GiB -> memory 128GiB; \
              capabilities.traits: traits CUSTOM_RACK_B -> traits CUSTOM_RACK_C;"
@@ -252,7 +252,7 @@ async fn what_was_imported_is_no_difference_and_what_is_ours_is_kept() {
     taken.capabilities = node.capabilities.clone();
     assert_eq!(taken, node);
     describe(&mut state, found.changes).unwrap();
-    assert_eq!(told(&Differences::between(&changed, &state)), Vec::<String>::new());
+    assert_eq!(difference_lines(&Differences::between(&changed, &state)), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -265,7 +265,7 @@ async fn an_instance_on_a_spare_of_another_project_keeps_its_tenant() {
     (node["owner"], node["extra"]) = (json!("p2"), json!({ "ha_boots": "web-0 e2" }));
     node["instance_info"]["display_name"].take();
     let (_, moved) = surveyed(&shelf, "none").await;
-    assert_eq!(told(&Differences::between(&moved, &state)), Vec::<String>::new());
+    assert_eq!(difference_lines(&Differences::between(&moved, &state)), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -281,13 +281,13 @@ async fn what_the_cloud_has_no_more_is_gone_but_what_it_cannot_tell_is_not() {
     shelf.of("nodes", 2)["provision_state"] = json!(5);
     let (_, after) = surveyed(&shelf, "none").await;
     let found = Differences::between(&after, &state);
-    assert_eq!(told(&found), ["node/bm-0 gone", "instance/web-0 gone", "instance/web-1 gone"]);
+    assert_eq!(difference_lines(&found), ["node/bm-0 gone", "instance/web-0 gone", "instance/web-1 gone"]);
     assert!(found.notes.iter().any(|note| note.about == "node/bm-2"), "{:?}", found.notes);
     assert!(found.notes.iter().any(|note| note.text.starts_with("cannot be parsed: ")), "{:?}", found.notes);
 }
 
 /// `web-0` is described on bm-0, and the cloud has it on bm-2, where our mark says that we have put it.
-fn moved(shelf: &mut Shelf) {
+fn moved(shelf: &mut FakeCollections) {
     let mut target = shelf.of("targets", 0).clone();
     target["uuid"] = json!(uuid(6, 2));
     target["node_uuid"] = json!(uuid(NODE, 2));
@@ -314,14 +314,17 @@ async fn a_failover_is_no_drift_and_a_move_that_nobody_ordered_is() {
     moved(&mut shelf);
     let (_, after) = surveyed(&shelf, "available").await;
     assert!(unclear(&after, "bm-0").contains("belong to another node"), "{after:#?}");
-    assert_eq!(told(&Differences::between(&after, &state)), ["instance/web-0 changed node: bm-0 -> bm-2;"]);
+    assert_eq!(
+        difference_lines(&Differences::between(&after, &state)),
+        ["instance/web-0 changed node: bm-0 -> bm-2;"]
+    );
     assert!(Differences::between(&after, &state).changes.instances.is_empty(), "no description moves it");
     // Our own record says so, too.
     let (old, new): (NodeId, NodeId) = ("bm-0".parse().unwrap(), "bm-2".parse().unwrap());
     state.instances.get_mut(&"web-0".parse::<InstanceId>().unwrap()).unwrap().node = new.clone();
     let active = std::mem::replace(&mut state.nodes.get_mut(&old).unwrap().state, NodeState::Spare);
     state.nodes.get_mut(&new).unwrap().state = active;
-    assert_eq!(told(&Differences::between(&after, &state)), Vec::<String>::new());
+    assert_eq!(difference_lines(&Differences::between(&after, &state)), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -350,7 +353,7 @@ async fn groups_stand_for_their_nics_and_trunks_are_told() {
 
 #[tokio::test]
 async fn names_become_names_of_ours_and_none_is_taken_twice() {
-    let mut shelf = Shelf::default();
+    let mut shelf = FakeCollections::default();
     for (number, name) in [
         json!("web"),
         json!("Web"),
@@ -372,8 +375,8 @@ async fn names_become_names_of_ours_and_none_is_taken_twice() {
     let expected = ["web".to_owned(), "web-00000001".to_owned(), "x".repeat(63)];
     assert_eq!(names, ids.into_iter().chain(expected).collect());
     // A node that somebody has described by hand is not described again over it.
-    let hand = "[[node]]\nname = \"web\"\n";
-    let found = Differences::between(&survey, &cluster(&provider, &toml::from_str(hand).unwrap()));
+    let manual = "[[node]]\nname = \"web\"\n";
+    let found = Differences::between(&survey, &cluster(&provider, &toml::from_str(manual).unwrap()));
     assert!(found.additions.nodes.iter().all(|node| node.name.as_str() != "web"));
     assert!(
         found.left_out[0].text.contains("without an `ironic` fence device of cloud"),
@@ -410,14 +413,14 @@ async fn absurd_entries_are_told_and_nothing_of_them_is_believed() {
     let found = Differences::between(&survey, &cluster(&provider, &Documents::default()));
     assert!(found.left_out.iter().any(|it| it.text.contains("more than 64 items")), "{:?}", found.left_out);
     // No lists at all.
-    let (provider, empty) = surveyed(&Shelf::default(), "available").await;
+    let (provider, empty) = surveyed(&FakeCollections::default(), "available").await;
     assert_eq!(Differences::between(&empty, &cluster(&provider, &Documents::default())).lines, []);
 }
 
 /// Prints how long it takes; built with `--release`, that is what ours costs beside the services' own time.
 #[tokio::test]
 async fn a_thousand_nodes_are_described_at_once() {
-    let mut shelf = Shelf::default();
+    let mut shelf = FakeCollections::default();
     (0..1000).for_each(|number| shelf.node(number, (number % 10 != 0).then_some(IMAGE)));
     let begun = Instant::now();
     let (provider, survey) = surveyed(&shelf, "trait=CUSTOM_RACK_B").await;

@@ -5,19 +5,19 @@ mod habits;
 mod lvm;
 
 use crate::testbed::{self, address};
-use crate::{Always, is_done};
+use crate::{AlwaysPermit, is_done};
 use openstack::{
     Cloud, Node, NodeFilter, NodeUuid, PortId, PortUuid, PowerState, PowerTarget, ProvisionState,
     ProvisionTarget, Settings, VolumeId,
 };
-use provisioning::{Backend, Us, carry_out, check};
+use provisioning::{Backend, ClusterContext, carry_out, check};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
-    Action, BackupId, Check, CloudNode, CloudTrust, Deployment, Effect, Epoch, Finding, LogIndex, NodeId,
-    Outcome, PlanId, ProviderKind, Refusal, Sealed, Seen, SnapshotName,
+    Action, BackupId, Check, CloudNode, CloudTrust, Confirmation, Deployment, Effect, Epoch, Finding,
+    LogIndex, NodeId, Outcome, PlanId, ProviderKind, Refusal, Sealed, SnapshotName,
 };
 
 /// For what takes a moment or two minutes; generous, for machines are shared.
@@ -28,7 +28,7 @@ fn within(time: Duration) -> Instant {
     Instant::now() + time
 }
 
-pub(crate) struct Bed {
+pub(crate) struct LiveFixture {
     pub(crate) cloud: Cloud,
     kind: ProviderKind,
     provider: Backend,
@@ -36,8 +36,8 @@ pub(crate) struct Bed {
     token: String,
 }
 
-impl Bed {
-    pub(crate) async fn new() -> Bed {
+impl LiveFixture {
+    pub(crate) async fn new() -> LiveFixture {
         let (access, password) = (testbed::access(), testbed::PASSWORD.as_bytes());
         let cloud = Cloud::new(Settings::new(&access, password).unwrap()).unwrap();
         let instance_info =
@@ -50,7 +50,7 @@ impl Bed {
             ProviderKind::Openstack { cloud: access, secret: Sealed(String::new()), deployments, trust };
         let provider = backend(&kind, "nobody");
         let http = provisioning::rack::plain_client(PATIENCE).unwrap();
-        let mut bed = Bed { cloud, kind, provider, http, token: String::new() };
+        let mut bed = LiveFixture { cloud, kind, provider, http, token: String::new() };
         let body = json!({ "auth": {
             "identity": { "methods": ["password"], "password": { "user": {
                 "name": "failover", "domain": { "id": "default" }, "password": "secret" } } },
@@ -115,11 +115,11 @@ impl Bed {
     async fn attach(&self, volume: &VolumeId, name: &str, instance: &str) {
         let connector = json!({ "initiator": format!("iqn.2026-01.test:{name}"), "host": name,
             "ip": "127.0.0.1", "platform": "x86_64", "os_type": "linux", "multipath": false });
-        let wish = json!({ "volume_uuid": volume, "instance_uuid": instance, "connector": connector });
-        let made = self.raw("POST", 776, "/v3/attachments", json!({ "attachment": wish })).await;
+        let request = json!({ "volume_uuid": volume, "instance_uuid": instance, "connector": connector });
+        let made = self.raw("POST", 776, "/v3/attachments", json!({ "attachment": request })).await;
         let attachment: openstack::AttachmentId = made["attachment"]["id"].as_str().unwrap().parse().unwrap();
         let volumes = self.cloud.volumes();
-        volumes.complete_attachment(&attachment, &Always, within(PATIENCE)).await.unwrap();
+        volumes.complete_attachment(&attachment, &AlwaysPermit, within(PATIENCE)).await.unwrap();
     }
 
     /// For whom a volume is attached.
@@ -146,56 +146,59 @@ impl Bed {
         let nodes = baremetal.nodes(&NodeFilter::default(), within(PATIENCE)).await.unwrap();
         let node = nodes.into_iter().find(|node| node.name.as_deref() == Some(name)).unwrap();
         let (uuid, deadline) = (node.uuid, within(PATIENCE));
-        baremetal.clear_maintenance(&uuid, &Always, deadline).await.unwrap();
+        baremetal.clear_maintenance(&uuid, &AlwaysPermit, deadline).await.unwrap();
         if node.provision_state != ProvisionState::Available {
-            baremetal.set_provision(&uuid, &ProvisionTarget::Deleted, &Always, deadline).await.unwrap();
+            baremetal.set_provision(&uuid, &ProvisionTarget::Deleted, &AlwaysPermit, deadline).await.unwrap();
         }
         let available = |node: &Node| node.provision_state == ProvisionState::Available;
         if let Some(claim) = self.until(&uuid, "undeployed", available).await.instance_uuid {
-            baremetal.delete_allocation(&claim.parse().unwrap(), &Always, deadline).await.unwrap();
+            baremetal.delete_allocation(&claim.parse().unwrap(), &AlwaysPermit, deadline).await.unwrap();
         }
         let nics = baremetal.ports(Some(&uuid), deadline).await.unwrap();
         // Listing VIFs is slow.
         if nics.iter().any(|nic| nic.vif().is_some() || nic.portgroup_uuid.is_some()) {
             for vif in baremetal.vifs(&uuid, deadline).await.unwrap() {
-                baremetal.detach_vif(&uuid, &vif, &Always, deadline).await.unwrap();
+                baremetal.detach_vif(&uuid, &vif, &AlwaysPermit, deadline).await.unwrap();
             }
         }
-        baremetal.set_power(&uuid, PowerTarget::Off, &Always, deadline).await.unwrap();
+        baremetal.set_power(&uuid, PowerTarget::Off, &AlwaysPermit, deadline).await.unwrap();
         self.until(&uuid, "off", |node| node.power_state == Some(PowerState::Off)).await;
         for target in baremetal.volume_targets(Some(&uuid), deadline).await.unwrap() {
-            baremetal.delete_volume_target(&target.uuid, &Always, deadline).await.unwrap();
+            baremetal.delete_volume_target(&target.uuid, &AlwaysPermit, deadline).await.unwrap();
         }
         (uuid, nics[0].portgroup_uuid.as_ref().unwrap_or(&nics[0].uuid).clone())
     }
 
     async fn does(&self, action: Action, node: &NodeUuid) -> Outcome {
         let effect = Effect { token: LogIndex(7), plan: Some(PlanId(1)), action };
-        carry_out(&self.provider, &effect, Some(node.as_str()), &Always, within(PATIENCE)).await
+        carry_out(&self.provider, &effect, Some(node.as_str()), &AlwaysPermit, within(PATIENCE)).await
     }
 }
 
 fn backend(kind: &ProviderKind, cluster: &str) -> Backend {
-    let us = Us { cluster, ..Us::nobody() };
+    let us = ClusterContext { cluster, ..ClusterContext::placeholder() };
     Backend::from_config(kind, testbed::PASSWORD.as_bytes(), us).unwrap()
 }
 
 #[track_caller]
 fn assert_unproven(outcome: &Outcome, reason: &str) {
-    assert!(matches!(outcome, Outcome::Done(Seen::Asked(why)) if why.contains(reason)), "{outcome:?}");
+    assert!(
+        matches!(outcome, Outcome::Done(Confirmation::Asked(why)) if why.contains(reason)),
+        "{outcome:?}"
+    );
 }
 
 /// One node of the plan.
-struct Side {
+struct PlanNode {
     name: NodeId,
     uuid: NodeUuid,
     nic: PortUuid,
 }
 
-impl Side {
-    async fn fresh(bed: &Bed, name: &str) -> Side {
+impl PlanNode {
+    async fn fresh(bed: &LiveFixture, name: &str) -> PlanNode {
         let (uuid, nic) = bed.fresh(name).await;
-        Side { name: name.parse().unwrap(), uuid, nic }
+        PlanNode { name: name.parse().unwrap(), uuid, nic }
     }
 
     fn attach_vif(&self, vif: &PortId) -> Action {
@@ -223,8 +226,8 @@ impl Side {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_spare_is_claimed_for_one_cluster() {
-    let bed = Bed::new().await;
-    let (side, provider) = (Side::fresh(&bed, "pxe3").await, || "cloud".parse().unwrap());
+    let bed = LiveFixture::new().await;
+    let (side, provider) = (PlanNode::fresh(&bed, "pxe3").await, || "cloud".parse().unwrap());
     let free = Check::Free(CloudNode { provider: provider(), node: side.uuid.to_string() });
     let found = async |cluster| check(&bed.backend(cluster), &free, within(PATIENCE)).await;
     assert_eq!(found("nobody").await, Finding::Unclaimed);
@@ -238,7 +241,8 @@ async fn a_spare_is_claimed_for_one_cluster() {
     assert!(matches!(&finding, Finding::Faulty(why) if why.contains("it is claimed")), "{finding:?}");
     let effect = Effect { token: LogIndex(8), plan: None, action: claim };
     let another = bed.backend("another");
-    let refused = carry_out(&another, &effect, Some(side.uuid.as_str()), &Always, within(PATIENCE)).await;
+    let refused =
+        carry_out(&another, &effect, Some(side.uuid.as_str()), &AlwaysPermit, within(PATIENCE)).await;
     assert!(matches!(refused, Outcome::Refused(Refusal::HeldByOther(_))), "{refused:?}");
     bed.fresh("pxe3").await;
     assert_eq!(found("another").await, Finding::Unclaimed);
@@ -248,8 +252,8 @@ async fn a_spare_is_claimed_for_one_cluster() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_port_moves_with_its_addresses_and_the_instance_is_deployed_behind_it() {
-    let bed = Bed::new().await;
-    let (old, spare) = (Side::fresh(&bed, "rf3").await, Side::fresh(&bed, "rf4").await);
+    let bed = LiveFixture::new().await;
+    let (old, spare) = (PlanNode::fresh(&bed, "rf3").await, PlanNode::fresh(&bed, "rf4").await);
     let vif = bed.new_port().await;
     let read = async || bed.cloud.network().port(&vif, within(PATIENCE)).await.unwrap();
     let before = read().await;
@@ -296,8 +300,8 @@ async fn a_port_moves_with_its_addresses_and_the_instance_is_deployed_behind_it(
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_volume_is_taken_from_a_node_and_noted_at_another() {
-    let bed = Bed::new().await;
-    let (old, spare) = (Side::fresh(&bed, "rf1").await, Side::fresh(&bed, "rf2").await);
+    let bed = LiveFixture::new().await;
+    let (old, spare) = (PlanNode::fresh(&bed, "rf1").await, PlanNode::fresh(&bed, "rf2").await);
     let volume = bed.new_volume("filetgt").await;
     let (volumes, provider) = (bed.cloud.volumes(), || "cloud".parse().unwrap());
     let id = || volume.as_str().parse().unwrap();
@@ -354,9 +358,9 @@ async fn a_volume_is_taken_from_a_node_and_noted_at_another() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_volume_of_several_is_taken_from_one() {
-    let bed = Bed::new().await;
-    let sides = [Side::fresh(&bed, "ipmi1").await, Side::fresh(&bed, "ipmi2").await];
-    let ([old, other], spare) = (&sides, Side::fresh(&bed, "ipmi3").await);
+    let bed = LiveFixture::new().await;
+    let sides = [PlanNode::fresh(&bed, "ipmi1").await, PlanNode::fresh(&bed, "ipmi2").await];
+    let ([old, other], spare) = (&sides, PlanNode::fresh(&bed, "ipmi3").await);
     let volume = bed.new_volume("filetgt-multi").await;
     let (provider, id) = (|| "cloud".parse().unwrap(), volume.as_str().parse().unwrap());
     for side in &sides {

@@ -36,15 +36,15 @@ mod support;
 
 use std::time::Duration;
 use support::{shelf, testbed};
-use vocabulary::{LogIndex, Outcome, Permit, Refusal, Seen};
+use vocabulary::{Confirmation, LogIndex, Outcome, Permit, Refusal};
 
 /// For what takes a moment; generous, for machines are shared.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Leave to send anything.
-struct Always;
+/// Permits every request.
+struct AlwaysPermit;
 
-impl Permit for Always {
+impl Permit for AlwaysPermit {
     fn check(&self) -> Result<(), Refusal> {
         Ok(())
     }
@@ -55,14 +55,14 @@ impl Permit for Always {
 }
 
 fn is_done(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Done(Seen::ReadBack(_)))
+    matches!(outcome, Outcome::Done(Confirmation::ReadBack(_)))
 }
 
 /// What was read back when it was done.
 #[track_caller]
 fn done(outcome: Outcome) -> String {
     match outcome {
-        Outcome::Done(Seen::ReadBack(reading)) => reading,
+        Outcome::Done(Confirmation::ReadBack(reading)) => reading,
         other => panic!("{other:?}"),
     }
 }

@@ -1,9 +1,9 @@
 //! The log on a disk whose fsync can be held up.
 
-use crate::disk::Disk;
-use crate::ground::{Backend, Medium, Memory};
-use crate::identity::Identity;
-use crate::log::Log;
+use crate::disk::RaftDisk;
+use crate::ground::{BlockStore, MemoryBlockStore, RedbBackend};
+use crate::identity::StoreIdentity;
+use crate::log::RaftLog;
 use crate::types::Entry;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{CommittedLeaderId, EntryPayload, LogId, RaftLogReader, Vote};
@@ -18,22 +18,22 @@ use std::time::Duration;
 const ME: u64 = 1;
 
 #[derive(Debug, Default)]
-struct Slow {
-    bytes: Memory,
+struct SlowBlockStore {
+    bytes: MemoryBlockStore,
     held: Mutex<bool>,
     released: Condvar,
     fails: AtomicBool,
     syncs: AtomicUsize,
 }
 
-impl Slow {
+impl SlowBlockStore {
     fn hold(&self, held: bool) {
         *self.held.lock().unwrap() = held;
         self.released.notify_all();
     }
 }
 
-impl Medium for Slow {
+impl BlockStore for SlowBlockStore {
     fn len(&self) -> io::Result<u64> {
         self.bytes.len()
     }
@@ -53,17 +53,18 @@ impl Medium for Slow {
         self.syncs.fetch_add(1, SeqCst);
         if self.fails.load(SeqCst) { Err(io::Error::other("broken")) } else { Ok(()) }
     }
-    fn pace(&self) -> Duration {
+    fn latency(&self) -> Duration {
         Duration::ZERO
     }
 }
 
 /// Entry 0 is on disk, and the next fsync is held up.
-async fn log_under(leader: u64) -> (Log, Arc<Slow>) {
-    let medium = Arc::<Slow>::default();
-    let db = redb::Database::builder().create_with_backend(Backend(medium.clone())).unwrap();
-    Disk::fill(&db, &Identity { member: MemberId(ME), cluster: "test".to_owned(), store: 1 }).unwrap();
-    let mut log = Log::new(ME, Arc::new(Disk::over(db).unwrap().0));
+async fn log_under(leader: u64) -> (RaftLog, Arc<SlowBlockStore>) {
+    let medium = Arc::<SlowBlockStore>::default();
+    let db = redb::Database::builder().create_with_backend(RedbBackend(medium.clone())).unwrap();
+    RaftDisk::fill(&db, &StoreIdentity { member: MemberId(ME), cluster: "test".to_owned(), store: 1 })
+        .unwrap();
+    let mut log = RaftLog::new(ME, Arc::new(RaftDisk::from_database(db).unwrap().0));
     log.blocking_append([entry(0, 1)]).await.unwrap();
     log.save_vote(&Vote::new_committed(1, leader)).await.unwrap();
     medium.hold(true);

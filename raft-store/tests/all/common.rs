@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "the tests inside the crate use a part of it")]
 
 use policies::{Command, LogIndex, MemberId, Millis, Proposal, Wall};
-use raft_store::{Config, Member, Snapshots, Store, StoreEvent, Timing, Tls};
+use raft_store::{Config, Member, MemberTls, SnapshotConfig, Store, StoreEvent, Timing};
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
@@ -29,7 +29,7 @@ pub(crate) const TIMING: Timing = Timing {
     election_min: Millis(300),
     election_max: Millis(600),
     propose_limit: Millis(3000),
-    hearing: Millis(0),
+    startup_grace: Millis(0),
 };
 
 pub(crate) struct Authority {
@@ -61,7 +61,7 @@ impl Authority {
     }
 
     /// Mutual TLS for whoever is called `name`.
-    pub(crate) fn tls(&self, name: &str) -> Tls {
+    pub(crate) fn tls(&self, name: &str) -> MemberTls {
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -82,7 +82,7 @@ impl Authority {
             .with_root_certificates(self.roots())
             .with_client_auth_cert(chain, key())
             .unwrap();
-        Tls { server: Arc::new(server), client: Arc::new(client) }
+        MemberTls { server: Arc::new(server), client: Arc::new(client) }
     }
 }
 
@@ -140,7 +140,7 @@ fn own_address() -> Ipv4Addr {
     Ipv4Addr::new(127, high, low, NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-pub(crate) fn config(dir: &Path, id: MemberId, tls: Tls) -> Config {
+pub(crate) fn config(dir: &Path, id: MemberId, tls: MemberTls) -> Config {
     Config {
         dir: dir.to_owned(),
         me: id,
@@ -148,7 +148,7 @@ pub(crate) fn config(dir: &Path, id: MemberId, tls: Tls) -> Config {
         listen: SocketAddr::from((own_address(), 0)),
         tls,
         timing: TIMING,
-        snapshots: Snapshots { after_entries: 40, keep_entries: 10 },
+        snapshots: SnapshotConfig { after_entries: 40, keep_entries: 10 },
         history_keep: Millis::secs(7 * 86_400),
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::common::{Cluster, Node, note, until};
 use policies::{MemberId, Wall};
-use raft_store::{Concern, Mark, Store, Survivor};
+use raft_store::{MemberIssue, Store, Survivor, Watermark};
 use std::path::{Path, PathBuf};
 
 fn copy(from: &Path, to: &Path) {
@@ -19,8 +19,8 @@ fn snapshot(node: &Node) -> PathBuf {
     to
 }
 
-fn has(store: &Store, id: u64, concern: &Concern) -> bool {
-    store.concerns().contains(&(MemberId(id), concern.clone()))
+fn has(store: &Store, id: u64, concern: &MemberIssue) -> bool {
+    store.issues().contains(&(MemberId(id), concern.clone()))
 }
 
 async fn applied_everywhere(cluster: &Cluster, text: &str) {
@@ -30,7 +30,7 @@ async fn applied_everywhere(cluster: &Cluster, text: &str) {
 
 /// Returns when `witness` has a mark of the member's present run. It is on the witness's disk once that has stopped.
 async fn be_seen(cluster: &Cluster, id: u64, witness: u64) {
-    cluster.node(id).store.mark().await;
+    cluster.node(id).store.save_watermark().await;
     cluster.node(witness).store.reach(&cluster.node(id).member()).await.unwrap();
 }
 
@@ -49,11 +49,11 @@ async fn an_old_copy_elects_nobody_who_lacks_what_it_confirmed_and_comes_back_by
     copy(&old, &cluster.node(3).dir);
     cluster.node_mut(2).start().await;
     cluster.node_mut(3).start().await;
-    until("m2 knows", || has(&cluster.node(2).store, 3, &Concern::OldCopy)).await;
+    until("m2 knows", || has(&cluster.node(2).store, 3, &MemberIssue::OldCopy)).await;
     // It is an old copy after a restart too, although nobody tells it again.
     cluster.node(3).stop().await;
     cluster.node_mut(3).start().await;
-    assert!(has(&cluster.node(3).store, 3, &Concern::OldCopy));
+    assert!(has(&cluster.node(3).store, 3, &MemberIssue::OldCopy));
     let (began, elections) = (std::time::Instant::now(), std::time::Duration::from_secs(2));
     until("m2 has had its chances", || {
         assert!(cluster.nodes.iter().all(|node| !node.store.is_leader()));
@@ -62,7 +62,7 @@ async fn an_old_copy_elects_nobody_who_lacks_what_it_confirmed_and_comes_back_by
     .await;
 
     cluster.node_mut(1).start().await;
-    until("m3 is back", || cluster.node(3).store.concerns().is_empty()).await;
+    until("m3 is back", || cluster.node(3).store.issues().is_empty()).await;
     applied_everywhere(&cluster, "today").await;
     for id in [2, 3] {
         assert!(cluster.node_mut(id).applied().contains(&"precious".to_owned()), "m{id}");
@@ -110,8 +110,8 @@ async fn a_loss_that_nobody_could_prevent_is_reported_by_the_member_that_knows()
     cluster.node_mut(leader).start().await;
     // An old copy that leads when it is told so asks to be restarted.
     let deadline = std::time::Instant::now() + crate::common::PATIENCE;
-    while !has(&cluster.node(others[1]).store, leader, &Concern::Diverged) {
-        assert!(std::time::Instant::now() < deadline, "{:?}", cluster.node(others[1]).store.concerns());
+    while !has(&cluster.node(others[1]).store, leader, &MemberIssue::Diverged) {
+        assert!(std::time::Instant::now() < deadline, "{:?}", cluster.node(others[1]).store.issues());
         let node = cluster.node_mut(others[0]);
         let event = tokio::time::timeout(std::time::Duration::from_millis(50), node.events.recv()).await;
         if let Ok(Some(raft_store::StoreEvent::Fatal(why))) = event {
@@ -126,20 +126,20 @@ async fn a_loss_that_nobody_could_prevent_is_reported_by_the_member_that_knows()
 async fn the_only_voter_goes_on_in_doubt_when_a_node_hands_back_a_lost_mark() {
     let mut cluster = Cluster::new(1).await;
     let store = cluster.node(1).store.clone();
-    store.mark().await;
-    let own = store.own_mark().unwrap();
-    store.handed_back(own).await;
-    assert!(store.concerns().is_empty() && !store.doubts());
-    let lost = Mark { run: !own.run, step: own.step + 50 };
-    store.handed_back(lost).await;
-    until("it goes on", || store.concerns().iter().all(|(_, it)| !it.costs_its_vote())).await;
+    store.save_watermark().await;
+    let own = store.own_watermark().unwrap();
+    store.check_echoed_watermark(own).await;
+    assert!(store.issues().is_empty() && !store.suspects_loss());
+    let lost = Watermark { incarnation: !own.incarnation, sequence: own.sequence + 50 };
+    store.check_echoed_watermark(lost).await;
+    until("it goes on", || store.issues().iter().all(|(_, it)| !it.excludes_from_quorum())).await;
     cluster.node(1).stop().await;
     cluster.node_mut(1).start().await;
     cluster.propose("alone").await;
     let store = &cluster.node(1).store;
-    assert!(store.doubts() && store.lease_end().is_none());
-    store.set_doubts(false);
-    store.handed_back(Mark { step: lost.step + 50, ..lost }).await;
+    assert!(store.suspects_loss() && store.lease_end().is_none());
+    store.set_suspects_loss(false);
+    store.check_echoed_watermark(Watermark { sequence: lost.sequence + 50, ..lost }).await;
     assert!(store.lease_end().is_some(), "one rollback is found once");
 }
 
@@ -154,11 +154,11 @@ async fn a_clone_is_shut_out_and_the_original_goes_on() {
     cluster.node_mut(3).start().await;
     let (clone, _events) = Store::open(config).await.unwrap();
     let is_clone =
-        |(id, concern): &(MemberId, Concern)| id.0 == 3 && matches!(concern, Concern::Clone { .. });
-    until("m1 knows", || cluster.node(1).store.concerns().iter().any(is_clone)).await;
+        |(id, concern): &(MemberId, MemberIssue)| id.0 == 3 && matches!(concern, MemberIssue::Clone { .. });
+    until("m1 knows", || cluster.node(1).store.issues().iter().any(is_clone)).await;
     cluster.node(2).stop().await;
     cluster.propose("m1 and the original are a quorum").await;
-    assert!(!clone.is_leader() && !has(&cluster.node(3).store, 3, &Concern::OldCopy));
+    assert!(!clone.is_leader() && !has(&cluster.node(3).store, 3, &MemberIssue::OldCopy));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,14 +172,14 @@ async fn a_survivor_goes_on_alone_and_members_that_return_do_not() {
     }
     let survivor = Survivor::open(&cluster.node(2).dir, MemberId(2), "rack-7").unwrap();
     assert_eq!((survivor.members.len(), survivor.state.applied), (3, before));
-    survivor.found(&cluster.node(2).member(), "root", "recovered", Wall(0)).await.unwrap();
+    survivor.force_new_cluster(&cluster.node(2).member(), "root", "recovered", Wall(0)).await.unwrap();
     cluster.node_mut(2).start().await;
     assert!(cluster.propose("alone").await.0 > before.0 + 1_000_000, "tokens of lost entries are skipped");
     assert!(cluster.node(2).store.read(|state| state.unverified().is_some()));
 
     for id in [1, 3] {
         cluster.node_mut(id).start().await;
-        until("it is told", || has(&cluster.node(id).store, id, &Concern::Removed)).await;
+        until("it is told", || has(&cluster.node(id).store, id, &MemberIssue::Removed)).await;
         assert_eq!(cluster.node(id).store.lease_end(), None);
     }
     cluster.node(2).store.propose(note("undisturbed")).await.unwrap().1.unwrap();

@@ -1,7 +1,9 @@
 //! Strangers, impostors and garbage at the door. Nothing that they send may harm the member.
 
 use crate::common::{self, Authority, Cluster, note, until};
-use policies::{Command, LeaderEpoch, Level, LogIndex, MemberId, Millis, Outcome, Proposal, Seen, Step};
+use policies::{
+    Command, Confirmation, LeaderEpoch, Level, LogIndex, MemberId, Millis, Outcome, Proposal, Step,
+};
 use raft_store::{ProposeError, Timing};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -118,8 +120,8 @@ async fn strangers_do_not_get_in() {
     let cluster = Cluster::new(1).await;
     let address = cluster.node(1).config.listen;
     // Another authority made this certificate, and vouches for nobody here.
-    let stranger = Authority::new().tls("member-9").client;
-    assert!(connect(address, &stranger).await.is_err());
+    let untrusted = Authority::new().tls("member-9").client;
+    assert!(connect(address, &untrusted).await.is_err());
     // This one trusts our authority, but shows no certificate: TLS 1.3 tells it at the first read.
     if let Ok(mut stream) = connect(address, &cluster.authority.anonymous()).await {
         assert!(send(&mut stream, HELLO, &hello()).await.is_err());
@@ -239,8 +241,9 @@ async fn the_level_keeps_new_entries_from_old_members_and_old_members_from_new_e
     let cluster = Cluster::new(1).await;
     let store = &cluster.leader().await.store;
     let lead = |step| Proposal { command: Command::Lead { leader: LeaderEpoch(0), step }, ..note("") };
-    let asked =
-        || lead(Step::Resolve { token: LogIndex(1), outcome: Outcome::Done(Seen::Asked(String::new())) });
+    let asked = || {
+        lead(Step::Resolve { token: LogIndex(1), outcome: Outcome::Done(Confirmation::Asked(String::new())) })
+    };
     let client = cluster.authority.tls("member-9").client;
     let mut stream = connect(cluster.node(1).config.listen, &client).await.unwrap();
     assert_eq!(send(&mut stream, HELLO, &hello()).await.unwrap().0, WELCOME);

@@ -1,11 +1,11 @@
-// An instance's serial console, in both directions.
+// An interactive terminal for an instance's serial console.
 
 import { Refused, send } from '../api.js';
 import { $, show } from '../dom.js';
 import { Terminal } from './xterm.mjs';
 
 const RETRY_MS = 1000;
-/** Characters in one request; the member keeps 4,096 bytes at most. */
+/** Maximum characters per request; the member buffers at most 4,096 bytes. */
 const TYPED_AT_ONCE_MAX = 512;
 
 const name = location.hash.slice(1);
@@ -16,7 +16,7 @@ const tell = (text) => show($('state'), text);
 
 const unsent = [];
 let isSending = false;
-/** Old output may hold questions to the terminal. Its answers to them must not be typed at today's prompt. */
+/** Replayed output may contain terminal queries. The terminal's replies must not be sent to the current prompt. */
 let isReplaying = false;
 
 async function type(text) {

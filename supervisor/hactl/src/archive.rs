@@ -1,8 +1,7 @@
-//! The archive of `hactl debug bundle`: everything that helps to find out why, in one file that can be passed on.
+//! The archive that `hactl debug bundle` writes: all troubleshooting data in one file that is safe to share.
 //!
-//! Why it exists: whoever asks for help should not have to remember what to collect, nor fear what is in it. What it
-//! never does: send anything anywhere, or hold a secret. The API hides secrets already; what looks like one is hidden
-//! here once more, whoever let it through.
+//! Users who ask for help should not have to remember what to collect or worry about its contents. This module never sends anything and
+//! never stores a secret. The API already hides secrets; anything that looks like one is redacted again here.
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -11,22 +10,22 @@ use std::io;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct BundlePart {
     /// Its path in the archive.
     pub name: String,
     pub text: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Missing {
+pub(crate) struct MissingPart {
     pub name: String,
     pub why: String,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bundle {
-    parts: Vec<Part>,
-    missing: Vec<Missing>,
+    parts: Vec<BundlePart>,
+    missing: Vec<MissingPart>,
     secrets: Vec<zeroize::Zeroizing<String>>,
 }
 
@@ -35,7 +34,7 @@ pub(crate) struct BundleContents {
     pub file: PathBuf,
     pub bytes: u64,
     pub parts: Vec<PartSize>,
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingPart>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -46,30 +45,30 @@ pub(crate) struct PartSize {
 }
 
 impl Bundle {
-    /// An empty one. `secrets`: what must not be in it, wherever it comes from.
+    /// Creates an empty bundle. `secrets` are redacted from every part.
     pub(crate) fn new(secrets: Vec<zeroize::Zeroizing<String>>) -> Bundle {
         Bundle { secrets, ..Bundle::default() }
     }
 
-    /// Adds a part, without what must not be in it.
+    /// Adds a part, with secrets redacted.
     pub(crate) fn add(&mut self, name: &str, text: &str) {
         let mut text = hide_sealed(text);
         for secret in self.secrets.iter().filter(|secret| !secret.is_empty()) {
             text = text.replace(secret.as_str(), HIDDEN);
         }
-        self.parts.push(Part { name: name.to_owned(), text });
+        self.parts.push(BundlePart { name: name.to_owned(), text });
     }
 
-    /// Notes what could not be collected.
-    pub(crate) fn lack(&mut self, name: &str, why: String) {
-        self.missing.push(Missing { name: name.to_owned(), why });
+    /// Records a part that could not be collected.
+    pub(crate) fn add_missing(&mut self, name: &str, reason: String) {
+        self.missing.push(MissingPart { name: name.to_owned(), why: reason });
     }
 
-    pub(crate) fn missing(&self) -> &[Missing] {
+    pub(crate) fn missing(&self) -> &[MissingPart] {
         &self.missing
     }
 
-    /// The archive: `tar`, compressed by `gzip`; all parts lie in the folder `folder`.
+    /// Returns a gzip-compressed tar archive with all parts under `folder`.
     ///
     /// # Errors
     /// If a part's name is too long for `tar`.
@@ -86,7 +85,7 @@ impl Bundle {
     }
 
     pub(crate) fn contents(&self, file: PathBuf, bytes: u64) -> BundleContents {
-        let size = |part: &Part| PartSize { name: part.name.clone(), bytes: part.text.len() as u64 };
+        let size = |part: &BundlePart| PartSize { name: part.name.clone(), bytes: part.text.len() as u64 };
         BundleContents {
             file,
             bytes,
@@ -98,7 +97,7 @@ impl Bundle {
 
 const HIDDEN: &str = "[hidden]";
 
-/// A sealed secret is of no use without the sealing key, but whoever has that one could open it.
+/// Redacts sealed secrets, because anyone who has the sealing key could decrypt them.
 fn hide_sealed(text: &str) -> String {
     let mut parts = text.split(supervisor::seal::SEALED_V1);
     let mut hidden = parts.next().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! The verbs of `hactl`, their arguments and their help.
+//! The subcommands of `hactl`, with their arguments and help texts.
 
 mod debug;
 mod instance;
@@ -11,16 +11,16 @@ mod tenant;
 mod user;
 mod webhook;
 
-pub(crate) use debug::{Bundling, DebugVerb};
+pub(crate) use debug::{BundleArgs, DebugVerb};
 pub(crate) use instance::{ColdStart, InstanceAdd, InstanceMove, InstanceSet, InstanceVerb};
-pub(crate) use inventory::{Export, Import, NodeSet, Writing};
+pub(crate) use inventory::{ExportArgs, ImportArgs, NodeSet, WriteOptions};
 pub(crate) use node::{
     NodeAdd, NodeDelete, NodeOfferDisk, NodeRelease, OnOff, PowerOn, PowerOrder, PowerVerb,
 };
 pub(crate) use openstack::OpenstackVerb;
 pub(crate) use order::OrderVerb;
 pub(crate) use policy::PolicyVerb;
-pub(crate) use tenant::AsTenant;
+pub(crate) use tenant::TenantOptions;
 pub(crate) use user::{UserAdd, UserVerb};
 pub(crate) use webhook::WebhookVerb;
 
@@ -49,7 +49,7 @@ Environment:
   OS_CLIENT_CONFIG_FILE  path of clouds.yaml
   NO_COLOR               turns colours off";
 
-/// Keeps the options of every verb apart from a verb's own.
+/// Help heading that separates global options from a subcommand's own.
 const GLOBAL: &str = "Global options";
 
 /// Inspect and control a bare-metal failover cluster. Start with `hactl status`.
@@ -70,12 +70,12 @@ pub(crate) struct Cli {
     #[arg(long, global = true, help_heading = GLOBAL, env = "HACTL_CLUSTER", value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     #[command(flatten)]
-    pub(crate) tenant: AsTenant,
+    pub(crate) tenant: TenantOptions,
     /// Output format; `wide` adds columns and never wraps.
     #[arg(short, long, global = true, help_heading = GLOBAL, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
     /// How long to wait for the cluster to answer.
-    #[arg(long, global = true, help_heading = GLOBAL, value_parser = length, default_value = "10s")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_parser = parse_duration, default_value = "10s")]
     pub(crate) timeout: Duration,
     #[command(subcommand)]
     pub(crate) verb: Verb,
@@ -89,7 +89,7 @@ pub(crate) enum Output {
     Yaml,
 }
 
-/// Whether to show it once or again and again.
+/// The `--watch` option.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Watch {
     /// Keep running and show every change.
@@ -97,7 +97,7 @@ pub(crate) struct Watch {
     pub(crate) watch: bool,
 }
 
-/// Whether to wait for what was ordered.
+/// The `--wait` option.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Wait {
     /// Wait until it is done (default: 10m), with progress on standard error. Exits with 1 if it is stuck, refused or
@@ -108,12 +108,12 @@ pub(crate) struct Wait {
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "10m",
-        value_parser = length
+        value_parser = parse_duration
     )]
     pub(crate) wait: Option<Duration>,
 }
 
-/// What must be typed before a dangerous verb is carried out.
+/// The `--yes` option, which confirms a dangerous command.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Yes {
     /// Confirm without a prompt: give the node's serial number if it has one on record, otherwise the name.
@@ -121,7 +121,7 @@ pub(crate) struct Yes {
     pub(crate) yes: Option<String>,
 }
 
-/// Whether cover may be taken away.
+/// The `--force` option, which allows a loss of coverage.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Force {
     /// Proceed even if an instance or a failure domain loses its protection. This is logged.
@@ -161,12 +161,12 @@ pub(crate) enum Verb {
         #[arg(short, long, value_name = "FILE")]
         file: PathBuf,
         #[command(flatten)]
-        writing: Writing,
+        writing: WriteOptions,
     },
     /// Print the inventory in a format that `apply` accepts: TOML, or YAML or JSON with -o.
-    Export(Export),
+    Export(ExportArgs),
     /// Add or update nodes from a spreadsheet (CSV) or an Ansible inventory.
-    Import(Import),
+    Import(ImportArgs),
     /// Manage physical servers.
     #[command(subcommand)]
     Node(NodeVerb),
@@ -311,7 +311,7 @@ pub(crate) enum Verb {
         #[arg(long)]
         about: Option<String>,
         /// Only events newer than this, e.g. 30m, 2h, 7d.
-        #[arg(long, value_parser = length)]
+        #[arg(long, value_parser = parse_duration)]
         since: Option<Duration>,
         /// Maximum number of events; the newest are shown.
         #[arg(long, default_value_t = 100)]
@@ -620,7 +620,7 @@ pub(crate) enum FailoverVerb {
     },
     /// Let a stuck failover go on after you have done its failing step by hand.
     ///
-    /// The cluster cannot check your word. After a confirmed revoke or port closure, the old node must be off and stay off.
+    /// The cluster cannot verify this. After a confirmed revoke or port closure, the old node must be off and stay off.
     #[command(after_help = "Example:\n  hactl failover confirm f1234 --reason 'attached it on the array'")]
     Confirm {
         /// Failover id, e.g. f1234.
@@ -723,16 +723,16 @@ pub(crate) enum ContextVerb {
     },
 }
 
-/// On a member, `hactl` needs no setup.
+/// Falls back to the member's own context file, so `hactl` needs no setup on a member.
 fn default_context() -> &'static str {
     let (configured, member) = ("/etc/ha/hactl.toml", "/var/lib/ha/hactl.toml");
-    // A file that we may not see counts too, so that the error names the missing permission.
+    // An inaccessible file counts as present, so that the error names the missing permission.
     let is_missing = |file| matches!(std::fs::exists(file), Ok(false));
     if is_missing(configured) && !is_missing(member) { member } else { configured }
 }
 
-/// `10s`, `2h`, ... in the same form as everywhere else.
-fn length(text: &str) -> Result<Duration, policies::BadMillis> {
+/// Parses a duration such as `10s` or `2h`, with the same syntax as everywhere else.
+fn parse_duration(text: &str) -> Result<Duration, policies::BadMillis> {
     text.parse::<policies::Millis>().map(|length| Duration::from_millis(length.0))
 }
 
@@ -751,12 +751,12 @@ mod tests {
             assert!(help.starts_with("Example:\n"), "{path} has no example");
             for line in help.lines().skip(1).filter(|line| line.trim_start().starts_with("hactl ")) {
                 let line = line.split(['|', '>']).next().unwrap_or_default();
-                let words = line.split('\'').enumerate().flat_map(|(part, text)| match part % 2 {
+                let argv = line.split('\'').enumerate().flat_map(|(part, text)| match part % 2 {
                     0 => text.split_whitespace().collect::<Vec<_>>(),
                     _ => vec![text],
                 });
                 assert!(line.trim_start().starts_with(&path), "{path}: {line}");
-                if let Err(error) = Cli::try_parse_from(words) {
+                if let Err(error) = Cli::try_parse_from(argv) {
                     panic!("{line}: {error}");
                 }
                 found += 1;
@@ -772,7 +772,7 @@ mod tests {
     after_help = "Example:\n  hactl node console node-3\n  hactl node console node-3 --once | tail -40\n  hactl node console node-3 -i"
 )]
 pub(crate) struct NodeConsole {
-    /// Its name.
+    /// Node or instance name.
     pub name: String,
     /// Print the buffered output and exit.
     #[arg(long)]

@@ -1,18 +1,18 @@
 //! `hactl arm`: arms the cluster, and names the instances that still would not fail over.
 
-use crate::run::{Done, Session};
-use crate::wait::Told;
+use crate::run::{CliResult, Session};
+use crate::wait::ProgressLog;
 use policies::{Cover, Coverage, Waiting, first_of};
 use std::process::ExitCode;
-use supervisor::api::Reason;
+use supervisor::api::ReasonRequest;
 
-/// Instances that are named; `hactl coverage` lists all.
+/// Maximum number of instances named in warnings; `hactl coverage` lists all.
 const NAMED_MAX: usize = 5;
 
 impl Session {
-    pub(crate) async fn arm(&self, reason: String, force: bool) -> Done {
-        self.commit(if force { "/v1/arm?force=true" } else { "/v1/arm" }, &Reason { reason }).await?;
-        Told::default().tell(match self.client.get("/v1/coverage").await {
+    pub(crate) async fn arm(&self, reason: String, force: bool) -> CliResult {
+        self.commit(if force { "/v1/arm?force=true" } else { "/v1/arm" }, &ReasonRequest { reason }).await?;
+        ProgressLog::default().print(match self.client.get("/v1/coverage").await {
             Ok(coverage) => warnings(&coverage),
             Err(error) => {
                 vec![format!("warning: cannot check what is protected: {error}; run `hactl status`")]
@@ -28,8 +28,8 @@ fn warnings(coverage: &Coverage) -> Vec<String> {
             "warning: {name} would not fail over: it has no volume or port to revoke, and its policy does not accept power-off \
              alone. To accept it: hactl policy set POLICY fencing.power_alone=true --reason TEXT"
         )),
-        Cover::Uncovered(why) => Some(format!("warning: {name} would not fail over: {why}. See `hactl status`")),
+        Cover::Uncovered(reason) => Some(format!("warning: {name} would not fail over: {reason}. See `hactl status`")),
         Cover::Spare(_) | Cover::Lesser { .. } | Cover::Moving(_) => None,
     });
-    first_of(lines, NAMED_MAX).into_iter().chain(crate::render::untold_warning(coverage)).collect()
+    first_of(lines, NAMED_MAX).into_iter().chain(crate::render::power_on_only_warning(coverage)).collect()
 }

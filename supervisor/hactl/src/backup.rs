@@ -1,59 +1,59 @@
-//! `hactl backup`: fetches the encrypted state and puts it on disk in one step.
+//! `hactl backup`: downloads the encrypted state and writes it to disk atomically.
 
 use crate::inventory::with_upgrade_hint;
-use crate::output::say;
-use crate::run::{Done, Failure, Session};
+use crate::output::print_stdout;
+use crate::run::{CliError, CliResult, Session};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use supervisor::backup::{BYTES_MAX, HEAD};
+use supervisor::backup::{BYTES_MAX, HEADER};
 use supervisor::files::{self, Access};
 
-/// Sorts by time.
+/// File name pattern. Names sort chronologically.
 const NAME: &str = "ha-%Y%m%dT%H%M%SZ.backup";
 
 impl Session {
-    pub(crate) async fn back_up(&self, path: &Path, keep: Option<NonZeroUsize>) -> Done {
+    pub(crate) async fn back_up(&self, path: &Path, keep: Option<NonZeroUsize>) -> CliResult {
         if keep.is_some() && !path.is_dir() {
-            return Err(Failure::Usage(format!("--keep needs a directory, and {} is none", path.display())));
+            return Err(CliError::Usage(format!("--keep needs a directory, and {} is none", path.display())));
         }
         let name = jiff::Timestamp::now().strftime(NAME).to_string();
         let file = if path.is_dir() { path.join(name) } else { path.to_owned() };
         let bytes = tokio::time::timeout(self.timeout() * 6, self.download()).await;
         let bytes = bytes
-            .map_err(|_| Failure::Local("the download stalled; try a longer --timeout".to_owned()))??;
-        let failed = |error: files::FileError| Failure::Local(policies::causes(&error));
+            .map_err(|_| CliError::Local("the download stalled; try a longer --timeout".to_owned()))??;
+        let failed = |error: files::FileError| CliError::Local(policies::causes(&error));
         if file.exists() && !file.is_file() {
-            return Err(Failure::Usage(format!("{} is not a regular file", file.display())));
+            return Err(CliError::Usage(format!("{} is not a regular file", file.display())));
         }
         files::replace(&file, &bytes, Access::Private).map_err(failed)?;
         if let Some(keep) = keep {
             let old =
-                outdated(path, &file, keep).map_err(|error| Failure::local("list the backups", &error))?;
+                outdated(path, &file, keep).map_err(|error| CliError::local("list the backups", &error))?;
             old.iter().try_for_each(|old| files::remove(old)).map_err(failed)?;
         }
-        say(&format!(
+        print_stdout(&format!(
             "Wrote {}. To restore it you also need a copy of the members' seal.key.\n",
             file.display()
         ))
     }
 
-    async fn download(&self) -> Result<Vec<u8>, Failure> {
+    async fn download(&self) -> Result<Vec<u8>, CliError> {
         let mut response = self.client.stream("/v1/backup").await.map_err(with_upgrade_hint)?;
         let mut bytes = vec![];
         while bytes.len() <= BYTES_MAX
             && let Some(chunk) =
-                response.chunk().await.map_err(|error| Failure::local("download the backup", &error))?
+                response.chunk().await.map_err(|error| CliError::local("download the backup", &error))?
         {
             bytes.extend_from_slice(&chunk);
         }
-        match bytes.starts_with(HEAD) && bytes.len() <= BYTES_MAX {
+        match bytes.starts_with(HEADER) && bytes.len() <= BYTES_MAX {
             true => Ok(bytes),
-            false => Err(Failure::Local("the member's answer is not a backup; upgrade hactl".to_owned())),
+            false => Err(CliError::Local("the member's answer is not a backup; upgrade hactl".to_owned())),
         }
     }
 }
 
-/// Only files with our names, and never the new one, whatever the clock says.
+/// Returns the backups to delete: only files that match `NAME`, and never the new one, even if the clock is wrong.
 fn outdated(dir: &Path, new: &Path, keep: NonZeroUsize) -> std::io::Result<Vec<PathBuf>> {
     let mut ours = vec![];
     for entry in std::fs::read_dir(dir)? {

@@ -1,12 +1,12 @@
-//! `clouds.yaml`: how somebody enters a cloud, in the file of OpenStack's own clients.
+//! Reads cloud credentials from `clouds.yaml`, the configuration file of the OpenStack clients.
 //!
-//! Why it exists: whoever works with `openstack --os-cloud NAME` says the same to `hactl` and needs no second account. What it never
-//! does: guess who is meant (a key that changes that and is not understood is an error), trust a server without a certificate, or
-//! show what is in the file: not even the parser's own words, which quote it.
+//! Users of `openstack --os-cloud NAME` can pass the same option to `hactl` and need no second account. An unsupported key that affects
+//! the identity is an error, and certificate verification cannot be turned off. The file's contents are never shown, nor are parser
+//! messages, which quote them.
 //!
 //! Keys and their meaning: openstacksdk, "Configuring OpenStack SDK Applications", and keystoneauth1's plugins.
 
-use openstack::{Credentials, Domain, Reference, Scope, Settings};
+use openstack::{Credentials, Domain, Reference, Settings, TokenScope};
 use policies::CloudInterface;
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
@@ -14,17 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use supervisor::client::Entrance;
+use supervisor::client::TenantLogin;
 use supervisor::document;
 use supervisor::files::{self, FileError};
 use zeroize::Zeroizing;
 
-/// Largest file in bytes. One of a hundred clouds has some 50 KB.
+/// Maximum file size in bytes. A file with a hundred clouds is about 50 KB.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The domain of whoever names none: the first of a Keystone, as for the `openstack` command.
+/// The domain used if none is given: Keystone's initial domain, as in the `openstack` command.
 const DOMAIN: &str = "default";
-/// Where distributions keep the authorities that the machine trusts (Debian, Fedora, SUSE, Alpine).
-const AUTHORITIES: [&str; 4] = [
+/// Paths of the system CA bundle (Debian, Fedora, SUSE, Alpine).
+const CA_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
@@ -37,7 +37,7 @@ pub(crate) enum CloudsError {
     NoFile(Vec<PathBuf>),
     #[error("cannot read the cloud credentials")]
     File(#[source] FileError),
-    /// It is no YAML, or not of that form. What is wrong is not told: it would show what is there.
+    /// The file is not YAML or has the wrong structure. Details are omitted because they would reveal its contents.
     #[error("{}: line {line}: not a valid clouds.yaml", .file.display())]
     Yaml { file: PathBuf, line: u64 },
     #[error("{}: there is no cloud {name:?}{meant}", .file.display())]
@@ -46,8 +46,8 @@ pub(crate) enum CloudsError {
     Key { file: PathBuf, cloud: String, key: String, why: String },
 }
 
-pub(crate) struct Places {
-    /// Candidates for `clouds.yaml`; the first that may be read counts.
+pub(crate) struct CloudsLocator {
+    /// Candidates for `clouds.yaml`; the first readable one is used.
     files: Vec<PathBuf>,
     /// The same for `secure.yaml`.
     secure_files: Vec<PathBuf>,
@@ -56,9 +56,9 @@ pub(crate) struct Places {
     password: Option<Secret>,
 }
 
-impl Places {
+impl CloudsLocator {
     /// The search path of openstacksdk (`CONFIG_SEARCH_PATH` in openstack/config/loader.py).
-    pub(crate) fn of(environment: impl Fn(&str) -> Option<std::ffi::OsString>) -> Places {
+    pub(crate) fn of(environment: impl Fn(&str) -> Option<std::ffi::OsString>) -> CloudsLocator {
         let value = |name: &str| environment(name).filter(|value| !value.is_empty());
         let set = |name: &str| value(name).map(PathBuf::from);
         let config = |home: &str| set(home).map(|home| home.join(".config"));
@@ -75,7 +75,7 @@ impl Places {
             set(variable).into_iter().chain(directories.iter().flat_map(names)).collect::<Vec<_>>()
         };
         let mut secure_files = candidates("OS_CLIENT_SECURE_FILE", "secure");
-        // Beyond openstacksdk: the one beside a clouds.yaml that is named outright goes before the search path.
+        // Unlike in openstacksdk, a secure.yaml next to an explicitly named clouds.yaml takes precedence over the search path.
         if let Some(named) = set("OS_CLIENT_CONFIG_FILE") {
             secure_files.insert(
                 usize::from(set("OS_CLIENT_SECURE_FILE").is_some()),
@@ -83,7 +83,7 @@ impl Places {
             );
         }
         let password = value("OS_PASSWORD").and_then(|text| text.into_string().ok()).map(Secret::new);
-        Places {
+        CloudsLocator {
             files: candidates("OS_CLIENT_CONFIG_FILE", "clouds"),
             secure_files,
             home: set("HOME"),
@@ -91,12 +91,12 @@ impl Places {
         }
     }
 
-    /// How to enter this cloud. A missing password is taken from `OS_PASSWORD`, or asked for on the terminal.
+    /// Returns the login for this cloud. A missing password is taken from `OS_PASSWORD` or prompted for.
     ///
     /// # Errors
-    /// [`CloudsError`]; it shows nothing secret.
-    pub(crate) fn entrance(&self, cloud: &str) -> Result<Entrance, CloudsError> {
-        // If none may be read, reading the first that exists says why.
+    /// [`CloudsError`], which never contains secrets.
+    pub(crate) fn login(&self, cloud: &str) -> Result<TenantLogin, CloudsError> {
+        // If none is readable, try the first that exists, so that the error gives the cause.
         let file = readable(&self.files).or_else(|| self.files.iter().find(|file| file.exists()));
         let file = file.ok_or_else(|| CloudsError::NoFile(self.files.clone()))?;
         let mut entries = read(file)?;
@@ -105,29 +105,33 @@ impl Places {
                 entries.entry(name).or_default().merge(secrets);
             }
         }
-        let described = entries.remove(cloud).ok_or_else(|| no_cloud(file, cloud, &entries))?;
+        let entry = entries.remove(cloud).ok_or_else(|| no_cloud(file, cloud, &entries))?;
         let password = || self.password.clone().map_or_else(|| prompt(cloud), Ok);
-        let bad =
-            |(key, why): Bad| CloudsError::Key { file: file.clone(), cloud: cloud.to_owned(), key, why };
-        let Meant { keystone, cacert, identity } = described.meant(password).map_err(bad)?;
-        let credentials = match identity {
-            Identity::Enter(credentials) => credentials,
-            Identity::Shown(token) => return Ok(Entrance::Token(token)),
+        let bad = |(key, reason): CloudKeyError| CloudsError::Key {
+            file: file.clone(),
+            cloud: cloud.to_owned(),
+            key,
+            why: reason,
         };
-        let ca = self.authority(&keystone, cacert.as_deref())?;
+        let ResolvedCloud { keystone, cacert, identity } = entry.resolve(password).map_err(bad)?;
+        let credentials = match identity {
+            CloudIdentity::Login(credentials) => credentials,
+            CloudIdentity::Token(token) => return Ok(TenantLogin::Token(token)),
+        };
+        let ca = self.ca_certificate(&keystone, cacert.as_deref())?;
         let (region, interface) = (None, CloudInterface::Public);
-        Ok(Entrance::Keystone(Settings { keystone, ca, region, interface, credentials }))
+        Ok(TenantLogin::Keystone(Settings { keystone, ca, region, interface, credentials }))
     }
 
-    /// Who signed Keystone's certificate: whom the file names, else whom the machine trusts.
-    fn authority(&self, keystone: &str, cacert: Option<&str>) -> Result<Option<String>, CloudsError> {
+    /// Returns the CA for Keystone's certificate: `cacert` if set, otherwise the system CA bundle.
+    fn ca_certificate(&self, keystone: &str, cacert: Option<&str>) -> Result<Option<String>, CloudsError> {
         let path = match (cacert, &self.home) {
             (Some(path), Some(home)) => {
                 Some(path.strip_prefix("~/").map_or(path.into(), |rest| home.join(rest)))
             }
             (Some(path), None) => Some(path.into()),
             (None, _) if keystone.starts_with("https:") => {
-                AUTHORITIES.iter().map(PathBuf::from).find(|path| path.exists())
+                CA_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists())
             }
             (None, _) => None,
         };
@@ -140,9 +144,10 @@ fn readable(files: &[PathBuf]) -> Option<&PathBuf> {
 }
 
 /// Horizon's clouds.yaml has no password.
-fn prompt(cloud: &str) -> Result<Secret, Bad> {
-    let missing =
-        |why: &str| bad("auth.password", format!("{why}; put it in secure.yaml or set OS_PASSWORD"));
+fn prompt(cloud: &str) -> Result<Secret, CloudKeyError> {
+    let missing = |reason: &str| {
+        key_error("auth.password", format!("{reason}; put it in secure.yaml or set OS_PASSWORD"))
+    };
     if !std::io::stdin().is_terminal() {
         return Err(missing("it is missing"));
     }
@@ -150,67 +155,68 @@ fn prompt(cloud: &str) -> Result<Secret, Bad> {
     typed.map(Secret::new).map_err(|error| missing(&format!("cannot read it from the terminal: {error}")))
 }
 
-fn no_cloud(file: &Path, name: &str, entries: &BTreeMap<String, Entry>) -> CloudsError {
+fn no_cloud(file: &Path, name: &str, entries: &BTreeMap<String, CloudEntry>) -> CloudsError {
     let names = || entries.keys().map(String::as_str);
-    let meant = match document::nearest(name, names()) {
+    let suggestion = match document::nearest(name, names()) {
         Some(near) => format!("; did you mean `{near}`?"),
         None => format!("; available: {}", names().collect::<Vec<_>>().join(", ")),
     };
-    CloudsError::NoCloud { file: file.to_owned(), name: name.to_owned(), meant }
+    CloudsError::NoCloud { file: file.to_owned(), name: name.to_owned(), meant: suggestion }
 }
 
-fn read(file: &Path) -> Result<BTreeMap<String, Entry>, CloudsError> {
+fn read(file: &Path) -> Result<BTreeMap<String, CloudEntry>, CloudsError> {
     let text = Zeroizing::new(files::read_text_of(file, FILE_BYTES_MAX).map_err(CloudsError::File)?);
     parse(&text).map_err(|line| CloudsError::Yaml { file: file.to_owned(), line })
 }
 
 /// # Errors
-/// The line of the first mistake.
-fn parse(text: &str) -> Result<BTreeMap<String, Entry>, u64> {
-    let read = serde_saphyr::from_str::<Document>(text);
+/// Returns the line number of the first error.
+fn parse(text: &str) -> Result<BTreeMap<String, CloudEntry>, u64> {
+    let read = serde_saphyr::from_str::<CloudsFile>(text);
     read.map(|document| document.clouds)
         .map_err(|error| error.location().map_or(1, |location| location.line()))
 }
 
 #[derive(Deserialize)]
-struct Document {
+struct CloudsFile {
     #[serde(default)]
-    clouds: BTreeMap<String, Entry>,
+    clouds: BTreeMap<String, CloudEntry>,
 }
 
-/// A value of the file; whatever it is, it may be secret.
+/// A value from the file. Any value may be a secret.
 type Secret = Zeroizing<String>;
 
-/// The entry of a cloud: what says who one is and whom one trusts, and the names of all other keys.
+/// One cloud's entry: its credentials and TLS settings, and the names of all other keys.
 #[derive(Default)]
-struct Entry {
+struct CloudEntry {
     auth: BTreeMap<String, Secret>,
     settings: BTreeMap<String, Secret>,
     others: BTreeSet<String>,
 }
 
-/// Keys of an entry that have a value for us.
+/// The keys outside `auth` whose values are used.
 const SETTINGS: [&str; 5] = ["auth_type", "cacert", "verify", "insecure", "identity_api_version"];
 
-impl<'de> Deserialize<'de> for Entry {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entry, D::Error> {
-        struct Keys;
-        impl<'de> Visitor<'de> for Keys {
-            type Value = Entry;
+impl<'de> Deserialize<'de> for CloudEntry {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<CloudEntry, D::Error> {
+        struct CloudEntryVisitor;
+        impl<'de> Visitor<'de> for CloudEntryVisitor {
+            type Value = CloudEntry;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a cloud")
             }
 
-            fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Entry, M::Error> {
-                let mut entry = Entry::default();
+            fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<CloudEntry, M::Error> {
+                let mut entry = CloudEntry::default();
                 while let Some(key) = map.next_key::<String>()? {
-                    let key = normal(&key);
+                    let key = normalize_key(&key);
                     if key == "auth" {
                         let auth = map.next_value::<Option<BTreeMap<String, Option<String>>>>()?;
                         let set = auth.unwrap_or_default().into_iter();
-                        entry.auth =
-                            set.filter_map(|(key, value)| Some((normal(&key), value?.into()))).collect();
+                        entry.auth = set
+                            .filter_map(|(key, value)| Some((normalize_key(&key), value?.into())))
+                            .collect();
                     } else if SETTINGS.contains(&key.as_str()) {
                         let value = map.next_value::<Option<String>>()?;
                         entry.settings.extend(value.map(|value| (key, value.into())));
@@ -222,92 +228,100 @@ impl<'de> Deserialize<'de> for Entry {
                 Ok(entry)
             }
         }
-        deserializer.deserialize_map(Keys)
+        deserializer.deserialize_map(CloudEntryVisitor)
     }
 }
 
-/// OpenStack's own clients take `auth-url` for `auth_url`.
-fn normal(key: &str) -> String {
+/// The OpenStack clients accept `auth-url` for `auth_url`.
+fn normalize_key(key: &str) -> String {
     key.replace('-', "_")
 }
 
-struct Meant {
+struct ResolvedCloud {
     keystone: String,
     cacert: Option<String>,
-    identity: Identity,
+    identity: CloudIdentity,
 }
 
-enum Identity {
-    Enter(Credentials),
-    Shown(Secret),
+enum CloudIdentity {
+    Login(Credentials),
+    Token(Secret),
 }
 
 /// A key, and what is wrong with it.
-type Bad = (String, String);
+type CloudKeyError = (String, String);
 
-fn bad(key: &str, why: impl Into<String>) -> Bad {
-    (key.to_owned(), why.into())
+fn key_error(key: &str, reason: impl Into<String>) -> CloudKeyError {
+    (key.to_owned(), reason.into())
 }
 
-impl Entry {
-    /// What `secure.yaml` says counts more.
-    fn merge(&mut self, secure: Entry) {
+impl CloudEntry {
+    /// Values from `secure.yaml` take precedence.
+    fn merge(&mut self, secure: CloudEntry) {
         self.auth.extend(secure.auth);
         self.settings.extend(secure.settings);
         self.others.extend(secure.others);
     }
 
-    fn meant(self, password: impl FnOnce() -> Result<Secret, Bad>) -> Result<Meant, Bad> {
+    fn resolve(
+        self,
+        password: impl FnOnce() -> Result<Secret, CloudKeyError>,
+    ) -> Result<ResolvedCloud, CloudKeyError> {
         let setting = |key: &str| self.settings.get(key).map(|value| value.to_ascii_lowercase());
         if setting("verify").is_some_and(|value| ["false", "no", "off", "n", "0"].contains(&value.as_str())) {
-            return Err(bad("verify", NOT_UNVERIFIED));
+            return Err(key_error("verify", NOT_UNVERIFIED));
         }
         if setting("insecure").is_some_and(|value| ["true", "yes", "on", "y", "1"].contains(&value.as_str()))
         {
-            return Err(bad("insecure", NOT_UNVERIFIED));
+            return Err(key_error("insecure", NOT_UNVERIFIED));
         }
         if setting("identity_api_version").is_some_and(|version| !version.starts_with('3')) {
-            return Err(bad("identity_api_version", "only Keystone API version 3 is supported"));
+            return Err(key_error("identity_api_version", "only Keystone API version 3 is supported"));
         }
-        self.others.iter().try_for_each(|key| is_harmless(key))?;
+        self.others.iter().try_for_each(|key| check_extra_key(key))?;
         let kind = setting("auth_type");
         let kind = kind.as_deref().unwrap_or(match self.auth.contains_key("token") {
             true => "token",
             false => "password",
         });
-        let mut auth = Auth(self.auth);
-        let keystone = auth.needed("auth_url")?.to_string();
+        let mut auth = AuthKeys(self.auth);
+        let keystone = auth.require("auth_url")?.to_string();
         let identity = match kind {
             "password" | "v3password" => {
                 let user = auth.user()?;
-                let scope = auth.project().ok_or_else(|| bad("auth.project_name", NO_PROJECT))?;
+                let scope = auth.project().ok_or_else(|| key_error("auth.project_name", NO_PROJECT))?;
                 let password = auth.take("password").map_or_else(password, Ok)?;
-                Identity::Enter(Credentials::Password { user, password, scope: Scope::Project(scope) })
+                CloudIdentity::Login(Credentials::Password {
+                    user,
+                    password,
+                    scope: TokenScope::Project(scope),
+                })
             }
             "v3applicationcredential" => {
-                let id = auth.needed("application_credential_id")?.to_string();
-                let secret = auth.needed("application_credential_secret")?;
-                Identity::Enter(Credentials::Application { id, secret })
+                let id = auth.require("application_credential_id")?.to_string();
+                let secret = auth.require("application_credential_secret")?;
+                CloudIdentity::Login(Credentials::Application { id, secret })
             }
             "token" | "v3token" => {
-                let token = auth.needed("token")?;
+                let token = auth.require("token")?;
                 match auth.project() {
-                    Some(project) => {
-                        Identity::Enter(Credentials::Token { token, scope: Scope::Project(project) })
-                    }
-                    None => Identity::Shown(token),
+                    Some(project) => CloudIdentity::Login(Credentials::Token {
+                        token,
+                        scope: TokenScope::Project(project),
+                    }),
+                    None => CloudIdentity::Token(token),
                 }
             }
             _ => {
-                return Err(bad(
+                return Err(key_error(
                     "auth_type",
                     "only password, v3applicationcredential and token are supported",
                 ));
             }
         };
-        auth.done(kind)?;
+        auth.finish(kind)?;
         let cacert = self.settings.get("cacert").map(|path| path.to_string());
-        Ok(Meant { keystone, cacert, identity })
+        Ok(ResolvedCloud { keystone, cacert, identity })
     }
 }
 
@@ -315,48 +329,48 @@ const NOT_UNVERIFIED: &str = "TLS verification cannot be turned off, because the
                               to the CA that signed the server's certificate";
 const NO_PROJECT: &str = "it is missing; a tenant login needs a project";
 
-/// Keys outside of `auth` that would change who one is, or where one enters, and are not understood there. All other keys are about
-/// services that are not spoken to.
-fn is_harmless(key: &str) -> Result<(), Bad> {
+/// Rejects keys outside `auth` that would change the identity or the login endpoint but are unsupported there. All other keys configure
+/// services that `hactl` does not use.
+fn check_extra_key(key: &str) -> Result<(), CloudKeyError> {
     let identity =
         ["application_credential_", "default_domain_", "domain_", "project_", "tenant_", "user_", "trust_"];
     if identity.iter().any(|prefix| key.starts_with(prefix))
         || ["auth_token", "auth_url", "passcode", "password", "system_scope", "token", "username"]
             .contains(&key)
     {
-        return Err(bad(key, "move it under `auth`"));
+        return Err(key_error(key, "move it under `auth`"));
     }
     match key {
         "profile" | "cloud" => {
-            Err(bad(key, "vendor profiles are not supported; set `auth_url` and `cacert` directly"))
+            Err(key_error(key, "vendor profiles are not supported; set `auth_url` and `cacert` directly"))
         }
-        "auth_methods" => Err(bad(key, "multi-factor login is not supported")),
-        "cert" | "key" => Err(bad(key, "client certificates for Keystone are not supported")),
+        "auth_methods" => Err(key_error(key, "multi-factor login is not supported")),
+        "cert" | "key" => Err(key_error(key, "client certificates for Keystone are not supported")),
         _ => Ok(()),
     }
 }
 
-/// Keys, less `_id` or `_name`, that give the domain of both user and project.
+/// Key prefixes (before `_id` or `_name`) that set the domain of both the user and the project.
 const SHARED_DOMAINS: [&str; 2] = ["domain", "default_domain"];
 
-/// What is left of `auth`.
-struct Auth(BTreeMap<String, Secret>);
+/// The keys of `auth` that have not been consumed yet.
+struct AuthKeys(BTreeMap<String, Secret>);
 
-impl Auth {
+impl AuthKeys {
     fn take(&mut self, key: &str) -> Option<Secret> {
         self.0.remove(key)
     }
 
-    fn needed(&mut self, key: &str) -> Result<Secret, Bad> {
-        self.take(key).ok_or_else(|| bad(&format!("auth.{key}"), "it is missing"))
+    fn require(&mut self, key: &str) -> Result<Secret, CloudKeyError> {
+        self.take(key).ok_or_else(|| key_error(&format!("auth.{key}"), "it is missing"))
     }
 
-    fn user(&mut self) -> Result<Reference, Bad> {
+    fn user(&mut self) -> Result<Reference, CloudKeyError> {
         let domain = self.domain("user_domain");
         match self.either("user_id", "username") {
-            Some(Either::Id(id)) => Ok(Reference::Id(id)),
-            Some(Either::Name(name)) => Ok(Reference::Name { name, domain }),
-            None => Err(bad("auth.username", "it is missing")),
+            Some(IdOrName::Id(id)) => Ok(Reference::Id(id)),
+            Some(IdOrName::Name(name)) => Ok(Reference::Name { name, domain }),
+            None => Err(key_error("auth.username", "it is missing")),
         }
     }
 
@@ -367,8 +381,8 @@ impl Auth {
             self.either(&format!("{shared}_id"), &format!("{shared}_name"));
         }
         Some(match self.either("project_id", "project_name")? {
-            Either::Id(id) => Reference::Id(id),
-            Either::Name(name) => Reference::Name { name, domain },
+            IdOrName::Id(id) => Reference::Id(id),
+            IdOrName::Name(name) => Reference::Name { name, domain },
         })
     }
 
@@ -377,34 +391,35 @@ impl Auth {
         let get = |key: String| self.0.get(&key).map(|value| value.to_string());
         let shared = |kind| {
             get(format!("{kind}_id"))
-                .map(Either::Id)
-                .or_else(|| get(format!("{kind}_name")).map(Either::Name))
+                .map(IdOrName::Id)
+                .or_else(|| get(format!("{kind}_name")).map(IdOrName::Name))
         };
         match own.or_else(|| SHARED_DOMAINS.into_iter().find_map(shared)) {
-            Some(Either::Id(id)) => Domain::Id(id),
-            Some(Either::Name(name)) => Domain::Name(name),
+            Some(IdOrName::Id(id)) => Domain::Id(id),
+            Some(IdOrName::Name(name)) => Domain::Name(name),
             None => Domain::Id(DOMAIN.to_owned()),
         }
     }
 
     /// The id wins, as in keystoneauth1/identity/v3/base.py; Horizon writes both.
-    fn either(&mut self, id: &str, name: &str) -> Option<Either> {
-        let name = self.take(name).map(|name| Either::Name(name.to_string()));
-        self.take(id).map(|id| Either::Id(id.to_string())).or(name)
+    fn either(&mut self, id: &str, name: &str) -> Option<IdOrName> {
+        let name = self.take(name).map(|name| IdOrName::Name(name.to_string()));
+        self.take(id).map(|id| IdOrName::Id(id.to_string())).or(name)
     }
 
-    /// Nothing was said that was not understood.
-    fn done(self, kind: &str) -> Result<(), Bad> {
+    /// Fails if any key was not consumed.
+    fn finish(self, kind: &str) -> Result<(), CloudKeyError> {
         match self.0.into_keys().next() {
-            Some(key) => {
-                Err(bad(&format!("auth.{key}"), format!("not supported with auth_type {kind}; remove it")))
-            }
+            Some(key) => Err(key_error(
+                &format!("auth.{key}"),
+                format!("not supported with auth_type {kind}; remove it"),
+            )),
             None => Ok(()),
         }
     }
 }
 
-enum Either {
+enum IdOrName {
     Id(String),
     Name(String),
 }
@@ -447,16 +462,16 @@ clouds:
   mixed: { auth_type: v3applicationcredential, auth: { auth_url: http://c, application_credential_id: a, application_credential_secret: geheim, project_id: p } }
 ";
 
-    fn meant(name: &str) -> Result<String, String> {
+    fn resolve_cloud(name: &str) -> Result<String, String> {
         let entry = parse(ALL).unwrap().remove(name).unwrap();
-        let told = |it: Meant| match it.identity {
-            Identity::Enter(credentials) => format!("{} {credentials:?}", it.keystone),
-            Identity::Shown(token) => format!("shown {}", *token),
+        let describe = |it: ResolvedCloud| match it.identity {
+            CloudIdentity::Login(credentials) => format!("{} {credentials:?}", it.keystone),
+            CloudIdentity::Token(token) => format!("shown {}", *token),
         };
         entry
-            .meant(|| Err(bad("auth.password", "it is missing")))
-            .map(told)
-            .map_err(|(key, why)| format!("{key}: {why}"))
+            .resolve(|| Err(key_error("auth.password", "it is missing")))
+            .map(describe)
+            .map_err(|(key, reason)| format!("{key}: {reason}"))
     }
 
     #[test]
@@ -476,7 +491,7 @@ clouds:
             ("token", "shown geheim"),
             ("scoped", "http://c Token(Project(Name { name: \"p\", domain: Id(\"d\") }))"),
         ] {
-            assert_eq!(meant(name).as_deref(), Ok(expected), "{name}");
+            assert_eq!(resolve_cloud(name).as_deref(), Ok(expected), "{name}");
         }
     }
 
@@ -501,14 +516,14 @@ clouds:
             ("trust", "auth.trust_id: not supported"),
             ("mixed", "auth.project_id: not supported with auth_type v3applicationcredential"),
         ] {
-            let said = meant(name).unwrap_err();
-            assert!(said.starts_with(key) && !said.contains("geheim"), "{name}: {said}");
+            let message = resolve_cloud(name).unwrap_err();
+            assert!(message.starts_with(key) && !message.contains("geheim"), "{name}: {message}");
         }
     }
 
-    /// The search path with every variable set, as far as it is below this directory.
-    fn places(dir: &Path) -> Places {
-        let mut places = Places::of(|name| {
+    /// Returns the part of the search path that is under `dir`, with every variable set.
+    fn locator(dir: &Path) -> CloudsLocator {
+        let mut places = CloudsLocator::of(|name| {
             let path = match name {
                 "OS_PASSWORD" => return Some("from the environment".into()),
                 "HOME" => "home",
@@ -535,10 +550,10 @@ clouds:
     #[test]
     fn files_are_found_in_the_order_of_openstacksdk() {
         let dir = tempfile::tempdir().unwrap();
-        let places = places(dir.path());
-        let nowhere = places.entrance("c").unwrap_err().to_string();
+        let places = locator(dir.path());
+        let nowhere = places.login("c").unwrap_err().to_string();
         assert!(nowhere.starts_with("no clouds.yaml found; looked for "), "{nowhere}");
-        // Each overrides all before it.
+        // Each file overrides all earlier ones.
         for file in [
             "site/openstack/clouds.json",
             "home/.config/openstack/clouds.yml",
@@ -553,11 +568,11 @@ clouds:
             let text = serde_json::json!({ "clouds": { "c": { "auth": { "auth_url": "http://c", "token": file } } } });
             write(&dir.path().join(file), &text.to_string());
             assert!(
-                matches!(places.entrance("c").unwrap(), Entrance::Token(token) if *token == file),
+                matches!(places.login("c").unwrap(), TenantLogin::Token(token) if *token == file),
                 "{file}"
             );
         }
-        let unknown = places.entrance("d").unwrap_err().to_string();
+        let unknown = places.login("d").unwrap_err().to_string();
         assert!(unknown.ends_with("there is no cloud \"d\"; did you mean `c`?"), "{unknown}");
     }
 
@@ -569,8 +584,8 @@ clouds:
         let text =
             format!("clouds: {{ c: {{ auth: {{ {auth} }}, regions: [one, two], interface: public }} }}");
         write(&dir.path().join("named/mine"), &text);
-        let password = || match places(dir.path()).entrance("c").unwrap() {
-            Entrance::Keystone(Settings {
+        let password = || match locator(dir.path()).login("c").unwrap() {
+            TenantLogin::Keystone(Settings {
                 credentials: Credentials::Password { password, scope, .. },
                 ..
             }) => {
@@ -594,8 +609,8 @@ clouds:
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("clouds.yaml");
         std::fs::write(&file, "clouds:\n  c:\n    auth: [geheim]\n").unwrap();
-        let said = format!("{:?} {0}", read(&file).err().unwrap());
-        assert!(said.contains("line 3") && !said.contains("geheim"), "{said}");
+        let message = format!("{:?} {0}", read(&file).err().unwrap());
+        assert!(message.contains("line 3") && !message.contains("geheim"), "{message}");
         std::fs::write(&file, " ".repeat(usize::try_from(FILE_BYTES_MAX).unwrap() + 1)).unwrap();
         assert!(matches!(read(&file), Err(CloudsError::File(FileError::TooLarge { .. }))));
     }
@@ -608,7 +623,7 @@ clouds:
             let lines = format!("clouds:\n  c:\n    auth:\n      {text}\n");
             for text in [text, nested, mapped, lines] {
                 if let Ok(entries) = parse(&text) {
-                    entries.into_values().for_each(|entry| drop(entry.meant(|| Err(bad("auth.password", "it is missing")))));
+                    entries.into_values().for_each(|entry| drop(entry.resolve(|| Err(key_error("auth.password", "it is missing")))));
                 }
             }
         }

@@ -1,11 +1,11 @@
-//! Shell completion. The script calls `hactl` back on each Tab, which asks the cluster for names.
+//! Shell completion. On each Tab the script calls `hactl`, which queries the cluster for names.
 //!
-//! It never prompts and never prints an error into a half-typed line: without an answer it offers no names.
+//! Completion never prompts or prints an error into a half-typed line. If the query fails, it offers no names.
 
 use crate::args::Cli;
 use crate::context::ContextFile;
-use crate::output::say;
-use crate::run::{Done, Failure, Session};
+use crate::output::print_stdout;
+use crate::run::{CliError, CliResult, Session};
 use clap::{Arg, Command, CommandFactory, Parser};
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
@@ -15,26 +15,26 @@ use std::time::Duration;
 
 /// Set by the script when it calls back.
 const VARIABLE: &str = "HACTL_COMPLETE";
-/// The shell is frozen meanwhile.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+/// Kept short because the shell blocks while it waits.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// If a shell is asking for completions, prints them and exits.
-pub(crate) fn answer_shell() {
+pub(crate) fn complete_if_requested() {
     CompleteEnv::with_factory(command).var(VARIABLE).complete();
 }
 
 /// `hactl completion`.
-pub(crate) fn script(shell: Shell) -> Done {
+pub(crate) fn script(shell: Shell) -> CliResult {
     let (shells, mut script) = (Shells::builtins(), vec![]);
-    let unknown = || Failure::Usage(format!("{shell} is not supported; use bash, zsh or fish"));
+    let unknown = || CliError::Usage(format!("{shell} is not supported; use bash, zsh or fish"));
     let completer = shells.completer(&shell.to_string()).ok_or_else(unknown)?;
     let written = completer.write_registration(VARIABLE, "hactl", "hactl", "hactl", &mut script);
-    written.map_err(|error| Failure::local("write the completion script", &error))?;
+    written.map_err(|error| CliError::local("write the completion script", &error))?;
     if shell == Shell::Zsh {
-        // Installed as `_hactl` in $fpath, the script is first run by a Tab, which it has to answer too.
+        // When installed as `_hactl` in $fpath, the script is loaded by the first Tab and must complete that one too.
         script.extend(b"if [[ $funcstack[1] == _hactl ]]; then $_comps[hactl]; fi\n");
     }
-    say(&String::from_utf8_lossy(&script))
+    print_stdout(&String::from_utf8_lossy(&script))
 }
 
 pub(crate) fn command() -> Command {
@@ -82,24 +82,24 @@ fn names(lists: &[&str]) -> Option<Vec<String>> {
         );
     }
     tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?.block_on(async {
-        let members = Session::open(&cli).ok()?.client.each(ANSWER_TIME_MAX);
+        let members = Session::open(&cli).ok()?.client.each(RESPONSE_TIME_MAX);
         let list = async |list: &&str| {
             let path = format!("/v1/{list}?local=true");
-            let asked = members.iter().map(|member| {
+            let requests = members.iter().map(|member| {
                 Box::pin(async {
                     let names = names_in(&member.get_once(&path).await.map_err(drop)?);
                     // A member that has not joined yet knows no names.
                     if names.is_empty() { Err(()) } else { Ok(names) }
                 })
             });
-            select_ok(asked).await.map(|(names, _)| names).unwrap_or_default()
+            select_ok(requests).await.map(|(names, _)| names).unwrap_or_default()
         };
         Some(join_all(lists.iter().map(list)).await.concat())
     })
 }
 
-fn names_in(answer: &Value) -> Vec<String> {
-    let (rows, prefix) = answer.get("members").map_or((answer, "f"), |members| (members, ""));
+fn names_in(response: &Value) -> Vec<String> {
+    let (rows, prefix) = response.get("members").map_or((response, "f"), |members| (members, ""));
     let name = |row: &Value| match row.get("name") {
         Some(name) => name.as_str().map(str::to_owned),
         None => Some(format!("{prefix}{}", row.get("id")?)),
@@ -107,18 +107,18 @@ fn names_in(answer: &Value) -> Vec<String> {
     rows.as_array().into_iter().flatten().filter_map(name).collect()
 }
 
-/// The options that choose the cluster, from the line being typed. `None` for a tenant, whose login may prompt.
+/// Parses the options that select the cluster from the line being completed. `None` for a tenant, whose login may prompt.
 fn typed_options() -> Option<Cli> {
     // Bash splits `--cluster=lab` into three words.
-    let mut words = std::env::args_os().map(|it| it.to_string_lossy().into_owned()).filter(|it| it != "=");
+    let mut args = std::env::args_os().map(|it| it.to_string_lossy().into_owned()).filter(|it| it != "=");
     let mut line = vec!["hactl".to_owned(), "status".to_owned()];
-    while let Some(word) = words.next() {
+    while let Some(word) = args.next() {
         let (option, value) =
             word.split_once('=').map_or((&*word, None), |(option, value)| (option, Some(value)));
         match option {
             "--os-cloud" => return None,
             "--context" | "--cluster" => {
-                let value = value.map(str::to_owned).or_else(|| words.next())?;
+                let value = value.map(str::to_owned).or_else(|| args.next())?;
                 let value = value.trim_matches(['"', '\'']);
                 line.push(match value.strip_prefix("~/") {
                     Some(path) => format!("{option}={}", std::env::home_dir()?.join(path).display()),

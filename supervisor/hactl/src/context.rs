@@ -20,13 +20,13 @@ pub(crate) struct ContextFile {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Contexts {
-    /// As `ha-supervisord init` writes it.
+    /// A single cluster, as written by `ha-supervisord init`.
     One(Box<Context>),
-    /// Several, and the one that is meant if none is named.
+    /// Several named clusters, and the default one.
     Named { current: Option<toml::Spanned<String>>, named: BTreeMap<String, Context> },
 }
 
-/// The form of a file with several clusters.
+/// The format of a file with several clusters.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NamedDocument {
@@ -35,15 +35,15 @@ struct NamedDocument {
     context: BTreeMap<String, Context>,
 }
 
-/// One context as it is shown: paths, but nothing of what is in them.
+/// A context for display. It contains file paths, never file contents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct ContextDetail {
     /// Its name; absent if the file describes one cluster.
     pub name: Option<String>,
-    /// It is meant if none is named.
+    /// Whether this is the default context.
     pub current: bool,
     pub file: PathBuf,
-    /// Where the members are; a password in an address is hidden.
+    /// The members' addresses, with any password hidden.
     pub endpoints: Vec<String>,
     pub ca: PathBuf,
     pub cert: Option<PathBuf>,
@@ -52,17 +52,17 @@ pub(crate) struct ContextDetail {
 }
 
 impl ContextFile {
-    /// Reads a file of either form.
+    /// Reads a file in either format.
     ///
     /// # Errors
-    /// [`ClientError`] with the line of the first mistake.
+    /// [`ClientError`] with the line of the first error.
     pub(crate) fn load(path: &Path) -> Result<ContextFile, ClientError> {
         if matches!(path.try_exists(), Ok(false)) {
-            let why = format!(
+            let message = format!(
                 "no cluster configured: {} does not exist; set HACTL_CONFIG or --context",
                 path.display()
             );
-            return Err(ClientError::Context(why));
+            return Err(ClientError::Context(message));
         }
         let text = files::read_text(path).map_err(ClientError::File)?;
         ContextFile::read(path, text)
@@ -82,20 +82,20 @@ impl ContextFile {
         Ok(ContextFile { path: path.to_owned(), text, contexts })
     }
 
-    /// The context of that name, or else the one that is meant without a name.
+    /// Returns the named context, or the default one if `name` is `None`.
     ///
     /// # Errors
-    /// [`ClientError::Context`], with the name that was probably meant.
+    /// [`ClientError::Context`], with a suggestion for a misspelled name.
     pub(crate) fn pick(&self, name: Option<&str>) -> Result<&Context, ClientError> {
         let file = self.path.display();
         let (current, named) = match (&self.contexts, name) {
             (Contexts::One(context), None) => return Ok(context),
             (Contexts::One(_), Some(name)) => {
-                let why = format!(
+                let message = format!(
                     "cannot select context {name:?}: {file} has no named contexts; omit the name, or add \
                      [context.NAME] tables"
                 );
-                return Err(ClientError::Context(why));
+                return Err(ClientError::Context(message));
             }
             (Contexts::Named { named, .. }, Some(name)) => return self.named(named, name),
             (Contexts::Named { current, named }, None) => (current, named),
@@ -106,8 +106,8 @@ impl ContextFile {
             (None, 0) => Err(self.none()),
             (None, _) => {
                 let names = names(named);
-                let why = format!("{file} has no current context; choose one with --cluster: {names}");
-                Err(ClientError::Context(why))
+                let message = format!("{file} has no current context; choose one with --cluster: {names}");
+                Err(ClientError::Context(message))
             }
         }
     }
@@ -118,11 +118,14 @@ impl ContextFile {
         name: &str,
     ) -> Result<&'a Context, ClientError> {
         named.get(name).ok_or_else(|| {
-            let meant = match document::nearest(name, named.keys().map(String::as_str)) {
+            let suggestion = match document::nearest(name, named.keys().map(String::as_str)) {
                 Some(near) => format!("did you mean `{near}`?"),
                 None => format!("available: {}", names(named)),
             };
-            ClientError::Context(format!("{}: there is no context {name:?}; {meant}", self.path.display()))
+            ClientError::Context(format!(
+                "{}: there is no context {name:?}; {suggestion}",
+                self.path.display()
+            ))
         })
     }
 
@@ -175,10 +178,10 @@ impl ContextFile {
         &self.path
     }
 
-    /// Makes a context the one that is meant without a name. Comments and everything else in the file stay.
+    /// Sets the default context. The rest of the file, including comments, is preserved.
     ///
     /// # Errors
-    /// [`ClientError`]; then the file is as it was.
+    /// [`ClientError`]; the file is left unchanged.
     pub(crate) fn use_context(&self, name: &str) -> Result<(), ClientError> {
         self.pick(Some(name))?;
         let text = self.with_current(name)?;
@@ -190,7 +193,7 @@ impl ContextFile {
         let mut text = self.text.clone();
         match &self.contexts {
             Contexts::Named { current: Some(current), .. } => text.replace_range(current.span(), &value),
-            // Keys of the file itself stand before its first table.
+            // Top-level keys must come before the first table.
             Contexts::Named { current: None, .. } | Contexts::One(_) => {
                 text.insert_str(0, &format!("current = {value}\n"));
             }
@@ -210,7 +213,7 @@ fn names(named: &BTreeMap<String, Context>) -> String {
     named.keys().cloned().collect::<Vec<_>>().join(", ")
 }
 
-/// An address is no place for a password, but if there is one it is not shown.
+/// Hides the password in a URL, should it contain one.
 fn without_password(endpoint: &str) -> String {
     match Url::parse(endpoint) {
         Ok(mut url) if url.password().is_some() => match url.set_password(Some("hidden")) {
@@ -218,7 +221,7 @@ fn without_password(endpoint: &str) -> String {
             Err(()) => "hidden".to_owned(),
         },
         Ok(_) => endpoint.to_owned(),
-        // What is no address may be a secret in the wrong place.
+        // An invalid URL may be a misplaced secret.
         Err(_) => "not an address".to_owned(),
     }
 }
@@ -253,19 +256,22 @@ mod tests {
     #[test]
     fn an_unknown_name_names_the_one_that_was_meant() {
         let file = "/etc/ha/hactl.toml";
-        let said = |text, name| picked(text, name).unwrap_err();
+        let error_of = |text, name| picked(text, name).unwrap_err();
         assert_eq!(
-            said(TWO, Some("prd")),
+            error_of(TWO, Some("prd")),
             format!("{file}: there is no context \"prd\"; did you mean `prod`?")
         );
-        assert_eq!(said(TWO, Some("x")), format!("{file}: there is no context \"x\"; available: lab, prod"));
+        assert_eq!(
+            error_of(TWO, Some("x")),
+            format!("{file}: there is no context \"x\"; available: lab, prod")
+        );
         let lost = TWO.replace("'prod'", "'prodd'");
-        assert!(said(&lost, None).ends_with("did you mean `prod`?"));
+        assert!(error_of(&lost, None).ends_with("did you mean `prod`?"));
         let silent = TWO.replace("current = 'prod' # careful\n", "");
-        assert!(said(&silent, None).ends_with("choose one with --cluster: lab, prod"));
-        assert!(said("current = \"a\"\n", None).ends_with("there is no context \"a\"; available: "));
+        assert!(error_of(&silent, None).ends_with("choose one with --cluster: lab, prod"));
+        assert!(error_of("current = \"a\"\n", None).ends_with("there is no context \"a\"; available: "));
         let typo = TWO.replace("token_file", "token_fiel");
-        assert!(said(&typo, None).ends_with("did you mean `token_file`?"), "{}", said(&typo, None));
+        assert!(error_of(&typo, None).ends_with("did you mean `token_file`?"), "{}", error_of(&typo, None));
     }
 
     #[test]
@@ -276,8 +282,8 @@ mod tests {
         let only = format!("[context.only]\n{one}");
         assert_eq!(picked(&only, None).unwrap(), "https://10.0.0.1:7201", "there is no other");
         assert!(read(&only).unwrap().list()[0].current);
-        let told = read(one).unwrap().list();
-        assert_eq!((told[0].name.as_deref(), told[0].ca.as_path()), (None, Path::new("/etc/ha/ca.crt")));
+        let listed = read(one).unwrap().list();
+        assert_eq!((listed[0].name.as_deref(), listed[0].ca.as_path()), (None, Path::new("/etc/ha/ca.crt")));
     }
 
     #[test]

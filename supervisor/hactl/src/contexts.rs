@@ -1,23 +1,23 @@
-//! The verbs about contexts: which clusters there are, and which one is meant. They ask no cluster.
+//! `hactl context`: lists and selects clusters. These commands never contact a cluster.
 
 use crate::args::{Cli, ContextVerb};
 use crate::context::ContextFile;
-use crate::output::{Printer, say};
+use crate::output::{Printer, print_stdout};
 use crate::render;
-use crate::run::Done;
+use crate::run::CliResult;
 
-pub(crate) fn carry_out(cli: &Cli, verb: &ContextVerb) -> Done {
+pub(crate) fn execute(cli: &Cli, verb: &ContextVerb) -> CliResult {
     let printer = Printer::new(cli);
     let file = ContextFile::load(&cli.context)?;
     match verb {
         ContextVerb::List => printer.print(&file.list(), |list| render::contexts(list, &printer.screen())),
         ContextVerb::Use { name } => {
             file.use_context(name)?;
-            say(&format!("{}: {name} is the current context\n", cli.context.display()))
+            print_stdout(&format!("{}: {name} is the current context\n", cli.context.display()))
         }
         ContextVerb::Show { name } => {
-            let shown = file.show(name.as_deref().or(cli.cluster.as_deref()))?;
-            printer.print(&shown, |shown| render::context(shown, &printer.screen()))
+            let detail = file.show(name.as_deref().or(cli.cluster.as_deref()))?;
+            printer.print(&detail, |detail| render::context(detail, &printer.screen()))
         }
     }
 }

@@ -2,16 +2,16 @@
 
 use crate::args::FailoverVerb;
 use crate::render::{self, Screen};
-use crate::run::{Done, Failure, Session, segment};
+use crate::run::{CliError, CliResult, Session, segment};
 use policies::LogIndex;
 use supervisor::api::answers::{FailingStep, FailoverDetail, FailoverLine};
-use supervisor::api::{Confirming, Reason};
+use supervisor::api::{ConfirmStepRequest, ReasonRequest};
 use supervisor::client::ClientError;
 
 const ABORT_RISK: &str = "Nothing is undone: its instance stays down, and its node is quarantined. If that still runs, its power is cut";
 
 impl Session {
-    pub(crate) async fn failover(&self, verb: FailoverVerb) -> Done {
+    pub(crate) async fn failover(&self, verb: FailoverVerb) -> CliResult {
         match verb {
             FailoverVerb::List(watch) => {
                 let screen = |list: &Vec<FailoverLine>, screen: &Screen| render::failovers(list, screen);
@@ -24,8 +24,8 @@ impl Session {
             }
             FailoverVerb::Approve { instance, reason, wait } => {
                 let path = format!("/v1/instances/{}/approve", segment(&instance));
-                let mut order = self.commit(&path, &Reason { reason }).await;
-                if let Err(Failure::Cluster(ClientError::Refused(problem))) = &mut order
+                let mut order = self.commit(&path, &ReasonRequest { reason }).await;
+                if let Err(CliError::Cluster(ClientError::Refused(problem))) = &mut order
                     && failover_id(&instance).is_ok()
                 {
                     problem.hint =
@@ -34,45 +34,51 @@ impl Session {
                 self.wait_for_approval(wait.wait, order?, &instance).await
             }
             FailoverVerb::Cancel { id, reason } => {
-                self.order(&format!("/v1/failovers/{}/cancel", failover_id(&id)?), &Reason { reason }).await
+                self.order(&format!("/v1/failovers/{}/cancel", failover_id(&id)?), &ReasonRequest { reason })
+                    .await
             }
             FailoverVerb::Confirm { id, step, reason, yes } => {
                 let id = failover_id(&id)?;
                 let detail: FailoverDetail = self.client.get(&format!("/v1/failovers/{id}")).await?;
-                let FailingStep { step, action, risk } = chosen(&detail, step)?;
+                let FailingStep { step, action, risk } = select_step(&detail, step)?;
                 let warning = format!("You vouch that `{action}` is done. If it is not, {risk}");
                 self.confirm_name(&id.to_string(), yes, &warning)?;
-                self.order(&format!("/v1/failovers/{id}/confirm"), &Confirming { step: *step, reason }).await
+                self.order(
+                    &format!("/v1/failovers/{id}/confirm"),
+                    &ConfirmStepRequest { step: *step, reason },
+                )
+                .await
             }
             FailoverVerb::Abort { id, reason, yes } => {
                 let id = failover_id(&id)?;
                 self.confirm_name(&id.to_string(), yes, ABORT_RISK)?;
-                self.order_new(&format!("/v1/failovers/{id}/abort"), &Reason { reason }).await
+                self.order_with_upgrade_hint(&format!("/v1/failovers/{id}/abort"), &ReasonRequest { reason })
+                    .await
             }
         }
     }
 }
 
-fn chosen(detail: &FailoverDetail, step: Option<LogIndex>) -> Result<&FailingStep, Failure> {
+fn select_step(detail: &FailoverDetail, step: Option<LogIndex>) -> Result<&FailingStep, CliError> {
     let (id, failing) = (detail.plan.id, detail.confirmable.as_slice());
     let found = match (failing, step) {
         ([], _) => {
-            let why = format!(
+            let message = format!(
                 "failover {id} has no failing step that can be confirmed; see `hactl failover show {id}`"
             );
-            return Err(Failure::Ended(why));
+            return Err(CliError::Ended(message));
         }
         ([only], None) => Some(only),
         (_, step) => failing.iter().find(|it| Some(it.step) == step),
     };
     found.ok_or_else(|| {
         let steps = String::from_iter(failing.iter().map(|it| format!("\n  {}  {}", it.step, it.action)));
-        Failure::Usage(format!("name one of the failing steps of {id}:{steps}"))
+        CliError::Usage(format!("name one of the failing steps of {id}:{steps}"))
     })
 }
 
-fn failover_id(text: &str) -> Result<policies::PlanId, Failure> {
+fn failover_id(text: &str) -> Result<policies::PlanId, CliError> {
     text.parse().map_err(|_| {
-        Failure::Usage(format!("{text:?} is not a failover id (e.g. f123); see `hactl failover list`"))
+        CliError::Usage(format!("{text:?} is not a failover id (e.g. f123); see `hactl failover list`"))
     })
 }

@@ -1,42 +1,42 @@
-//! The cluster's events as they happen, from whichever member can be reached.
+//! A live stream of cluster events from any reachable member.
 //!
-//! Why it exists: whoever watches or waits is told when there is something to look at, so that nobody asks in circles.
-//! What it never does: lose an event because a member went away; it goes on at another one, after the last that it had.
+//! `--watch` and `--wait` use it to learn about changes without busy polling. No event is lost when a member fails: the stream resumes
+//! at another member after the last event received.
 
-use crate::run::Failure;
+use crate::run::CliError;
 use policies::{Event, LogIndex};
 use reqwest::Response;
 use std::time::Duration;
 use supervisor::client::{Client, ClientError};
 use tokio::time::Instant;
 
-/// Pause before a broken stream of events is opened again.
-const FOLLOW_AGAIN: Duration = Duration::from_millis(500);
-/// How long after an event others are taken together with it: a failover writes some twenty entries within a second, and
-/// each look is a question to the leader. Longer, and the screen is late.
-const TOGETHER: Duration = Duration::from_millis(100);
+/// Delay before a broken event stream is reopened.
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+/// Time during which further events are batched with the first. A failover writes about twenty entries within a second, and each
+/// refresh is a request to the leader. A higher value delays the screen.
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// A stream of events that does not end.
-pub(crate) struct Feed<'a> {
+/// An endless stream of events.
+pub(crate) struct EventFeed<'a> {
     client: &'a Client,
     query: String,
     after: Option<LogIndex>,
     stream: Option<Response>,
-    arrived: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
-impl<'a> Feed<'a> {
+impl<'a> EventFeed<'a> {
     /// `query`: the parameters of `/v1/events/follow`.
-    pub(crate) fn new(client: &'a Client, query: String) -> Feed<'a> {
-        Feed { client, query, after: None, stream: None, arrived: vec![] }
+    pub(crate) fn new(client: &'a Client, query: String) -> EventFeed<'a> {
+        EventFeed { client, query, after: None, stream: None, buffer: vec![] }
     }
 
-    pub(crate) fn from_now(client: &'a Client) -> Feed<'a> {
-        Feed::new(client, "limit=0".to_owned())
+    pub(crate) fn from_now(client: &'a Client) -> EventFeed<'a> {
+        EventFeed::new(client, "limit=0".to_owned())
     }
 
-    /// Begins to listen, so that what happens after this call is not missed. Whoever looks next, only looks if this went
-    /// well: if no member can be reached, one search for them is enough.
+    /// Opens the stream, so that no later event is missed. If this fails, callers skip their next read, which would only search for a
+    /// reachable member again.
     pub(crate) async fn listen(&mut self) -> Result<(), ClientError> {
         if self.stream.is_none() {
             self.stream = Some(self.open().await?);
@@ -49,8 +49,8 @@ impl<'a> Feed<'a> {
         self.client.stream(&format!("/v1/events/follow?{}{resume}", self.query)).await
     }
 
-    /// The next event. Only not finding any member is an error. May be dropped before it ends; nothing is lost.
-    pub(crate) async fn next(&mut self) -> Result<Event, Failure> {
+    /// Returns the next event. A broken stream is an error only if no member is reachable. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Result<Event, CliError> {
         loop {
             if let Some(event) = self.pop()? {
                 return Ok(event);
@@ -58,35 +58,34 @@ impl<'a> Feed<'a> {
             self.listen().await?;
             let Some(stream) = &mut self.stream else { continue };
             match stream.chunk().await {
-                Ok(Some(chunk)) => self.arrived.extend_from_slice(&chunk),
+                Ok(Some(chunk)) => self.buffer.extend_from_slice(&chunk),
                 Ok(None) | Err(_) => {
                     self.stream = None;
-                    self.arrived.clear();
-                    tokio::time::sleep(FOLLOW_AGAIN).await;
+                    self.buffer.clear();
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                 }
             }
         }
     }
 
-    /// Returns once something has happened, or at `until`. Members that cannot be reached are no error here: whoever
-    /// waits asks next, and hears it then.
-    pub(crate) async fn something(&mut self, until: Instant) -> Result<(), Failure> {
+    /// Waits for an event or until `until`. Unreachable members are not an error here; the caller's next request reports them.
+    pub(crate) async fn wait_for_event(&mut self, until: Instant) -> Result<(), CliError> {
         match tokio::time::timeout_at(until, self.next()).await {
-            Ok(Ok(_)) => tokio::time::sleep(TOGETHER).await,
-            Ok(Err(Failure::Cluster(_))) => tokio::time::sleep_until(until).await,
+            Ok(Ok(_)) => tokio::time::sleep(DEBOUNCE).await,
+            Ok(Err(CliError::Cluster(_))) => tokio::time::sleep_until(until).await,
             Ok(Err(failure)) => return Err(failure),
             Err(_) => return Ok(()),
         }
-        // What came together needs no look of its own.
+        // Discard the rest of the batch; one refresh covers it.
         while let Ok(Ok(_)) = tokio::time::timeout(Duration::ZERO, self.next()).await {}
         Ok(())
     }
 
-    fn pop(&mut self) -> Result<Option<Event>, Failure> {
-        let Some(end) = self.arrived.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
-        let line: Vec<u8> = self.arrived.drain(..=end).collect();
+    fn pop(&mut self) -> Result<Option<Event>, CliError> {
+        let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
+        let line: Vec<u8> = self.buffer.drain(..=end).collect();
         let event: Event =
-            serde_json::from_slice(&line).map_err(|error| Failure::local("read an event", &error))?;
+            serde_json::from_slice(&line).map_err(|error| CliError::local("read an event", &error))?;
         self.after = Some(event.index);
         Ok(Some(event))
     }

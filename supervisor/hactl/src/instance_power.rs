@@ -1,15 +1,15 @@
 //! `instance shutdown`, `start`, `reboot` and `nmi`.
 
 use crate::args::PowerOrder;
-use crate::progress::Progress;
-use crate::run::{Done, Session, segment};
-use crate::wait::LOOK_AGAIN;
+use crate::progress::OrderProgress;
+use crate::run::{CliResult, Session, segment};
+use crate::wait::POLL_INTERVAL;
 use reqwest::Method;
 use std::time::Duration;
 use supervisor::api::answers::Committed;
-use supervisor::api::{InstancePower, Reason};
+use supervisor::api::{InstancePower, ReasonRequest};
 
-/// How long a reboot waits for the shutdown unless `--wait` says otherwise: the default of `--wait`.
+/// How long a reboot waits for the shutdown if `--wait` is not given. Equal to the default of `--wait`.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(600);
 
 fn path(name: &str, verb: &str) -> String {
@@ -20,7 +20,7 @@ impl Session {
     pub(crate) async fn shut_down_instance(
         &self,
         PowerOrder { name, reason, yes, wait }: PowerOrder,
-    ) -> Done {
+    ) -> CliResult {
         let warning = match self.is_held(&name).await? {
             true => "Its service will stop and stay stopped",
             false => "It will shut down and stay off",
@@ -32,19 +32,22 @@ impl Session {
     pub(crate) async fn interrupt_instance(
         &self,
         PowerOrder { name, reason, yes, wait }: PowerOrder,
-    ) -> Done {
+    ) -> CliResult {
         self.confirm_node_of(&name, yes, "Its kernel will crash, and it will fail over").await?;
         self.power_instance(&name, "nmi", &reason, wait.wait).await
     }
 
-    pub(crate) async fn reboot_instance(&self, PowerOrder { name, reason, yes, wait }: PowerOrder) -> Done {
+    pub(crate) async fn reboot_instance(
+        &self,
+        PowerOrder { name, reason, yes, wait }: PowerOrder,
+    ) -> CliResult {
         let warning = match self.is_held(&name).await? {
             true => "Its service will stop and start again",
             false => "It will shut down and start again",
         };
         self.confirm_node_of(&name, yes, warning).await?;
-        let body = Reason { reason: reason.clone() };
-        let shutdown: Committed = self.client.order(Method::POST, &path(&name, "shutdown"), &body).await?;
+        let request = ReasonRequest { reason: reason.clone() };
+        let shutdown: Committed = self.client.order(Method::POST, &path(&name, "shutdown"), &request).await?;
         self.wait_for_power(wait.wait.or(Some(SHUTDOWN_WAIT)), &shutdown, &name).await?;
         self.power_instance(&name, "start", &reason, wait.wait).await
     }
@@ -55,25 +58,25 @@ impl Session {
         verb: &str,
         reason: &str,
         wait: Option<Duration>,
-    ) -> Done {
-        let body = Reason { reason: reason.to_owned() };
-        let order: Committed = self.client.order(Method::POST, &path(name, verb), &body).await?;
+    ) -> CliResult {
+        let request = ReasonRequest { reason: reason.to_owned() };
+        let order: Committed = self.client.order(Method::POST, &path(name, verb), &request).await?;
         self.print(&order, crate::render::committed)?;
         self.wait_for_power(wait, &order, name).await
     }
 
-    async fn wait_for_power(&self, limit: Option<Duration>, order: &Committed, name: &str) -> Done {
+    async fn wait_for_power(&self, limit: Option<Duration>, order: &Committed, name: &str) -> CliResult {
         let index = order.index;
-        // An NMI is a bare power command, and so are the others below cluster level 3.
+        // An NMI is a plain power command. Below cluster level 3, so are stop and start.
         let is_stop_or_start =
             order.events.iter().any(|it| it.index == index && it.code == "protection_paused");
-        let look = async || {
+        let poll = async || {
             if is_stop_or_start {
-                return self.order_state(index).await.map(Progress::from);
+                return self.order_state(index).await.map(OrderProgress::from);
             }
             let power: InstancePower = self.client.get(&path(name, "power")).await?;
             let Some(order) = power.orders.iter().find(|order| order.index == index) else {
-                return Ok(Progress::Ended(
+                return Ok(OrderProgress::Ended(
                     vec![],
                     format!("{name} has left its node; see `hactl explain {name}`"),
                 ));
@@ -84,12 +87,12 @@ impl Session {
                 None => String::new(),
             };
             Ok(match &order.trouble {
-                Some(trouble) => Progress::Ended(vec![], format!("{what} failed: {trouble}{next}")),
-                None if order.done => Progress::Done(vec![format!("{what}: done")]),
-                None => Progress::UnderWay(vec![format!("{what}: in progress")]),
+                Some(trouble) => OrderProgress::Ended(vec![], format!("{what} failed: {trouble}{next}")),
+                None if order.done => OrderProgress::Done(vec![format!("{what}: done")]),
+                None => OrderProgress::UnderWay(vec![format!("{what}: in progress")]),
             })
         };
         // A tenant gets no event when a power command ends.
-        self.wait(limit, LOOK_AGAIN / 5, look).await
+        self.wait(limit, POLL_INTERVAL / 5, poll).await
     }
 }

@@ -1,14 +1,14 @@
 //! `hactl node join-code`: puts together the one command that sets up a server's agent.
 
-use crate::run::{Done, Failure, Session, segment};
-use crate::wait::Told;
+use crate::run::{CliError, CliResult, Session, segment};
+use crate::wait::ProgressLog;
 use futures::future::join_all;
 use policies::{Millis, Wall};
 use reqwest::Method;
 use serde::Serialize;
 use std::net::SocketAddr;
-use supervisor::api::answers::{MemberLine, Members};
-use supervisor::api::{HeartbeatAddress, JoinCode, NewJoinCode};
+use supervisor::api::answers::{MemberLine, MemberList};
+use supervisor::api::{HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
 use supervisor::config::host_port;
 
 /// Long enough to add a rack of servers first and visit them afterwards.
@@ -19,13 +19,13 @@ pub(crate) struct JoinCommand {
     node: String,
     command: String,
     expires: Wall,
-    /// Options for the services that exist. They are not in `command`: a node that allows a unit no longer starts it by itself.
+    /// Options for the existing services. They are not part of `command`, because a node no longer starts an allowed unit by itself.
     #[serde(skip_serializing_if = "String::is_empty")]
     allow: String,
 }
 
 impl Session {
-    pub(crate) async fn join_code(&self, name: &str, ttl: Millis) -> Done {
+    pub(crate) async fn join_code(&self, name: &str, ttl: Millis) -> CliResult {
         let join = self.join_command(name, ttl, &self.heartbeat_addresses().await?).await?;
         self.print(&join, |join| self.render_join(join))
     }
@@ -35,11 +35,11 @@ impl Session {
         name: &str,
         ttl: Millis,
         members: &str,
-    ) -> Result<JoinCommand, Failure> {
+    ) -> Result<JoinCommand, CliError> {
         let allow = crate::inventory::allow_options(&self.exported("instance", false).await?.instances);
         let path = format!("/v1/nodes/{}/join-code", segment(name));
-        let created = self.client.order(Method::POST, &path, &NewJoinCode { ttl }).await;
-        let JoinCode { code, expires } = created.map_err(crate::inventory::with_upgrade_hint)?;
+        let created = self.client.order(Method::POST, &path, &JoinCodeRequest { ttl }).await;
+        let JoinCodeResponse { code, expires } = created.map_err(crate::inventory::with_upgrade_hint)?;
         let command = format!("ha-agent join {name} --members {members} --code {code}");
         Ok(JoinCommand { node: name.to_owned(), command, expires, allow })
     }
@@ -54,12 +54,12 @@ impl Session {
     }
 
     /// The value of `--members`, ready for a shell. Only each member itself knows its heartbeat address.
-    pub(crate) async fn heartbeat_addresses(&self) -> Result<String, Failure> {
+    pub(crate) async fn heartbeat_addresses(&self) -> Result<String, CliError> {
         const PATH: &str = "/v1/heartbeat-address";
         let any: HeartbeatAddress =
             self.client.get(PATH).await.map_err(crate::inventory::with_upgrade_hint)?;
-        let Members { members, .. } = self.client.get("/v1/members").await?;
-        let ask = async |member: &MemberLine| {
+        let MemberList { members, .. } = self.client.get("/v1/members").await?;
+        let query_address = async |member: &MemberLine| {
             let own_host = async |like: &str| {
                 let (host, port) =
                     (host_port(&member.address).unwrap_or_default().0, host_port(like).unwrap_or_default().1);
@@ -71,34 +71,36 @@ impl Session {
                     let found = resolve(host, port).await?;
                     if found.ip().is_unspecified() { own_host(&address).await } else { Ok(found) }
                 }
-                // An agent that left this member out would look dead to it.
+                // Guess the address: an agent that omitted this member would look dead to it.
                 Err(error) => {
                     let (id, guess) = (member.id, own_host(&any.address).await?);
                     let hint = format!("Assuming {guess}; correct --members if that is wrong");
-                    Told::default().tell(vec![format!(
+                    ProgressLog::default().print(vec![format!(
                         "warning: cannot get the heartbeat address of {id}: {error}. {hint}"
                     )])?;
                     Ok(guess)
                 }
             }
         };
-        let all = join_all(members.iter().map(ask)).await.into_iter();
-        let list = all.map(|it| it.map(|it| it.to_string())).collect::<Result<Vec<_>, Failure>>()?.join(",");
+        let all = join_all(members.iter().map(query_address)).await.into_iter();
+        let list = all.map(|it| it.map(|it| it.to_string())).collect::<Result<Vec<_>, CliError>>()?.join(",");
         Ok(if list.contains('[') { format!("'{list}'") } else { list })
     }
 }
 
-/// Agents take no names. A machine's own name often resolves to a loopback address too, so those come last.
-async fn resolve(host: &str, port: u16) -> Result<SocketAddr, Failure> {
-    let failed = |why: String| {
-        Failure::Local(format!("cannot resolve member {host:?}: {why}; check this machine's name service"))
+/// Agents need IP addresses. Loopback addresses come last, because a machine's own name often resolves to one too.
+async fn resolve(host: &str, port: u16) -> Result<SocketAddr, CliError> {
+    let failed = |reason: String| {
+        CliError::Local(format!(
+            "cannot resolve member {host:?}: {reason}; check this machine's name service"
+        ))
     };
     let found = tokio::net::lookup_host((host, port)).await.map_err(|error| failed(error.to_string()))?;
     let best = found
         .min_by_key(|it| (it.ip().is_loopback(), it.is_ipv6()))
         .ok_or_else(|| failed("no address".into()))?;
     if best.ip().is_loopback() && best.ip().to_string() != host {
-        Told::default().tell(vec![format!(
+        ProgressLog::default().print(vec![format!(
             "warning: {host} resolves to {best} here; put its real address into --members"
         )])?;
     }

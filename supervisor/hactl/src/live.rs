@@ -1,96 +1,100 @@
-//! `hactl watch`: the whole terminal, until `q`.
+//! `hactl watch`: a full-screen view that runs until `q` is pressed.
 //!
-//! Why it exists: during an outage one wants to see everything at once, as it happens. What it never does: leave the
-//! terminal as no shell can use it, or wait for a member before it hears a key.
+//! During an outage, operators want to see everything at once, live. The terminal is always restored on exit, and key handling never
+//! waits for a member.
 
-use crate::feed::Feed;
+use crate::feed::EventFeed;
 use crate::output::Printer;
-use crate::render::{self, Live};
-use crate::run::{Done, Failure, Session};
-use crate::wait::{LOOK_AGAIN, may_pass};
+use crate::render::{self, LiveView};
+use crate::run::{CliError, CliResult, Session};
+use crate::wait::{POLL_INTERVAL, is_transient};
 use crossterm::event::{Event, EventStream, KeyCode, KeyEventKind, KeyModifiers};
 use futures::StreamExt;
 use ratatui::DefaultTerminal;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::answers::{Events, NodeLine};
+use supervisor::api::answers::{EventList, NodeLine};
 use supervisor::client::ClientError;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How often the screen is drawn although nothing was answered: its clock and its ages show seconds.
-const DRAW_AGAIN: Duration = Duration::from_secs(1);
-/// Events that are asked for: more than the lines of a high screen.
+/// Redraw interval without new data. The clock and the ages show seconds.
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of events requested; more than a tall screen can show.
 const EVENTS_MAX: usize = 100;
 
 impl Session {
-    pub(crate) async fn watch_all(&self) -> Done {
+    pub(crate) async fn watch_all(&self) -> CliResult {
         if !std::io::stdout().is_terminal() {
-            let why = "watch needs a terminal; use `hactl status --watch` in a pipe";
-            return Err(Failure::Usage(why.to_owned()));
+            let message = "watch needs a terminal; use `hactl status --watch` in a pipe";
+            return Err(CliError::Usage(message.to_owned()));
         }
-        let (shown, to_draw) = watch::channel(None);
-        let mut terminal = Whole::take()?;
+        let (view, to_draw) = watch::channel(None);
+        let mut terminal = FullScreen::enter()?;
         let ended = tokio::select! {
-            ended = self.keep_looking(&shown) => ended,
+            ended = self.refresh_loop(&view) => ended,
             ended = draw(&mut terminal, to_draw, &self.printer) => ended,
         };
         drop(terminal);
         ended
     }
 
-    /// Looks when something happens, and once in a while.
-    async fn keep_looking(&self, shown: &watch::Sender<Option<Live>>) -> Done {
-        let mut feed = Feed::from_now(&self.client);
+    /// Refreshes the view after each event and periodically.
+    async fn refresh_loop(&self, view: &watch::Sender<Option<LiveView>>) -> CliResult {
+        let mut feed = EventFeed::from_now(&self.client);
         loop {
-            let looked = match feed.listen().await {
-                Ok(()) => self.look().await,
+            let fetched = match feed.listen().await {
+                Ok(()) => self.fetch_view().await,
                 Err(error) => Err(error),
             };
-            match looked {
-                Ok(live) => drop(shown.send_replace(Some(live))),
-                Err(error) if may_pass(&error) && shown.borrow().is_some() => shown.send_modify(|shown| {
-                    if let Some(live) = shown {
-                        live.trouble = Some(policies::causes(&error));
+            match fetched {
+                Ok(live) => drop(view.send_replace(Some(live))),
+                Err(error) if is_transient(&error) && view.borrow().is_some() => view.send_modify(|view| {
+                    if let Some(live) = view {
+                        live.refresh_error = Some(policies::causes(&error));
                     }
                 }),
                 Err(error) => return Err(error.into()),
             }
-            feed.something(Instant::now() + LOOK_AGAIN).await?;
+            feed.wait_for_event(Instant::now() + POLL_INTERVAL).await?;
         }
     }
 
-    async fn look(&self) -> Result<Live, ClientError> {
+    async fn fetch_view(&self) -> Result<LiveView, ClientError> {
         let status = self.read_status().await?;
         let nodes = if status.local { "/v1/nodes?local=true" } else { "/v1/nodes" };
         let nodes: Vec<NodeLine> = self.client.get(nodes).await?;
-        let events: Events = self.client.get(&format!("/v1/events?limit={EVENTS_MAX}")).await?;
-        Ok(Live { status, nodes, events: events.events, trouble: None })
+        let events: EventList = self.client.get(&format!("/v1/events?limit={EVENTS_MAX}")).await?;
+        Ok(LiveView { status, nodes, events: events.events, refresh_error: None })
     }
 }
 
-/// Draws what is to be shown until somebody wants to leave.
-async fn draw(terminal: &mut Whole, mut shown: watch::Receiver<Option<Live>>, printer: &Printer) -> Done {
-    let signals = |kind| signal(kind).map_err(|error| Failure::local("install signal handlers", &error));
+/// Draws the latest view until the user quits.
+async fn draw(
+    terminal: &mut FullScreen,
+    mut view: watch::Receiver<Option<LiveView>>,
+    printer: &Printer,
+) -> CliResult {
+    let signals = |kind| signal(kind).map_err(|error| CliError::local("install signal handlers", &error));
     let (mut terminate, mut hangup) = (signals(SignalKind::terminate())?, signals(SignalKind::hangup())?);
     let mut interrupt = signals(SignalKind::interrupt())?;
     let mut keys = EventStream::new();
     loop {
-        terminal.draw(shown.borrow_and_update().as_ref(), printer)?;
+        terminal.draw(view.borrow_and_update().as_ref(), printer)?;
         tokio::select! {
             key = keys.next() => match key {
-                Some(Ok(key)) if wants_to_leave(&key) => return Ok(ExitCode::SUCCESS),
-                // Everything else, a new size among it, only draws again.
+                Some(Ok(key)) if is_quit_key(&key) => return Ok(ExitCode::SUCCESS),
+                // Any other event, including a resize, only triggers a redraw.
                 Some(Ok(_)) => {}
-                Some(Err(error)) => return Err(Failure::local("read the keyboard", &error)),
+                Some(Err(error)) => return Err(CliError::local("read the keyboard", &error)),
                 None => return Ok(ExitCode::SUCCESS),
             },
-            changed = shown.changed() => if changed.is_err() {
+            changed = view.changed() => if changed.is_err() {
                 return Ok(ExitCode::SUCCESS);
             },
-            () = tokio::time::sleep(DRAW_AGAIN) => {}
+            () = tokio::time::sleep(REDRAW_INTERVAL) => {}
             _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
             _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
             _ = hangup.recv() => return Ok(ExitCode::SUCCESS),
@@ -98,38 +102,38 @@ async fn draw(terminal: &mut Whole, mut shown: watch::Receiver<Option<Live>>, pr
     }
 }
 
-/// In raw mode Ctrl-C is a key like others.
-fn wants_to_leave(event: &Event) -> bool {
+/// In raw mode, Ctrl-C arrives as an ordinary key.
+fn is_quit_key(event: &Event) -> bool {
     let Event::Key(key) = event else { return false };
     let is_ctrl_c = key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
     key.kind == KeyEventKind::Press && (is_ctrl_c || matches!(key.code, KeyCode::Char('q') | KeyCode::Esc))
 }
 
-/// The whole terminal; given back however this ends. After a panic ratatui's hook does, before the message is printed.
-struct Whole {
+/// Owns the terminal and restores it on drop. After a panic, ratatui's hook restores it before the message is printed.
+struct FullScreen {
     terminal: Option<DefaultTerminal>,
 }
 
-impl Whole {
-    fn take() -> Result<Whole, Failure> {
-        // Made first, so that a half-taken terminal is given back as well.
-        let mut whole = Whole { terminal: None };
+impl FullScreen {
+    fn enter() -> Result<FullScreen, CliError> {
+        // Create the guard first, so that a partly initialized terminal is restored too.
+        let mut guard = FullScreen { terminal: None };
         let taken = ratatui::try_init();
-        whole.terminal = Some(taken.map_err(|error| Failure::local("set up the terminal", &error))?);
-        Ok(whole)
+        guard.terminal = Some(taken.map_err(|error| CliError::local("set up the terminal", &error))?);
+        Ok(guard)
     }
 
-    fn draw(&mut self, shown: Option<&Live>, printer: &Printer) -> Result<(), Failure> {
+    fn draw(&mut self, view: Option<&LiveView>, printer: &Printer) -> Result<(), CliError> {
         let Some(terminal) = &mut self.terminal else { return Ok(()) };
         let screen = printer.screen();
-        let drawn = terminal.draw(|frame| render::live(shown, &screen, frame.area(), frame.buffer_mut()));
-        drawn.map(drop).map_err(|error| Failure::local("draw the screen", &error))
+        let drawn = terminal.draw(|frame| render::live(view, &screen, frame.area(), frame.buffer_mut()));
+        drawn.map(drop).map_err(|error| CliError::local("draw the screen", &error))
     }
 }
 
-impl Drop for Whole {
+impl Drop for FullScreen {
     fn drop(&mut self) {
-        // Its own end shows the cursor again.
+        // Dropping the terminal shows the cursor again.
         drop(self.terminal.take());
         ratatui::restore();
     }

@@ -1,7 +1,6 @@
-//! The command line: asks the cluster and orders it.
+//! `hactl`, the command-line client for inspecting and controlling the cluster.
 //!
-//! Why it exists: it is what an operator has at three in the morning. What it never does: hold a rule of the cluster;
-//! it reads arguments and files, calls the API and prints the answer.
+//! It contains no cluster logic: it reads arguments and files, calls the API and prints the response.
 
 mod archive;
 mod args;
@@ -51,12 +50,12 @@ mod webhook;
 
 use args::{Cli, PolicyVerb, Verb};
 use clap::{CommandFactory, Parser};
-use run::{Failure, Session};
+use run::{CliError, Session};
 use std::io::Write;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    complete::answer_shell();
+    complete::complete_if_requested();
     let is_check = ["status", "--check"].iter().all(|word| std::env::args_os().any(|it| it == *word));
     let cli = match Cli::try_parse().map_err(without_environment) {
         Ok(cli) => cli,
@@ -65,51 +64,51 @@ fn main() -> ExitCode {
     };
     let is_check = matches!(cli.verb, Verb::Status { check: true, .. });
     if let Verb::Completion { shell } = &cli.verb {
-        return ended(complete::script(*shell));
+        return report_exit(complete::script(*shell));
     }
     if let Verb::Man { dir } = &cli.verb {
         let written = clap_mangen::generate_to(Cli::command(), dir);
-        let failed = |error| Failure::local(&format!("write manual pages into {}", dir.display()), &error);
-        return ended(written.map(|()| ExitCode::SUCCESS).map_err(failed));
+        let failed = |error| CliError::local(&format!("write manual pages into {}", dir.display()), &error);
+        return report_exit(written.map(|()| ExitCode::SUCCESS).map_err(failed));
     }
-    // A document can be read without a cluster.
+    // A policy file can be checked without a cluster.
     if let Verb::Policy(PolicyVerb::Lint { file: Some(file) }) = &cli.verb {
-        return ended(policy::lint(file));
+        return report_exit(policy::lint(file));
     }
     if let Verb::Context(verb) = &cli.verb {
-        return ended(contexts::carry_out(&cli, verb));
+        return report_exit(contexts::execute(&cli, verb));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = match runtime {
-        Ok(runtime) => runtime.block_on(async { Session::open(&cli)?.carry_out(cli.verb).await }),
-        Err(error) => Err(Failure::local("start the async runtime", &error)),
+        Ok(runtime) => runtime.block_on(async { Session::open(&cli)?.execute(cli.verb).await }),
+        Err(error) => Err(CliError::local("start the async runtime", &error)),
     };
     match done {
         Err(failure) if is_check => unknown(&failure.to_string()),
-        done => ended(done),
+        done => report_exit(done),
     }
 }
 
-/// A monitoring plug-in that has no answer says why on standard output, and exits with 3 even if that is closed.
-fn unknown(why: &str) -> ExitCode {
+/// Reports UNKNOWN as a monitoring plug-in: prints the reason to standard output, and exits with 3 even if that is closed.
+fn unknown(reason: &str) -> ExitCode {
     let code = ExitCode::from(3);
-    writeln!(std::io::stdout(), "UNKNOWN - {}", render::harmless(why).replace('|', "/"))
+    writeln!(std::io::stdout(), "UNKNOWN - {}", render::sanitize(reason).replace('|', "/"))
         .map_or(code, |()| code)
 }
 
-/// clap's usage line shows an option that the environment has set as if it were required.
+/// Parses again without environment variables, because clap's usage line shows options set by them as required.
 fn without_environment(error: clap::Error) -> clap::Error {
     let again = Cli::command().mut_args(|arg| arg.env(None)).try_get_matches();
     again.err().filter(|it| it.get(clap::error::ContextKind::Usage).is_some()).unwrap_or(error)
 }
 
-fn ended(done: Result<ExitCode, Failure>) -> ExitCode {
+fn report_exit(done: Result<ExitCode, CliError>) -> ExitCode {
     match done {
         Ok(code) => code,
         Err(failure) => {
             let code = failure.exit_code();
-            // If even standard error is gone, nobody is left to tell; the exit code still says it.
-            writeln!(std::io::stderr(), "{}", render::harmless(&failure.to_string())).map_or(code, |()| code)
+            // If standard error is closed, the exit code still reports the failure.
+            writeln!(std::io::stderr(), "{}", render::sanitize(&failure.to_string())).map_or(code, |()| code)
         }
     }
 }

@@ -3,13 +3,13 @@
 //! Each step can be interrupted and repeated. Until the last one the quorum is untouched.
 
 use crate::render;
-use crate::run::{Done, Failure, Session};
-use crate::wait::{Told, is_refused_as};
+use crate::run::{CliError, CliResult, Session};
+use crate::wait::{ProgressLog, is_refused_as};
 use policies::MemberId;
 use reqwest::Method;
 use std::time::{Duration, Instant};
-use supervisor::api::answers::{Committed, Members};
-use supervisor::api::{Code, NewMember, Problem};
+use supervisor::api::answers::{Committed, MemberList};
+use supervisor::api::{AddMemberRequest, ErrorCode, Problem};
 use supervisor::client::ClientError;
 use supervisor::config::host_port;
 
@@ -17,30 +17,35 @@ use supervisor::config::host_port;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 impl Session {
-    pub(crate) async fn add_member(&self, new: &NewMember, learner: bool, wait: Option<Duration>) -> Done {
+    pub(crate) async fn add_member(
+        &self,
+        new: &AddMemberRequest,
+        learner: bool,
+        wait: Option<Duration>,
+    ) -> CliResult {
         for (flag, address) in [("--member-addr", &new.member_addr), ("--api-addr", &new.api_addr)] {
             host_port(address)
-                .ok_or_else(|| Failure::Usage(format!("{flag} {address:?} is not HOST:PORT")))?;
+                .ok_or_else(|| CliError::Usage(format!("{flag} {address:?} is not HOST:PORT")))?;
         }
         let (began, limit) = (Instant::now(), wait.unwrap_or(self.timeout()));
         let left = || limit.saturating_sub(began.elapsed());
         let add = async || self.add_learner(new, learner).await;
-        let mut committed = retry(Code::MemberUnreachable, limit, add).await?;
+        let mut committed = retry(ErrorCode::MemberUnreachable, limit, add).await?;
         let mut may_vote = false;
         let voting = async {
-            // Also without --wait: a leader of the first release would promote a learner that it has never reached.
+            // Wait even without --wait: a leader on the first release would promote a learner that it has never reached.
             let catch_up = wait.map(|_| left()).or((!learner).then_some(limit));
             self.wait_for_member(catch_up, new.id, true).await?;
             if !learner {
                 let path = format!("/v1/members/{}/promote", new.id.0);
                 let promote = async || self.client.order(Method::POST, &path, &()).await;
-                let promoted = retry(Code::NotYet, left(), promote).await;
+                let promoted = retry(ErrorCode::NotYet, left(), promote).await;
                 may_vote = promoted.as_ref().err().is_none_or(may_have_promoted);
                 let promoted = promoted?;
                 committed.index = promoted.index;
                 committed.events.extend(promoted.events);
             }
-            Ok::<(), Failure>(())
+            Ok::<(), CliError>(())
         }
         .await;
         self.print(&committed, render::committed)?;
@@ -49,14 +54,14 @@ impl Session {
             Err(failure) => Err(failure),
         };
         if done.is_err() {
-            Told::default().tell(vec![next_step(new.id, may_vote)])?;
+            ProgressLog::default().print(vec![next_step(new.id, may_vote)])?;
         }
         done
     }
 
     /// A permanent learner may be added before it runs. If the id is taken, the leader decides.
-    async fn add_learner(&self, new: &NewMember, stays: bool) -> Result<Committed, ClientError> {
-        let Members { members, .. } = self.client.get("/v1/members").await?;
+    async fn add_learner(&self, new: &AddMemberRequest, stays: bool) -> Result<Committed, ClientError> {
+        let MemberList { members, .. } = self.client.get("/v1/members").await?;
         let known = members.iter().find(|it| it.id == new.id);
         let taken =
             known.is_some_and(|it| it.voter || it.address != new.member_addr || it.api != new.api_addr);
@@ -67,17 +72,20 @@ impl Session {
         self.client.order(Method::POST, &format!("/v1/members?verify={verify}"), new).await
     }
 
-    /// Checked from here, because clients are redirected to that address whenever the new member leads.
-    async fn check_api(&self, NewMember { id, api_addr, .. }: &NewMember) -> Result<(), ClientError> {
+    /// Checks the API address from this client, because clients are redirected there whenever the new member leads.
+    async fn check_api(
+        &self,
+        AddMemberRequest { id, api_addr, .. }: &AddMemberRequest,
+    ) -> Result<(), ClientError> {
         let (code, error) = match self.client.at(api_addr, self.timeout())?.get_once("/v1/members").await {
-            Ok(Members { answered_by, .. }) if answered_by == *id => return Ok(()),
-            Ok(Members { answered_by, .. }) => {
-                (Code::Rejected, format!("{api_addr} belongs to {answered_by}, not {id}"))
+            Ok(MemberList { answered_by, .. }) if answered_by == *id => return Ok(()),
+            Ok(MemberList { answered_by, .. }) => {
+                (ErrorCode::Rejected, format!("{api_addr} belongs to {answered_by}, not {id}"))
             }
             // Its certificate is this cluster's and valid for the address, but a new member has no tokens yet.
-            Err(error) if is_refused_as(&error, Code::NotAuthenticated) => return Ok(()),
-            Err(ClientError::Unreachable(why)) => {
-                (Code::MemberUnreachable, format!("{id} does not answer at {}", why.join("; ")))
+            Err(error) if is_refused_as(&error, ErrorCode::NotAuthenticated) => return Ok(()),
+            Err(ClientError::Unreachable(reasons)) => {
+                (ErrorCode::MemberUnreachable, format!("{id} does not answer at {}", reasons.join("; ")))
             }
             Err(error) => return Err(error),
         };
@@ -86,9 +94,9 @@ impl Session {
     }
 }
 
-fn may_have_promoted(failure: &Failure) -> bool {
-    let is = |code| matches!(failure, Failure::Cluster(error) if is_refused_as(error, code));
-    is(Code::OutcomeUnknown) || is(Code::NoQuorum)
+fn may_have_promoted(failure: &CliError) -> bool {
+    let is = |code| matches!(failure, CliError::Cluster(error) if is_refused_as(error, code));
+    is(ErrorCode::OutcomeUnknown) || is(ErrorCode::NoQuorum)
 }
 
 /// Raft counts a voter as soon as its promotion is logged. If the second voter dies then, it cannot even be removed.
@@ -102,20 +110,20 @@ fn next_step(id: MemberId, may_vote: bool) -> String {
     }
 }
 
-/// Repeats a request while it is refused with `code`, and says why on standard error.
+/// Retries a request while it is refused with `code`, and prints the reason to standard error.
 async fn retry(
-    code: Code,
+    code: ErrorCode,
     limit: Duration,
     order: impl AsyncFn() -> Result<Committed, ClientError>,
-) -> Result<Committed, Failure> {
-    let (began, mut told) = (Instant::now(), Told::default());
+) -> Result<Committed, CliError> {
+    let (began, mut log) = (Instant::now(), ProgressLog::default());
     loop {
         match order().await {
             Err(error) if is_refused_as(&error, code) && began.elapsed() < limit => {
-                told.tell(vec![format!("retrying: {error}")])?;
+                log.print(vec![format!("retrying: {error}")])?;
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            answer => return Ok(answer?),
+            result => return Ok(result?),
         }
     }
 }
@@ -129,6 +137,6 @@ mod tests {
         let advice =
             |problem| next_step(MemberId(2), may_have_promoted(&ClientError::Refused(problem).into()));
         assert!(advice(Problem::outcome_unknown()).contains("Keep its data directory"));
-        assert!(advice(Problem::new(Code::NotYet, "m2 is behind", "")).contains("member remove 2"));
+        assert!(advice(Problem::new(ErrorCode::NotYet, "m2 is behind", "")).contains("member remove 2"));
     }
 }

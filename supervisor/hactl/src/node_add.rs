@@ -5,8 +5,8 @@ use crate::inventory::probe::{self, BmcHosts};
 use crate::inventory::{read_secret, with_upgrade_hint};
 use crate::join_code::{JoinCommand, TTL};
 use crate::render;
-use crate::run::{Done, Failure, Session, read_input, segment};
-use crate::wait::{Told, is_refused_as};
+use crate::run::{CliError, CliResult, Session, read_input, segment};
+use crate::wait::{ProgressLog, is_refused_as};
 use policies::{
     DeviceCheck, Documents, FenceDevice, FenceFault, Identity, Node, Power, Probe, Sealed, SwitchPort,
 };
@@ -14,8 +14,8 @@ use reqwest::Method;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};
-use supervisor::api::answers::{Described, InstanceDetail, NodeDetail};
-use supervisor::api::{Applying, Code, NewBmc};
+use supervisor::api::answers::{ApplyResponse, InstanceDetail, NodeDetail};
+use supervisor::api::{ApplyRequest, BmcCheckRequest, ErrorCode};
 use supervisor::seal::Seal;
 
 /// Where IPMI over LAN listens (IPMI 2.0 §13.1.2).
@@ -24,15 +24,15 @@ const RMCP_PORT: u16 = 623;
 const PROBE_PORT: u16 = 22;
 
 #[derive(Serialize)]
-struct Added {
+struct NodeAddOutput {
     #[serde(flatten)]
-    described: Described,
+    described: ApplyResponse,
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<JoinCommand>,
 }
 
 impl Session {
-    pub(crate) async fn add_node(&self, add: NodeAdd) -> Done {
+    pub(crate) async fn add_node(&self, add: NodeAdd) -> CliResult {
         let name = &add.node.name;
         self.refuse_existing(&add).await?;
         let device = device(&add.node)?;
@@ -44,21 +44,21 @@ impl Session {
         let mut members = None;
         if !add.no_agent {
             members = Some(self.heartbeat_addresses().await?);
-            // No agent has this key. So the node is never heard, and never judged failed, before its server has joined.
-            let key = Seal::draw_key().map_err(|error| Failure::local("generate a key", &error))?;
+            // No agent has this key, so no heartbeat is accepted and the node is never judged failed before its server joins.
+            let key = Seal::generate_key().map_err(|error| CliError::local("generate a key", &error))?;
             node.agent_key = Some(Sealed(key.to_string()));
         }
         let instances =
             add.instance.iter().map(|instance| serde_json::json!({ "name": instance, "node": name }));
         let instances = serde_json::from_value(instances.collect())
-            .map_err(|error| Failure::local("describe the instance", &error))?;
+            .map_err(|error| CliError::local("describe the instance", &error))?;
         let documents = Documents { nodes: vec![node], instances, ..Documents::default() };
-        let described = self.client.order(Method::POST, "/v1/apply", &Applying { documents }).await?;
-        let mut added = Added { described, join: None };
+        let described = self.client.order(Method::POST, "/v1/apply", &ApplyRequest { documents }).await?;
+        let mut added = NodeAddOutput { described, join: None };
         if let Some(members) = members {
             let join = self.join_command(name, TTL, &members).await;
             if join.is_err() {
-                Told::default().tell(vec![format!(
+                ProgressLog::default().print(vec![format!(
                     "{name} was added, but has no code; run `hactl node join-code {name}`"
                 )])?;
             }
@@ -75,18 +75,18 @@ impl Session {
                 "\nWith these options, leave {name} on. Without them, shut it down, then run `hactl spare drill {name}`.\n"
             ),
         };
-        self.print(&added, |Added { described, join }| {
+        self.print(&added, |NodeAddOutput { described, join }| {
             let join = join.as_ref().map(|join| self.render_join(join) + &next).unwrap_or_default();
-            render::described(described, &self.printer.screen()) + &join
+            render::applied(described, &self.printer.screen()) + &join
         })
     }
 
-    async fn refuse_existing(&self, add: &NodeAdd) -> Result<(), Failure> {
+    async fn refuse_existing(&self, add: &NodeAdd) -> Result<(), CliError> {
         let name = &add.node.name;
         match self.client.get::<NodeDetail>(&format!("/v1/nodes/{}", segment(name))).await {
-            Err(error) if is_refused_as(&error, Code::NotThere) => {}
+            Err(error) if is_refused_as(&error, ErrorCode::NotThere) => {}
             known => {
-                return Err(Failure::Ended(format!(
+                return Err(CliError::Ended(format!(
                     "{name} already exists ({}); change it with `hactl node set`, or get a code with `hactl node join-code`",
                     known?.record.state
                 )));
@@ -94,27 +94,27 @@ impl Session {
         }
         let Some(instance) = &add.instance else { return Ok(()) };
         match self.client.get::<InstanceDetail>(&format!("/v1/instances/{instance}")).await {
-            Err(error) if is_refused_as(&error, Code::NotThere) => Ok(()),
+            Err(error) if is_refused_as(&error, ErrorCode::NotThere) => Ok(()),
             Err(error) => Err(error.into()),
-            Ok(_) => Err(Failure::Ended(format!(
+            Ok(_) => Err(CliError::Ended(format!(
                 "instance {instance} already exists; choose another name, or leave out --instance to add a spare"
             ))),
         }
     }
 
-    /// Returns the BMC's GUID, if it has one of its own.
-    async fn check_bmc(&self, device: FenceDevice, add: &NodeAdd) -> Result<Option<String>, Failure> {
-        let bmc = NewBmc { device, guid: add.node.guid.clone() };
+    /// Tests the BMC and returns its GUID, if that is unique.
+    async fn check_bmc(&self, device: FenceDevice, add: &NodeAdd) -> Result<Option<String>, CliError> {
+        let bmc = BmcCheckRequest { device, guid: add.node.guid.clone() };
         let checked = self.client.order(Method::POST, "/v1/bmc-check", &bmc).await;
         let DeviceCheck { device, power, guid, findings, .. } = checked.map_err(with_upgrade_hint)?;
-        let refuse = |why: &str, fix: &str| {
-            Err(Failure::Ended(format!(
-                "{device}: {why}; nothing was changed\n  {fix}; --no-check skips this test"
+        let refuse = |reason: &str, fix: &str| {
+            Err(CliError::Ended(format!(
+                "{device}: {reason}; nothing was changed\n  {fix}; --no-check skips this test"
             )))
         };
         let mut warnings = vec![];
         for finding in findings {
-            let why = format!("{} ({})", finding.fault, finding.detail);
+            let reason = format!("{} ({})", finding.fault, finding.detail);
             let fixes = [
                 (FenceFault::Password, "check --user and the password"),
                 (FenceFault::Login, "check --user, or try --cipher-suite 3"),
@@ -125,9 +125,9 @@ impl Session {
                 .find(|(fault, _)| *fault == finding.fault)
                 .map_or(finding.fault.fix(), |it| it.1);
             if finding.blocks {
-                return refuse(&why, fix);
+                return refuse(&reason, fix);
             }
-            warnings.push(format!("warning: {device}: {why}; {fix}"));
+            warnings.push(format!("warning: {device}: {reason}; {fix}"));
         }
         if add.instance.is_some() && power == Some(Power::Off) {
             return refuse("the server is powered off, so it cannot be running an instance", "check --bmc");
@@ -138,15 +138,15 @@ impl Session {
                 "warning: {device} reports no unique GUID; make sure that it is this server's BMC"
             ));
         }
-        Told::default().tell(warnings)?;
+        ProgressLog::default().print(warnings)?;
         Ok(guid)
     }
 }
 
-fn device(add: &NewNode) -> Result<FenceDevice, Failure> {
+fn device(add: &NewNode) -> Result<FenceDevice, CliError> {
     if add.bmc.contains("://") {
-        let why = "--bmc takes an IPMI address. Add a Redfish node with `hactl apply`, then run `hactl node join-code`";
-        return Err(Failure::Usage(why.to_owned()));
+        let reason = "--bmc takes an IPMI address. Add a Redfish node with `hactl apply`, then run `hactl node join-code`";
+        return Err(CliError::Usage(reason.to_owned()));
     }
     let (source, text) = match &add.password_file {
         Some(file) => read_input(file)?,
@@ -154,7 +154,7 @@ fn device(add: &NewNode) -> Result<FenceDevice, Failure> {
     };
     let password = text.lines().next().unwrap_or_default();
     if password.is_empty() {
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "{source}: no password in its first line; enter it at the prompt, or give --password-file"
         )));
     }
@@ -168,14 +168,14 @@ fn device(add: &NewNode) -> Result<FenceDevice, Failure> {
     })
 }
 
-fn node(add: &NewNode, device: FenceDevice) -> Result<Node, Failure> {
-    let name = add.name.parse().map_err(|error| Failure::Usage(format!("{error}")))?;
+fn node(add: &NewNode, device: FenceDevice) -> Result<Node, CliError> {
+    let name = add.name.parse().map_err(|error| CliError::Usage(format!("{error}")))?;
     let port = |text: &String| {
         let (provider, port) = text.split_once('/').ok_or_else(|| {
-            Failure::Usage(format!("--port {text:?} is not PROVIDER/PORT, as in rack/sw1/3"))
+            CliError::Usage(format!("--port {text:?} is not PROVIDER/PORT, as in rack/sw1/3"))
         })?;
         let provider =
-            provider.parse().map_err(|error| Failure::Usage(format!("--port {text:?}: {error}")))?;
+            provider.parse().map_err(|error| CliError::Usage(format!("--port {text:?}: {error}")))?;
         Ok(SwitchPort { provider, port: port.to_owned() })
     };
     let tcp = add.probe_tcp.clone().or(add.address.map(|ip| SocketAddr::new(ip, PROBE_PORT).to_string()));
@@ -185,7 +185,7 @@ fn node(add: &NewNode, device: FenceDevice) -> Result<Node, Failure> {
         domains: pairs("--domain", &add.domain)?,
         labels: pairs("--label", &add.label)?,
         fencing: vec![device],
-        ports: add.port.iter().map(port).collect::<Result<_, Failure>>()?,
+        ports: add.port.iter().map(port).collect::<Result<_, CliError>>()?,
         boot_macs: add.boot_mac.clone(),
         standby: None,
         initiator: add.initiator.clone(),
@@ -196,22 +196,22 @@ fn node(add: &NewNode, device: FenceDevice) -> Result<Node, Failure> {
         capabilities: policies::Capabilities::default(),
     };
     if BmcHosts::default().is_probed(&node) {
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "the probe is the BMC's address, and {}; give the server's own address in --address or --probe-tcp",
-            probe::WHY
+            probe::REASON
         )));
     }
     Ok(node)
 }
 
-pub(crate) fn pairs(option: &str, texts: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+pub(crate) fn pairs(option: &str, texts: &[String]) -> Result<BTreeMap<String, String>, CliError> {
     let mut pairs = BTreeMap::new();
     for text in texts {
         let pair = text.split_once('=').filter(|(key, value)| !key.is_empty() && !value.is_empty());
         let (key, value) =
-            pair.ok_or_else(|| Failure::Usage(format!("{option} {text:?} is not KEY=VALUE")))?;
+            pair.ok_or_else(|| CliError::Usage(format!("{option} {text:?} is not KEY=VALUE")))?;
         if pairs.insert(key.to_owned(), value.to_owned()).is_some() {
-            return Err(Failure::Usage(format!("{option} {key} is given twice")));
+            return Err(CliError::Usage(format!("{option} {key} is given twice")));
         }
     }
     Ok(pairs)

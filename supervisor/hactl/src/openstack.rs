@@ -1,58 +1,58 @@
-//! `hactl openstack import` and `drift`: what a cloud has, looked at and taken over.
+//! `hactl openstack import` and `drift`: import a cloud's nodes and instances, or compare them with the inventory.
 
 use crate::args::OpenstackVerb;
-use crate::output::say;
+use crate::output::print_stdout;
 use crate::render;
-use crate::run::{Done, Failure, Session, segment};
+use crate::run::{CliError, CliResult, Session, segment};
 use policies::Documents;
 use reqwest::Method;
 use std::process::ExitCode;
-use supervisor::api::answers::Described;
-use supervisor::api::{Applying, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
+use supervisor::api::answers::ApplyResponse;
+use supervisor::api::{ApplyRequest, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
 
 impl Session {
-    pub(crate) async fn openstack(&self, verb: OpenstackVerb) -> Done {
+    pub(crate) async fn openstack(&self, verb: OpenstackVerb) -> CliResult {
         match verb {
             OpenstackVerb::Import { provider, spares, document, apply, change, force } => {
-                let found = self.inventory(&provider, &spares).await?;
+                let inventory = self.inventory(&provider, &spares).await?;
                 match (document, apply) {
-                    (true, _) => say(&self::document(&found)?),
-                    (false, true) => self.take(found, &change, force.force).await,
+                    (true, _) => print_stdout(&self::document(&inventory)?),
+                    (false, true) => self.apply_import(inventory, &change, force.force).await,
                     (false, false) => {
-                        self.print(&found, |found| render::import(found, &self.printer.screen()))
+                        self.print(&inventory, |inventory| render::import(inventory, &self.printer.screen()))
                     }
                 }
             }
             OpenstackVerb::Drift { provider } => {
-                let found = self.inventory(&provider, "none").await;
-                let found = found.map_err(|failure| Failure::NoAnswer(Box::new(failure)))?;
-                self.print(&found, |found| render::drift(found, &self.printer.screen()))?;
-                Ok(if found.drifted() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+                let inventory = self.inventory(&provider, "none").await;
+                let inventory = inventory.map_err(|failure| CliError::NoResult(Box::new(failure)))?;
+                self.print(&inventory, |inventory| render::drift(inventory, &self.printer.screen()))?;
+                Ok(if inventory.drifted() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
             }
         }
     }
 
-    async fn inventory(&self, provider: &str, spares: &str) -> Result<ProviderInventory, Failure> {
+    async fn inventory(&self, provider: &str, spares: &str) -> Result<ProviderInventory, CliError> {
         let path = format!("/v1/providers/{}/inventory?spares={}", segment(provider), segment(spares));
-        // Members that cannot answer at all fail this within the usual time.
+        // Send a cheap request first, so that an unresponsive cluster fails within the normal timeout.
         self.client.get::<serde::de::IgnoredAny>("/v1/providers").await?;
-        Ok(self.client.waiting_longer(INVENTORY_TIME_MAX).get(&path).await?)
+        Ok(self.client.with_extra_timeout(INVENTORY_TIME_MAX).get(&path).await?)
     }
 
-    /// Describes what is new, and of what is other the objects that were named.
-    async fn take(&self, found: ProviderInventory, change: &[String], force: bool) -> Done {
-        let documents = taken(found, change)?;
+    /// Applies the new objects, and the changed objects that are named in `change`.
+    async fn apply_import(&self, inventory: ProviderInventory, change: &[String], force: bool) -> CliResult {
+        let documents = select_documents(inventory, change)?;
         if documents == Documents::default() {
-            return say("Nothing new to import; nothing was changed.\n");
+            return print_stdout("Nothing new to import; nothing was changed.\n");
         }
-        let described: Described =
-            self.order_gated(Method::POST, "/v1/apply", &Applying { documents }, force).await?;
-        self.print(&described, |described| render::described(described, &self.printer.screen()))
+        let applied: ApplyResponse =
+            self.order_gated(Method::POST, "/v1/apply", &ApplyRequest { documents }, force).await?;
+        self.print(&applied, |applied| render::applied(applied, &self.printer.screen()))
     }
 }
 
-fn taken(found: ProviderInventory, change: &[String]) -> Result<Documents, Failure> {
-    let ProviderInventory { additions: mut documents, changes, .. } = found;
+fn select_documents(inventory: ProviderInventory, change: &[String]) -> Result<Documents, CliError> {
+    let ProviderInventory { additions: mut documents, changes, .. } = inventory;
     let nodes = changes.nodes.into_iter().map(|it| (format!("node/{}", it.name), it));
     let instances = changes.instances.into_iter().map(|it| (format!("instance/{}", it.name), it));
     let (nodes, instances): (Vec<_>, Vec<_>) = (nodes.collect(), instances.collect());
@@ -60,7 +60,7 @@ fn taken(found: ProviderInventory, change: &[String]) -> Result<Documents, Failu
         nodes.iter().any(|(name, _)| name == object) || instances.iter().any(|(name, _)| name == object)
     };
     if let Some(unknown) = change.iter().find(|object| !known(object)) {
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "--change {unknown}: it has no difference that can be imported; nothing was changed"
         )));
     }
@@ -70,19 +70,21 @@ fn taken(found: ProviderInventory, change: &[String]) -> Result<Documents, Failu
     Ok(documents)
 }
 
-/// What is new in TOML, with what is to be known of it before.
-fn document(found: &ProviderInventory) -> Result<String, Failure> {
-    let documents = crate::inventory::toml_text(&found.additions);
-    let documents = documents.map_err(|error| Failure::local("write TOML", &error))?;
-    let line = |it: &RemarkLine| format!("# {}: {}\n", flat(&it.about), flat(&it.text));
-    let refused =
-        found.refused.iter().map(|why| format!("# `hactl apply` would refuse this: {}\n", flat(why)));
-    let head = format!("# New objects in {}.\n", found.provider);
-    let remarks = found.left_out.iter().chain(&found.notes).map(line);
+/// Formats the new objects as TOML, preceded by remarks as comments.
+fn document(inventory: &ProviderInventory) -> Result<String, CliError> {
+    let documents = crate::inventory::toml_text(&inventory.additions);
+    let documents = documents.map_err(|error| CliError::local("write TOML", &error))?;
+    let line = |it: &RemarkLine| format!("# {}: {}\n", single_line(&it.about), single_line(&it.text));
+    let refused = inventory
+        .refused
+        .iter()
+        .map(|reason| format!("# `hactl apply` would refuse this: {}\n", single_line(reason)));
+    let head = format!("# New objects in {}.\n", inventory.provider);
+    let remarks = inventory.left_out.iter().chain(&inventory.notes).map(line);
     Ok([head].into_iter().chain(refused).chain(remarks).chain(["\n".to_owned(), documents]).collect())
 }
 
-/// A text of the cloud's must not end a comment.
-fn flat(text: &str) -> String {
+/// Replaces control characters, so that text from the cloud cannot break out of a comment.
+fn single_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -3,12 +3,12 @@
 use crate::args::OrderVerb;
 use crate::inventory::with_upgrade_hint;
 use crate::render::{self, Screen};
-use crate::run::{Done, Session, segment};
+use crate::run::{CliResult, Session, segment};
 use std::process::ExitCode;
-use supervisor::api::{Comparison, OrderLine, Reason};
+use supervisor::api::{OrderLine, ReasonRequest, VerifyResponse};
 
 impl Session {
-    pub(crate) async fn orders(&self, verb: OrderVerb) -> Done {
+    pub(crate) async fn orders(&self, verb: OrderVerb) -> CliResult {
         match verb {
             OrderVerb::List(watch) => {
                 let screen = |list: &Vec<OrderLine>, screen: &Screen| render::orders(list, screen);
@@ -16,13 +16,13 @@ impl Session {
             }
             OrderVerb::Cancel { kind, name, reason } => {
                 let path = format!("/v1/orders/{kind}/{}/cancel", segment(&name));
-                self.commit(&path, &Reason { reason }).await.map(|_| ExitCode::SUCCESS)
+                self.commit(&path, &ReasonRequest { reason }).await.map(|_| ExitCode::SUCCESS)
             }
         }
     }
 
-    pub(crate) async fn verify(&self) -> Done {
-        let found: Comparison = self.client.get("/v1/verify").await.map_err(with_upgrade_hint)?;
+    pub(crate) async fn verify(&self) -> CliResult {
+        let found: VerifyResponse = self.client.get("/v1/verify").await.map_err(with_upgrade_hint)?;
         self.print(&found, |found| render::comparison(found, &self.printer.screen()))?;
         Ok(if found.differences.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

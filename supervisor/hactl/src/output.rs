@@ -1,11 +1,10 @@
-//! How an answer is printed: as a screen for people, as JSON or as YAML.
+//! Prints responses as human-readable text, JSON or YAML.
 //!
-//! Why it exists: verbs that need no cluster print in the same way as those that do. What it never does: know what is
-//! printed.
+//! Commands print the same way whether or not they need a cluster. This module does not interpret what it prints.
 
 use crate::args::{Cli, Output};
 use crate::render::{self, Screen};
-use crate::run::{Done, Failure};
+use crate::run::{CliError, CliResult};
 use jiff::tz::TimeZone;
 use policies::Event;
 use serde::Serialize;
@@ -14,7 +13,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use supervisor::{clock, time};
 
-/// Clears a terminal and begins at its top (ECMA-48 ED, CUP).
+/// Clears the terminal and moves the cursor to the top (ECMA-48 ED, CUP).
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
 pub(crate) struct Printer {
@@ -35,54 +34,54 @@ impl Printer {
         }
     }
 
-    /// The screen at this moment.
+    /// Returns the display settings with the current time and terminal width.
     pub(crate) fn screen(&self) -> Screen {
         let width = (self.is_terminal && !self.screen.wide).then(terminal_width);
         Screen { now: clock::wall(), width, ..self.screen.clone() }
     }
 
-    pub(crate) fn is_for_people(&self) -> bool {
+    pub(crate) fn is_human_readable(&self) -> bool {
         matches!(self.output, Output::Table | Output::Wide)
     }
 
-    pub(crate) fn print<A: Serialize>(&self, answer: &A, screen: impl Fn(&A) -> String) -> Done {
+    pub(crate) fn print<A: Serialize>(&self, response: &A, screen: impl Fn(&A) -> String) -> CliResult {
         let text = match self.output {
-            Output::Table | Output::Wide => render::harmless(&screen(answer)),
+            Output::Table | Output::Wide => render::sanitize(&screen(response)),
             Output::Json => {
-                let json = serde_json::to_string_pretty(answer);
-                json.map_err(|error| Failure::local("write JSON", &error))? + "\n"
+                let json = serde_json::to_string_pretty(response);
+                json.map_err(|error| CliError::local("write JSON", &error))? + "\n"
             }
-            Output::Yaml => yaml(answer)?,
+            Output::Yaml => yaml(response)?,
         };
-        say(&text)
+        print_stdout(&text)
     }
 
-    /// One of many answers: a screen for people, a line of JSON, a YAML document.
+    /// Prints one item of a stream: as text, a line of JSON or a YAML document.
     pub(crate) fn print_one<A: Serialize>(
         &self,
-        answer: &A,
+        response: &A,
         screen: impl Fn(&A) -> String,
-    ) -> Result<Reader, Failure> {
-        self.print_after("", answer, screen)
+    ) -> Result<PipeState, CliError> {
+        self.print_after("", response, screen)
     }
 
     fn print_after<A: Serialize>(
         &self,
         clear: &str,
-        answer: &A,
+        response: &A,
         screen: impl Fn(&A) -> String,
-    ) -> Result<Reader, Failure> {
+    ) -> Result<PipeState, CliError> {
         let text = match self.output {
-            Output::Table | Output::Wide => format!("{clear}{}", render::harmless(&screen(answer))),
+            Output::Table | Output::Wide => format!("{clear}{}", render::sanitize(&screen(response))),
             Output::Json => {
-                serde_json::to_string(answer).map_err(|error| Failure::local("write JSON", &error))? + "\n"
+                serde_json::to_string(response).map_err(|error| CliError::local("write JSON", &error))? + "\n"
             }
-            Output::Yaml => format!("---\n{}", yaml(answer)?),
+            Output::Yaml => format!("---\n{}", yaml(response)?),
         };
         write(&text)
     }
 
-    /// Whether a screen is painted over the one before it.
+    /// Whether each update overwrites the previous one.
     pub(crate) fn repaints(&self) -> bool {
         match self.output {
             Output::Table | Output::Wide => self.is_terminal,
@@ -90,24 +89,24 @@ impl Printer {
         }
     }
 
-    /// One of many answers to the same question: over the last one on a terminal, else below it. Says when it was.
-    pub(crate) fn print_again<A: Serialize>(
+    /// Prints a `--watch` update with a timestamp. On a terminal it replaces the previous update; otherwise it is appended.
+    pub(crate) fn print_update<A: Serialize>(
         &self,
-        answer: &A,
+        response: &A,
         screen: &impl Fn(&A, &Screen) -> String,
-    ) -> Result<Reader, Failure> {
+    ) -> Result<PipeState, CliError> {
         let now = self.screen();
         let clear = if self.repaints() { CLEAR } else { "" };
         let at = time::local(now.now, &now.zone);
-        self.print_after(clear, answer, |answer| format!("{at}\n{}\n", screen(answer, &now)))
+        self.print_after(clear, response, |response| format!("{at}\n{}\n", screen(response, &now)))
     }
 
-    pub(crate) fn print_event(&self, event: &Event) -> Result<Reader, Failure> {
+    pub(crate) fn print_event(&self, event: &Event) -> Result<PipeState, CliError> {
         self.print_one(event, |event| render::events(std::slice::from_ref(event), &self.screen()))
     }
 }
 
-/// 80 for a terminal that reports no size.
+/// Returns 80 if the terminal reports no size.
 fn terminal_width() -> usize {
     match crossterm::terminal::window_size() {
         Ok(size) if size.columns > 0 => size.columns.into(),
@@ -115,33 +114,33 @@ fn terminal_width() -> usize {
     }
 }
 
-/// Colours are for terminals whose owner wants them; NO_COLOR counts if it is not empty (https://no-color.org).
+/// Colours are used on terminals unless NO_COLOR is set and not empty (https://no-color.org).
 fn is_coloured(is_terminal: bool, no_color: Option<&OsStr>) -> bool {
     is_terminal && no_color.is_none_or(OsStr::is_empty)
 }
 
-fn yaml(answer: &impl Serialize) -> Result<String, Failure> {
-    serde_saphyr::to_string(answer).map_err(|error| Failure::local("write YAML", &error))
+fn yaml(response: &impl Serialize) -> Result<String, CliError> {
+    serde_saphyr::to_string(response).map_err(|error| CliError::local("write YAML", &error))
 }
 
-/// Whether anybody still reads what is printed.
+/// Whether the reader of standard output is still there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reader {
-    There,
-    Gone,
+pub(crate) enum PipeState {
+    Open,
+    Closed,
 }
 
-/// That the reader has gone (`| head`) is no error.
-pub(crate) fn say(text: &str) -> Done {
+/// Writes to standard output. A closed pipe (`| head`) is not an error.
+pub(crate) fn print_stdout(text: &str) -> CliResult {
     write(text).map(|_| ExitCode::SUCCESS)
 }
 
-pub(crate) fn write(text: &str) -> Result<Reader, Failure> {
+pub(crate) fn write(text: &str) -> Result<PipeState, CliError> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Ok(()) => Ok(Reader::There),
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Reader::Gone),
-        Err(error) => Err(Failure::local("write to standard output", &error)),
+        Ok(()) => Ok(PipeState::Open),
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(PipeState::Closed),
+        Err(error) => Err(CliError::local("write to standard output", &error)),
     }
 }
 

@@ -1,16 +1,16 @@
-//! Carries out one verb: a request, an answer, a screen.
+//! Runs one subcommand: sends the request and prints the response.
 
 use crate::args::{
-    AsTenant, Cli, DebugVerb, InstanceVerb, MemberVerb, NodeDelete, NodeOfferDisk, NodeRelease, NodeVerb,
-    OnOff, PowerOn, PowerOrder, PowerVerb, Verb, Watch,
+    Cli, DebugVerb, InstanceVerb, MemberVerb, NodeDelete, NodeOfferDisk, NodeRelease, NodeVerb, OnOff,
+    PowerOn, PowerOrder, PowerVerb, TenantOptions, Verb, Watch,
 };
-use crate::clouds_yaml::Places;
+use crate::clouds_yaml::CloudsLocator;
 use crate::console;
 use crate::context::{ContextDetail, ContextFile};
-use crate::feed::Feed;
-use crate::output::{Printer, Reader};
+use crate::feed::EventFeed;
+use crate::output::{PipeState, Printer};
 use crate::render::{self, Screen};
-use crate::stale::USUAL_TIMEOUT;
+use crate::stale::DEFAULT_TIMEOUT;
 use ::openstack::CallError;
 use policies::{Coverage, LogIndex, Loss, MemberId, NodeState};
 use reqwest::Method;
@@ -21,46 +21,49 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use supervisor::api::answers::{
-    Committed, Events, InstanceDetail, InstanceLine, Members, NodeDetail, NodeLine, NodePower,
+    Committed, EventList, InstanceDetail, InstanceLine, MemberList, NodeDetail, NodeLine, NodePower,
 };
 use supervisor::api::explain::Explanation;
-use supervisor::api::{Adopting, Code, Draining, Limited, NewMember, Powering, Reason, Switch, Transfer};
+use supervisor::api::{
+    AddMemberRequest, AdoptRequest, DrainRequest, ErrorCode, ExpiringRequest, PowerRequest, ReasonRequest,
+    ToggleRequest, TransferLeaderRequest,
+};
 use supervisor::client::{Client, ClientError};
 use supervisor::{clock, document, files};
 
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum CliError {
     /// The command line or a file given to it is wrong.
     Usage(String),
-    /// This machine refused.
+    /// A local operation failed.
     Local(String),
-    /// The cluster refused or is not there.
+    /// The cluster refused the request or is unreachable.
     Cluster(ClientError),
-    /// Any of these, of a verb whose exit code 1 is an answer.
-    NoAnswer(Box<Failure>),
-    /// What was ordered will not be done, at least not without a human.
+    /// Wraps any other error for commands that use exit code 1 as a result. Exits with 255.
+    NoResult(Box<CliError>),
+    /// The order will not complete without operator action.
     Ended(String),
-    /// What was ordered was not done in time, and may still be.
-    TimeOver {
+    /// The order did not complete in time, but still may.
+    TimedOut {
         limit: Duration,
-        /// What was seen last; empty if nothing was.
+        /// The last progress message; empty if there was none.
         last: String,
     },
 }
 
-impl Failure {
+impl CliError {
     pub(crate) fn local(doing: &str, error: &dyn std::error::Error) -> Self {
-        Failure::Local(format!("cannot {doing}: {error}"))
+        CliError::Local(format!("cannot {doing}: {error}"))
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
-            Failure::Ended(_) => 1,
-            Failure::TimeOver { .. } => 5,
-            Failure::Usage(_) => 2,
-            Failure::Local(_) => 3,
-            Failure::NoAnswer(_) => 255,
-            Failure::Cluster(error) => match error {
+            CliError::Ended(_) => 1,
+            CliError::TimedOut { .. } => 5,
+            CliError::Usage(_) => 2,
+            CliError::Local(_) => 3,
+            CliError::NoResult(_) => 255,
+            CliError::Cluster(error) => match error {
                 ClientError::Context(_)
                 | ClientError::File(_)
                 | ClientError::Document(_)
@@ -72,36 +75,41 @@ impl Failure {
                     | CallError::NotPermitted { .. }
                     | CallError::Locked { .. }
                     | CallError::Unclear { .. }
-                    | CallError::NoAnswer { .. },
+                    | CallError::NoResponse { .. },
                 )
                 | ClientError::Unreachable(_)
-                | ClientError::BadAnswer { .. } => 3,
+                | ClientError::BadResponse { .. } => 3,
                 ClientError::Refused(problem) => match problem.code {
-                    Code::Rejected | Code::BreaksCoverage | Code::MemberUnreachable | Code::NotThere => 1,
-                    Code::BadRequest | Code::TooLarge => 2,
-                    Code::Broken => 3,
-                    Code::NoQuorum | Code::NotYet => 4,
-                    Code::OutcomeUnknown => 5,
-                    Code::NotAuthenticated | Code::NotAllowed => 6,
+                    ErrorCode::Rejected
+                    | ErrorCode::BreaksCoverage
+                    | ErrorCode::MemberUnreachable
+                    | ErrorCode::NotThere => 1,
+                    ErrorCode::BadRequest | ErrorCode::TooLarge => 2,
+                    ErrorCode::Broken => 3,
+                    ErrorCode::NoQuorum | ErrorCode::NotYet => 4,
+                    ErrorCode::OutcomeUnknown => 5,
+                    ErrorCode::NotAuthenticated | ErrorCode::NotAllowed => 6,
                 },
             },
         })
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::NoAnswer(failure) => failure.fmt(f),
-            Failure::Usage(why) | Failure::Local(why) | Failure::Ended(why) => write!(f, "hactl: {why}"),
-            Failure::TimeOver { limit, last } => {
+            CliError::NoResult(failure) => failure.fmt(f),
+            CliError::Usage(message) | CliError::Local(message) | CliError::Ended(message) => {
+                write!(f, "hactl: {message}")
+            }
+            CliError::TimedOut { limit, last } => {
                 write!(f, "hactl: not done after {limit:?}; it may still finish")?;
                 if last.is_empty() { Ok(()) } else { write!(f, "; last state: {last}") }
             }
-            Failure::Cluster(ClientError::Refused(problem)) => {
+            CliError::Cluster(ClientError::Refused(problem)) => {
                 write!(f, "hactl: {}\n  {}", problem.error, problem.hint)
             }
-            Failure::Cluster(error) => {
+            CliError::Cluster(error) => {
                 write!(f, "hactl: {error}")?;
                 let mut source = std::error::Error::source(error);
                 while let Some(error) = source {
@@ -114,13 +122,13 @@ impl fmt::Display for Failure {
     }
 }
 
-impl From<ClientError> for Failure {
+impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
-        Failure::Cluster(error)
+        CliError::Cluster(error)
     }
 }
 
-pub(crate) type Done = Result<ExitCode, Failure>;
+pub(crate) type CliResult = Result<ExitCode, CliError>;
 
 pub(crate) struct Session {
     pub(crate) client: Client,
@@ -131,26 +139,26 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn open(cli: &Cli) -> Result<Session, Failure> {
+    pub(crate) fn open(cli: &Cli) -> Result<Session, CliError> {
         let file = ContextFile::load(&cli.context)?;
         let cluster = cli.cluster.as_deref();
-        let AsTenant { os_cloud, os_provider } = &cli.tenant;
+        let TenantOptions { os_cloud, os_provider } = &cli.tenant;
         let client = match (os_cloud, os_provider) {
             (None, None) => Client::of(file.pick(cluster)?, file.path(), cli.timeout)?,
-            // Said here, for of two global arguments one may stand before the verb and one after it.
-            (None, Some(_)) => return Err(Failure::Usage("--os-provider needs --os-cloud".to_owned())),
+            // Checked here instead of by clap, because one global option may come before the subcommand and the other after it.
+            (None, Some(_)) => return Err(CliError::Usage("--os-provider needs --os-cloud".to_owned())),
             (Some(cloud), provider) => {
-                let entrance = Places::of(|name| std::env::var_os(name)).entrance(cloud);
-                let entrance = entrance.map_err(|error| Failure::Usage(policies::causes(&error)))?;
-                Client::of_tenant(file.pick(cluster)?, file.path(), entrance, provider.clone(), cli.timeout)?
+                let login = CloudsLocator::of(|name| std::env::var_os(name)).login(cloud);
+                let login = login.map_err(|error| CliError::Usage(policies::causes(&error)))?;
+                Client::of_tenant(file.pick(cluster)?, file.path(), login, provider.clone(), cli.timeout)?
             }
         };
         let context = file.show(cluster)?;
         let printer = Printer::new(cli);
         // A tenant may not read the status, which shows whether the quorum is lost.
-        let is_hurried = printer.is_for_people() && cli.timeout <= USUAL_TIMEOUT && os_cloud.is_none();
+        let fail_fast = printer.is_human_readable() && cli.timeout <= DEFAULT_TIMEOUT && os_cloud.is_none();
         Ok(Session {
-            client: client.fail_fast(is_hurried),
+            client: client.fail_fast(fail_fast),
             printer,
             is_tenant: os_cloud.is_some(),
             context,
@@ -158,7 +166,7 @@ impl Session {
         })
     }
 
-    /// The name of the cluster that is meant, if there are several.
+    /// The name of the selected cluster, if there are several.
     pub(crate) fn cluster(&self) -> Option<&str> {
         self.context.name.as_deref()
     }
@@ -171,7 +179,7 @@ impl Session {
         self.timeout
     }
 
-    pub(crate) async fn carry_out(&self, verb: Verb) -> Done {
+    pub(crate) async fn execute(&self, verb: Verb) -> CliResult {
         match verb {
             Verb::Status { watch, check: false } => self.status(watch).await,
             Verb::Status { check: true, .. } => self.check().await,
@@ -202,13 +210,14 @@ impl Session {
             Verb::Fence { node, reason, yes, wait } => {
                 self.confirm_node(&node, yes, "This cuts it off from power, storage and network").await?;
                 let path = format!("/v1/nodes/{}/fence", segment(&node));
-                let order = self.commit(&path, &Reason { reason }).await?;
+                let order = self.commit(&path, &ReasonRequest { reason }).await?;
                 self.wait_for_fence(wait.wait, order, &node).await
             }
             Verb::ConfirmOff { node, reason, yes } => {
                 let warning = "If it is not off, two machines will write to one volume";
                 self.confirm_node(&node, yes, warning).await?;
-                self.order(&format!("/v1/nodes/{}/confirm-off", segment(&node)), &Reason { reason }).await
+                self.order(&format!("/v1/nodes/{}/confirm-off", segment(&node)), &ReasonRequest { reason })
+                    .await
             }
             Verb::User(verb) => self.user(verb).await,
             Verb::Webhook(verb) => self.webhook(verb).await,
@@ -217,8 +226,8 @@ impl Session {
             Verb::Verify => self.verify().await,
             Verb::Arm { reason, force } => self.arm(reason, force).await,
             Verb::Disarm { reason, until } => {
-                self.order("/v1/disarm", &Limited { reason, until }).await?;
-                self.tell_end("the cluster re-arms", until)
+                self.order("/v1/disarm", &ExpiringRequest { reason, until }).await?;
+                self.print_deadline("the cluster re-arms", until)
             }
             Verb::Member(verb) => self.member(verb).await,
             Verb::Policy(verb) => self.policy(verb).await,
@@ -228,7 +237,7 @@ impl Session {
         }
     }
 
-    async fn status(&self, watch: Watch) -> Done {
+    async fn status(&self, watch: Watch) -> CliResult {
         if watch.watch {
             return self.watch(async || self.read_status().await, render::status).await;
         }
@@ -242,14 +251,14 @@ impl Session {
         Ok(code)
     }
 
-    async fn check(&self) -> Done {
+    async fn check(&self) -> CliResult {
         let status = self.read_status().await?;
         let (code, text) = render::check(&status);
         self.print(&status, |_| text.clone())?;
         Ok(ExitCode::from(code))
     }
 
-    async fn node(&self, verb: NodeVerb) -> Done {
+    async fn node(&self, verb: NodeVerb) -> CliResult {
         let path = |name: &str, verb: &str| format!("/v1/nodes/{}/{verb}", segment(name));
         match verb {
             NodeVerb::List(watch) => {
@@ -261,32 +270,34 @@ impl Session {
                 self.show_or_watch(watch, &path, render::node as fn(&NodeDetail, &Screen) -> String).await
             }
             NodeVerb::Cordon { name, force } => {
-                let switch = Switch { on: true, reason: None, until: None };
+                let switch = ToggleRequest { on: true, reason: None, until: None };
                 self.switch(&path(&name, "cordon"), &switch, force.force).await
             }
             NodeVerb::Uncordon { name } => {
-                self.order(&path(&name, "cordon"), &Switch { on: false, reason: None, until: None }).await
+                self.order(&path(&name, "cordon"), &ToggleRequest { on: false, reason: None, until: None })
+                    .await
             }
             NodeVerb::Maintenance { switch, name, reason, until, force } => {
                 let on = match switch {
                     OnOff::On => true,
                     OnOff::Off => false,
                 };
-                self.switch(&path(&name, "maintenance"), &Switch { on, reason, until }, force.force).await?;
-                self.tell_end("maintenance ends", until.filter(|_| on))
+                self.switch(&path(&name, "maintenance"), &ToggleRequest { on, reason, until }, force.force)
+                    .await?;
+                self.print_deadline("maintenance ends", until.filter(|_| on))
             }
             NodeVerb::Drain { name, reason, shutdown, yes, force, wait } => {
                 self.confirm_node(&name, yes, self.drain_warning(&name).await?).await?;
                 let node: NodeDetail = self.client.get(&format!("/v1/nodes/{}", segment(&name))).await?;
-                let (path, draining) = (path(&name, "drain"), Draining { reason, shutdown });
+                let (path, request) = (path(&name, "drain"), DrainRequest { reason, shutdown });
                 let committed: Committed =
-                    self.order_gated(Method::POST, &path, &draining, force.force).await?;
+                    self.order_gated(Method::POST, &path, &request, force.force).await?;
                 self.print(&committed, render::committed)?;
                 match node.record.state {
                     NodeState::Active { instance } => {
                         self.wait_for_evacuation(wait.wait, committed.index, instance.as_str()).await
                     }
-                    // It carries nothing that could move.
+                    // The node runs no instance that could move.
                     NodeState::Spare
                     | NodeState::Reserved { .. }
                     | NodeState::Fencing { .. }
@@ -298,7 +309,11 @@ impl Session {
             NodeVerb::JoinCode { name, ttl } => self.join_code(&name, ttl).await,
             NodeVerb::Set(set) => self.set_node(set).await,
             NodeVerb::Rename { name, to, reason } => {
-                self.order_new(&path(&name, "rename"), &supervisor::api::Renaming { to, reason }).await
+                self.order_with_upgrade_hint(
+                    &path(&name, "rename"),
+                    &supervisor::api::RenameRequest { to, reason },
+                )
+                .await
             }
             NodeVerb::Check { name } => self.check_node(&name).await,
             NodeVerb::Delete(delete) => self.delete_node(delete).await,
@@ -307,72 +322,73 @@ impl Session {
             NodeVerb::Power(verb) => self.power(verb).await,
             NodeVerb::OfferDisk(NodeOfferDisk { name, to, reason, wait }) => {
                 let order = self
-                    .commit(&path(&name, "offer-disk"), &supervisor::api::Offering { to, reason })
+                    .commit(&path(&name, "offer-disk"), &supervisor::api::OfferDiskRequest { to, reason })
                     .await?;
-                self.wait_for_hand(wait.wait, order, &name).await
+                self.wait_for_node_operation(wait.wait, order, &name).await
             }
             NodeVerb::Nmi(PowerOrder { name, reason, yes, wait }) => {
                 let warning = "Its kernel will crash, and its instance will fail over";
                 self.confirm_node(&name, yes, warning).await?;
-                let order = self.commit(&path(&name, "nmi"), &Reason { reason }).await?;
-                self.wait_for_hand(wait.wait, order, &name).await
+                let order = self.commit(&path(&name, "nmi"), &ReasonRequest { reason }).await?;
+                self.wait_for_node_operation(wait.wait, order, &name).await
             }
         }
     }
 
-    async fn power(&self, verb: PowerVerb) -> Done {
+    async fn power(&self, verb: PowerVerb) -> CliResult {
         let path = |name: &str| format!("/v1/nodes/{}/power", segment(name));
-        let (name, powering, wait) = match verb {
+        let (name, request, wait) = match verb {
             PowerVerb::Status { name } => {
                 let power: NodePower = self.client.get(&path(&name)).await?;
                 self.print(&power, |power| render::power(power, &self.printer.screen()))?;
                 let is_read = power.levels.iter().any(|level| level.power.is_some());
                 return Ok(if is_read { ExitCode::SUCCESS } else { ExitCode::FAILURE });
             }
-            PowerVerb::On(PowerOn { name, reason, wait }) => (name, Powering { on: true, reason }, wait),
+            PowerVerb::On(PowerOn { name, reason, wait }) => (name, PowerRequest { on: true, reason }, wait),
             PowerVerb::Shutdown(PowerOrder { name, reason, yes, wait }) => {
                 self.confirm_node(&name, yes, "Its operating system will shut down").await?;
                 let order = self
-                    .commit(&format!("/v1/nodes/{}/shutdown", segment(&name)), &Reason { reason })
+                    .commit(&format!("/v1/nodes/{}/shutdown", segment(&name)), &ReasonRequest { reason })
                     .await?;
-                return self.wait_for_hand(wait.wait, order, &name).await;
+                return self.wait_for_node_operation(wait.wait, order, &name).await;
             }
             PowerVerb::Off(PowerOrder { name, reason, yes, wait }) => {
                 self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
                     .await?;
-                (name, Powering { on: false, reason }, wait)
+                (name, PowerRequest { on: false, reason }, wait)
             }
         };
-        let order = self.commit(&path(&name), &powering).await?;
-        self.wait_for_hand(wait.wait, order, &name).await
+        let order = self.commit(&path(&name), &request).await?;
+        self.wait_for_node_operation(wait.wait, order, &name).await
     }
 
-    /// Says how `--until` was understood.
-    pub(crate) fn tell_end(&self, what: &str, until: Option<policies::Wall>) -> Done {
+    /// Prints how `--until` was interpreted.
+    pub(crate) fn print_deadline(&self, what: &str, until: Option<policies::Wall>) -> CliResult {
         let line = until.map(|until| format!("{what} at {}", self.printer.screen().deadline(until)));
-        crate::wait::Told::default().tell(Vec::from_iter(line)).map(|()| ExitCode::SUCCESS)
+        crate::wait::ProgressLog::default().print(Vec::from_iter(line)).map(|()| ExitCode::SUCCESS)
     }
 
-    async fn switch(&self, path: &str, switch: &Switch, force: bool) -> Done {
+    async fn switch(&self, path: &str, switch: &ToggleRequest, force: bool) -> CliResult {
         let committed: Committed = self.order_gated(Method::POST, path, switch, force).await?;
         self.print(&committed, render::committed)
     }
 
-    pub(crate) async fn release(&self, NodeRelease { name, reason, wait }: NodeRelease) -> Done {
-        let order = self.commit(&format!("/v1/nodes/{}/release", segment(&name)), &Reason { reason }).await?;
+    pub(crate) async fn release(&self, NodeRelease { name, reason, wait }: NodeRelease) -> CliResult {
+        let order =
+            self.commit(&format!("/v1/nodes/{}/release", segment(&name)), &ReasonRequest { reason }).await?;
         self.wait_for_release(wait.wait, order, &name).await
     }
 
-    pub(crate) async fn delete_node(&self, delete: NodeDelete) -> Done {
+    pub(crate) async fn delete_node(&self, delete: NodeDelete) -> CliResult {
         let NodeDelete { name, reason, yes, force } = delete;
         self.confirm_node(&name, yes, "It will no longer be monitored or used as a spare").await?;
         let path = format!("/v1/nodes/{}", segment(&name));
         let committed: Committed =
-            self.order_gated(Method::DELETE, &path, &Reason { reason }, force.force).await?;
+            self.order_gated(Method::DELETE, &path, &ReasonRequest { reason }, force.force).await?;
         self.print(&committed, render::committed)
     }
 
-    async fn instance(&self, verb: InstanceVerb) -> Done {
+    async fn instance(&self, verb: InstanceVerb) -> CliResult {
         match verb {
             InstanceVerb::List(watch) => {
                 let screen = |list: &Vec<InstanceLine>, screen: &Screen| render::instances(list, screen);
@@ -386,7 +402,7 @@ impl Session {
             InstanceVerb::Evacuate { name, reason, yes, wait } => {
                 self.confirm_node_of(&name, yes, "Its node will be fenced first").await?;
                 let path = format!("/v1/instances/{}/evacuate", segment(&name));
-                let order = self.commit(&path, &Reason { reason }).await?;
+                let order = self.commit(&path, &ReasonRequest { reason }).await?;
                 self.wait_for_evacuation(wait.wait, order, &name).await
             }
             InstanceVerb::Add(add) => self.add_instance(*add).await,
@@ -394,17 +410,18 @@ impl Session {
             InstanceVerb::Move(order) => self.move_instance(order).await,
             InstanceVerb::ColdStart(start) => self.cold_start(start).await,
             InstanceVerb::Adopt { name, node, reason } => {
-                self.order(&format!("/v1/instances/{}/adopt", segment(&name)), &Adopting { node, reason })
+                self.order(&format!("/v1/instances/{}/adopt", segment(&name)), &AdoptRequest { node, reason })
                     .await
             }
             InstanceVerb::Backup { name, reason, wait } => {
                 let path = format!("/v1/instances/{}/backup", segment(&name));
-                let order = self.commit(&path, &Reason { reason }).await?;
+                let order = self.commit(&path, &ReasonRequest { reason }).await?;
                 self.wait_for_backup(wait.wait, order, &name).await
             }
             InstanceVerb::VerifyDisk { name, repair, reason, wait } => {
                 let path = format!("/v1/instances/{}/verify-disk", segment(&name));
-                let order = self.commit(&path, &supervisor::api::VerifyDisk { repair, reason }).await?;
+                let order =
+                    self.commit(&path, &supervisor::api::VerifyDiskRequest { repair, reason }).await?;
                 self.wait_for_verification(wait.wait, order, &name).await
             }
             InstanceVerb::Restore { name, backup, in_place, reason, yes, wait } => {
@@ -415,7 +432,7 @@ impl Session {
                 )?;
                 let path = format!("/v1/instances/{}/restore", segment(&name));
                 let order =
-                    self.commit(&path, &supervisor::api::Restoring { backup, in_place, reason }).await?;
+                    self.commit(&path, &supervisor::api::RestoreRequest { backup, in_place, reason }).await?;
                 self.wait_for_evacuation(wait.wait, order, &name).await
             }
             InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,
@@ -429,13 +446,13 @@ impl Session {
                 self.confirm_name(&name, yes, self.delete_warning(&name).await?)?;
                 let path = format!("/v1/instances/{}", segment(&name));
                 let committed: Committed =
-                    self.order_gated(Method::DELETE, &path, &Reason { reason }, force.force).await?;
+                    self.order_gated(Method::DELETE, &path, &ReasonRequest { reason }, force.force).await?;
                 self.print(&committed, render::committed)
             }
         }
     }
 
-    async fn coverage(&self, losing: Option<&str>) -> Done {
+    async fn coverage(&self, losing: Option<&str>) -> CliResult {
         let coverage: Coverage = self.client.get("/v1/coverage").await?;
         let covered = match losing {
             None => {
@@ -446,9 +463,10 @@ impl Session {
             Some(domain) => {
                 let Some(loss) = coverage.losses.get(domain) else {
                     let known: Vec<&str> = coverage.losses.keys().map(String::as_str).collect();
-                    let meant = document::nearest(domain, known.iter().copied());
-                    let hint = meant.map_or_else(String::new, |meant| format!("; did you mean {meant:?}?"));
-                    return Err(Failure::Usage(format!(
+                    let suggestion = document::nearest(domain, known.iter().copied());
+                    let hint = suggestion
+                        .map_or_else(String::new, |suggestion| format!("; did you mean {suggestion:?}?"));
+                    return Err(CliError::Usage(format!(
                         "no instance runs in the failure domain {domain:?}{hint}"
                     )));
                 };
@@ -459,15 +477,15 @@ impl Session {
         Ok(if covered { ExitCode::SUCCESS } else { ExitCode::from(1) })
     }
 
-    async fn member(&self, verb: MemberVerb) -> Done {
+    async fn member(&self, verb: MemberVerb) -> CliResult {
         match verb {
             MemberVerb::List(watch) => {
-                let screen = render::members as fn(&Members, &Screen) -> String;
+                let screen = render::members as fn(&MemberList, &Screen) -> String;
                 self.show_or_watch(watch, "/v1/members", screen).await
             }
             MemberVerb::Add { id, addrs, learner, wait } => {
                 let (member_addr, api_addr) = (addrs.member_addr, addrs.api_addr);
-                let new = NewMember { id: MemberId(id), member_addr, api_addr };
+                let new = AddMemberRequest { id: MemberId(id), member_addr, api_addr };
                 self.add_member(&new, learner, wait.wait).await
             }
             MemberVerb::Remove { id, wait, force } => {
@@ -475,14 +493,14 @@ impl Session {
                 let committed: Committed = self.client.order(Method::DELETE, &path, &()).await?;
                 self.print(&committed, render::committed)?;
                 if id == 1 {
-                    crate::inventory::tell(
+                    crate::inventory::print_stderr(
                         "note: the first member also has ca.key and the credentials `admin`, which stay valid; see `hactl user revoke --help`\n",
                     )?;
                 }
                 self.wait_for_removal(wait.wait, MemberId(id)).await
             }
             MemberVerb::Transfer { id, wait } => {
-                let transfer = Transfer { to: MemberId(id) };
+                let transfer = TransferLeaderRequest { to: MemberId(id) };
                 self.transfer(&transfer).await?;
                 self.wait_for_transfer(wait.wait, transfer.to).await?;
                 self.print(&transfer, |transfer| format!("member {} leads\n", transfer.to.0))
@@ -490,17 +508,17 @@ impl Session {
         }
     }
 
-    /// The chosen member has a head start of one Raft heartbeat, so on a busy host it can lose the election. Whoever leads
-    /// then is asked again.
-    async fn transfer(&self, transfer: &Transfer) -> Result<(), ClientError> {
+    /// The target has a head start of only one Raft heartbeat, so it can lose the election on a busy host. The request is then repeated
+    /// at the new leader.
+    async fn transfer(&self, transfer: &TransferLeaderRequest) -> Result<(), ClientError> {
         const ELECTIONS_MAX: usize = 3;
         for _ in 1..ELECTIONS_MAX {
-            match self.client.order_quietly(Method::POST, "/v1/leader", transfer).await {
-                Err(error) if crate::wait::is_refused_as(&error, Code::Rejected) => {}
+            match self.client.order_no_content(Method::POST, "/v1/leader", transfer).await {
+                Err(error) if crate::wait::is_refused_as(&error, ErrorCode::Rejected) => {}
                 result => return result,
             }
         }
-        self.client.order_quietly(Method::POST, "/v1/leader", transfer).await
+        self.client.order_no_content(Method::POST, "/v1/leader", transfer).await
     }
 
     async fn events(
@@ -509,7 +527,7 @@ impl Session {
         about: Option<String>,
         since: Option<Duration>,
         limit: usize,
-    ) -> Done {
+    ) -> CliResult {
         let mut query = format!("limit={limit}");
         if let Some(about) = about {
             query.push_str(&format!("&about={}", segment(&about)));
@@ -521,49 +539,49 @@ impl Session {
         if follow {
             return self.follow(query).await;
         }
-        let events: Events = self.client.get(&format!("/v1/events?{query}")).await?;
+        let events: EventList = self.client.get(&format!("/v1/events?{query}")).await?;
         self.print(&events, |events| render::events(&events.events, &self.printer.screen()))
     }
 
-    /// Prints events as they happen; when a member goes away, goes on at another one after the last event seen.
-    async fn follow(&self, query: String) -> Done {
-        let mut feed = Feed::new(&self.client, query);
-        while self.printer.print_event(&feed.next().await?)? == Reader::There {}
+    /// Prints events as they happen. If the member fails, resumes at another one after the last event received.
+    async fn follow(&self, query: String) -> CliResult {
+        let mut feed = EventFeed::new(&self.client, query);
+        while self.printer.print_event(&feed.next().await?)? == PipeState::Open {}
         Ok(ExitCode::SUCCESS)
     }
 
-    /// For a route that older releases lack.
-    pub(crate) async fn order_new(&self, path: &str, body: &impl Serialize) -> Done {
+    /// Like `order`, for a route that older releases lack: adds an upgrade hint to the error.
+    pub(crate) async fn order_with_upgrade_hint(&self, path: &str, body: &impl Serialize) -> CliResult {
         let committed = self.client.order::<Committed>(Method::POST, path, body).await;
         self.print(&committed.map_err(crate::inventory::with_upgrade_hint)?, render::committed)
     }
 
-    pub(crate) async fn order(&self, path: &str, body: &impl Serialize) -> Done {
+    pub(crate) async fn order(&self, path: &str, body: &impl Serialize) -> CliResult {
         self.commit(path, body).await.map(|_| ExitCode::SUCCESS)
     }
 
-    /// Orders, prints what that did, and says where in the log it is.
-    pub(crate) async fn commit(&self, path: &str, body: &impl Serialize) -> Result<LogIndex, Failure> {
+    /// Submits an order, prints the result and returns its log index.
+    pub(crate) async fn commit(&self, path: &str, body: &impl Serialize) -> Result<LogIndex, CliError> {
         let committed: Committed = self.client.order(Method::POST, path, body).await?;
         self.print(&committed, render::committed)?;
         Ok(committed.index)
     }
 
-    pub(crate) fn print<A: Serialize>(&self, answer: &A, screen: impl Fn(&A) -> String) -> Done {
-        self.printer.print(answer, screen)
+    pub(crate) fn print<A: Serialize>(&self, response: &A, screen: impl Fn(&A) -> String) -> CliResult {
+        self.printer.print(response, screen)
     }
 }
 
 /// A file, or standard input for `-`.
-pub(crate) fn read_input(file: &Path) -> Result<(String, String), Failure> {
+pub(crate) fn read_input(file: &Path) -> Result<(String, String), CliError> {
     if file != Path::new("-") {
         let text =
-            files::read_text(file).map_err(|error| Failure::Usage(format!("{error}: {}", cause(&error))))?;
+            files::read_text(file).map_err(|error| CliError::Usage(format!("{error}: {}", cause(&error))))?;
         return Ok((file.display().to_string(), text));
     }
     let mut text = String::new();
     let read = std::io::stdin().lock().take(files::FILE_BYTES_MAX).read_to_string(&mut text);
-    read.map_err(|error| Failure::local("read standard input", &error))?;
+    read.map_err(|error| CliError::local("read standard input", &error))?;
     Ok(("standard input".to_owned(), text))
 }
 
@@ -571,7 +589,7 @@ fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| "it cannot be used".to_owned(), ToString::to_string)
 }
 
-/// One segment of a path (RFC 3986 §3.3): whatever is typed as a name, it stays one.
+/// Percent-encodes a name as a single URL path segment (RFC 3986 §3.3).
 pub(crate) fn segment(name: &str) -> String {
     let keep = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     let code = |byte: u8| if keep(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };

@@ -1,33 +1,33 @@
-//! What each verb prints with `-o json` and `-o yaml`, for `docs/CLI.md`; compared with it by a test.
+//! The type that each command prints with `-o json` and `-o yaml`. A test compares this list with `docs/CLI.md`.
 //!
-//! Why it exists: scripts rest on these types, so whoever adds a verb must say which one it prints, and whoever takes a
-//! type away must see it. What it never does: name a type that the API does not describe.
+//! Scripts depend on these types, so each new command must declare its type, and removing a type must fail a test. API types are looked
+//! up in the OpenAPI document, so they are known to exist.
 
 use crate::args::Cli;
 use clap::CommandFactory;
 use serde_json::Value;
 use std::path::Path;
 
-enum Prints {
-    /// The answer to a request, with the method and the path by which `/openapi.json` has it.
-    Answer(&'static str, &'static str),
-    /// A type of this program, and what it says.
+enum OutputSchema {
+    /// An API response, identified by its method and path in `/openapi.json`.
+    Api(&'static str, &'static str),
+    /// A type specific to `hactl`, with its description.
     Own(&'static str),
-    /// Nothing for programs; what is printed instead.
+    /// No machine-readable output; describes what is printed instead.
     Text(&'static str),
 }
-use Prints::{Answer, Own, Text};
+use OutputSchema::{Api, Own, Text};
 
-const COMMITTED: Prints = Answer("post", "/v1/arm");
-const DESCRIBED: Prints = Own("`Described`; with `--dry-run`, `DryRun`");
+const COMMITTED: OutputSchema = Api("post", "/v1/arm");
+const DESCRIBED: OutputSchema = Own("`Described`; with `--dry-run`, `DryRun`");
 
-const VERBS: &[(&str, Prints)] = &[
+const VERBS: &[(&str, OutputSchema)] = &[
     ("apply", DESCRIBED),
     ("arm", COMMITTED),
     ("backup", Text("one line of text")),
     ("completion", Text("a shell script")),
-    ("confirm-off", Answer("post", "/v1/nodes/{name}/confirm-off")),
-    ("console", Answer("post", "/v1/console-link")),
+    ("confirm-off", Api("post", "/v1/nodes/{name}/confirm-off")),
+    ("console", Api("post", "/v1/console-link")),
     (
         "context list",
         Own(
@@ -46,85 +46,85 @@ const VERBS: &[(&str, Prints)] = &[
         "debug bundle",
         Own("`BundleContents`: `file`, `bytes`, `parts` (`name`, `bytes`), `missing` (`name`, `why`)"),
     ),
-    ("disarm", Answer("post", "/v1/disarm")),
-    ("events", Answer("get", "/v1/events")),
-    ("explain", Answer("get", "/v1/explain/{target}")),
+    ("disarm", Api("post", "/v1/disarm")),
+    ("events", Api("get", "/v1/events")),
+    ("explain", Api("get", "/v1/explain/{target}")),
     ("export", Own("documents for `hactl apply`")),
-    ("failover abort", Answer("post", "/v1/failovers/{id}/abort")),
-    ("failover approve", Answer("post", "/v1/instances/{name}/approve")),
-    ("failover cancel", Answer("post", "/v1/failovers/{id}/cancel")),
-    ("failover confirm", Answer("post", "/v1/failovers/{id}/confirm")),
-    ("failover list", Answer("get", "/v1/failovers")),
-    ("failover show", Answer("get", "/v1/failovers/{id}")),
-    ("fence", Answer("post", "/v1/nodes/{name}/fence")),
+    ("failover abort", Api("post", "/v1/failovers/{id}/abort")),
+    ("failover approve", Api("post", "/v1/instances/{name}/approve")),
+    ("failover cancel", Api("post", "/v1/failovers/{id}/cancel")),
+    ("failover confirm", Api("post", "/v1/failovers/{id}/confirm")),
+    ("failover list", Api("get", "/v1/failovers")),
+    ("failover show", Api("get", "/v1/failovers/{id}")),
+    ("fence", Api("post", "/v1/nodes/{name}/fence")),
     ("import", DESCRIBED),
     ("instance add", DESCRIBED),
     ("instance adopt", COMMITTED),
-    ("instance backup", Answer("post", "/v1/instances/{name}/backup")),
+    ("instance backup", Api("post", "/v1/instances/{name}/backup")),
     ("instance cold-start", Text("its progress")),
     ("instance console", Text("the raw console output")),
-    ("instance delete", Answer("delete", "/v1/instances/{name}")),
-    ("instance evacuate", Answer("post", "/v1/instances/{name}/evacuate")),
-    ("instance list", Answer("get", "/v1/instances")),
-    ("instance move", Answer("post", "/v1/instances/{name}/move")),
-    ("instance nmi", Answer("post", "/v1/instances/{name}/nmi")),
-    ("instance reboot", Answer("post", "/v1/instances/{name}/start")),
-    ("instance restore", Answer("post", "/v1/instances/{name}/restore")),
+    ("instance delete", Api("delete", "/v1/instances/{name}")),
+    ("instance evacuate", Api("post", "/v1/instances/{name}/evacuate")),
+    ("instance list", Api("get", "/v1/instances")),
+    ("instance move", Api("post", "/v1/instances/{name}/move")),
+    ("instance nmi", Api("post", "/v1/instances/{name}/nmi")),
+    ("instance reboot", Api("post", "/v1/instances/{name}/start")),
+    ("instance restore", Api("post", "/v1/instances/{name}/restore")),
     ("instance set", DESCRIBED),
-    ("instance show", Answer("get", "/v1/instances/{name}")),
-    ("instance shutdown", Answer("post", "/v1/instances/{name}/shutdown")),
-    ("instance start", Answer("post", "/v1/instances/{name}/start")),
-    ("instance verify-disk", Answer("post", "/v1/instances/{name}/verify-disk")),
+    ("instance show", Api("get", "/v1/instances/{name}")),
+    ("instance shutdown", Api("post", "/v1/instances/{name}/shutdown")),
+    ("instance start", Api("post", "/v1/instances/{name}/start")),
+    ("instance verify-disk", Api("post", "/v1/instances/{name}/verify-disk")),
     ("man", Text("nothing; it writes files")),
-    ("member add", Answer("post", "/v1/members")),
-    ("member list", Answer("get", "/v1/members")),
-    ("member remove", Answer("delete", "/v1/members/{id}")),
+    ("member add", Api("post", "/v1/members")),
+    ("member list", Api("get", "/v1/members")),
+    ("member remove", Api("delete", "/v1/members/{id}")),
     ("member transfer", Own("`Transfer`, as in the request")),
     ("node add", Own("`Described`, and `join` as `node join-code` prints it (absent with `--no-agent`)")),
-    ("node check", Answer("get", "/v1/nodes/{name}/check")),
+    ("node check", Api("get", "/v1/nodes/{name}/check")),
     ("node console", Text("the raw console output")),
-    ("node cordon", Answer("post", "/v1/nodes/{name}/cordon")),
-    ("node delete", Answer("delete", "/v1/nodes/{name}")),
-    ("node drain", Answer("post", "/v1/nodes/{name}/drain")),
+    ("node cordon", Api("post", "/v1/nodes/{name}/cordon")),
+    ("node delete", Api("delete", "/v1/nodes/{name}")),
+    ("node drain", Api("post", "/v1/nodes/{name}/drain")),
     (
         "node join-code",
         Own(
             "`JoinCommand`: `node`, `command`, `expires`, `allow` (options for the services that exist, if any)",
         ),
     ),
-    ("node list", Answer("get", "/v1/nodes")),
-    ("node maintenance", Answer("post", "/v1/nodes/{name}/maintenance")),
-    ("node nmi", Answer("post", "/v1/nodes/{name}/nmi")),
-    ("node offer-disk", Answer("post", "/v1/nodes/{name}/offer-disk")),
-    ("node power off", Answer("post", "/v1/nodes/{name}/power")),
-    ("node power on", Answer("post", "/v1/nodes/{name}/power")),
-    ("node power shutdown", Answer("post", "/v1/nodes/{name}/shutdown")),
-    ("node power status", Answer("get", "/v1/nodes/{name}/power")),
-    ("node release", Answer("post", "/v1/nodes/{name}/release")),
-    ("node rename", Answer("post", "/v1/nodes/{name}/rename")),
+    ("node list", Api("get", "/v1/nodes")),
+    ("node maintenance", Api("post", "/v1/nodes/{name}/maintenance")),
+    ("node nmi", Api("post", "/v1/nodes/{name}/nmi")),
+    ("node offer-disk", Api("post", "/v1/nodes/{name}/offer-disk")),
+    ("node power off", Api("post", "/v1/nodes/{name}/power")),
+    ("node power on", Api("post", "/v1/nodes/{name}/power")),
+    ("node power shutdown", Api("post", "/v1/nodes/{name}/shutdown")),
+    ("node power status", Api("get", "/v1/nodes/{name}/power")),
+    ("node release", Api("post", "/v1/nodes/{name}/release")),
+    ("node rename", Api("post", "/v1/nodes/{name}/rename")),
     ("node set", DESCRIBED),
-    ("node show", Answer("get", "/v1/nodes/{name}")),
-    ("node uncordon", Answer("post", "/v1/nodes/{name}/cordon")),
-    ("openstack drift", Answer("get", "/v1/providers/{name}/inventory")),
+    ("node show", Api("get", "/v1/nodes/{name}")),
+    ("node uncordon", Api("post", "/v1/nodes/{name}/cordon")),
+    ("openstack drift", Api("get", "/v1/providers/{name}/inventory")),
     (
         "openstack import",
         Own("`ProviderInventory`; with `--apply`, `Described`; with `--document`, TOML for `hactl apply`"),
     ),
-    ("operations", Answer("get", "/v1/operations")),
+    ("operations", Api("get", "/v1/operations")),
     ("order cancel", COMMITTED),
-    ("order list", Answer("get", "/v1/orders")),
-    ("policy delete", Answer("delete", "/v1/policies/{name}")),
-    ("policy edit", Answer("put", "/v1/policies/{name}")),
-    ("policy effective", Answer("get", "/v1/instances/{name}/policy")),
-    ("policy get", Answer("get", "/v1/policies/{name}")),
-    ("policy history", Answer("get", "/v1/policies/{name}/history")),
+    ("order list", Api("get", "/v1/orders")),
+    ("policy delete", Api("delete", "/v1/policies/{name}")),
+    ("policy edit", Api("put", "/v1/policies/{name}")),
+    ("policy effective", Api("get", "/v1/instances/{name}/policy")),
+    ("policy get", Api("get", "/v1/policies/{name}")),
+    ("policy history", Api("get", "/v1/policies/{name}/history")),
     (
         "policy lint",
         Own(
             "`Unable`, a list: `policy`, `instance`, `check` (the feature and its provider), `why`; with a file, one line of text",
         ),
     ),
-    ("policy list", Answer("get", "/v1/policies")),
+    ("policy list", Api("get", "/v1/policies")),
     (
         "policy plan",
         Own(
@@ -137,30 +137,30 @@ const VERBS: &[(&str, Prints)] = &[
             "`Replayed`: `candidate`, `missing`, `failover_takes`, and `replay` with `members`, `in_force`, `candidate`, `differences`, `downtime_ms`, `notes`",
         ),
     ),
-    ("policy rollback", Answer("put", "/v1/policies/{name}")),
-    ("policy set", Answer("put", "/v1/policies/{name}")),
-    ("provider delete", Answer("delete", "/v1/providers/{name}")),
-    ("provider list", Answer("get", "/v1/providers")),
-    ("spare add", Answer("post", "/v1/apply")),
-    ("spare drill", Answer("post", "/v1/nodes/{name}/drill")),
-    ("spare list", Answer("get", "/v1/spares")),
-    ("spare release", Answer("post", "/v1/nodes/{name}/release")),
-    ("spare remove", Answer("delete", "/v1/nodes/{name}")),
-    ("status", Answer("get", "/v1/status")),
-    ("user add", Answer("post", "/v1/users")),
-    ("user list", Answer("get", "/v1/users")),
+    ("policy rollback", Api("put", "/v1/policies/{name}")),
+    ("policy set", Api("put", "/v1/policies/{name}")),
+    ("provider delete", Api("delete", "/v1/providers/{name}")),
+    ("provider list", Api("get", "/v1/providers")),
+    ("spare add", Api("post", "/v1/apply")),
+    ("spare drill", Api("post", "/v1/nodes/{name}/drill")),
+    ("spare list", Api("get", "/v1/spares")),
+    ("spare release", Api("post", "/v1/nodes/{name}/release")),
+    ("spare remove", Api("delete", "/v1/nodes/{name}")),
+    ("status", Api("get", "/v1/status")),
+    ("user add", Api("post", "/v1/users")),
+    ("user list", Api("get", "/v1/users")),
     ("user remove", COMMITTED),
     ("user revoke", COMMITTED),
     ("user set", COMMITTED),
-    ("verify", Answer("get", "/v1/verify")),
+    ("verify", Api("get", "/v1/verify")),
     ("watch", Text("a full-screen view")),
     ("webhook remove", COMMITTED),
     ("webhook set", COMMITTED),
-    ("webhook show", Answer("get", "/v1/webhook")),
+    ("webhook show", Api("get", "/v1/webhook")),
     ("webhook test", Own("`WebhookTested`, a list")),
 ];
 
-/// The verbs that do something, by their paths, with their commands.
+/// Returns the leaf subcommands with their paths.
 pub(crate) fn leaves() -> Vec<(String, clap::Command)> {
     fn below(command: &clap::Command, path: &str, found: &mut Vec<(String, clap::Command)>) {
         for verb in command.get_subcommands() {
@@ -177,16 +177,16 @@ pub(crate) fn leaves() -> Vec<(String, clap::Command)> {
     found
 }
 
-/// The type of an answer with status 200, by its name in `/openapi.json`.
+/// Returns the name in `/openapi.json` of the type of the 200 response.
 fn type_of(api: &Value, method: &str, path: &str) -> String {
-    let answer = &api["paths"][path][method]["responses"]["200"]["content"]["application/json"]["schema"];
+    let response = &api["paths"][path][method]["responses"]["200"]["content"]["application/json"]["schema"];
     let name = |schema: &Value| {
-        let reference = schema["$ref"].as_str().unwrap_or_else(|| panic!("{method} {path}: {answer}"));
+        let reference = schema["$ref"].as_str().unwrap_or_else(|| panic!("{method} {path}: {response}"));
         reference.rsplit('/').next().unwrap_or_default().to_owned()
     };
-    match answer["type"].as_str() {
-        Some("array") => format!("`{}`, a list", name(&answer["items"])),
-        Some(_) | None => format!("`{}`", name(answer)),
+    match response["type"].as_str() {
+        Some("array") => format!("`{}`, a list", name(&response["items"])),
+        Some(_) | None => format!("`{}`", name(response)),
     }
 }
 
@@ -195,7 +195,7 @@ fn table() -> String {
     let mut text = "| verb | prints |\n| --- | --- |\n".to_owned();
     for (verb, prints) in VERBS {
         let prints = match prints {
-            Answer(method, path) => type_of(&api, method, path),
+            Api(method, path) => type_of(&api, method, path),
             Own(what) => (*what).to_owned(),
             Text(what) => format!("no JSON: {what}"),
         };
@@ -227,10 +227,10 @@ fn every_verb_has_a_manual_page_and_is_completed() {
     let dir = tempfile::tempdir().unwrap();
     clap_mangen::generate_to(Cli::command(), dir.path()).unwrap();
     for (path, verb) in leaves() {
-        let words: Vec<_> = format!("hactl {path} --").split(' ').map(Into::into).collect();
-        let at = words.len() - 1;
+        let args: Vec<_> = format!("hactl {path} --").split(' ').map(Into::into).collect();
+        let at = args.len() - 1;
         let offered =
-            clap_complete::engine::complete(&mut crate::complete::command(), words, at, None).unwrap();
+            clap_complete::engine::complete(&mut crate::complete::command(), args, at, None).unwrap();
         let page = dir.path().join(format!("hactl-{}.1", path.replace(' ', "-")));
         let text =
             std::fs::read_to_string(&page).unwrap_or_else(|error| panic!("{}: {error}", page.display()));

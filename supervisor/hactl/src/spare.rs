@@ -1,17 +1,17 @@
-//! The verbs about spares and providers.
+//! `hactl spare` and `hactl provider`.
 //!
-//! Why it exists: spares are looked after as a stock: added when hardware comes, removed when it goes. What it never does: a
-//! thing of its own; a spare is a node, and these are a node's document, deletion and release.
+//! Spares are added and removed as hardware comes and goes. A spare is just a node, so these commands reuse the node commands for
+//! adding, deleting and releasing.
 
 use crate::args::{NodeAdd, ProviderVerb, SpareVerb};
 use crate::render::{self, Screen};
-use crate::run::{Done, Session, segment};
+use crate::run::{CliResult, Session, segment};
 use reqwest::Method;
 use supervisor::api::answers::Committed;
-use supervisor::api::{ProviderLine, Reason, SpareLine};
+use supervisor::api::{ProviderLine, ReasonRequest, SpareLine};
 
 impl Session {
-    pub(crate) async fn spare(&self, verb: SpareVerb) -> Done {
+    pub(crate) async fn spare(&self, verb: SpareVerb) -> CliResult {
         match verb {
             SpareVerb::List(watch) => {
                 let screen = |list: &Vec<SpareLine>, screen: &Screen| render::spares(list, screen);
@@ -26,7 +26,7 @@ impl Session {
         }
     }
 
-    pub(crate) async fn provider(&self, verb: ProviderVerb) -> Done {
+    pub(crate) async fn provider(&self, verb: ProviderVerb) -> CliResult {
         match verb {
             ProviderVerb::List(watch) => {
                 let screen = |list: &Vec<ProviderLine>, screen: &Screen| render::providers(list, screen);
@@ -35,7 +35,7 @@ impl Session {
             ProviderVerb::Delete { name, reason } => {
                 let path = format!("/v1/providers/{}", segment(&name));
                 let committed: Committed =
-                    self.client.order(Method::DELETE, &path, &Reason { reason }).await?;
+                    self.client.order(Method::DELETE, &path, &ReasonRequest { reason }).await?;
                 self.print(&committed, render::committed)
             }
         }

@@ -1,44 +1,48 @@
 //! Reads that fall back on one member's own state when the cluster has no quorum.
 //!
-//! During an outage it matters most where instances run. Stale data always comes with its age and exit code 4, and
-//! never as JSON or YAML that could not say so.
+//! Knowing where instances run matters most during an outage. Stale data always comes with its age and exit code 4, and is never
+//! printed as JSON or YAML that cannot mark it as stale.
 
 use crate::render::{self, Screen};
-use crate::run::{Done, Failure, Session};
-use crate::still::Still;
-use crate::wait::{is_refused_as, may_pass};
+use crate::run::{CliError, CliResult, Session};
+use crate::still::Timeless;
+use crate::wait::{is_refused_as, is_transient};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::Code;
-use supervisor::api::answers::Status;
-use supervisor::client::{Client, ClientError, SURVEY_AFTER};
+use supervisor::api::ErrorCode;
+use supervisor::api::answers::ClusterStatus;
+use supervisor::client::{Client, ClientError, QUORUM_CHECK_AFTER};
 
 /// The default of `--timeout`. A longer one means that the user wants to wait for a quorum.
-pub(crate) const USUAL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, PartialEq, Serialize)]
 #[serde(transparent)]
-pub(crate) struct Reading<A> {
+pub(crate) struct MaybeStale<A> {
     pub(crate) answer: A,
-    /// The status of the member that answered alone.
+    /// The status of the member that responded without a quorum.
     #[serde(skip)]
-    stale: Option<Status>,
+    stale: Option<ClusterStatus>,
 }
 
-impl<A> Reading<A> {
+impl<A> MaybeStale<A> {
     pub(crate) fn notice(&self, screen: &Screen) -> String {
         self.stale.iter().map(|status| render::stale_notice(status, screen)).collect()
     }
 }
 
-impl<A: Still> Still for Reading<A> {
-    fn still(self) -> Self {
-        // Its list of problems has ages in it, and is not shown here.
-        let stale = self.stale.map(|status| Status { attention: vec![], problems: None, ..status.still() });
-        Reading { answer: self.answer.still(), stale }
+impl<A: Timeless> Timeless for MaybeStale<A> {
+    fn without_times(self) -> Self {
+        // The problem list contains ages and is not shown here.
+        let stale = self.stale.map(|status| ClusterStatus {
+            attention: vec![],
+            problems: None,
+            ..status.without_times()
+        });
+        MaybeStale { answer: self.answer.without_times(), stale }
     }
 }
 
@@ -47,59 +51,62 @@ impl Session {
         &self,
         path: &str,
         screen: impl Fn(&A, &Screen) -> String,
-    ) -> Done {
-        let reading: Reading<A> = self.read(path).await?;
+    ) -> CliResult {
+        let reading: MaybeStale<A> = self.read(path).await?;
         let warned = write!(std::io::stderr(), "{}", reading.notice(&self.printer.screen()));
-        warned.map_err(|error| Failure::local("write to standard error", &error))?;
-        let code = self.print(&reading.answer, |answer| screen(answer, &self.printer.screen()))?;
+        warned.map_err(|error| CliError::local("write to standard error", &error))?;
+        let code = self.print(&reading.answer, |response| screen(response, &self.printer.screen()))?;
         Ok(if reading.stale.is_some() { ExitCode::from(4) } else { code })
     }
 
-    pub(crate) async fn read<A: DeserializeOwned>(&self, path: &str) -> Result<Reading<A>, ClientError> {
+    pub(crate) async fn read<A: DeserializeOwned>(&self, path: &str) -> Result<MaybeStale<A>, ClientError> {
         // A tenant may not read the status, from which the age comes.
-        match self.printer.is_for_people() && !self.is_tenant {
-            true => self.read_or_recall(path).await,
-            false => Ok(Reading { answer: self.client.get(path).await?, stale: None }),
+        match self.printer.is_human_readable() && !self.is_tenant {
+            true => self.read_with_fallback(path).await,
+            false => Ok(MaybeStale { answer: self.client.get(path).await?, stale: None }),
         }
     }
 
-    /// A status says itself whether it is stale, in every output format.
-    pub(crate) async fn read_status(&self) -> Result<Status, ClientError> {
-        match self.read_or_recall("/v1/status").await {
-            // Only members answer that have not joined yet, or that were too slow for the survey.
-            Err(error) if is_refused_as(&error, Code::NoQuorum) => {
+    /// Reads the status. It carries its own stale flag, so the fallback applies to every output format.
+    pub(crate) async fn read_status(&self) -> Result<ClusterStatus, ClientError> {
+        match self.read_with_fallback("/v1/status").await {
+            // The only members that respond have not joined yet, or were too slow for the status query to all members.
+            Err(error) if is_refused_as(&error, ErrorCode::NoQuorum) => {
                 self.client.get("/v1/status?local=true").await
             }
             reading => Ok(reading?.answer),
         }
     }
 
-    async fn read_or_recall<A: DeserializeOwned>(&self, path: &str) -> Result<Reading<A>, ClientError> {
+    async fn read_with_fallback<A: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<MaybeStale<A>, ClientError> {
         let (member, status) = tokio::select! {
-            answer = self.client.get(path) => match answer {
-                Err(error) if may_pass(&error) => {
-                    let lost = is_refused_as(&error, Code::NoQuorum);
+            response = self.client.get(path) => match response {
+                Err(error) if is_transient(&error) => {
+                    let lost = is_refused_as(&error, ErrorCode::NoQuorum);
                     self.client.freshest().await.filter(|(_, status)| lost || status.is_cut_off()).ok_or(error)?
                 }
-                answer => return Ok(Reading { answer: answer?, stale: None }),
+                response => return Ok(MaybeStale { answer: response?, stale: None }),
             },
             found = self.until_all_are_cut_off(), if self.client.fails_fast() => found,
         };
         match member.get(&format!("{path}?local=true")).await {
             // Only a quorum can say that something does not exist.
-            Err(ClientError::Refused(mut problem)) if problem.code == Code::NotThere => {
-                problem.code = Code::NoQuorum;
+            Err(ClientError::Refused(mut problem)) if problem.code == ErrorCode::NotThere => {
+                problem.code = ErrorCode::NoQuorum;
                 problem.error =
                     format!("no quorum; as far as {} knows, {}", status.answered_by, problem.error);
                 Err(ClientError::Refused(problem))
             }
-            answer => Ok(Reading { answer: answer?, stale: Some(status) }),
+            response => Ok(MaybeStale { answer: response?, stale: Some(status) }),
         }
     }
 
-    async fn until_all_are_cut_off(&self) -> (Client, Status) {
+    async fn until_all_are_cut_off(&self) -> (Client, ClusterStatus) {
         loop {
-            tokio::time::sleep(SURVEY_AFTER).await;
+            tokio::time::sleep(QUORUM_CHECK_AFTER).await;
             if let Some(found) = self.client.freshest().await.filter(|(_, status)| status.is_cut_off()) {
                 return found;
             }

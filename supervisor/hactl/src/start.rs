@@ -1,46 +1,46 @@
 //! `hactl instance cold-start`: powers on the nodes of instances that are off, group by group.
 //!
-//! Every step is an ordinary order. An instance that waits for its turn is recorded as starting, and does not fail over. That ends
-//! when the node is up or its time is over, even if this program is interrupted. Repeating the command goes on where it stopped.
+//! Every step is an ordinary order. An instance that waits for its turn is recorded as starting and does not fail over. That state ends
+//! when the node is up or its deadline passes, even if `hactl` is interrupted. Repeating the command resumes where it stopped.
 
 use crate::args::ColdStart;
 use crate::inventory::with_upgrade_hint;
-use crate::output::say;
-use crate::run::{Done, Failure, Session};
-use crate::wait::Told;
+use crate::output::print_stdout;
+use crate::run::{CliError, CliResult, Session};
+use crate::wait::ProgressLog;
 use policies::{Instance, InstanceId, NodeId, NodeState, Pause, Verdict, Wall};
 use reqwest::Method;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 use supervisor::api::answers::{Committed, InstanceDetail, InstanceLine, NodeDetail, NodeLine};
-use supervisor::api::{Comparison, InstancePower, Limited, Powering, Reason};
+use supervisor::api::{ExpiringRequest, InstancePower, PowerRequest, ReasonRequest, VerifyResponse};
 use supervisor::client::ClientError;
 use supervisor::clock;
 
 const ORDER_LABEL: &str = "start-order";
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-struct Dark {
+struct PendingStart {
     instance: InstanceId,
     node: NodeId,
-    needs: Needs,
+    needs: StartAction,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Needs {
-    Power,
-    /// It is stopped on purpose.
+enum StartAction {
+    PowerOn,
+    /// The instance was stopped on purpose.
     Start,
-    /// An earlier run has powered it on.
-    Time,
+    /// An earlier run has already powered the node on.
+    Wait,
 }
 
-fn rank(instance: &Instance) -> Result<i64, Failure> {
+fn rank(instance: &Instance) -> Result<i64, CliError> {
     instance.start_order().map_err(|_| {
         let text = instance.labels.get(ORDER_LABEL).map_or("", String::as_str);
-        Failure::Usage(format!(
+        CliError::Usage(format!(
             "label {ORDER_LABEL} of {} is {text:?}; make it a whole number",
             instance.name
         ))
@@ -48,16 +48,16 @@ fn rank(instance: &Instance) -> Result<i64, Failure> {
 }
 
 impl Session {
-    pub(crate) async fn cold_start(&self, start: ColdStart) -> Done {
-        let records: Comparison = self.client.get("/v1/verify").await.map_err(with_upgrade_hint)?;
+    pub(crate) async fn cold_start(&self, start: ColdStart) -> CliResult {
+        let records: VerifyResponse = self.client.get("/v1/verify").await.map_err(with_upgrade_hint)?;
         if records.unverified.is_some() {
-            let why = "the cluster's records may be out of date, so an instance could start twice; run `hactl verify`";
-            return Err(Failure::Ended(why.to_owned()));
+            let reason = "the cluster's records may be out of date, so an instance could start twice; run `hactl verify`";
+            return Err(CliError::Ended(reason.to_owned()));
         }
-        let (mut groups, mut skipped) = self.find_dark(&start).await?;
+        let (mut groups, mut skipped) = self.find_pending(&start).await?;
         if !start.stopped {
-            for Dark { instance, .. } in
-                groups.values_mut().flat_map(|it| it.extract_if(.., |it| it.needs == Needs::Start))
+            for PendingStart { instance, .. } in
+                groups.values_mut().flat_map(|it| it.extract_if(.., |it| it.needs == StartAction::Start))
             {
                 skipped.push(format!(
                     "skipping {instance}: it was shut down on purpose; to start it too, add --stopped"
@@ -66,16 +66,16 @@ impl Session {
             groups.retain(|_, group| !group.is_empty());
         }
         let is_complete = skipped.is_empty();
-        Told::default().tell(skipped)?;
+        ProgressLog::default().print(skipped)?;
         for (rank, group) in &groups {
             let names: Vec<String> =
                 group.iter().map(|it| format!("{} on {}", it.instance, it.node)).collect();
-            say(&format!("{ORDER_LABEL} {rank}: {}\n", names.join(", ")))?;
+            print_stdout(&format!("{ORDER_LABEL} {rank}: {}\n", names.join(", ")))?;
         }
         if groups.is_empty() {
-            say("Nothing to start.\n")?;
+            print_stdout("Nothing to start.\n")?;
         } else if !start.dry_run {
-            self.hold_back(&groups, &start).await?;
+            self.mark_starting(&groups, &start).await?;
             for group in groups.values() {
                 self.start_group(group, &start).await?;
             }
@@ -83,12 +83,15 @@ impl Session {
         Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// The groups to start, and why others are left out that may be off.
-    async fn find_dark(&self, start: &ColdStart) -> Result<(BTreeMap<i64, Vec<Dark>>, Vec<String>), Failure> {
+    /// Returns the groups to start, and the reasons for skipping other instances that may be off.
+    async fn find_pending(
+        &self,
+        start: &ColdStart,
+    ) -> Result<(BTreeMap<i64, Vec<PendingStart>>, Vec<String>), CliError> {
         let names = &start.name;
         let mut instances: Vec<InstanceLine> = self.client.get("/v1/instances").await?;
         if let Some(name) = names.iter().find(|name| instances.iter().all(|it| it.name.as_str() != *name)) {
-            return Err(Failure::Ended(format!("there is no instance {name}; see `hactl instance list`")));
+            return Err(CliError::Ended(format!("there is no instance {name}; see `hactl instance list`")));
         }
         instances.retain(|it| names.is_empty() || names.iter().any(|name| name == it.name.as_str()));
         let nodes: Vec<NodeLine> = self.client.get("/v1/nodes").await?;
@@ -101,13 +104,13 @@ impl Session {
             let in_maintenance =
                 node.maintenance && self.node_detail(&node.name).await?.record.maintenance().is_some();
             let needs = match (pause, node.power.as_deref()) {
-                (Some(Pause::ShutDown), _) => Some(Needs::Start),
+                (Some(Pause::ShutDown), _) => Some(StartAction::Start),
                 (None, Some("on")) => continue,
-                (Some(Pause::Starting), Some("on")) => Some(Needs::Time),
-                (_, Some("off")) => Some(Needs::Power),
+                (Some(Pause::Starting), Some("on")) => Some(StartAction::Wait),
+                (_, Some("off")) => Some(StartAction::PowerOn),
                 (_, Some(_) | None) => None,
             };
-            let why = match needs {
+            let reason = match needs {
                 _ if instance.failover.is_some() => "is being failed over",
                 _ if !matches!(node.state, NodeState::Active { .. }) => match pause {
                     Some(Pause::ShutDown) => {
@@ -117,15 +120,16 @@ impl Session {
                 },
                 _ if in_maintenance => "is in maintenance",
                 Some(needs) => {
-                    let dark = Dark { instance: instance.name.clone(), node: node.name.clone(), needs };
+                    let pending =
+                        PendingStart { instance: instance.name.clone(), node: node.name.clone(), needs };
                     let detail: InstanceDetail =
                         self.client.get(&format!("/v1/instances/{}", instance.name)).await?;
-                    groups.entry(rank(&detail.record.instance)?).or_default().push(dark);
+                    groups.entry(rank(&detail.record.instance)?).or_default().push(pending);
                     continue;
                 }
                 None => "has no power reading; repeat this command when its fence device answers",
             };
-            skipped.push(format!("skipping {}: {} {why}", instance.name, node.name));
+            skipped.push(format!("skipping {}: {} {reason}", instance.name, node.name));
         }
         Ok((groups, skipped))
     }
@@ -139,7 +143,7 @@ impl Session {
         self.client.get(&format!("/v1/nodes/{node}")).await
     }
 
-    async fn tell_node(
+    async fn order_node(
         &self,
         node: &NodeId,
         verb: &str,
@@ -148,22 +152,26 @@ impl Session {
         self.client.order(Method::POST, &format!("/v1/nodes/{node}/{verb}"), body).await
     }
 
-    /// Each group until the latest time at which it can be up.
-    async fn hold_back(&self, groups: &BTreeMap<i64, Vec<Dark>>, start: &ColdStart) -> Result<(), Failure> {
+    /// Marks the nodes as starting, which suspends failover until the latest time at which their group can be up.
+    async fn mark_starting(
+        &self,
+        groups: &BTreeMap<i64, Vec<PendingStart>>,
+        start: &ColdStart,
+    ) -> Result<(), CliError> {
         let mut lasts = self.timeout();
         for group in groups.values() {
             let turns = u32::try_from(group.len()).unwrap_or(u32::MAX);
             lasts = lasts
                 .saturating_add(start.boot_time)
-                .saturating_add((start.pause + LOOK_EVERY).saturating_mul(turns));
-            for Dark { node, .. } in group.iter().filter(|it| it.needs != Needs::Start) {
+                .saturating_add((start.pause + POLL_INTERVAL).saturating_mul(turns));
+            for PendingStart { node, .. } in group.iter().filter(|it| it.needs != StartAction::Start) {
                 let until = Wall(
                     clock::wall().0.saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX)),
                 );
-                self.tell_node(
+                self.order_node(
                     node,
                     "starting",
-                    &Limited { reason: start.reason.clone(), until: Some(until) },
+                    &ExpiringRequest { reason: start.reason.clone(), until: Some(until) },
                 )
                 .await?;
             }
@@ -171,29 +179,30 @@ impl Session {
         Ok(())
     }
 
-    async fn start_group(&self, group: &[Dark], start: &ColdStart) -> Result<(), Failure> {
-        for Dark { instance, node, needs } in group.iter().filter(|it| it.needs != Needs::Time) {
+    async fn start_group(&self, group: &[PendingStart], start: &ColdStart) -> Result<(), CliError> {
+        for PendingStart { instance, node, needs } in group.iter().filter(|it| it.needs != StartAction::Wait)
+        {
             let reason = start.reason.clone();
-            if *needs == Needs::Start {
+            if *needs == StartAction::Start {
                 let path = format!("/v1/instances/{instance}/start");
-                self.client.order::<Committed>(Method::POST, &path, &Reason { reason }).await?;
-                say(&format!("starting {instance}\n"))?;
+                self.client.order::<Committed>(Method::POST, &path, &ReasonRequest { reason }).await?;
+                print_stdout(&format!("starting {instance}\n"))?;
             } else {
-                self.tell_node(node, "power", &Powering { on: true, reason }).await?;
-                say(&format!("powering on {node}\n"))?;
+                self.order_node(node, "power", &PowerRequest { on: true, reason }).await?;
+                print_stdout(&format!("powering on {node}\n"))?;
             }
             tokio::time::sleep(start.pause).await;
         }
         let (began, mut left) = (tokio::time::Instant::now(), Vec::from_iter(group));
         loop {
-            for dark in std::mem::take(&mut left) {
-                let is_starting = self.pause(&dark.instance).await?.is_some();
-                let NodeDetail { record, .. } = self.node_detail(&dark.node).await?;
+            for pending in std::mem::take(&mut left) {
+                let is_starting = self.pause(&pending.instance).await?.is_some();
+                let NodeDetail { record, .. } = self.node_detail(&pending.node).await?;
                 // A start that has expired leaves the node failed.
                 if !is_starting && !matches!(record.verdict, Verdict::Failed(_)) {
-                    say(&format!("{} is up on {}\n", dark.instance, dark.node))?;
+                    print_stdout(&format!("{} is up on {}\n", pending.instance, pending.node))?;
                 } else {
-                    left.push(dark);
+                    left.push(pending);
                 }
             }
             if left.is_empty() {
@@ -203,9 +212,9 @@ impl Session {
                 let nodes = policies::first_of(left.iter().map(|it| it.node.to_string()), 5).join(", ");
                 let last =
                     format!("no heartbeat from {nodes}. See `hactl node show`, then repeat this command");
-                return Err(Failure::TimeOver { limit: start.boot_time, last });
+                return Err(CliError::TimedOut { limit: start.boot_time, last });
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

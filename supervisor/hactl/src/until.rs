@@ -1,15 +1,15 @@
-//! Points in time as people type them.
+//! Parses points in time given on the command line.
 
 use jiff::civil::{DateTime, Time};
 use jiff::{Span, Timestamp, ToSpan, Zoned};
 use policies::{Millis, Wall};
 
-/// A point in time that is typed now, in the time zone of this machine.
+/// Parses a point in time relative to now, in the local time zone.
 pub(crate) fn from_now(text: &str) -> Result<Wall, String> {
     parse(text, &Zoned::now())
 }
 
-/// `2h` from now, the next `06:00`, `2026-11-26T06:00` here, or a time with its offset.
+/// Accepts `2h` (from now), `06:00` (the next occurrence), `2026-11-26T06:00` (local time), or a time with an offset.
 fn parse(text: &str, now: &Zoned) -> Result<Wall, String> {
     let at = if let Ok(length) = text.parse::<Millis>() {
         now.timestamp().checked_add(i64::try_from(length.0).unwrap_or(i64::MAX).milliseconds()).ok()
@@ -26,7 +26,7 @@ fn parse(text: &str, now: &Zoned) -> Result<Wall, String> {
     })
 }
 
-/// The next time that clocks here show this.
+/// Returns the next occurrence of this local time of day.
 fn next(time: Time, now: &Zoned) -> Option<Timestamp> {
     let on = |days: Span| {
         now.date().checked_add(days).ok()?.to_datetime(time).to_zoned(now.time_zone().clone()).ok()
@@ -45,7 +45,7 @@ mod tests {
         let read = |text: &str| {
             let at =
                 parse(text, &now).map(|at| Timestamp::from_millisecond(at.0 as i64).unwrap().to_string());
-            at.unwrap_or_else(|why| why)
+            at.unwrap_or_else(|error| error)
         };
         assert_eq!(read("2h"), "2026-11-25T18:30:00Z");
         assert_eq!(read("18:00"), "2026-11-25T17:00:00Z");

@@ -1,16 +1,16 @@
-//! `--watch`: shows an answer again whenever it has changed.
+//! `--watch`: prints a response again whenever it changes.
 //!
-//! Why it exists: during an outage the same question is asked again and again; this asks it when the cluster says that
-//! something happened, and once in a while. What it never does: end by itself, except when its reader has gone.
+//! The request is repeated after each cluster event and periodically. Watching continues through temporary errors, until standard
+//! output is closed.
 
 use crate::args::Watch;
-use crate::feed::Feed;
-use crate::output::Reader;
+use crate::feed::EventFeed;
+use crate::output::PipeState;
 use crate::render::Screen;
-use crate::run::{Done, Failure, Session};
-use crate::stale::Reading;
-use crate::still::Still;
-use crate::wait::{LOOK_AGAIN, may_pass};
+use crate::run::{CliError, CliResult, Session};
+use crate::stale::MaybeStale;
+use crate::still::Timeless;
+use crate::wait::{POLL_INTERVAL, is_transient};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::Write;
@@ -19,54 +19,54 @@ use supervisor::client::ClientError;
 use tokio::time::Instant;
 
 impl Session {
-    /// Shows the answer once or, with `--watch`, again and again.
-    pub(crate) async fn show_or_watch<A: DeserializeOwned + Serialize + Still>(
+    /// Prints the response once or, with `--watch`, after every change.
+    pub(crate) async fn show_or_watch<A: DeserializeOwned + Serialize + Timeless>(
         &self,
         watch: Watch,
         path: &str,
         screen: impl Fn(&A, &Screen) -> String,
-    ) -> Done {
+    ) -> CliResult {
         match watch.watch {
             true => {
-                let screen = |it: &Reading<A>, on: &Screen| it.notice(on) + &screen(&it.answer, on);
+                let screen = |it: &MaybeStale<A>, on: &Screen| it.notice(on) + &screen(&it.answer, on);
                 self.watch(async || self.read(path).await, screen).await
             }
             false => self.show(path, screen).await,
         }
     }
 
-    pub(crate) async fn watch<A: Serialize + Still>(
+    pub(crate) async fn watch<A: Serialize + Timeless>(
         &self,
-        look: impl AsyncFn() -> Result<A, ClientError>,
+        poll: impl AsyncFn() -> Result<A, ClientError>,
         screen: impl Fn(&A, &Screen) -> String,
-    ) -> Done {
-        let mut feed = Feed::from_now(&self.client);
-        let mut shown: Option<A> = None;
+    ) -> CliResult {
+        let mut feed = EventFeed::from_now(&self.client);
+        let mut previous: Option<A> = None;
         loop {
-            // Listening begins before the look, so that nothing falls between.
-            let looked = match feed.listen().await {
-                Ok(()) => look().await,
+            // Subscribe before polling, so that no change is missed.
+            let polled = match feed.listen().await {
+                Ok(()) => poll().await,
                 Err(error) => Err(error),
             };
-            match looked {
-                Ok(answer) => {
-                    let still = answer.clone().still();
-                    let has_changed = shown.as_ref() != Some(&still);
-                    // On a terminal the ages on the screen go on.
+            match polled {
+                Ok(response) => {
+                    let timeless = response.clone().without_times();
+                    let has_changed = previous.as_ref() != Some(&timeless);
+                    // On a terminal, always repaint so that the ages advance.
                     if (has_changed || self.printer.repaints())
-                        && self.printer.print_again(&answer, &screen)? == Reader::Gone
+                        && self.printer.print_update(&response, &screen)? == PipeState::Closed
                     {
                         return Ok(ExitCode::SUCCESS);
                     }
-                    shown = Some(still);
+                    previous = Some(timeless);
                 }
-                Err(error) if shown.is_some() && may_pass(&error) => {
-                    let said = writeln!(std::io::stderr(), "{}; still watching", Failure::from(error));
-                    said.map_err(|error| Failure::local("write to standard error", &error))?;
+                Err(error) if previous.is_some() && is_transient(&error) => {
+                    let written = writeln!(std::io::stderr(), "{}; still watching", CliError::from(error));
+                    written.map_err(|error| CliError::local("write to standard error", &error))?;
                 }
                 Err(error) => return Err(error.into()),
             }
-            feed.something(Instant::now() + LOOK_AGAIN).await?;
+            feed.wait_for_event(Instant::now() + POLL_INTERVAL).await?;
         }
     }
 }

@@ -1,14 +1,13 @@
-//! What the API answers, as values that `hactl` reads back: the cluster's own words, not a second vocabulary.
+//! The API's response types, which `hactl` deserializes. They reuse the cluster's own types where possible.
 //!
-//! Why it exists: the server, the client and the golden screens share one definition. What it never does: say how an
-//! answer is made; `facts.rs` does.
+//! The server, the client and the golden output tests share these definitions. `facts.rs` builds the responses.
 
 use super::overview::Overview;
-use policies::problems::{self, Impact, Member, MemberFault, Problem, Severity};
+use policies::problems::{self, Impact, MemberFault, MemberSummary, Problem, Severity};
 use policies::{
-    Armed, Because, Cause, Checked, Coverage, Event, InstanceId, InstanceRecord, LogIndex, MemberId, NodeId,
-    NodeRecord, NodeState, NodeView, Order, Phase, Plan, PlanId, Policy, PolicyId, ServiceHealth, TenantId,
-    Verdict, Wall,
+    Armed, Cause, CheckResult, Coverage, Event, InstanceId, InstanceRecord, LogIndex, MemberId, NodeId,
+    NodeRecord, NodeState, NodeView, Order, Phase, Plan, PlanId, Policy, PolicyId, SelectionReason,
+    ServiceHealth, TenantId, Verdict, Wall,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,7 +24,7 @@ pub struct Committed {
     pub events: Vec<Event>,
 }
 
-/// One line of the history.
+/// An event in the history.
 #[derive(ToSchema)]
 #[schema(as = Event)]
 pub struct EventSchema {
@@ -33,19 +32,20 @@ pub struct EventSchema {
     pub index: u64,
     /// Milliseconds since 1970.
     pub at: u64,
-    /// Such as `node/n1`, `instance/web`, `failover/f12`.
+    /// The objects that it concerns, such as `node/n1`, `instance/web`, `failover/f12`.
     pub about: Vec<String>,
     pub text: String,
-    /// Such as `node_judged`; docs/events.md lists them. Absent in events that release f055d52 recorded.
+    /// Such as `node_judged`; docs/events.md lists them. Absent in events recorded by release f055d52.
     pub code: Option<String>,
-    /// What belongs to the code.
+    /// Structured details, which depend on `code`.
     #[schema(value_type = Option<Object>)]
     pub values: serde_json::Value,
 }
 
 /// Response to `apply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Described {
+#[schema(as = Described)]
+pub struct ApplyResponse {
     /// One entry per object, in document order.
     pub objects: Vec<ObjectChange>,
     /// The log index; absent if nothing changed.
@@ -59,7 +59,7 @@ pub struct ObjectChange {
     /// `node/n1`, `instance/web`, ...
     pub object: String,
     /// What was done.
-    pub change: Change,
+    pub change: ChangeKind,
     /// The keys that differ. Those of a new object are listed only in a dry run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<super::KeyChange>,
@@ -68,7 +68,8 @@ pub struct ObjectChange {
 /// What `apply` did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Change {
+#[schema(as = Change)]
+pub enum ChangeKind {
     /// The object was created.
     Created,
     /// The object was updated.
@@ -96,7 +97,8 @@ pub struct MemberLine {
     /// Age of its latest report in milliseconds; absent for the responding member and for members that never reported.
     pub report_age_ms: Option<u64>,
     /// Why it abstains from failure detection, if it does.
-    pub doubt: Option<String>,
+    #[serde(rename = "doubt")]
+    pub abstention: Option<String>,
     /// Number of log entries that it is behind; reported only by the leader.
     pub behind: Option<u64>,
     /// The highest cluster level that it and the responding member support; absent if they have had no contact.
@@ -105,21 +107,23 @@ pub struct MemberLine {
 }
 
 impl MemberLine {
-    /// The members as the list of problems takes them.
-    pub(super) fn with_faults(lines: &[MemberLine], faults: Vec<MemberFault>) -> problems::Members {
-        let member = |it: &MemberLine| Member { id: it.id, is_voter: it.voter, level: it.supports_level };
-        problems::Members { all: lines.iter().map(member).collect(), faults }
+    /// Converts the members to the input of the problem list.
+    pub(super) fn with_faults(lines: &[MemberLine], faults: Vec<MemberFault>) -> problems::MemberFacts {
+        let member =
+            |it: &MemberLine| MemberSummary { id: it.id, is_voter: it.voter, level: it.supports_level };
+        problems::MemberFacts { all: lines.iter().map(member).collect(), faults }
     }
 
-    /// True if the answering member is this one, or has a report of it that still counts.
-    pub fn is_heard_by(&self, answered_by: MemberId) -> bool {
+    /// Whether this is the responding member, or the responding member has a recent report from it.
+    pub fn is_reachable_from(&self, answered_by: MemberId) -> bool {
         self.id == answered_by || self.report_age_ms.is_some_and(|age| age <= policies::REPORT_AGE_MAX.0)
     }
 }
 
 /// Response to `member list`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Members {
+#[schema(as = Members)]
+pub struct MemberList {
     /// The responding member.
     #[schema(value_type = u64)]
     pub answered_by: MemberId,
@@ -144,31 +148,33 @@ pub struct InvitationLine {
     pub until: Wall,
 }
 
-impl Members {
-    /// Whether the voters that the answering member hears would be a majority without this one.
+impl MemberList {
+    /// Whether the voters that the responding member can reach would still be a majority without `member`.
     pub fn has_quorum_without(&self, member: MemberId) -> bool {
         let voters = self.members.iter().filter(|line| line.voter);
-        let heard = voters.clone().filter(|line| line.id != member && line.is_heard_by(self.answered_by));
-        heard.count() * 2 > voters.count()
+        let reachable =
+            voters.clone().filter(|line| line.id != member && line.is_reachable_from(self.answered_by));
+        reachable.count() * 2 > voters.count()
     }
 }
 
 /// Coverage summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CoverageTold {
+#[schema(as = CoverageTold)]
+pub struct CoverageSummary {
     /// Instances that would not fail over automatically if their node failed.
     #[schema(value_type = Vec<String>)]
     pub instances_uncovered: Vec<InstanceId>,
     /// Failure domains whose loss would cause an outage, e.g. `rack/r1`.
     pub losses_uncovered: Vec<String>,
-    /// Failure domains in which an instance runs.
+    /// Number of failure domains in which an instance runs.
     pub losses: u64,
 }
 
-impl CoverageTold {
+impl CoverageSummary {
     pub fn of(coverage: &Coverage) -> Self {
         let uncovered = coverage.losses.iter().filter(|(_, loss)| !loss.is_covered());
-        CoverageTold {
+        CoverageSummary {
             instances_uncovered: coverage.uncovered().map(|(name, _)| name.clone()).collect(),
             losses_uncovered: uncovered.map(|(domain, _)| domain.clone()).collect(),
             losses: coverage.losses.len() as u64,
@@ -178,7 +184,8 @@ impl CoverageTold {
 
 /// Cluster status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Status {
+#[schema(as = Status)]
+pub struct ClusterStatus {
     /// The cluster's name.
     pub cluster: String,
     /// The cluster level; absent in older releases.
@@ -209,9 +216,9 @@ pub struct Status {
     pub failovers: Vec<FailoverLine>,
     /// Coverage summary; reported only by the leader.
     #[serde(default)]
-    pub coverage: Option<CoverageTold>,
+    pub coverage: Option<CoverageSummary>,
     /// The faults among `problems`: those for which `hactl status` exits with 1.
-    pub attention: Vec<Attention>,
+    pub attention: Vec<AttentionItem>,
     /// All problems, the most severe first. Absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problems: Option<Vec<ProblemLine>>,
@@ -220,8 +227,8 @@ pub struct Status {
     pub overview: Option<Overview>,
 }
 
-impl Status {
-    /// How long ago the answering member last heard a majority of the voters; `None`: not since it started.
+impl ClusterStatus {
+    /// Time since the responding member last had reports from a majority of the voters; `None` if it has had none since it started.
     pub fn majority_age(&self) -> Option<policies::Millis> {
         let voters = self.members.iter().filter(|it| it.voter);
         let age = |it: &MemberLine| if it.id == self.answered_by { Some(0) } else { it.report_age_ms };
@@ -240,7 +247,7 @@ pub struct ProblemLine {
     #[schema(value_type = String)]
     pub severity: Severity,
     #[serde(flatten)]
-    pub line: Attention,
+    pub line: AttentionItem,
     /// The instance that it concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -254,25 +261,26 @@ pub struct ProblemLine {
 impl ProblemLine {
     pub fn of(problem: &Problem) -> Self {
         ProblemLine {
-            code: crate::metrics::word(&problem.code),
+            code: crate::metrics::variant_name(&problem.code),
             severity: problem.severity,
-            line: Attention::of(problem),
+            line: AttentionItem::of(problem),
             instance: problem.instance.clone(),
             impact: problem.impact,
         }
     }
 }
 
-impl Attention {
+impl AttentionItem {
     pub fn of(problem: &Problem) -> Self {
         let next = problem.next.as_ref().map(ToString::to_string);
-        Attention { about: problem.subject.to_string(), what: problem.text.clone(), next }
+        AttentionItem { about: problem.subject.to_string(), what: problem.text.clone(), next }
     }
 }
 
 /// A problem that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Attention {
+#[schema(as = Attention)]
+pub struct AttentionItem {
     /// `node/n1`, `instance/web`, `failover/f12`.
     pub about: String,
     /// The problem, and what blocks progress.
@@ -370,7 +378,7 @@ pub struct NodeDetail {
     /// Provider checks of its ports; reported only by the leader.
     #[serde(default)]
     #[schema(value_type = Vec<Object>)]
-    pub checks: Vec<Checked>,
+    pub checks: Vec<CheckResult>,
     /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
@@ -443,7 +451,7 @@ pub struct InstanceDetail {
     /// Why its policy was selected; absent if the member does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
-    pub because: Option<Because>,
+    pub because: Option<SelectionReason>,
     /// True if a move or a drain has its holder stop it, so that its node stays on.
     #[serde(default)]
     pub can_release: bool,
@@ -452,7 +460,7 @@ pub struct InstanceDetail {
     /// Provider checks of its volumes and boot source; reported only by the leader.
     #[serde(default)]
     #[schema(value_type = Vec<Object>)]
-    pub checks: Vec<Checked>,
+    pub checks: Vec<CheckResult>,
     /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
@@ -479,7 +487,7 @@ pub struct FailoverLine {
     /// What triggered it.
     #[schema(value_type = String)]
     pub cause: Cause,
-    /// True if the instance's owner has ordered it.
+    /// True if the instance's owner requested it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_owner: bool,
     /// The current phase.
@@ -502,10 +510,10 @@ pub struct FailoverDetail {
     pub plan: Plan,
     /// What it waits for.
     pub waiting: Vec<String>,
-    /// Its failing steps that an operator can do by hand and confirm.
+    /// Failing steps that an operator can perform manually and then confirm.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub confirmable: Vec<FailingStep>,
-    /// True if an operator can abort it, and correct its nodes and instance meanwhile.
+    /// True if an operator can abort it, and can edit its nodes and instance while it runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_abort: bool,
     /// The responding member's time, in milliseconds since 1970.
@@ -513,15 +521,15 @@ pub struct FailoverDetail {
     pub now: Wall,
 }
 
-/// A step that keeps a failover from going on.
+/// A failing step that blocks a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailingStep {
-    /// The token of its first try.
+    /// The token of its first attempt.
     #[schema(value_type = u64)]
     pub step: LogIndex,
-    /// What it is to do.
+    /// The action that it performs.
     pub action: String,
-    /// What follows if it is confirmed and was not done.
+    /// The consequence of confirming the step without having performed it.
     pub risk: String,
 }
 
@@ -546,7 +554,8 @@ pub struct PolicyDetail {
 
 /// Response to `events`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Events {
+#[schema(as = Events)]
+pub struct EventList {
     /// Oldest first.
     #[schema(value_type = Vec<EventSchema>)]
     pub events: Vec<Event>,

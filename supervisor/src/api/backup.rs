@@ -1,11 +1,11 @@
-//! Hands out a backup. It is encrypted, so a reader may have it.
+//! Serves a backup of the cluster state. It is encrypted, so the role reader may download it.
 
 use super::{ApiState, Problem};
 use crate::backup::Backup;
 use crate::clock;
 use axum::extract::State;
 
-/// Returns an encrypted backup for `ha-supervisord restore`. Running failovers and drills are ended in it.
+/// Returns an encrypted backup for `ha-supervisord restore`. Running failovers and drills are marked as ended in the backup.
 #[utoipa::path(get, path = "/v1/backup", responses((status = 200, content_type = "application/octet-stream", body = Vec<u8>), (status = 503, body = Problem)))]
 pub(super) async fn take(State(member): State<ApiState>) -> Result<Vec<u8>, Problem> {
     let state = member.store.read(Clone::clone);
@@ -15,6 +15,6 @@ pub(super) async fn take(State(member): State<ApiState>) -> Result<Vec<u8>, Prob
         Backup { cluster, taken, members, state: state.without_running_work(taken) }.seal(&member.seal)
     };
     let sealed = tokio::task::spawn_blocking(seal).await;
-    let sealed = sealed.map_err(|error| Problem::broken(format!("cannot make the backup: {error}")))?;
-    sealed.map_err(|error| Problem::broken(policies::causes(&error)))
+    let sealed = sealed.map_err(|error| Problem::internal(format!("cannot make the backup: {error}")))?;
+    sealed.map_err(|error| Problem::internal(policies::causes(&error)))
 }

@@ -1,23 +1,23 @@
-//! What applying documents would change.
+//! Computes what applying documents would change.
 //!
-//! Why it exists: what is answered to `apply` and what is proposed must be the same. What it never does: look at anything
-//! but the documents and the committed state.
+//! The response to `apply` and the proposed command come from the same comparison, so they always agree. It reads only the documents
+//! and the committed state.
 
-use super::answers::{Change, ObjectChange};
+use super::answers::{ChangeKind, ObjectChange};
 use policies::{ClusterState, Instance, InstanceRecord, Node};
 
-/// What `apply` would do with each object of `documents`, which are already sealed. Also drops what is unchanged from
-/// them, so that nothing is written twice.
+/// Returns what `apply` would do with each object in `documents`, whose secrets are already sealed. Also removes unchanged objects from
+/// `documents`, so that they are not written again.
 pub fn compare(state: &ClusterState, documents: &mut policies::Documents) -> Vec<ObjectChange> {
     let mut objects = vec![];
     let mut note = |object: String, old: Option<bool>| {
         let change = match old {
-            None => Change::Created,
-            Some(false) => Change::Configured,
-            Some(true) => Change::Unchanged,
+            None => ChangeKind::Created,
+            Some(false) => ChangeKind::Configured,
+            Some(true) => ChangeKind::Unchanged,
         };
         objects.push(ObjectChange { object, change, keys: vec![] });
-        change != Change::Unchanged
+        change != ChangeKind::Unchanged
     };
     documents.providers.retain(|new| {
         let old = state.providers.get(&new.name);
@@ -38,14 +38,14 @@ pub fn compare(state: &ClusterState, documents: &mut policies::Documents) -> Vec
     objects
 }
 
-/// `node` says only where an instance was when it was first described; after a failover the document still says so,
-/// and applying it again changes nothing.
+/// Ignores `node`, which only sets the initial placement. After a failover the document still names the old node, and applying it again
+/// must change nothing.
 fn same_instance(old: &InstanceRecord, new: &Instance) -> bool {
     Instance { node: old.instance.node.clone(), disk: old.instance.disk.clone(), ..new.clone() }
         == *old.instance
 }
 
-/// A node that is described twice in one document would silently take the last description.
+/// Returns an object that is defined twice. Without this check, the last definition would silently win.
 pub fn duplicate(documents: &policies::Documents) -> Option<String> {
     let mut seen = std::collections::BTreeSet::new();
     names(documents).find(|name| !seen.insert(name.clone()))

@@ -1,18 +1,18 @@
-//! What a node's console said, and says.
+//! Reads and writes a node's serial console.
 //!
-//! Why it exists: whoever is woken wants to see the panic, and whoever repairs a machine wants to see it start and log in. What it
-//! never does: show it to readers, for a console may say anything, secrets included; log what is typed.
+//! Operators use it to see a kernel panic, or to watch a machine boot and log in. The role reader has no access, because console output
+//! may contain secrets. Input is never logged.
 
 use super::read::parse;
-use super::{ApiState, Code, Problem, change};
+use super::{ApiState, ErrorCode, Problem, change};
 use crate::auth::Caller;
-use crate::runtime::Question;
+use crate::runtime::RuntimeQuery;
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use fencing::{Console, NotTyped};
+use fencing::{Console, ConsoleInputError};
 use futures::stream;
 use policies::NodeId;
 use raft_store::Store;
@@ -23,40 +23,41 @@ use std::time::Duration;
 use tokio::sync::watch;
 use utoipa::{IntoParams, ToSchema};
 
-/// Says since when this member listens, or why not now.
-pub const HOW: HeaderName = HeaderName::from_static("x-console");
-/// How often a reader of a quiet console is looked after: another member may lead, and listen, by then.
-pub(super) const LEADS_STILL: Duration = Duration::from_secs(1);
+/// Response header that states since when this member has captured the console, or why it is not capturing now.
+pub const CONSOLE_STATUS: HeaderName = HeaderName::from_static("x-console");
+/// How often an idle console stream checks that this member is still the leader. Only the leader captures consoles.
+pub(super) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How much of it.
+/// Query parameters for reading a console.
 #[derive(Clone, Copy, Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Following {
+pub(super) struct ConsoleQuery {
     /// If true, streams new output after the buffer, until the leader changes.
     #[serde(default)]
     follow: bool,
 }
 
 /// Returns a node's raw console output since this member became the leader, up to 64 KiB.
-#[utoipa::path(get, path = "/v1/nodes/{name}/console", params(("name" = String, Path), Following), responses((status = 200, content_type = "application/octet-stream", body = String), (status = 404, body = Problem)))]
+#[utoipa::path(get, path = "/v1/nodes/{name}/console", params(("name" = String, Path), ConsoleQuery), responses((status = 200, content_type = "application/octet-stream", body = String), (status = 404, body = Problem)))]
 pub(super) async fn read(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    following: Result<Query<Following>, axum::extract::rejection::QueryRejection>,
+    query: Result<Query<ConsoleQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Problem> {
-    let Query(Following { follow }) =
-        following.map_err(|error| Problem::bad_request(error.body_text(), "use follow=true"))?;
+    let Query(ConsoleQuery { follow }) =
+        query.map_err(|error| Problem::bad_request(error.body_text(), "use follow=true"))?;
     may_read(&caller)?;
     let console = find(&state, &parse(&name)?).await?;
-    let how = HeaderValue::from_str(&console.how()).unwrap_or_else(|_| HeaderValue::from_static("?"));
+    let status =
+        HeaderValue::from_str(&console.connection_status()).unwrap_or_else(|_| HeaderValue::from_static("?"));
     let body = match follow {
         false => Body::from(console.since(0).0),
-        true => Body::from_stream(stream::unfold((console.more(), console, 0, state.store), next)),
+        true => Body::from_stream(stream::unfold((console.subscribe(), console, 0, state.store), next)),
     };
     let kind = HeaderValue::from_static("application/octet-stream");
-    Ok(([(header::CONTENT_TYPE, kind), (HOW, how)], body).into_response())
+    Ok(([(header::CONTENT_TYPE, kind), (CONSOLE_STATUS, status)], body).into_response())
 }
 
 pub(super) fn may_read(caller: &Caller) -> Result<(), Problem> {
@@ -65,7 +66,7 @@ pub(super) fn may_read(caller: &Caller) -> Result<(), Problem> {
             "{} has the role {} and may not read consoles, which can show secrets",
             caller.name, caller.role
         );
-        return Err(Problem::new(Code::NotAllowed, error, "use credentials with the role operator"));
+        return Err(Problem::new(ErrorCode::NotAllowed, error, "use credentials with the role operator"));
     }
     Ok(())
 }
@@ -73,19 +74,22 @@ pub(super) fn may_read(caller: &Caller) -> Result<(), Problem> {
 /// Console input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Typing {
+#[schema(as = Typing)]
+pub struct ConsoleInputRequest {
     /// Characters as a terminal sends them: a return is `\r`.
     pub text: String,
 }
 
-impl Typing {
+impl ConsoleInputRequest {
     pub(super) fn send(
         &self,
         console: &Console,
         node: &NodeId,
         caller: &Caller,
     ) -> Result<StatusCode, Problem> {
-        let later = |why: NotTyped| Problem::new(Code::NotYet, why.to_string(), "try again in a moment");
+        let later = |error: ConsoleInputError| {
+            Problem::new(ErrorCode::NotYet, error.to_string(), "try again in a moment")
+        };
         console.type_in(self.text.as_bytes()).map_err(later)?;
         tracing::info!(%node, by = caller.name, bytes = self.text.len(), "console input sent");
         Ok(StatusCode::NO_CONTENT)
@@ -93,49 +97,51 @@ impl Typing {
 }
 
 /// Sends input to a node's console. Delivery is not confirmed; read the console to see the result.
-#[utoipa::path(post, path = "/v1/nodes/{name}/console", params(("name" = String, Path)), request_body = Typing, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
+#[utoipa::path(post, path = "/v1/nodes/{name}/console", params(("name" = String, Path)), request_body = ConsoleInputRequest, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
 pub(super) async fn type_in(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    change::Body(typing): change::Body<Typing>,
+    change::JsonBody(input): change::JsonBody<ConsoleInputRequest>,
 ) -> Result<StatusCode, Problem> {
     let name = parse(&name)?;
-    typing.send(&*find(&state, &name).await?, &name, &caller)
+    input.send(&*find(&state, &name).await?, &name, &caller)
 }
 
-/// The console of a node, if this member listens to it.
+/// Returns a node's console, if this member is capturing it.
 pub(super) async fn find(state: &ApiState, name: &NodeId) -> Result<Arc<Console>, Problem> {
     let has_console = |record: &policies::NodeRecord| record.node.has_console();
     match state.store.read(|state| state.nodes.get(name).map(has_console)) {
-        None => return Err(Problem::not_there(&format!("node {name}"), "node list")),
+        None => return Err(Problem::not_found(&format!("node {name}"), "node list")),
         Some(false) => {
             let error = format!("console capture is not enabled for {name}");
             return Err(Problem::new(
-                Code::NotThere,
+                ErrorCode::NotThere,
                 error,
                 "set `console = true` in its first `fencing` device",
             ));
         }
         Some(true) => {}
     }
-    let console = state.answer(|answer| Question::Console(name.clone(), answer)).await;
+    let console = state.query_runtime(|reply| RuntimeQuery::Console(name.clone(), reply)).await;
     console.map_err(|_| {
-        Problem::new(Code::NotYet, "this member has not connected to the console yet", "try again")
+        Problem::new(ErrorCode::NotYet, "this member has not connected to the console yet", "try again")
     })
 }
 
-type Reader = (watch::Receiver<u64>, Arc<Console>, u64, Store);
+type ConsoleStreamState = (watch::Receiver<u64>, Arc<Console>, u64, Store);
 
-async fn next((mut more, console, from, store): Reader) -> Option<(Result<Bytes, Infallible>, Reader)> {
+async fn next(
+    (mut more, console, from, store): ConsoleStreamState,
+) -> Option<(Result<Bytes, Infallible>, ConsoleStreamState)> {
     while store.is_leader() {
         more.mark_unchanged();
-        let (bytes, said) = console.since(from);
+        let (bytes, offset) = console.since(from);
         if !bytes.is_empty() {
-            return Some((Ok(Bytes::from(bytes)), (more, console, said, store)));
+            return Some((Ok(Bytes::from(bytes)), (more, console, offset, store)));
         }
-        // Whether it came or not, the console itself tells.
-        drop(tokio::time::timeout(LEADS_STILL, more.changed()).await);
+        // The result does not matter: the next iteration reads the console again.
+        drop(tokio::time::timeout(LEADER_CHECK_INTERVAL, more.changed()).await);
     }
     None
 }

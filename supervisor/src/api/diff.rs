@@ -1,4 +1,4 @@
-//! Which keys differ between two sets of documents. Secrets are compared sealed, and never shown.
+//! Computes which keys differ between two sets of documents. Secrets are compared in sealed form and never shown.
 
 use crate::seal::SEALED;
 use policies::Documents;
@@ -21,27 +21,27 @@ pub struct KeyChange {
     pub new: Option<String>,
 }
 
-type Keys = BTreeMap<String, Value>;
+type FlatKeys = BTreeMap<String, Value>;
 
 /// The changed keys of each object that differs, by `kind/name`.
 pub(super) fn between(
     old: &Documents,
     new: &Documents,
 ) -> serde_json::Result<BTreeMap<String, Vec<KeyChange>>> {
-    let (old, new, none) = (objects(old)?, objects(new)?, Keys::new());
+    let (old, new, none) = (objects(old)?, objects(new)?, FlatKeys::new());
     let changes = |object: &String| {
         let (old, new) = (old.get(object).unwrap_or(&none), new.get(object).unwrap_or(&none));
         let change = |key: &String| KeyChange {
             key: key.clone(),
-            old: old.get(key).map(|value| shown(key, value)),
-            new: new.get(key).map(|value| shown(key, value)),
+            old: old.get(key).map(|value| redacted(key, value)),
+            new: new.get(key).map(|value| redacted(key, value)),
         };
         (object.clone(), differing(old, new).into_iter().map(change).collect())
     };
     Ok(differing(&old, &new).into_iter().map(changes).collect())
 }
 
-fn objects(documents: &Documents) -> serde_json::Result<BTreeMap<String, Keys>> {
+fn objects(documents: &Documents) -> serde_json::Result<BTreeMap<String, FlatKeys>> {
     let mut objects = BTreeMap::new();
     let Documents { providers, nodes, instances, policies } = documents;
     let all = each("provider", providers).chain(each("node", nodes));
@@ -54,7 +54,7 @@ fn objects(documents: &Documents) -> serde_json::Result<BTreeMap<String, Keys>> 
     Ok(objects)
 }
 
-/// One at a time: as a tree of values an object takes several kilobytes.
+/// Serializes lazily, because one object takes several kilobytes as a JSON tree.
 fn each<T: Serialize>(
     kind: &'static str,
     list: &[T],
@@ -62,8 +62,8 @@ fn each<T: Serialize>(
     list.iter().map(move |object| (kind, serde_json::to_value(object)))
 }
 
-/// People also put passwords into URLs and into cloud-init's user data.
-fn shown(key: &str, value: &Value) -> String {
+/// Formats a value, hiding secrets. That includes URLs with a login and cloud-init user data, which often contain passwords.
+fn redacted(key: &str, value: &Value) -> String {
     let text = value.to_string();
     let has_login = text.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
     let is_sealed = value.as_str().is_some_and(|text| text.starts_with(SEALED));

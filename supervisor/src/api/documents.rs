@@ -1,13 +1,13 @@
-//! The inventory as documents: export it, try a change, make it.
+//! Exports the inventory as documents, and previews and applies changes to it.
 //!
-//! A dry run and a conditional change have their own routes. An older leader would ignore a query parameter of `/v1/apply`
-//! and make the change.
+//! Dry runs and conditional changes have their own routes, because an older leader would ignore an unknown query parameter of
+//! `/v1/apply` and make the change.
 
-use super::answers::{Change, Described, ObjectChange};
-use super::change::{Applying, Body, propose};
+use super::answers::{ApplyResponse, ChangeKind, ObjectChange};
+use super::change::{ApplyRequest, JsonBody, propose};
 use super::compare::{compare, duplicate};
-use super::gate::{Force, gated};
-use super::{ApiState, Code, Problem, diff};
+use super::gate::{ForceQuery, gated};
+use super::{ApiState, ErrorCode, Problem, diff};
 use crate::agents::Agents;
 use crate::auth::{Caller, Role};
 use crate::clock;
@@ -23,18 +23,19 @@ use std::sync::Arc;
 use utoipa::{IntoParams, ToSchema};
 
 const KINDS: [&str; 4] = ["provider", "node", "instance", "policy"];
-/// Size of a log entry with documents. Lower: more commits. Higher: a member needs longer than a Raft heartbeat to store one.
-const PIECE_BYTES: usize = 96 << 10;
-/// Objects that a conflict names.
+/// Target size of one chunk of documents in the log. Lower: more commits. Higher: storing an entry takes longer than a Raft heartbeat
+/// interval.
+const CHUNK_BYTES: usize = 96 << 10;
+/// Maximum number of objects listed in a conflict error.
 const NAMED_MAX: usize = 5;
 
-/// Held from reading the state to the commit, so that no other documents get in between.
+/// Serializes inventory changes. Held from reading the state until the commit.
 #[derive(Clone, Default)]
 pub(crate) struct WriteLock(pub(super) Arc<tokio::sync::Mutex<()>>);
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct Selection {
+pub(super) struct ExportQuery {
     /// Kinds or objects, separated by commas: `node/db-1,instance`. Absent: everything.
     only: Option<String>,
     /// If true, includes secrets, encrypted for this cluster. Otherwise they read `sealed:unchanged`.
@@ -44,7 +45,7 @@ pub(super) struct Selection {
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct Preview {
+pub(super) struct DryRunQuery {
     /// If true, previews `/v1/amend`, which removes an `agent_key` that the documents leave out.
     #[serde(default)]
     amend: bool,
@@ -53,7 +54,8 @@ pub(super) struct Preview {
 /// Documents to apply unless somebody else has changed their objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Amending {
+#[schema(as = Amending)]
+pub struct AmendRequest {
     /// The same objects as returned by `/v1/export?sealed=true`. An omitted object must not exist yet.
     #[schema(value_type = Object)]
     pub before: Documents,
@@ -64,7 +66,8 @@ pub struct Amending {
 
 /// What `apply` would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct DryRun {
+#[schema(as = DryRun)]
+pub struct DryRunResponse {
     /// One entry per object, in document order.
     pub objects: Vec<ObjectChange>,
     /// Why the cluster would refuse them.
@@ -73,109 +76,117 @@ pub struct DryRun {
 }
 
 /// Exports the inventory in the format of `apply`. Requires the role operator, because it includes provider settings.
-#[utoipa::path(get, path = "/v1/export", params(Selection), responses((status = 200, body = Applying), (status = 404, body = Problem)))]
+#[utoipa::path(get, path = "/v1/export", params(ExportQuery), responses((status = 200, body = ApplyRequest), (status = 404, body = Problem)))]
 pub(super) async fn export(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Query(Selection { only, sealed }): Query<Selection>,
-) -> Result<Json<Applying>, Problem> {
+    Query(ExportQuery { only, sealed }): Query<ExportQuery>,
+) -> Result<Json<ApplyRequest>, Problem> {
     if caller.role < Role::Operator {
         let error = format!(
             "{} has the role {} and may not export or change the inventory",
             caller.name, caller.role
         );
-        return Err(Problem::new(Code::NotAllowed, error, "use credentials with the role operator"));
+        return Err(Problem::new(ErrorCode::NotAllowed, error, "use credentials with the role operator"));
     }
     let only = only.filter(|only| !only.is_empty()).unwrap_or_else(|| KINDS.join(","));
     let only: BTreeSet<String> = only.split(',').map(str::to_owned).collect();
     let mut documents = state.store.read(|committed| current(committed, &only));
     if let Some(missing) = only.difference(&names(&documents)).find(|it| !KINDS.contains(&it.as_str())) {
         let hint = "`hactl export` lists all objects; select them by kind (provider, node, instance, policy) or KIND/NAME";
-        return Err(Problem::new(Code::NotThere, format!("there is no {}", missing.escape_debug()), hint));
+        return Err(Problem::new(
+            ErrorCode::NotThere,
+            format!("there is no {}", missing.escape_debug()),
+            hint,
+        ));
     }
     if !sealed {
         documents.nodes.iter_mut().for_each(hide_node);
         documents.providers.iter_mut().for_each(hide_provider);
     }
-    Ok(Json(Applying { documents }))
+    Ok(Json(ApplyRequest { documents }))
 }
 
 /// Creates or updates providers, nodes, instances and policies atomically. A node without `agent_key` keeps its stored one.
-#[utoipa::path(post, path = "/v1/apply", params(Force), request_body = Applying, responses((status = 200, body = Described), (status = 400, body = Problem), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/apply", params(ForceQuery), request_body = ApplyRequest, responses((status = 200, body = ApplyResponse), (status = 400, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn apply(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(lock): Extension<WriteLock>,
-    Query(force): Query<Force>,
-    Body(Applying { mut documents }): Body<Applying>,
-) -> Result<Json<Described>, Problem> {
+    Query(force): Query<ForceQuery>,
+    JsonBody(ApplyRequest { mut documents }): JsonBody<ApplyRequest>,
+) -> Result<Json<ApplyResponse>, Problem> {
     let _held = lock.0.lock().await;
     keep_agent_keys(&state, &mut documents).await?;
-    let prepared = Prepared::new(&state, caller.role, documents).await?;
+    let prepared = PreparedApply::new(&state, caller.role, documents).await?;
     prepared.commit(&state, &caller, force).await
 }
 
-/// Counts the nodes and instances of a large `apply` that are stored but not in force yet.
+/// Counts the nodes and instances of a large `apply` that are staged but not yet in effect.
 #[utoipa::path(get, path = "/v1/apply/progress", responses((status = 200, body = usize, content_type = "application/json")))]
 pub(super) async fn progress(State(state): State<ApiState>) -> Json<usize> {
     Json(
         state
             .store
-            .read(|it| it.staged.iter().map(|(_, piece)| piece.nodes.len() + piece.instances.len()).sum()),
+            .read(|it| it.staged.iter().map(|(_, chunk)| chunk.nodes.len() + chunk.instances.len()).sum()),
     )
 }
 
 /// Applies documents if their objects have not changed since the caller read them.
-#[utoipa::path(post, path = "/v1/amend", params(Force), request_body = Amending, responses((status = 200, body = Described), (status = 400, body = Problem), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/amend", params(ForceQuery), request_body = AmendRequest, responses((status = 200, body = ApplyResponse), (status = 400, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn amend(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(lock): Extension<WriteLock>,
-    Query(force): Query<Force>,
-    Body(Amending { before, documents }): Body<Amending>,
-) -> Result<Json<Described>, Problem> {
+    Query(force): Query<ForceQuery>,
+    JsonBody(AmendRequest { before, documents }): JsonBody<AmendRequest>,
+) -> Result<Json<ApplyResponse>, Problem> {
     let _held = lock.0.lock().await;
     let names = names(&documents);
-    let prepared = Prepared::new(&state, caller.role, documents).await?;
-    // Preparing may run fence agents, long enough for another member to have led meanwhile.
+    let prepared = PreparedApply::new(&state, caller.role, documents).await?;
+    // Preparing may run fence agents, which takes long enough for leadership to have changed.
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let found = state.store.read(|committed| current(committed, &names));
     let changed = diff::between(&before, &found).map_err(|error| not_compared(&error))?;
     if !changed.is_empty() {
         let changed = first_of(changed.into_keys(), NAMED_MAX).join(", ");
         let error = format!("somebody else has just changed {changed}; your change was not made");
-        return Err(Problem::new(Code::Rejected, error, "check `hactl export`, then run the command again"));
+        return Err(Problem::new(
+            ErrorCode::Rejected,
+            error,
+            "check `hactl export`, then run the command again",
+        ));
     }
     prepared.commit(&state, &caller, force).await
 }
 
 /// Previews `apply` without changing anything.
-#[utoipa::path(post, path = "/v1/apply/dry-run", params(Force, Preview), request_body = Applying, responses((status = 200, body = DryRun), (status = 400, body = Problem)))]
+#[utoipa::path(post, path = "/v1/apply/dry-run", params(ForceQuery, DryRunQuery), request_body = ApplyRequest, responses((status = 200, body = DryRunResponse), (status = 400, body = Problem)))]
 pub(super) async fn dry_run(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Query(force): Query<Force>,
-    Query(Preview { amend }): Query<Preview>,
-    Body(Applying { mut documents }): Body<Applying>,
-) -> Result<Json<DryRun>, Problem> {
+    Query(force): Query<ForceQuery>,
+    Query(DryRunQuery { amend }): Query<DryRunQuery>,
+    JsonBody(ApplyRequest { mut documents }): JsonBody<ApplyRequest>,
+) -> Result<Json<DryRunResponse>, Problem> {
     if !amend {
         keep_agent_keys(&state, &mut documents).await?;
     }
-    let Prepared { objects, documents } = Prepared::new(&state, caller.role, documents).await?;
-    let refused = match gated(&state, &caller, Command::Describe(Box::new(documents)), force).await {
+    let PreparedApply { objects, documents } = PreparedApply::new(&state, caller.role, documents).await?;
+    let refused = match gated(&state, &caller, Command::ApplyInventory(Box::new(documents)), force).await {
         Err(problem) => Some(problem),
         Ok(command) => {
             let copy = state.store.read(Clone::clone);
             let tried = tokio::task::spawn_blocking(move || rejection(copy, command)).await;
-            let tried =
-                tried.map_err(|error| Problem::broken(format!("cannot validate the documents: {error}")))?;
+            let tried = tried
+                .map_err(|error| Problem::internal(format!("cannot validate the documents: {error}")))?;
             tried.as_ref().map(Problem::rejected)
         }
     };
-    Ok(Json(DryRun { objects, refused }))
+    Ok(Json(DryRunResponse { objects, refused }))
 }
 
-/// An agent gets its key by joining, so the operator's file does not have it.
+/// Keeps the stored key of each node that has no `agent_key`. Agents get their key by joining, so the operator's file lacks it.
 async fn keep_agent_keys(state: &ApiState, documents: &mut Documents) -> Result<(), Problem> {
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     state.store.read(|committed| {
@@ -187,29 +198,30 @@ async fn keep_agent_keys(state: &ApiState, documents: &mut Documents) -> Result<
     Ok(())
 }
 
-/// Tries a command on a copy of the state.
+/// Applies `command` to a copy of the state and returns the rejection, if any.
 pub(super) fn rejection(mut copy: ClusterState, command: Command) -> Option<Rejected> {
     let proposal = Proposal { at: clock::wall(), by: "dry run".to_owned(), command };
     copy.apply(LogIndex(copy.applied.0 + 1), &proposal).err()
 }
 
-struct Prepared {
+struct PreparedApply {
     objects: Vec<ObjectChange>,
-    /// Sealed, and without what is unchanged.
+    /// The changed objects only, with their secrets sealed.
     documents: Documents,
 }
 
-impl Prepared {
-    async fn new(state: &ApiState, role: Role, documents: Documents) -> Result<Prepared, Problem> {
-        // What is compared must be the newest state, or "unchanged" may be wrong.
+impl PreparedApply {
+    async fn new(state: &ApiState, role: Role, documents: Documents) -> Result<PreparedApply, Problem> {
+        // Compare against the latest state, or "unchanged" may be wrong.
         state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
         let (committed, seal) = (state.store.read(Clone::clone), state.seal.clone());
         let prepared =
-            tokio::task::spawn_blocking(move || Prepared::against(&committed, &seal, role, documents)).await;
+            tokio::task::spawn_blocking(move || PreparedApply::against(&committed, &seal, role, documents))
+                .await;
         let prepared =
-            prepared.map_err(|error| Problem::broken(format!("cannot check the documents: {error}")))??;
+            prepared.map_err(|error| Problem::internal(format!("cannot check the documents: {error}")))??;
         let fits = Agents::new(state.seal.clone()).validate(&prepared.documents).await;
-        fits.map_err(|why| Problem::bad_request(why, "nothing was changed"))?;
+        fits.map_err(|reason| Problem::bad_request(reason, "nothing was changed"))?;
         Ok(prepared)
     }
 
@@ -218,7 +230,7 @@ impl Prepared {
         seal: &Seal,
         role: Role,
         mut documents: Documents,
-    ) -> Result<Prepared, Problem> {
+    ) -> Result<PreparedApply, Problem> {
         let mut objects = prepare(committed, seal, role, &mut documents)?;
         let old = current(committed, &names(&documents));
         let mut keys = diff::between(&old, &documents).map_err(|error| not_compared(&error))?;
@@ -227,43 +239,43 @@ impl Prepared {
             // A document never moves an instance.
             object.keys.retain(|change| change.key != "node" || change.old.is_none());
         }
-        Ok(Prepared { objects, documents })
+        Ok(PreparedApply { objects, documents })
     }
 
     async fn commit(
         self,
         state: &ApiState,
         caller: &Caller,
-        force: Force,
-    ) -> Result<Json<Described>, Problem> {
-        let Prepared { mut objects, documents } = self;
+        force: ForceQuery,
+    ) -> Result<Json<ApplyResponse>, Problem> {
+        let PreparedApply { mut objects, documents } = self;
         if documents == Documents::default() {
-            return Ok(Json(Described { objects, index: None }));
+            return Ok(Json(ApplyResponse { objects, index: None }));
         }
-        objects.iter_mut().filter(|it| it.change == Change::Created).for_each(|it| it.keys.clear());
-        let mut command = gated(state, caller, Command::Describe(Box::new(documents)), force).await?;
+        objects.iter_mut().filter(|it| it.change == ChangeKind::Created).for_each(|it| it.keys.clear());
+        let mut command = gated(state, caller, Command::ApplyInventory(Box::new(documents)), force).await?;
         stage(state, caller, &mut command).await?;
         let Json(committed) = propose(state, caller, command).await?;
-        Ok(Json(Described { objects, index: Some(committed.index) }))
+        Ok(Json(ApplyResponse { objects, index: Some(committed.index) }))
     }
 }
 
-/// If the command's documents are large, commits them in pieces and leaves in the command the last one, which puts all into force.
+/// Splits large documents into chunks and commits all but the last. The last chunk stays in `command`; committing it applies them all.
 async fn stage(state: &ApiState, caller: &Caller, command: &mut Command) -> Result<(), Problem> {
     let command = if let Command::Forced { order, .. } = command { &mut **order } else { command };
-    let Command::Describe(documents) = command else { return Ok(()) };
+    let Command::ApplyInventory(documents) = command else { return Ok(()) };
     if state.store.read(|committed| committed.level.is_first()) {
         return Ok(());
     }
-    let mut pieces = std::mem::take(documents).into_pieces(PIECE_BYTES);
-    let (last, mut after) = (pieces.pop().unwrap_or_default(), None);
-    for piece in pieces {
-        let piece = Command::Piece { after, documents: Arc::new(piece), last: false };
-        after = Some(propose(state, caller, piece).await?.index);
+    let mut chunks = std::mem::take(documents).into_chunks(CHUNK_BYTES);
+    let (last, mut after) = (chunks.pop().unwrap_or_default(), None);
+    for chunk in chunks {
+        let chunk = Command::Chunk { after, documents: Arc::new(chunk), last: false };
+        after = Some(propose(state, caller, chunk).await?.index);
     }
     *command = match after {
-        None => Command::Describe(Box::new(last)),
-        Some(_) => Command::Piece { after, documents: Arc::new(last), last: true },
+        None => Command::ApplyInventory(Box::new(last)),
+        Some(_) => Command::Chunk { after, documents: Arc::new(last), last: true },
     };
     Ok(())
 }
@@ -271,26 +283,27 @@ async fn stage(state: &ApiState, caller: &Caller, command: &mut Command) -> Resu
 fn not_sealed(error: &SealError) -> Problem {
     if matches!(error, SealError::Redirected { .. }) {
         let hint = "nothing was changed; give the secret again in the same change (`hactl node set` takes KEY=-), or ask an admin";
-        return Problem::new(Code::NotAllowed, error.to_string(), hint);
+        return Problem::new(ErrorCode::NotAllowed, error.to_string(), hint);
     }
     Problem::bad_request(error.to_string(), "nothing was changed")
 }
 
 fn not_compared(error: &serde_json::Error) -> Problem {
-    Problem::broken(format!("cannot compare the documents: {error}"))
+    Problem::internal(format!("cannot compare the documents: {error}"))
 }
 
 fn names(documents: &Documents) -> BTreeSet<String> {
     super::compare::names(documents).collect()
 }
 
-/// The documents of these kinds and objects. An instance names the node that it runs on.
+/// Returns the current documents for the kinds and objects in `only`. An instance's `node` is the one that it runs on now.
 fn current(state: &ClusterState, only: &BTreeSet<String>) -> Documents {
-    let wanted = |kind: &str, name: &str| only.contains(kind) || only.contains(&format!("{kind}/{name}"));
-    let providers = state.providers.values().filter(|it| wanted("provider", it.name.as_str()));
-    let nodes = state.nodes.values().filter(|it| wanted("node", it.node.name.as_str()));
-    let instances = state.instances.values().filter(|it| wanted("instance", it.instance.name.as_str()));
-    let policies = state.policies.iter().filter(|(name, _)| wanted("policy", name.as_str()));
+    let is_selected =
+        |kind: &str, name: &str| only.contains(kind) || only.contains(&format!("{kind}/{name}"));
+    let providers = state.providers.values().filter(|it| is_selected("provider", it.name.as_str()));
+    let nodes = state.nodes.values().filter(|it| is_selected("node", it.node.name.as_str()));
+    let instances = state.instances.values().filter(|it| is_selected("instance", it.instance.name.as_str()));
+    let policies = state.policies.iter().filter(|(name, _)| is_selected("policy", name.as_str()));
     Documents {
         providers: providers.cloned().collect(),
         nodes: nodes.map(|it| (*it.node).clone()).collect(),
@@ -303,14 +316,14 @@ fn current(state: &ClusterState, only: &BTreeSet<String>) -> Documents {
     }
 }
 
-/// Seals the secrets, keeps what did not change out of the log, and says what will be done with each object.
+/// Seals the secrets, removes unchanged objects, and returns the change for each object.
 fn prepare(
     state: &ClusterState,
     seal: &Seal,
     role: Role,
     documents: &mut Documents,
 ) -> Result<Vec<ObjectChange>, Problem> {
-    let bad = |why: String| Problem::bad_request(why, "nothing was changed");
+    let bad = |reason: String| Problem::bad_request(reason, "nothing was changed");
     if let Some(twice) = duplicate(documents) {
         return Err(bad(format!("{twice} is defined twice")));
     }
@@ -328,7 +341,7 @@ fn prepare(
         node.identity.guid = node.identity.guid.as_deref().map(crate::guid::normalize);
         let old = state.nodes.get(&node.name).map(|record| &*record.node);
         seal.seal_node(node, old, role).map_err(|error| not_sealed(&error))?;
-        super::fence_check::credentials_fit(seal, node, old).map_err(bad)?;
+        super::fence_check::validate_ipmi_credentials(seal, node, old).map_err(bad)?;
     }
     for provider in &mut documents.providers {
         let old = state.providers.get(&provider.name);

@@ -1,6 +1,6 @@
-//! What `hactl node add` and `node join-code` ask for: a test of a new BMC, the members' heartbeat addresses, and a code.
+//! Routes for `hactl node add` and `node join-code`: testing a new BMC, the members' heartbeat addresses, and join codes.
 
-use super::change::{Body, propose};
+use super::change::{JsonBody, propose};
 use super::read::parse;
 use super::{ApiState, Problem};
 use crate::auth::Caller;
@@ -19,7 +19,8 @@ use utoipa::ToSchema;
 /// A BMC that is not in the inventory yet.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NewBmc {
+#[schema(as = NewBmc)]
+pub struct BmcCheckRequest {
     /// An `ipmi` or `redfish` fencing level, with its password in plain text.
     #[schema(value_type = Object)]
     pub device: FenceDevice,
@@ -27,7 +28,7 @@ pub struct NewBmc {
     pub guid: Option<String>,
 }
 
-/// Where the answering member receives heartbeats.
+/// The address at which the responding member receives heartbeats.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub struct HeartbeatAddress {
     /// `host:port`, as configured.
@@ -37,7 +38,8 @@ pub struct HeartbeatAddress {
 /// A request for a join code.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NewJoinCode {
+#[schema(as = NewJoinCode)]
+pub struct JoinCodeRequest {
     /// How long it is valid, e.g. `1h`; at most 24 hours.
     #[schema(value_type = String)]
     pub ttl: Millis,
@@ -45,18 +47,19 @@ pub struct NewJoinCode {
 
 /// A secret with which one agent can get the node's key.
 #[derive(Serialize, Deserialize, ToSchema)]
-pub struct JoinCode {
+#[schema(as = JoinCode)]
+pub struct JoinCodeResponse {
     pub code: String,
     /// Milliseconds since 1970.
     #[schema(value_type = u64)]
     pub expires: Wall,
 }
 
-/// Logs in to a BMC and reads its power and GUID. Switches nothing and stores nothing.
-#[utoipa::path(post, path = "/v1/bmc-check", request_body = NewBmc, responses((status = 200, body = Object)))]
+/// Logs in to a BMC and reads its power state and GUID. Does not change power or store anything.
+#[utoipa::path(post, path = "/v1/bmc-check", request_body = BmcCheckRequest, responses((status = 200, body = Object)))]
 pub(super) async fn check_bmc(
     State(state): State<ApiState>,
-    Body(NewBmc { device, guid }): Body<NewBmc>,
+    JsonBody(BmcCheckRequest { device, guid }): JsonBody<BmcCheckRequest>,
 ) -> Json<DeviceCheck> {
     // A BMC that hangs is reported before the request itself times out.
     let deadline = Instant::now() + Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
@@ -64,31 +67,31 @@ pub(super) async fn check_bmc(
     let (password, port) = (device.password().map_or("", |it| &it.0), ipmi::Port::new());
     Json(match Bmc::from(&device, password.as_bytes(), &port) {
         Ok(bmc) => check::check(&bmc, device.place(), &expected, deadline).await,
-        Err(why) => check::refused(device.place(), &why),
+        Err(reason) => check::refused(device.place(), &reason),
     })
 }
 
-/// Where this member receives heartbeats.
+/// Returns the address at which this member receives heartbeats.
 #[utoipa::path(get, path = "/v1/heartbeat-address", responses((status = 200, body = HeartbeatAddress)))]
 pub(super) async fn heartbeat_address(State(state): State<ApiState>) -> Json<HeartbeatAddress> {
     Json(HeartbeatAddress { address: state.config.member.heartbeat_addr.clone() })
 }
 
-/// Creates a code for `ha-agent join`. The node's present key stays valid until the code is used.
-#[utoipa::path(post, path = "/v1/nodes/{name}/join-code", params(("name" = String, Path)), request_body = NewJoinCode, responses((status = 200, body = JoinCode), (status = 404, body = Problem)))]
+/// Creates a code for `ha-agent join`. The node's current key stays valid until the code is used.
+#[utoipa::path(post, path = "/v1/nodes/{name}/join-code", params(("name" = String, Path)), request_body = JoinCodeRequest, responses((status = 200, body = JoinCodeResponse), (status = 404, body = Problem)))]
 pub(super) async fn join_code(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(NewJoinCode { ttl }): Body<NewJoinCode>,
-) -> Result<Json<JoinCode>, Problem> {
+    JsonBody(JoinCodeRequest { ttl }): JsonBody<JoinCodeRequest>,
+) -> Result<Json<JoinCodeResponse>, Problem> {
     let name: NodeId = parse(&name)?;
     if ttl > JOIN_CODE_TTL_MAX {
         return Err(Problem::bad_request("a join code is valid for at most 24h", "give a shorter --ttl"));
     }
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let node = state.store.read(|state| state.nodes.get(&name).map(|record| record.node.clone()));
-    let node = node.ok_or_else(|| Problem::not_there(&format!("node {name}"), "node list"))?;
+    let node = node.ok_or_else(|| Problem::not_found(&format!("node {name}"), "node list"))?;
     let (access, level) = state.store.read(|state| (state.access.clone(), state.level));
     let expires = access.free_expiry(&name, &caller.name, Wall(clock::wall().0 + ttl.0));
     let ticket = Ticket::new(&name, node.agent_key.as_ref(), expires);
@@ -99,5 +102,5 @@ pub(super) async fn join_code(
     let text = format!("created a join code for {name}, valid until {}", time::utc(ticket.expires()));
     let Json(_) = propose(&state, &caller, Command::Note { text }).await?;
     let code = Code::new(state.seal.join_key(), ticket).text().to_string();
-    Ok(Json(JoinCode { code, expires: ticket.expires() }))
+    Ok(Json(JoinCodeResponse { code, expires: ticket.expires() }))
 }

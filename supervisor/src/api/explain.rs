@@ -1,15 +1,14 @@
-//! `hactl explain`: seen? judged? planned? attempted? proved? - of a node, an instance or a failover.
+//! `hactl explain`: what was observed, judged, planned, attempted and proved for a node, an instance or a failover.
 //!
-//! Why it exists: whoever is woken must see within a minute what the cluster believes, what it did, and what exactly it
-//! waits for. Pure functions of the committed state and of the leader's view. What it never does: judge anew; it only
-//! prints what was recorded.
+//! An on-call operator must see within a minute what the cluster concluded, what it did, and what it is waiting for. These are pure
+//! functions of the committed state and the leader's view. They only format what was recorded and never re-evaluate it.
 
 use crate::api::facts::Facts;
 use crate::api::progress;
 use policies::problems::{holder_fault, outage};
 use policies::{
-    Backup, Decision, Errand, Evidence, InstanceId, Intent, NodeId, NodeRecord, Order, Outcome, Phase, Plan,
-    PlanId, Power, Seen, Start, Waiting, Wall,
+    Backup, Confirmation, Decision, Evidence, InstanceId, Intent, NodeId, NodeOperation, NodeRecord, Order,
+    Outcome, Phase, Plan, PlanId, Power, StartMethod, Waiting, Wall,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -24,65 +23,70 @@ pub struct Explanation {
     /// What blocks progress; empty if nothing is pending.
     pub waiting: Vec<String>,
     /// How the cluster reached this state.
-    pub sections: Vec<Section>,
+    pub sections: Vec<ExplanationSection>,
     /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
 }
 
-/// One question and its answer.
+/// One section of an explanation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Section {
+#[schema(as = Section)]
+pub struct ExplanationSection {
     /// `seen`, `judged`, `planned`, `attempted`, `proved`, `released`, `reached`, `service`, `done by hand`, `done by the cluster`, `backed up`.
     pub question: String,
     /// What is recorded.
-    pub lines: Vec<Line>,
+    pub lines: Vec<ExplanationLine>,
 }
 
 /// One recorded fact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Line {
+#[schema(as = Line)]
+pub struct ExplanationLine {
     /// When it was recorded; absent for a current observation.
     #[schema(value_type = Option<u64>)]
     pub at: Option<Wall>,
-    /// The sentence.
+    /// The fact as text.
     pub text: String,
 }
 
-impl Line {
+impl ExplanationLine {
     fn now(text: impl Into<String>) -> Self {
-        Line { at: None, text: text.into() }
+        ExplanationLine { at: None, text: text.into() }
     }
 
     fn at(at: Wall, text: impl Into<String>) -> Self {
-        Line { at: Some(at), text: text.into() }
+        ExplanationLine { at: Some(at), text: text.into() }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unexplained {
+pub enum ExplainError {
     #[error("there is no node, instance or failover {0:?}")]
-    NotThere(String),
+    NotFound(String),
     #[error("{0:?} is both a node and an instance; write node/{0} or instance/{0}")]
     Ambiguous(String),
 }
 
-/// Explains `node/n1`, `instance/web`, `failover/f12`, or a bare name that only one of them has.
-pub fn explain(facts: Facts<'_>, target: &str) -> Result<Explanation, Unexplained> {
+/// Explains `node/n1`, `instance/web`, `failover/f12`, or an unambiguous bare name.
+pub fn explain(facts: Facts<'_>, target: &str) -> Result<Explanation, ExplainError> {
     let (kind, name) = match target.split_once('/') {
         Some((kind, name)) => (Some(kind), name),
         None => (None, target),
     };
-    let wanted = |this: &str| kind.is_none_or(|kind| kind == this);
-    let node = name.parse().ok().filter(|_| wanted("node")).and_then(|name| explain_node(facts, &name));
-    let instance =
-        name.parse().ok().filter(|_| wanted("instance")).and_then(|name| explain_instance(facts, &name));
+    let matches_kind = |this: &str| kind.is_none_or(|kind| kind == this);
+    let node = name.parse().ok().filter(|_| matches_kind("node")).and_then(|name| explain_node(facts, &name));
+    let instance = name
+        .parse()
+        .ok()
+        .filter(|_| matches_kind("instance"))
+        .and_then(|name| explain_instance(facts, &name));
     let id: Option<PlanId> = name.strip_prefix('f').and_then(|_| name.parse().ok());
-    let plan = id.filter(|_| wanted("failover")).and_then(|id| explain_plan(facts, id));
+    let plan = id.filter(|_| matches_kind("failover")).and_then(|id| explain_plan(facts, id));
     match (node, instance, plan) {
-        (Some(_), Some(_), _) => Err(Unexplained::Ambiguous(name.to_owned())),
+        (Some(_), Some(_), _) => Err(ExplainError::Ambiguous(name.to_owned())),
         (Some(found), None, _) | (None, Some(found), _) | (None, None, Some(found)) => Ok(found),
-        (None, None, None) => Err(Unexplained::NotThere(target.chars().take(80).collect())),
+        (None, None, None) => Err(ExplainError::NotFound(target.chars().take(80).collect())),
     }
 }
 
@@ -93,30 +97,30 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
     let mut sections = vec![seen(facts, name), judged(record, plan)];
     sections.extend(plan.into_iter().flat_map(|plan| planned(facts, plan)));
     for (question, manual) in [("done by hand", true), ("done by the cluster", false)] {
-        let errands = record.errands.iter().filter(|it| it.is_manual() == manual);
-        let lines: Vec<Line> = errands.flat_map(errand).collect();
+        let operations = record.operations.iter().filter(|it| it.is_manual() == manual);
+        let lines: Vec<ExplanationLine> = operations.flat_map(operation_lines).collect();
         sections.extend((!lines.is_empty()).then(|| section(question, lines, "nothing")));
     }
-    let believed = facts.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
+    let from_view = facts.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
     let committed = record.withheld.as_slice();
     let running =
         plan.filter(|plan| !plan.phase.is_over()).map_or(&[][..], |plan| plan_waiting(facts, plan.id));
-    let reasons = if believed.is_empty() { committed } else { believed };
-    let mut answer = format!("{name} is {}; health: {}", record.state, record.verdict);
+    let reasons = if from_view.is_empty() { committed } else { from_view };
+    let mut summary = format!("{name} is {}; health: {}", record.state, record.verdict);
     let health = facts.state.instance_on(name).and_then(|it| facts.state.service_health(it));
-    answer.extend(health.map(|health| format!("; service {health}")));
-    answer.extend(holder_fault(record).map(|fault| format!("; {fault}")));
+    summary.extend(health.map(|health| format!("; service {health}")));
+    summary.extend(holder_fault(record).map(|fault| format!("; {fault}")));
     if record.cordoned {
-        answer.push_str("; cordoned, so it is not a failover target");
+        summary.push_str("; cordoned, so it is not a failover target");
     }
     if let Some(order) = &record.maintenance {
-        answer.push_str(&format!(
+        summary.push_str(&format!(
             "; in maintenance by {} ({}), so it is not fenced automatically",
             order.by, order.reason
         ));
     }
-    let waiting = facts.sentences(&[reasons, running].concat(), Some(record));
-    Some(finish(facts, format!("node/{name}"), answer, waiting, sections))
+    let waiting = facts.format_reasons(&[reasons, running].concat(), Some(record));
+    Some(finish(facts, format!("node/{name}"), summary, waiting, sections))
 }
 
 fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> {
@@ -137,16 +141,18 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
         None => reasons
             .extend(facts.view.nodes.get(&record.node).into_iter().flat_map(|node| node.waiting.clone())),
     }
-    let belief = node.map_or_else(|| "unknown".to_owned(), |node| node.verdict.to_string());
-    let mut answer =
-        format!("{name} is assigned to {} (epoch {}); node health: {belief}", record.node, record.epoch);
-    answer.extend(health.map(|health| format!("; service: {}", health.condition)));
+    let verdict_text = node.map_or_else(|| "unknown".to_owned(), |node| node.verdict.to_string());
+    let mut summary = format!(
+        "{name} is assigned to {} (epoch {}); node health: {verdict_text}",
+        record.node, record.epoch
+    );
+    summary.extend(health.map(|health| format!("; service: {}", health.condition)));
     if let Some(order) = &record.evacuate {
         let Order { by, reason, .. } = &order.order;
         let what = if order.destination.is_some() { "move" } else { "evacuation" };
-        answer.push_str(&format!("; {by} requested its {what} ({reason})"));
+        summary.push_str(&format!("; {by} requested its {what} ({reason})"));
     }
-    Some(finish(facts, format!("instance/{name}"), answer, facts.sentences(&reasons, node), sections))
+    Some(finish(facts, format!("instance/{name}"), summary, facts.format_reasons(&reasons, node), sections))
 }
 
 fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {
@@ -156,12 +162,12 @@ fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {
         None => format!("fences {}", plan.decision.from),
     };
     let to = plan.decision.spare.as_ref().map(|spare| format!(" to {spare}")).unwrap_or_default();
-    let mut answer = format!("{id} {what}{to}: {}", plan.phase);
+    let mut summary = format!("{id} {what}{to}: {}", plan.phase);
     if let Some(stuck) = &plan.stuck {
-        answer.push_str(&format!("; stuck, needs an operator: {stuck}"));
+        summary.push_str(&format!("; stuck, needs an operator: {stuck}"));
     }
-    let reasons = facts.sentences(plan_waiting(facts, id), None);
-    Some(finish(facts, format!("failover/{id}"), answer, reasons, planned(facts, plan)))
+    let reasons = facts.format_reasons(plan_waiting(facts, id), None);
+    Some(finish(facts, format!("failover/{id}"), summary, reasons, planned(facts, plan)))
 }
 
 fn plan_waiting(facts: Facts<'_>, id: PlanId) -> &[Waiting] {
@@ -171,41 +177,45 @@ fn plan_waiting(facts: Facts<'_>, id: PlanId) -> &[Waiting] {
 fn finish(
     facts: Facts<'_>,
     about: String,
-    answer: String,
+    summary: String,
     mut waiting: Vec<String>,
-    sections: Vec<Section>,
+    sections: Vec<ExplanationSection>,
 ) -> Explanation {
-    if let Some(why) = &facts.view.not_acting {
-        waiting.push(why.to_string());
+    if let Some(detail) = &facts.view.not_acting {
+        waiting.push(detail.to_string());
     }
     waiting.dedup();
-    Explanation { about, answer, waiting, sections, now: facts.now }
+    Explanation { about, answer: summary, waiting, sections, now: facts.now }
 }
 
-fn section(question: &str, lines: Vec<Line>, none: &str) -> Section {
-    let lines = if lines.is_empty() { vec![Line::now(none)] } else { lines };
-    Section { question: question.to_owned(), lines }
+fn section(question: &str, lines: Vec<ExplanationLine>, none: &str) -> ExplanationSection {
+    let lines = if lines.is_empty() { vec![ExplanationLine::now(none)] } else { lines };
+    ExplanationSection { question: question.to_owned(), lines }
 }
 
-fn service(facts: Facts<'_>, record: &policies::InstanceRecord, health: &policies::ServiceHealth) -> Section {
-    let mut lines = vec![Line { at: health.since, text: health.to_string() }];
-    lines.extend(health.warnings.iter().map(|warning| Line::now(format!("warning: {warning}"))));
+fn service(
+    facts: Facts<'_>,
+    record: &policies::InstanceRecord,
+    health: &policies::ServiceHealth,
+) -> ExplanationSection {
+    let mut lines = vec![ExplanationLine { at: health.since, text: health.to_string() }];
+    lines.extend(health.warnings.iter().map(|warning| ExplanationLine::now(format!("warning: {warning}"))));
     let advice = outage(facts.state, record).and_then(|(kind, _)| kind.advice(record));
-    lines.extend(advice.map(|advice| Line::now(format!("next: {advice}"))));
+    lines.extend(advice.map(|advice| ExplanationLine::now(format!("next: {advice}"))));
     section("service", lines, "nothing")
 }
 
-fn seen(facts: Facts<'_>, name: &NodeId) -> Section {
+fn seen(facts: Facts<'_>, name: &NodeId) -> ExplanationSection {
     let view = facts.view.nodes.get(name);
-    let mut lines: Vec<Line> = view
+    let mut lines: Vec<ExplanationLine> = view
         .into_iter()
-        .flat_map(|node| &node.sights)
-        .map(|(member, sight)| Line::now(format!("{member}: {sight}")))
+        .flat_map(|node| &node.observations)
+        .map(|(member, observation)| ExplanationLine::now(format!("{member}: {observation}")))
         .collect();
-    lines.extend(view.into_iter().flat_map(|node| node.probe_warnings()).map(Line::now));
+    lines.extend(view.into_iter().flat_map(|node| node.probe_warnings()).map(ExplanationLine::now));
     for (member, view) in &facts.view.members {
-        if let Some(doubt) = &view.doubt {
-            lines.push(Line::now(format!("{member} abstains: {doubt}")));
+        if let Some(abstention) = &view.abstention {
+            lines.push(ExplanationLine::now(format!("{member} abstains: {abstention}")));
         }
     }
     if let Some((power, age)) = view.and_then(|view| view.power) {
@@ -214,49 +224,57 @@ fn seen(facts: Facts<'_>, name: &NodeId) -> Section {
             Some(Power::Off) => "reported power off",
             None => "did not answer",
         };
-        lines.push(Line::now(format!("BMC {read} {} ago", crate::time::length(age))));
+        lines.push(ExplanationLine::now(format!("BMC {read} {} ago", crate::time::length(age))));
     }
     section("seen", lines, "no member has reported on it yet")
 }
 
-/// `plan`: the last failover that it took part in.
-fn judged(record: &NodeRecord, plan: Option<&Plan>) -> Section {
+/// Builds the `judged` section. `plan` is the last failover that involved the node.
+fn judged(record: &NodeRecord, plan: Option<&Plan>) -> ExplanationSection {
     let mut lines = vec![];
     if record.judged != Wall(0) {
-        lines.push(Line::at(record.judged, record.verdict.to_string()));
-        // The end of a failover sets its spare's verdict without evidence. Below level 3 that of an earlier verdict stays.
+        lines.push(ExplanationLine::at(record.judged, record.verdict.to_string()));
+        // A finished failover sets its spare's verdict without evidence. Below cluster level 3 the evidence of an earlier verdict
+        // remains.
         let has_judged = |plan: &&Plan| {
             plan.decision.spare.as_ref() == Some(&record.node.name)
                 && plan.entered.last() == Some(&(Phase::Done, record.judged))
         };
         match plan.filter(has_judged) {
             Some(plan) => {
-                lines.push(Line::at(record.judged, format!("as seen at the end of failover {}", plan.id)));
+                lines.push(ExplanationLine::at(
+                    record.judged,
+                    format!("as seen at the end of failover {}", plan.id),
+                ));
             }
             None => lines.extend(evidence(record.judged, &record.evidence)),
         }
     }
-    if let Some(why) = &record.withheld {
-        lines.push(Line::now(format!("no action taken: {why}")));
+    if let Some(detail) = &record.withheld {
+        lines.push(ExplanationLine::now(format!("no action taken: {detail}")));
     }
     if let Some(order) = &record.fence_order {
-        lines.push(Line::at(order.at, format!("{} requested a fence: {}", order.by, order.reason)));
+        lines
+            .push(ExplanationLine::at(order.at, format!("{} requested a fence: {}", order.by, order.reason)));
     }
     if let Some(order) = &record.confirmed_off {
-        lines.push(Line::at(order.at, format!("{} confirmed that it is off: {}", order.by, order.reason)));
+        lines.push(ExplanationLine::at(
+            order.at,
+            format!("{} confirmed that it is off: {}", order.by, order.reason),
+        ));
     }
     section("judged", lines, "no verdict has been committed yet")
 }
 
-fn planned(facts: Facts<'_>, plan: &Plan) -> Vec<Section> {
+fn planned(facts: Facts<'_>, plan: &Plan) -> Vec<ExplanationSection> {
     let is_clean = progress::is_clean_move(facts.state, plan);
     let attempted = plan.intents.iter().flat_map(attempt).collect();
     let proved = plan.proof.iter().map(|proof| {
         let release = plan.service_stop().filter(|_| is_clean).map(|stop| stop.token);
         let tokens = Vec::from_iter(release.into_iter().chain(proof.rests_on()).map(|it| it.to_string()));
-        Line::now(format!("{proof}; based on log entries {}", tokens.join(", ")))
+        ExplanationLine::now(format!("{proof}; based on log entries {}", tokens.join(", ")))
     });
-    let reached = progress::timeline(plan).into_iter().map(|(at, stage)| Line::at(at, stage));
+    let reached = progress::timeline(plan).into_iter().map(|(at, stage)| ExplanationLine::at(at, stage));
     vec![
         section("planned", decided(plan, is_clean || plan.service_stop().is_some()), "nothing"),
         section("attempted", attempted, "no action taken yet"),
@@ -265,29 +283,31 @@ fn planned(facts: Facts<'_>, plan: &Plan) -> Vec<Section> {
     ]
 }
 
-/// One line for each witness: they are compared, so they stand below each other.
-fn evidence(at: Wall, evidence: &Evidence) -> Vec<Line> {
+/// Formats the evidence with one line per member, so that the observations are easy to compare.
+fn evidence(at: Wall, evidence: &Evidence) -> Vec<ExplanationLine> {
     let mut lines = vec![match evidence.dead {
         0 => "no member reports it down".to_owned(),
         1 => format!("reported down by 1 member, {} required", evidence.needed),
         dead => format!("reported down by {dead} members, {} required", evidence.needed),
     }];
-    lines.extend(evidence.members.iter().map(|(member, sight)| format!("  {member}: {sight}")));
-    lines.extend(evidence.doubts.iter().map(|(member, doubt)| format!("  {member} abstains: {doubt}")));
+    lines.extend(evidence.members.iter().map(|(member, observation)| format!("  {member}: {observation}")));
+    lines.extend(
+        evidence.abstentions.iter().map(|(member, abstention)| format!("  {member} abstains: {abstention}")),
+    );
     lines.extend(evidence.power.map(|power| match power {
         Power::On => "  BMC: power on".to_owned(),
         Power::Off => "  BMC: power off".to_owned(),
     }));
-    lines.into_iter().map(|line| Line::at(at, line)).collect()
+    lines.into_iter().map(|line| ExplanationLine::at(at, line)).collect()
 }
 
-fn decided(plan: &Plan, stops_service: bool) -> Vec<Line> {
+fn decided(plan: &Plan, stops_service: bool) -> Vec<ExplanationLine> {
     let Decision {
         instance,
         from,
         spare,
         cause: _,
-        evidence: grounds,
+        evidence: decision_evidence,
         policy,
         gates,
         runners_up,
@@ -305,72 +325,86 @@ fn decided(plan: &Plan, stops_service: bool) -> Vec<Line> {
         (None, _) => format!("{}: fence {from}", plan.id),
     };
     let (policy, version) = policy;
-    let mut lines =
-        vec![Line::at(plan.at, what), Line::at(plan.at, format!("cause: {}", plan.decision.cause_text()))];
+    let mut lines = vec![
+        ExplanationLine::at(plan.at, what),
+        ExplanationLine::at(plan.at, format!("cause: {}", plan.decision.cause_text())),
+    ];
     let stop = if stops_service { "stop the service" } else { "shut down" };
-    lines.extend(shutdown.map(|time| Line::at(plan.at, format!("{from} has {time} to {stop} first"))));
+    lines.extend(
+        shutdown.map(|time| ExplanationLine::at(plan.at, format!("{from} has {time} to {stop} first"))),
+    );
     lines.extend(match start {
-        Start::PowerOn => None,
-        Start::Warm => Some(Line::at(plan.at, "warm spare: takes over without a boot")),
-        Start::Kexec => Some(Line::at(plan.at, "hot spare: boots the instance's kernel with kexec")),
-        Start::Deploy => {
-            let told =
+        StartMethod::PowerOn => None,
+        StartMethod::Warm => Some(ExplanationLine::at(plan.at, "warm spare: takes over without a boot")),
+        StartMethod::Kexec => Some(ExplanationLine::at(plan.at, "hot spare: boots the instance's kernel with kexec")),
+        StartMethod::Deploy => {
+            let message =
                 "the cloud deploys the instance on the spare and updates its ports to the spare's MAC addresses";
-            Some(Line::at(plan.at, told))
+            Some(ExplanationLine::at(plan.at, message))
         }
-        Start::PowerCycle => Some(Line::at(plan.at, "hot spare: starts with a power cycle")),
+        StartMethod::PowerCycle => Some(ExplanationLine::at(plan.at, "hot spare: starts with a power cycle")),
     });
-    lines.extend(evidence(plan.at, grounds));
-    lines.push(Line::at(plan.at, format!("policy {policy} at version {version}")));
-    lines
-        .extend(gates.iter().map(|gate| Line::at(plan.at, format!("checked {}: {}", gate.name, gate.found))));
-    lines.extend(runners_up.iter().map(|(node, why)| Line::at(plan.at, format!("{node} not chosen: {why}"))));
+    lines.extend(evidence(plan.at, decision_evidence));
+    lines.push(ExplanationLine::at(plan.at, format!("policy {policy} at version {version}")));
+    lines.extend(
+        gates
+            .iter()
+            .map(|gate| ExplanationLine::at(plan.at, format!("checked {}: {}", gate.name, gate.found))),
+    );
+    lines.extend(
+        runners_up
+            .iter()
+            .map(|(node, detail)| ExplanationLine::at(plan.at, format!("{node} not chosen: {detail}"))),
+    );
     lines
 }
 
-fn errand(done: &Errand) -> Vec<Line> {
+fn operation_lines(done: &NodeOperation) -> Vec<ExplanationLine> {
     let Order { by, reason, at, .. } = &done.order;
-    let mut lines = vec![Line::at(*at, format!("requested by {by}: {reason}"))];
+    let mut lines = vec![ExplanationLine::at(*at, format!("requested by {by}: {reason}"))];
     lines.extend(attempt(&done.intent));
     lines
 }
 
-/// The newest backup of an instance; `hactl instance show` has those before it.
-fn backed_up(backup: &Backup) -> Vec<Line> {
+/// Formats an instance's newest backup; `hactl instance show` lists the older ones.
+fn backed_up(backup: &Backup) -> Vec<ExplanationLine> {
     let Order { by, reason, at, .. } = &backup.order;
-    let mut lines = vec![Line::at(*at, format!("{by} requested backup {}: {reason}", backup.id))];
+    let mut lines = vec![ExplanationLine::at(*at, format!("{by} requested backup {}: {reason}", backup.id))];
     lines.extend(backup.intents.iter().flat_map(attempt));
-    lines.extend(backup.left().map(|action| Line::now(format!("{action}: not started yet"))));
+    lines.extend(backup.remaining().map(|action| ExplanationLine::now(format!("{action}: not started yet"))));
     lines
 }
 
-fn attempt(intent: &Intent) -> Vec<Line> {
+fn attempt(intent: &Intent) -> Vec<ExplanationLine> {
     let Intent { token, leader, at, action, end, is_final: _ } = intent;
-    let begun = Some(Line::at(*at, format!("{action} (log entry {token}, leader epoch {leader})")));
+    let begun =
+        Some(ExplanationLine::at(*at, format!("{action} (log entry {token}, leader epoch {leader})")));
     let end = end.as_ref().map(|(outcome, ended)| {
         let after = crate::time::length(ended.since(*at));
-        Line::at(*ended, format!("  {} (took {after})", outcome_text(outcome)))
+        ExplanationLine::at(*ended, format!("  {} (took {after})", outcome_text(outcome)))
     });
-    let told = intent.told().iter().map(|line| Line::at(*at, format!("  {line}")));
-    begun.into_iter().chain(end).chain(told).collect()
+    let diagnosis = intent.diagnosis().iter().map(|line| ExplanationLine::at(*at, format!("  {line}")));
+    begun.into_iter().chain(end).chain(diagnosis).collect()
 }
 
-/// How an effect ended, as a sentence.
+/// Formats the outcome of an effect.
 pub fn outcome_text(outcome: &Outcome) -> String {
     match outcome {
-        Outcome::Done(Seen::OffTwice { already: true, .. }) => {
+        Outcome::Done(Confirmation::OffTwice { already: true, .. }) => {
             "done: already off, confirmed twice".to_owned()
         }
-        Outcome::Done(Seen::OffTwice { already: false, took }) => {
+        Outcome::Done(Confirmation::OffTwice { already: false, took }) => {
             format!("done: confirmed off twice within {took}")
         }
-        Outcome::Done(Seen::On) => "done: confirmed on".to_owned(),
-        Outcome::Done(Seen::Accepted) => "done: accepted by the BMC".to_owned(),
-        Outcome::Done(Seen::Diagnosed(lines)) => format!("done: {} lines", lines.len()),
-        Outcome::Done(Seen::ReadBack(read)) => format!("done: read back {read}"),
-        Outcome::Done(Seen::Asked(words)) => format!("requested, but cannot be verified: {words}"),
+        Outcome::Done(Confirmation::On) => "done: confirmed on".to_owned(),
+        Outcome::Done(Confirmation::Accepted) => "done: accepted by the BMC".to_owned(),
+        Outcome::Done(Confirmation::Diagnosed(lines)) => format!("done: {} lines", lines.len()),
+        Outcome::Done(Confirmation::ReadBack(read)) => format!("done: read back {read}"),
+        Outcome::Done(Confirmation::Asked(message)) => {
+            format!("requested, but cannot be verified: {message}")
+        }
         Outcome::Refused(refusal) => format!("refused: {refusal}"),
-        Outcome::Unknown(doubt) => format!("outcome unknown: {doubt}"),
+        Outcome::Unknown(abstention) => format!("outcome unknown: {abstention}"),
     }
 }
 
@@ -382,8 +416,8 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn any_name_is_explained_or_refused(text in "\\PC{0,100}") {
-            let story = mid_failover();
-            let facts = Facts { state: &story.state, view: &story.view, now: NOW };
+            let fixture = mid_failover();
+            let facts = Facts { state: &fixture.state, view: &fixture.view, now: NOW };
             if let Err(error) = explain(facts, &text) {
                 assert!(error.to_string().contains("there is no"), "{error}");
             }

@@ -1,6 +1,6 @@
-//! How answers are made: pure functions of the committed state and of the leader's view.
+//! Builds API responses as pure functions of the committed state and the leader's view.
 //!
-//! Why it exists: each answer is put together in one place, whoever asks. What it never does: show a secret, sealed or not.
+//! Each response is built in one place for all callers. Responses never include secrets, sealed or not.
 
 use super::answers::*;
 use crate::seal;
@@ -8,12 +8,12 @@ use policies::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The committed state and the leader's view of it: what every answer is made of.
+/// The inputs of every response: the committed state and the leader's view of it.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
     pub state: &'a ClusterState,
     pub view: &'a View,
-    /// The answering member's clock.
+    /// The responding member's time.
     pub now: Wall,
 }
 
@@ -26,7 +26,7 @@ pub(super) fn power(read: Option<Power>) -> &'static str {
 }
 
 impl Facts<'_> {
-    /// What the node's BMC said last, as a word.
+    /// Returns the last power reading of the node's BMC, as text.
     pub(super) fn power_of(&self, node: &NodeId) -> Option<String> {
         let reading = self.view.nodes.get(node).and_then(|node| node.power);
         reading.map(|(read, _)| power(read).to_owned())
@@ -34,8 +34,8 @@ impl Facts<'_> {
 
     /// `node list`.
     pub fn nodes(&self) -> Vec<NodeLine> {
-        // One pass over the instances, for `instance_on` would be a pass for each node.
-        let carries: BTreeMap<&NodeId, &InstanceId> =
+        // Build the map in one pass; calling `instance_on` would scan all instances for each node.
+        let instance_by_node: BTreeMap<&NodeId, &InstanceId> =
             self.state.instances.iter().map(|(name, record)| (&record.node, name)).collect();
         let line = |(name, record): (&NodeId, &NodeRecord)| NodeLine {
             name: name.clone(),
@@ -43,7 +43,7 @@ impl Facts<'_> {
             state_name: state_word(&record.state).to_owned(),
             verdict: record.verdict.clone(),
             power: self.power_of(name),
-            instance: carries.get(name).map(|instance| (*instance).clone()),
+            instance: instance_by_node.get(name).map(|instance| (*instance).clone()),
             cordoned: record.cordoned,
             maintenance: record.maintenance.is_some(),
             waiting: self.node_waiting(name, record),
@@ -57,15 +57,21 @@ impl Facts<'_> {
         self.state.nodes.iter().map(line).collect()
     }
 
-    /// What the view says, or else the committed reason: a follower's view knows none.
+    /// Returns the reasons in the view, or else the committed reason, because a follower's view has none.
     fn node_waiting(&self, name: &NodeId, record: &NodeRecord) -> Vec<String> {
-        let believed = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
-        self.sentences(if believed.is_empty() { record.withheld.as_slice() } else { believed }, Some(record))
+        let from_view = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
+        self.format_reasons(
+            if from_view.is_empty() { record.withheld.as_slice() } else { from_view },
+            Some(record),
+        )
     }
 
-    /// A timed wait gets its end as a time of day: `--watch` and `--wait` would print every tick of a countdown.
-    pub(super) fn sentences(&self, reasons: &[Waiting], node: Option<&NodeRecord>) -> Vec<String> {
-        reasons.iter().map(|why| format!("{why}{}", why.end_text(self.state, node, self.now))).collect()
+    /// Formats wait reasons. A timed wait shows its end time, because `--watch` and `--wait` would print every tick of a countdown.
+    pub(super) fn format_reasons(&self, reasons: &[Waiting], node: Option<&NodeRecord>) -> Vec<String> {
+        reasons
+            .iter()
+            .map(|reason| format!("{reason}{}", reason.end_text(self.state, node, self.now)))
+            .collect()
     }
 
     /// `node show`.
@@ -79,7 +85,7 @@ impl Facts<'_> {
             view: self.view.nodes.get(name).cloned().unwrap_or_default(),
             instance: self.state.instance_on(name).map(|record| record.instance.name.clone()),
             policy: self.state.policy_of_node(name).map(|(name, _)| name.clone()),
-            checks: self.checked(|check| match check {
+            checks: self.checks_matching(|check| match check {
                 Check::Port(port) => node.ports.contains(port),
                 Check::Free(free) => node.at_cloud(&free.provider) == Some(&free.node),
                 Check::Volume(_) | Check::Boot(_) | Check::Snapshot(_) | Check::Backup(_) => false,
@@ -119,7 +125,7 @@ impl Facts<'_> {
                 .view
                 .instances
                 .get(name)
-                .map(|reasons| self.sentences(reasons, None))
+                .map(|reasons| self.format_reasons(reasons, None))
                 .unwrap_or_default(),
             vlans: networks.iter().filter_map(Network::vlans).map(|it| it.vlan).collect(),
             volumes: volumes.iter().map(|volume| format!("{}/{}", volume.provider, volume.volume)).collect(),
@@ -141,10 +147,10 @@ impl Facts<'_> {
         Some(InstanceDetail {
             record: record.clone(),
             line: self.instance_line(name, record, failover),
-            because: self.state.selection(name).map(|selection| selection.because),
+            because: self.state.selection(name).map(|selection| selection.reason),
             can_release: self.state.can_release(record),
             failovers: its.map(|plan| self.failover_line(plan)).collect(),
-            checks: self.checked(|check| match check {
+            checks: self.checks_matching(|check| match check {
                 Check::Port(_) | Check::Free(_) => false,
                 Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
                     record.instance.all_volumes().any(|it| it == volume)
@@ -155,7 +161,7 @@ impl Facts<'_> {
         })
     }
 
-    fn checked(&self, concerns: impl Fn(&Check) -> bool) -> Vec<Checked> {
+    fn checks_matching(&self, concerns: impl Fn(&Check) -> bool) -> Vec<CheckResult> {
         self.view.checks.iter().filter(|checked| concerns(&checked.check)).cloned().collect()
     }
 
@@ -181,7 +187,7 @@ impl Facts<'_> {
     }
 
     fn plan_waiting(&self, id: PlanId) -> Vec<String> {
-        self.view.plans.get(&id).map(|reasons| self.sentences(reasons, None)).unwrap_or_default()
+        self.view.plans.get(&id).map(|reasons| self.format_reasons(reasons, None)).unwrap_or_default()
     }
 
     /// `failover show`.
@@ -212,10 +218,11 @@ impl Facts<'_> {
         })
     }
 
-    /// How many nodes are in each state; states without nodes are there with 0.
+    /// Counts the nodes in each state, including states with no nodes.
     pub fn node_counts(&self) -> BTreeMap<String, u64> {
-        let words = ["active", "spare", "reserved", "fencing", "quarantined", "cleaning"];
-        let mut counts: BTreeMap<String, u64> = words.into_iter().map(|word| (word.to_owned(), 0)).collect();
+        let state_names = ["active", "spare", "reserved", "fencing", "quarantined", "cleaning"];
+        let mut counts: BTreeMap<String, u64> =
+            state_names.into_iter().map(|word| (word.to_owned(), 0)).collect();
         for record in self.state.nodes.values() {
             *counts.entry(state_word(&record.state).to_owned()).or_default() += 1;
         }
@@ -237,7 +244,7 @@ fn failing_step(first: &Intent) -> FailingStep {
     FailingStep { step: first.token, action: first.action.to_string(), risk: risk.to_owned() }
 }
 
-/// The word for a node's state, as in `--output json` and in metrics.
+/// Returns the name of a node state, as used in `--output json` and in metrics.
 pub fn state_word(state: &NodeState) -> &'static str {
     match state {
         NodeState::Spare => "spare",
@@ -253,44 +260,44 @@ pub fn state_word(state: &NodeState) -> &'static str {
 mod tests {
     use super::*;
     use crate::api::explain::explain;
-    use crate::story::{BEGIN, Story, mid_failover, name};
+    use crate::story::{BEGIN, ClusterFixture, mid_failover, name};
 
-    /// What `explain` adds to this reason of n1, so many seconds after 05:20:00. Its fence began at 05:21:00.
-    fn added(story: &mut Story, why: &Waiting, seconds: u64) -> String {
-        story.view.nodes.get_mut(&name("n1")).unwrap().waiting = vec![why.clone()];
-        let facts = Facts { state: &story.state, view: &story.view, now: Wall(BEGIN + seconds * 1000) };
+    /// Returns the text that `explain` appends to this reason for n1, `seconds` after 05:20:00. The fence of n1 began at 05:21:00.
+    fn added(fixture: &mut ClusterFixture, reason: &Waiting, seconds: u64) -> String {
+        fixture.view.nodes.get_mut(&name("n1")).unwrap().waiting = vec![reason.clone()];
+        let facts = Facts { state: &fixture.state, view: &fixture.view, now: Wall(BEGIN + seconds * 1000) };
         let text = explain(facts, "n1").unwrap().waiting.remove(0);
-        text.strip_prefix(&why.to_string()).unwrap().to_owned()
+        text.strip_prefix(&reason.to_string()).unwrap().to_owned()
     }
 
     #[test]
     fn a_degraded_node_shows_its_deadline_once() {
-        let (mut story, why) = (mid_failover(), Waiting::Gray { after: Millis::secs(30) });
-        assert_eq!(added(&mut story, &why, 68), "", "the verdict is not committed yet");
-        story.state.nodes.get_mut(&name("n1")).unwrap().verdict = Verdict::Gray;
-        assert_eq!(added(&mut story, &why, 68), " (at about 2026-11-23T05:21:30Z)");
-        assert_eq!(added(&mut story, &why, 90), "", "it is overdue");
+        let (mut fixture, reason) = (mid_failover(), Waiting::Degraded { after: Millis::secs(30) });
+        assert_eq!(added(&mut fixture, &reason, 68), "", "the verdict is not committed yet");
+        fixture.state.nodes.get_mut(&name("n1")).unwrap().verdict = Verdict::Degraded;
+        assert_eq!(added(&mut fixture, &reason, 68), " (at about 2026-11-23T05:21:30Z)");
+        assert_eq!(added(&mut fixture, &reason, 90), "", "it is overdue");
     }
 
     #[test]
     fn the_fencing_limit_shows_when_the_next_fence_may_begin() {
-        let mut story = mid_failover();
+        let mut fixture = mid_failover();
         let limit = |now, max| Waiting::FencesPer10Min { now, max };
-        assert_eq!(added(&mut story, &limit(2, 2), 200), "", "one of the fences is unknown");
-        let mut later = story.state.plans[&PlanId(9)].clone();
+        assert_eq!(added(&mut fixture, &limit(2, 2), 200), "", "one of the fences is unknown");
+        let mut later = fixture.state.plans[&PlanId(9)].clone();
         (later.decision.from, later.intents[0].at) = (name("n0"), Wall(BEGIN + 180_000));
-        story.state.plans.insert(PlanId(30), later);
-        assert_eq!(added(&mut story, &limit(2, 2), 200), "; waiting until about 2026-11-23T05:31:00Z");
-        assert_eq!(added(&mut story, &limit(2, 1), 200), "; waiting until about 2026-11-23T05:33:00Z");
+        fixture.state.plans.insert(PlanId(30), later);
+        assert_eq!(added(&mut fixture, &limit(2, 2), 200), "; waiting until about 2026-11-23T05:31:00Z");
+        assert_eq!(added(&mut fixture, &limit(2, 1), 200), "; waiting until about 2026-11-23T05:33:00Z");
     }
 
     #[test]
     fn a_cool_down_counts_from_the_end_of_the_command() {
-        let mut story = mid_failover();
-        story.state.policies.get_mut(&name("quick")).unwrap().policy.fencing.power_effect_max =
+        let mut fixture = mid_failover();
+        fixture.state.policies.get_mut(&name("quick")).unwrap().policy.fencing.power_effect_max =
             Millis::secs(48);
-        let why = Waiting::Draining { older: "power off n1".into(), token: LogIndex(10) };
-        assert_eq!(added(&mut story, &why, 62), "; waiting until about 2026-11-23T05:21:49Z");
-        assert_eq!(added(&mut story, &why, 110), "");
+        let reason = Waiting::Draining { older: "power off n1".into(), token: LogIndex(10) };
+        assert_eq!(added(&mut fixture, &reason, 62), "; waiting until about 2026-11-23T05:21:49Z");
+        assert_eq!(added(&mut fixture, &reason, 110), "");
     }
 }

@@ -1,10 +1,10 @@
 //! Fence readiness in the API: `hactl node check`, and requests that are refused because of a fence device.
 //!
-//! A slow BMC takes longer than a request may, so POST starts a check and GET reads its result.
+//! A slow BMC can exceed the request timeout, so POST starts a check and GET reads its result.
 
 use super::read::parse;
-use super::{ApiState, Code, Problem};
-use crate::runtime::Question;
+use super::{ApiState, ErrorCode, Problem};
+use crate::runtime::RuntimeQuery;
 use crate::seal::{Seal, Secret};
 use axum::Json;
 use axum::extract::{Path, State};
@@ -12,7 +12,7 @@ use policies::{DeviceCheck, FenceDevice, FenceFault, FenceReadiness, Node, NodeI
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Read and dropped: an unread body can end the connection before the answer.
+/// The body is read and dropped, because an unread body can close the connection before the response is delivered.
 type IgnoredBody = axum::body::Bytes;
 
 /// The newest check of a node's fence devices.
@@ -40,7 +40,7 @@ pub(super) async fn last_check(
 ) -> Result<Json<NodeCheck>, Problem> {
     let name: NodeId = parse(&name)?;
     let node = state.store.read(|state| state.nodes.get(&name).map(|record| record.node.clone()));
-    let node = node.ok_or_else(|| Problem::not_there(&format!("node {name}"), "node list"))?;
+    let node = node.ok_or_else(|| Problem::not_found(&format!("node {name}"), "node list"))?;
     let unchecked = || FenceReadiness { pending: !node.fencing.is_empty(), ..FenceReadiness::default() };
     let fence = readiness(&state, &name).unwrap_or_else(unchecked);
     let fenceable = !fence.levels.is_empty() && fence.blocker().is_none();
@@ -56,7 +56,7 @@ pub(super) async fn start_check(
     _: IgnoredBody,
 ) -> Result<Json<NodeCheck>, Problem> {
     let node = parse(&name)?;
-    state.answer(|answer| Question::CheckFence(node, answer)).await?;
+    state.query_runtime(|reply| RuntimeQuery::CheckFence(node, reply)).await?;
     last_check(State(state), Path(name)).await
 }
 
@@ -64,29 +64,31 @@ fn readiness(state: &ApiState, node: &NodeId) -> Option<FenceReadiness> {
     state.view.borrow().nodes.get(node)?.fence.clone()
 }
 
-/// Refuses an order by hand that may hit another node's machine.
-pub(super) fn has_own_bmc(state: &ApiState, node: &NodeId) -> Result<(), Problem> {
+/// Refuses a manual power command if the node shares its BMC address, because it could hit another node's machine.
+pub(super) fn require_own_bmc(state: &ApiState, node: &NodeId) -> Result<(), Problem> {
     let fence = readiness(state, node).unwrap_or_default();
     match fence.findings().find(|it| it.blocks && it.fault == FenceFault::SharedAddress) {
-        Some(it) => {
-            Err(Problem::new(Code::Rejected, format!("{node}: {} ({})", it.fault, it.detail), it.fault.fix()))
-        }
+        Some(it) => Err(Problem::new(
+            ErrorCode::Rejected,
+            format!("{node}: {} ({})", it.fault, it.detail),
+            it.fault.fix(),
+        )),
         None => Ok(()),
     }
 }
 
-/// Refuses new credentials that IPMI cannot carry. The state machine cannot: it sees passwords only sealed.
-pub(super) fn credentials_fit(seal: &Seal, node: &Node, old: Option<&Node>) -> Result<(), String> {
+/// Refuses new credentials that are too long for IPMI. The state machine cannot check this, because it sees only sealed passwords.
+pub(super) fn validate_ipmi_credentials(seal: &Seal, node: &Node, old: Option<&Node>) -> Result<(), String> {
     use fencing::ipmi::{BadSettings, Settings};
     let new = node.fencing.iter().filter(|device| old.is_none_or(|old| !old.fencing.contains(device)));
     for bmc in new.filter_map(FenceDevice::bmc) {
         let FenceDevice::Ipmi { address, user, password, cipher_suite, .. } = bmc else { continue };
         let password =
             seal.open(Secret::BmcPassword(&node.name), password).map_err(|error| error.to_string())?;
-        if let Err(why @ (BadSettings::User | BadSettings::Password)) =
+        if let Err(reason @ (BadSettings::User | BadSettings::Password)) =
             Settings::new(address, user, &password, *cipher_suite)
         {
-            return Err(format!("node/{}: {why}; set a shorter one on the BMC", node.name));
+            return Err(format!("node/{}: {reason}; set a shorter one on the BMC", node.name));
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! The flight record of this member, as a stream.
 //!
-//! Answered by each member from its own record, whoever leads: a replay needs those of all.
+//! Each member serves its own record, even if it is not the leader, because a replay needs the records of all members.
 
 use super::streams::Download;
 use super::{ApiState, Problem};
@@ -11,14 +11,14 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::stream::{self, TryStreamExt};
 use policies::Wall;
-use raft_store::{Blocks, Cursor, Flight};
+use raft_store::{Blocks, Cursor, FlightReader};
 use serde::Deserialize;
 use std::io;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
-    /// Milliseconds since 1970. The answer begins with that day, where everything is told anew.
+pub(super) struct FlightQuery {
+    /// Milliseconds since 1970. The response starts at the beginning of that day, where the record repeats the full state.
     since: u64,
 }
 
@@ -26,14 +26,14 @@ pub(super) struct Wanted {
 #[utoipa::path(get, path = "/v1/flight", params(("since" = u64, Query)), responses((status = 200, content_type = "application/octet-stream", body = Vec<u8>)))]
 pub(super) async fn record(
     State(state): State<ApiState>,
-    query: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
+    query: Result<Query<FlightQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Problem> {
     let hint = "use since (milliseconds since 1970)";
-    let Query(wanted) = query.map_err(|error| Problem::bad_request(error.body_text(), hint))?;
+    let Query(params) = query.map_err(|error| Problem::bad_request(error.body_text(), hint))?;
     let flight = state.flight.clone();
     let begin =
-        tokio::task::spawn_blocking(move || flight.begin(Wall(wanted.since)).map_err(io::Error::other));
-    let broken = |error: io::Error| Problem::broken(policies::causes(&error));
+        tokio::task::spawn_blocking(move || flight.begin(Wall(params.since)).map_err(io::Error::other));
+    let broken = |error: io::Error| Problem::internal(policies::causes(&error));
     let begin = begin.await.map_err(io::Error::other).and_then(|begin| begin).map_err(broken)?;
     let flight = state.flight.clone();
     let blocks = stream::try_unfold(begin, move |cursor| read(flight.clone(), cursor))
@@ -42,8 +42,12 @@ pub(super) async fn record(
         .into_response())
 }
 
-/// Some blocks and where to go on. An error cuts the answer off, so that nobody takes it for the whole.
-async fn read(flight: Flight, cursor: Option<Cursor>) -> io::Result<Option<(Vec<Vec<u8>>, Option<Cursor>)>> {
+/// Reads the next blocks and the cursor after them. An error aborts the response, so that a partial record is not mistaken for a
+/// complete one.
+async fn read(
+    flight: FlightReader,
+    cursor: Option<Cursor>,
+) -> io::Result<Option<(Vec<Vec<u8>>, Option<Cursor>)>> {
     let Some(cursor) = cursor else { return Ok(None) };
     let read = tokio::task::spawn_blocking(move || flight.read(cursor)).await.map_err(io::Error::other)?;
     let Blocks { blocks, next } = read.map_err(io::Error::other)?;

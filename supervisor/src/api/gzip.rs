@@ -1,4 +1,4 @@
-//! Compresses answers for callers that accept it. What it never does: hold a stream back.
+//! Compresses responses for clients that accept gzip. Streams are never buffered or compressed.
 
 use super::Problem;
 use axum::body::{Body, HttpBody};
@@ -10,7 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use std::io::{self, Write};
 
-/// Smaller answers, such as a page of a search, take one round trip either way.
+/// Smaller responses, such as a page of search results, take one round trip either way.
 const BYTES_MIN: u64 = 16 << 10;
 
 pub(super) fn is_accepted(request: &HeaderMap) -> bool {
@@ -28,14 +28,14 @@ pub(super) fn compressed(bytes: &[u8], level: Compression) -> io::Result<Vec<u8>
     encoder.finish()
 }
 
-pub(super) async fn large_answers(request: Request, next: Next) -> Result<Response, Problem> {
+pub(super) async fn compress_large_responses(request: Request, next: Next) -> Result<Response, Problem> {
     let is_accepted = is_accepted(request.headers());
     let response = next.run(request).await;
     if !is_accepted || response.body().size_hint().exact().is_none_or(|bytes| bytes < BYTES_MIN) {
         return Ok(response);
     }
     let failed =
-        |error: &dyn std::fmt::Display| Problem::broken(format!("cannot compress the answer: {error}"));
+        |error: &dyn std::fmt::Display| Problem::internal(format!("cannot compress the answer: {error}"));
     let (mut head, body) = response.into_parts();
     let bytes = axum::body::to_bytes(body, usize::MAX).await.map_err(|error| failed(&error))?;
     let packed = tokio::task::spawn_blocking(move || compressed(&bytes, Compression::fast())).await;

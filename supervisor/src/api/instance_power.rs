@@ -1,64 +1,66 @@
-//! Shutting an instance down, starting it and interrupting its kernel, by its owner or an operator.
+//! Lets an owner or operator shut down an instance, start it, or send it an NMI.
 //!
-//! From level 3 a stop or start is one command, which the core admits. Below it, each is two entries of the log: a power command
-//! and a maintenance of the node. If only the first is committed, the instance runs in maintenance, and a start mends that.
+//! From cluster level 3, a stop or start is one command that the state machine validates. Below that it takes two log entries: a power
+//! command and a maintenance of the node. If only the first is committed, the instance runs in maintenance until a start ends that.
 
 use super::answers::Committed;
-use super::change::{Body, Reason, checked, commit};
-use super::fence_check::has_own_bmc;
+use super::change::{JsonBody, ReasonRequest, commit, validate_reason};
+use super::fence_check::require_own_bmc;
 use super::read::{facts, parse};
-use super::{ApiState, Code, Problem, tenant};
-use crate::auth::{Caller, Reach};
+use super::{ApiState, ErrorCode, Problem, tenant};
+use crate::auth::{Caller, Scope};
 use crate::clock;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use policies::{
-    Action, ClusterState, Command, Errand, Hand, InstanceId, LogIndex, Millis, NodeId, Order, Pause, Verdict,
-    Wall,
+    Action, ClusterState, Command, InstanceId, LogIndex, Millis, NodeId, NodeOperation, Order, Pause,
+    PowerAction, Verdict, Wall,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// An owner's orders for one instance within [`ORDERS_WITHIN`]: three restarts. Each takes a session of the BMC, which a fence needs too.
+/// Maximum number of an owner's orders for one instance within [`ORDERS_WITHIN`], enough for three restarts. Each uses a BMC session,
+/// which a fence needs too.
 const ORDERS_MAX: usize = 6;
 const ORDERS_WITHIN: Millis = Millis(600_000);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wish {
+enum InstanceAction {
     ShutDown,
     Start,
     Interrupt,
 }
 
-/// The node and the entries that carry a wish out, or why it is refused.
+/// Returns the instance's node and the commands that perform `action`, or the reason for refusing it.
 fn commands(
     state: &ClusterState,
     caller: &Caller,
-    (name, wish, reason): (&InstanceId, Wish, &str),
+    (name, action, reason): (&InstanceId, InstanceAction, &str),
     now: Wall,
 ) -> Result<(NodeId, Vec<Command>), Problem> {
     let instance = tenant::instance(state, caller, name)?;
     let node = &instance.node;
     let record =
-        state.nodes.get(node).ok_or_else(|| Problem::not_there(&format!("node {node}"), "node list"))?;
+        state.nodes.get(node).ok_or_else(|| Problem::not_found(&format!("node {node}"), "node list"))?;
     let refuse = |what: &str, hint: &str| {
-        Err(Problem::new(Code::Rejected, format!("{name} {what}; nothing was changed"), hint))
+        Err(Problem::new(ErrorCode::Rejected, format!("{name} {what}; nothing was changed"), hint))
     };
     let pause = state.pause_on(node);
-    let recent = record.errands.iter().filter(|it| now.since(it.order.at) < ORDERS_WITHIN).count();
-    let is_limited = caller.reach != Reach::Cluster && (wish, pause) != (Wish::Start, Some(Pause::ShutDown));
+    let recent = record.operations.iter().filter(|it| now.since(it.order.at) < ORDERS_WITHIN).count();
+    let is_limited =
+        caller.scope != Scope::Cluster && (action, pause) != (InstanceAction::Start, Some(Pause::ShutDown));
     if is_limited && recent >= ORDERS_MAX {
         return refuse(&format!("has had {ORDERS_MAX} power commands in {ORDERS_WITHIN}"), "try again later");
     }
-    let single = match wish {
-        Wish::ShutDown => Some(Command::Stop { instance: name.clone(), reason: reason.to_owned() }),
-        Wish::Start => Some(Command::Start { instance: name.clone(), reason: reason.to_owned() }),
-        Wish::Interrupt => None,
+    let single = match action {
+        InstanceAction::ShutDown => Some(Command::Stop { instance: name.clone(), reason: reason.to_owned() }),
+        InstanceAction::Start => Some(Command::Start { instance: name.clone(), reason: reason.to_owned() }),
+        InstanceAction::Interrupt => None,
     };
-    if let Some(command) = single.filter(|command| command.needs() <= state.level) {
+    if let Some(command) = single.filter(|command| command.required_level() <= state.level) {
         return Ok((node.clone(), vec![command]));
     }
-    // Its node on record may be another instance's by now.
+    // While the state is unverified, the recorded node may be running another instance.
     if state.unverified().is_some() {
         return refuse("may run on another node than recorded", "ask an operator to run `hactl verify`");
     }
@@ -74,27 +76,37 @@ fn commands(
     if record.node.fencing.is_empty() {
         return refuse("runs on a node without a fence device", "ask an operator to add one");
     }
-    if record.errands.iter().any(|errand| errand.intent.end.is_none()) {
+    if record.operations.iter().any(|operation| operation.intent.end.is_none()) {
         return refuse("has a power command in progress", "wait for it to finish");
     }
-    let by_hand = |hand| Command::ByHand { node: node.clone(), hand, reason: reason.to_owned() };
+    let manual_power = |power_action| Command::ManualPower {
+        node: node.clone(),
+        action: power_action,
+        reason: reason.to_owned(),
+    };
     let paused =
         |pause, until| Command::Pause { node: node.clone(), pause, reason: reason.to_owned(), until };
     let deadline = state.policies.get(&instance.policy).map_or(0, |it| it.policy.takeover.start_deadline.0);
-    let commands = match (wish, pause) {
-        (Wish::Start, None) => return refuse("is not shut down", "if it hangs, move it to other hardware"),
-        (Wish::Interrupt, Some(Pause::ShutDown)) => return refuse("is shut down", "start it first"),
+    let commands = match (action, pause) {
+        (InstanceAction::Start, None) => {
+            return refuse("is not shut down", "if it hangs, move it to other hardware");
+        }
+        (InstanceAction::Interrupt, Some(Pause::ShutDown)) => {
+            return refuse("is shut down", "start it first");
+        }
         (_, None) if matches!(record.verdict, Verdict::Failed(_)) => {
             return refuse("is down", "move it to other hardware, or wait for its failover");
         }
-        (Wish::ShutDown, _) => vec![paused(Pause::ShutDown, None), by_hand(Hand::ShutDown)],
-        (Wish::Start, Some(_)) => {
-            let until = Wall(now.0.saturating_add(deadline));
-            vec![by_hand(Hand::PowerOn), paused(Pause::Starting, Some(until))]
+        (InstanceAction::ShutDown, _) => {
+            vec![paused(Pause::ShutDown, None), manual_power(PowerAction::ShutDown)]
         }
-        (Wish::Interrupt, _) => vec![by_hand(Hand::Interrupt)],
+        (InstanceAction::Start, Some(_)) => {
+            let until = Wall(now.0.saturating_add(deadline));
+            vec![manual_power(PowerAction::PowerOn), paused(Pause::Starting, Some(until))]
+        }
+        (InstanceAction::Interrupt, _) => vec![manual_power(PowerAction::Interrupt)],
     };
-    if commands.iter().any(|command| command.needs() > state.level) {
+    if commands.iter().any(|command| command.required_level() > state.level) {
         return refuse(
             "cannot be shut down before all members are upgraded",
             "ask an operator to finish the upgrade",
@@ -103,21 +115,30 @@ fn commands(
     Ok((node.clone(), commands))
 }
 
-/// The answer has the index of the power command, and the events of all entries.
-async fn order(state: &ApiState, caller: &Caller, name: &str, wish: Wish, reason: &str) -> Answer {
-    let (name, reason) = (parse(name)?, checked(reason)?);
-    let _alone = state.kept.owners_order.lock().await;
+/// Commits the commands. The response has the index of the power command and the events of all entries.
+async fn order(
+    state: &ApiState,
+    caller: &Caller,
+    name: &str,
+    action: InstanceAction,
+    reason: &str,
+) -> CommitResult {
+    let (name, reason) = (parse(name)?, validate_reason(reason)?);
+    let _guard = state.cache.owner_order_lock.lock().await;
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let (node, commands) =
-        state.store.read(|it| commands(it, caller, (&name, wish, &reason), clock::wall()))?;
+        state.store.read(|it| commands(it, caller, (&name, action, &reason), clock::wall()))?;
     // A holder stops its service without the BMC.
     let is_held = state.store.read(|it| it.instances.get(&name).is_some_and(|it| it.instance.is_held()));
-    let bmc = if is_held && wish == Wish::ShutDown { Ok(()) } else { has_own_bmc(state, &node) };
-    bmc.map_err(|problem| match caller.reach {
-        Reach::Cluster => problem,
-        Reach::Tenant { .. } => {
-            Problem::new(Code::Rejected, format!("the BMC of {node} is misconfigured"), "tell an operator")
-        }
+    let bmc =
+        if is_held && action == InstanceAction::ShutDown { Ok(()) } else { require_own_bmc(state, &node) };
+    bmc.map_err(|problem| match caller.scope {
+        Scope::Cluster => problem,
+        Scope::Tenant { .. } => Problem::new(
+            ErrorCode::Rejected,
+            format!("the BMC of {node} is misconfigured"),
+            "tell an operator",
+        ),
     })?;
     let mut all = Committed { index: LogIndex(0), events: vec![] };
     for command in commands {
@@ -127,9 +148,9 @@ async fn order(state: &ApiState, caller: &Caller, name: &str, wish: Wish, reason
                 let error =
                     format!("only half done: {node} stays in maintenance, so {name} is not protected");
                 let hint = format!("start {name} to end that. The cause: {}", problem.error);
-                return Err(Problem::new(Code::OutcomeUnknown, error, hint));
+                return Err(Problem::new(ErrorCode::OutcomeUnknown, error, hint));
             }
-            answer => answer?,
+            result => result?,
         };
         all.index = if is_power { index } else { all.index };
         all.events.extend(events);
@@ -137,48 +158,54 @@ async fn order(state: &ApiState, caller: &Caller, name: &str, wish: Wish, reason
     Ok(Json(all))
 }
 
-type Answer = Result<Json<Committed>, Problem>;
+type CommitResult = Result<Json<Committed>, Problem>;
 
-/// Runs to its end even if the caller hangs up between the two entries.
-async fn carry_out(state: ApiState, caller: Caller, name: String, wish: Wish, reason: String) -> Answer {
-    let task = tokio::spawn(async move { order(&state, &caller, &name, wish, &reason).await });
-    task.await.map_err(|error| Problem::broken(format!("the order was interrupted: {error}")))?
+/// Runs the order in its own task, so that it completes even if the caller disconnects between the two entries.
+async fn execute(
+    state: ApiState,
+    caller: Caller,
+    name: String,
+    action: InstanceAction,
+    reason: String,
+) -> CommitResult {
+    let task = tokio::spawn(async move { order(&state, &caller, &name, action, &reason).await });
+    task.await.map_err(|error| Problem::internal(format!("the order was interrupted: {error}")))?
 }
 
 /// Shuts an instance's operating system down (ACPI), or has its holder stop its service. It stays stopped and does not fail over until it is started.
-#[utoipa::path(post, path = "/v1/instances/{name}/shutdown", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/instances/{name}/shutdown", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn shut_down_instance(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(Reason { reason }): Body<Reason>,
-) -> Answer {
-    carry_out(state, caller, name, Wish::ShutDown, reason).await
+    JsonBody(ReasonRequest { reason }): JsonBody<ReasonRequest>,
+) -> CommitResult {
+    execute(state, caller, name, InstanceAction::ShutDown, reason).await
 }
 
 /// Starts an instance that was shut down. It is protected again once it is up, or after its policy's `takeover.start_deadline`.
-#[utoipa::path(post, path = "/v1/instances/{name}/start", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/instances/{name}/start", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn start_instance(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(Reason { reason }): Body<Reason>,
-) -> Answer {
-    carry_out(state, caller, name, Wish::Start, reason).await
+    JsonBody(ReasonRequest { reason }): JsonBody<ReasonRequest>,
+) -> CommitResult {
+    execute(state, caller, name, InstanceAction::Start, reason).await
 }
 
 /// Sends an NMI to crash an instance's kernel and get a dump.
-#[utoipa::path(post, path = "/v1/instances/{name}/nmi", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/instances/{name}/nmi", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn interrupt_instance(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(Reason { reason }): Body<Reason>,
-) -> Answer {
-    carry_out(state, caller, name, Wish::Interrupt, reason).await
+    JsonBody(ReasonRequest { reason }): JsonBody<ReasonRequest>,
+) -> CommitResult {
+    execute(state, caller, name, InstanceAction::Interrupt, reason).await
 }
 
-/// The power commands for an instance on its present node.
+/// The power commands for an instance on its current node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstancePower {
     /// The shutdown or start that suspends its protection; `pause` in it is `shut_down` or `starting`.
@@ -186,13 +213,14 @@ pub struct InstancePower {
     pub paused: Option<Order>,
     /// True if its console is captured.
     pub console: bool,
-    /// The last few, newest first. A tenant sees those of its project.
-    pub orders: Vec<PowerOrder>,
+    /// The most recent commands, newest first. A tenant sees those of its project.
+    pub orders: Vec<InstancePowerOrder>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct PowerOrder {
-    /// The `index` in the answer to the order.
+#[schema(as = PowerOrder)]
+pub struct InstancePowerOrder {
+    /// The `index` in the response to the order.
     #[schema(value_type = u64)]
     pub index: LogIndex,
     /// `shutdown`, `start`, `nmi` or `power-off`.
@@ -205,7 +233,7 @@ pub struct PowerOrder {
     pub trouble: Option<String>,
 }
 
-fn power_order(Errand { order, intent }: &Errand) -> Option<PowerOrder> {
+fn power_order(NodeOperation { order, intent }: &NodeOperation) -> Option<InstancePowerOrder> {
     let what = match intent.action {
         Action::ShutDown { .. } => "shutdown",
         Action::PowerOn { .. } => "start",
@@ -214,7 +242,13 @@ fn power_order(Errand { order, intent }: &Errand) -> Option<PowerOrder> {
         _ => return None,
     };
     let (done, trouble) = (intent.is_done(), intent.trouble());
-    Some(PowerOrder { index: intent.token, what: what.to_owned(), order: order.clone(), done, trouble })
+    Some(InstancePowerOrder {
+        index: intent.token,
+        what: what.to_owned(),
+        order: order.clone(),
+        done,
+        trouble,
+    })
 }
 
 /// Lists the power commands for an instance and how they ended.
@@ -227,11 +261,11 @@ pub(super) async fn power_orders(
     let name = parse(&name)?;
     facts(&state, &caller, |facts| {
         let node = facts.state.nodes.get(&tenant::instance(facts.state, &caller, &name)?.node);
-        let errands = node.iter().flat_map(|node| node.errands.iter().rev());
+        let operations = node.iter().flat_map(|node| node.operations.iter().rev());
         Ok(Json(InstancePower {
             paused: facts.state.pause_of(tenant::instance(facts.state, &caller, &name)?).cloned(),
             console: node.is_some_and(|node| node.node.has_console()),
-            orders: errands.filter_map(power_order).collect(),
+            orders: operations.filter_map(power_order).collect(),
         }))
     })
 }
@@ -240,76 +274,92 @@ pub(super) async fn power_orders(
 mod tests {
     use super::*;
     use crate::auth::Role;
-    use crate::story::{BEGIN, Story, calm, mid_failover, name};
-    use policies::{Level, Outcome, Seen, Step};
+    use crate::story::{BEGIN, ClusterFixture, healthy, mid_failover, name};
+    use policies::{Confirmation, Level, Outcome, Step};
     use std::sync::Arc;
 
     fn owner(tenant: &str) -> Caller {
-        let reach = Reach::Tenant { tenant: name(tenant), until: tokio::time::Instant::now() };
-        Caller { name: format!("tenant/{tenant}/ann"), role: Role::Operator, reach }
+        let reach = Scope::Tenant { tenant: name(tenant), until: tokio::time::Instant::now() };
+        Caller { name: format!("tenant/{tenant}/ann"), role: Role::Operator, scope: reach }
     }
 
-    fn of_shop(mut story: Story) -> Story {
-        story.state.level = Level::PROOFS;
-        let web = story.state.instances.get_mut(&name("web")).unwrap();
+    fn of_shop(mut fixture: ClusterFixture) -> ClusterFixture {
+        fixture.state.level = Level::PROOFS;
+        let web = fixture.state.instances.get_mut(&name("web")).unwrap();
         Arc::make_mut(&mut web.instance).tenant = Some(name("shop"));
-        story
+        fixture
     }
 
-    fn ask(story: &Story, by: &str, wish: Wish, seconds: u64) -> Result<Vec<Command>, String> {
-        let asked =
-            commands(&story.state, &owner(by), (&name("web"), wish, "why"), Wall(BEGIN + seconds * 1000));
-        asked.map(|(_, commands)| commands).map_err(|problem| problem.error)
+    fn request(
+        fixture: &ClusterFixture,
+        by: &str,
+        action: InstanceAction,
+        seconds: u64,
+    ) -> Result<Vec<Command>, String> {
+        let requested =
+            commands(&fixture.state, &owner(by), (&name("web"), action, "why"), Wall(BEGIN + seconds * 1000));
+        requested.map(|(_, commands)| commands).map_err(|problem| problem.error)
     }
 
-    fn carry_out(story: &mut Story, wish: Wish) {
-        for command in ask(story, "shop", wish, 10).unwrap() {
-            let is_power = matches!(command, Command::ByHand { .. });
-            let token = story.then(10, "tenant/shop/ann", command);
+    fn commit_action(fixture: &mut ClusterFixture, action: InstanceAction) {
+        for command in request(fixture, "shop", action, 10).unwrap() {
+            let is_power = matches!(command, Command::ManualPower { .. });
+            let token = fixture.apply(10, "tenant/shop/ann", command);
             if is_power {
-                assert!(ask(story, "shop", Wish::Start, 10).unwrap_err().contains("in progress"));
-                let off = Seen::OffTwice { already: false, took: Millis(1) };
-                let outcome = Outcome::Done(if wish == Wish::Start { Seen::On } else { off });
-                story.leads(10, Step::Resolve { token, outcome });
+                assert!(
+                    request(fixture, "shop", InstanceAction::Start, 10).unwrap_err().contains("in progress")
+                );
+                let off = Confirmation::OffTwice { already: false, took: Millis(1) };
+                let outcome =
+                    Outcome::Done(if action == InstanceAction::Start { Confirmation::On } else { off });
+                fixture.apply_step(10, Step::Resolve { token, outcome });
             }
         }
     }
 
     #[test]
     fn a_shutdown_lasts_and_a_start_ends_it_when_the_node_is_up_or_its_time_is_over() {
-        let mut story = of_shop(calm());
-        let until =
-            |story: &Story| story.state.nodes[&name::<NodeId>("n1")].maintenance.as_ref().unwrap().until;
-        assert!(ask(&story, "shop", Wish::Start, 10).unwrap_err().contains("is not shut down"));
-        carry_out(&mut story, Wish::ShutDown);
-        assert_eq!(until(&story), None);
+        let mut fixture = of_shop(healthy());
+        let until = |fixture: &ClusterFixture| {
+            fixture.state.nodes[&name::<NodeId>("n1")].maintenance.as_ref().unwrap().until
+        };
+        assert!(
+            request(&fixture, "shop", InstanceAction::Start, 10).unwrap_err().contains("is not shut down")
+        );
+        commit_action(&mut fixture, InstanceAction::ShutDown);
+        assert_eq!(until(&fixture), None);
         let evacuate = Command::Evacuate { instance: name("web"), reason: "why".into() };
         assert_eq!(
-            tenant::may_order(&story.state, &owner("shop"), &evacuate).unwrap_err().code,
-            Code::Rejected
+            tenant::may_order(&fixture.state, &owner("shop"), &evacuate).unwrap_err().code,
+            ErrorCode::Rejected
         );
-        carry_out(&mut story, Wish::Start);
-        assert_eq!(until(&story), Some(Wall(BEGIN + 130_000)));
-        story.leads(20, Step::Started { node: name("n1") });
-        assert!(tenant::may_order(&story.state, &owner("shop"), &evacuate).is_ok());
+        commit_action(&mut fixture, InstanceAction::Start);
+        assert_eq!(until(&fixture), Some(Wall(BEGIN + 130_000)));
+        fixture.apply_step(20, Step::Started { node: name("n1") });
+        assert!(tenant::may_order(&fixture.state, &owner("shop"), &evacuate).is_ok());
     }
 
     #[test]
     fn from_level_3_the_core_admits_a_stop_and_keeps_it_with_the_instance() {
-        let mut story = of_shop(calm());
-        story.state.level = Level::SERVICES;
-        let [stop] = &ask(&story, "shop", Wish::ShutDown, 10).unwrap()[..] else { panic!("one entry") };
-        story.then(10, "tenant/shop/ann", stop.clone());
-        let own = tenant::part(&story.state, &story.view, &name("shop")).0;
+        let mut fixture = of_shop(healthy());
+        fixture.state.level = Level::SERVICES;
+        let [stop] = &request(&fixture, "shop", InstanceAction::ShutDown, 10).unwrap()[..] else {
+            panic!("one entry")
+        };
+        fixture.apply(10, "tenant/shop/ann", stop.clone());
+        let own = tenant::part(&fixture.state, &fixture.view, &name("shop")).0;
         assert!(own.is_stopped(&own.instances[&name::<InstanceId>("web")]));
         assert_eq!(own.nodes[&name::<NodeId>("n1")].maintenance, None);
-        assert_eq!(ask(&story, "bank", Wish::Start, 10).unwrap_err(), "there is no instance web");
+        assert_eq!(
+            request(&fixture, "bank", InstanceAction::Start, 10).unwrap_err(),
+            "there is no instance web"
+        );
     }
 
     #[test]
     fn an_owner_crosses_no_operator_no_failover_and_no_other_owner() {
-        let mut kept = of_shop(calm());
-        kept.then(
+        let mut in_maintenance = of_shop(healthy());
+        in_maintenance.apply(
             5,
             "admin",
             Command::Maintain {
@@ -318,37 +368,50 @@ mod tests {
                 until: None,
             },
         );
-        for wish in [Wish::ShutDown, Wish::Start, Wish::Interrupt] {
-            assert!(ask(&kept, "shop", wish, 10).unwrap_err().contains("an operator has put"));
-            assert!(ask(&of_shop(mid_failover()), "shop", wish, 99).unwrap_err().contains("is being moved"));
-            assert_eq!(ask(&kept, "bank", wish, 10).unwrap_err(), "there is no instance web");
+        for action in [InstanceAction::ShutDown, InstanceAction::Start, InstanceAction::Interrupt] {
+            assert!(
+                request(&in_maintenance, "shop", action, 10).unwrap_err().contains("an operator has put")
+            );
+            assert!(
+                request(&of_shop(mid_failover()), "shop", action, 99).unwrap_err().contains("is being moved")
+            );
+            assert_eq!(request(&in_maintenance, "bank", action, 10).unwrap_err(), "there is no instance web");
         }
-        let mut restored = of_shop(calm());
-        restored.then(5, "restore", Command::Distrust { reason: "restored".into() });
+        let mut restored = of_shop(healthy());
+        restored.apply(5, "restore", Command::MarkUnverified { reason: "restored".into() });
         assert!(
-            ask(&restored, "shop", Wish::ShutDown, 10).unwrap_err().contains("another node than recorded")
+            request(&restored, "shop", InstanceAction::ShutDown, 10)
+                .unwrap_err()
+                .contains("another node than recorded")
         );
-        let mut old = of_shop(calm());
+        let mut old = of_shop(healthy());
         old.state.level = Level::FIRST;
-        assert!(ask(&old, "shop", Wish::ShutDown, 10).unwrap_err().contains("upgraded"));
+        assert!(request(&old, "shop", InstanceAction::ShutDown, 10).unwrap_err().contains("upgraded"));
     }
 
     #[test]
     fn an_owner_s_orders_are_limited_and_not_shown_to_the_next_owner() {
-        let mut story = of_shop(calm());
-        [Wish::ShutDown, Wish::Start].repeat(3).into_iter().for_each(|wish| carry_out(&mut story, wish));
-        assert!(ask(&story, "shop", Wish::ShutDown, 609).unwrap_err().contains("6 power commands"));
-        assert!(ask(&story, "shop", Wish::ShutDown, 610).is_ok());
-        let errands = |story: &Story, tenant| {
-            tenant::part(&story.state, &story.view, &name(tenant)).0.nodes[&name::<NodeId>("n1")]
-                .errands
+        let mut fixture = of_shop(healthy());
+        [InstanceAction::ShutDown, InstanceAction::Start]
+            .repeat(3)
+            .into_iter()
+            .for_each(|action| commit_action(&mut fixture, action));
+        assert!(
+            request(&fixture, "shop", InstanceAction::ShutDown, 609)
+                .unwrap_err()
+                .contains("6 power commands")
+        );
+        assert!(request(&fixture, "shop", InstanceAction::ShutDown, 610).is_ok());
+        let operations = |fixture: &ClusterFixture, tenant| {
+            tenant::part(&fixture.state, &fixture.view, &name(tenant)).0.nodes[&name::<NodeId>("n1")]
+                .operations
                 .len()
         };
-        assert_eq!(errands(&story, "shop"), 6);
-        Arc::make_mut(&mut story.state.instances.get_mut(&name("web")).unwrap().instance).tenant =
+        assert_eq!(operations(&fixture, "shop"), 6);
+        Arc::make_mut(&mut fixture.state.instances.get_mut(&name("web")).unwrap().instance).tenant =
             Some(name("bank"));
         let (pause, reason) = (Pause::Starting, "mains are back".into());
-        story.then(11, "admin", Command::Pause { node: name("n1"), pause, reason, until: None });
-        assert_eq!(errands(&story, "bank"), 0);
+        fixture.apply(11, "admin", Command::Pause { node: name("n1"), pause, reason, until: None });
+        assert_eq!(operations(&fixture, "bank"), 0);
     }
 }

@@ -1,19 +1,19 @@
-//! Requests about what a cloud has: read just now, and compared with what is described.
+//! Reads a cloud's current inventory and compares it with the cluster's.
 //!
-//! Why it exists: an import is looked at before it is made, and what a cloud has become since then is to be seen. What it never
-//! does: change anything. What is to be described goes through `apply`, as if a person had written it.
+//! Operators use it to preview an import and to detect later drift. It changes nothing: the resulting documents go through `apply` like
+//! any others.
 
 use super::read::parse;
-use super::{ApiState, Code, Problem};
-use crate::runtime::Question;
+use super::{ApiState, ErrorCode, Problem};
+use crate::runtime::RuntimeQuery;
 use crate::seal::hide_node;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use policies::{
-    ClusterState, Command, Difference, Differences, Documents, Drift, Field, Provider, ProviderId,
+    ClusterState, Command, Differences, Documents, Drift, FieldDrift, ObjectDrift, Provider, ProviderId,
     ProviderKind, Remark, first_of,
 };
-use provisioning::inventory::{Census, SpareRule, survey};
+use provisioning::inventory::{CloudInventory, SpareRule, survey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,14 +22,15 @@ use utoipa::{IntoParams, ToSchema};
 
 pub(super) const ROUTE: &str = "/v1/providers/{name}/inventory";
 
-/// How long the cloud may take, beyond the time that any request has. Its lists come page by page, and a busy Ironic takes seconds for each.
+/// Time allowed for the cloud, in addition to the normal request timeout. Its lists are paginated, and a busy Ironic takes seconds per
+/// page.
 pub const INVENTORY_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// What is to be compared.
+/// Options for the comparison.
 #[derive(Clone, Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Asked {
+pub(super) struct InventoryQuery {
     /// Which of the cloud's free nodes become spares: `none` (default), `available`, `resource-class=CLASS`, `trait=TRAIT`.
     spares: Option<String>,
 }
@@ -60,9 +61,9 @@ pub struct ProviderInventory {
 }
 
 impl ProviderInventory {
-    /// How many objects that are described are other at the cloud, or gone.
+    /// Counts the objects in the inventory that have changed or disappeared in the cloud.
     pub fn drifted(&self) -> usize {
-        self.differences.iter().filter(|line| line.how != How::New).count()
+        self.differences.iter().filter(|line| line.how != DifferenceKind::New).count()
     }
 }
 
@@ -72,7 +73,7 @@ pub struct DifferenceLine {
     /// `node/n1`, `instance/web`, ...
     pub object: String,
     /// How it differs.
-    pub how: How,
+    pub how: DifferenceKind,
     /// The keys that differ, for a changed object.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<FieldLine>,
@@ -81,7 +82,8 @@ pub struct DifferenceLine {
 /// How an object differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum How {
+#[schema(as = How)]
+pub enum DifferenceKind {
     /// Only in the cloud.
     New,
     /// In both, with different values.
@@ -111,11 +113,11 @@ pub struct RemarkLine {
 }
 
 /// Compares a cloud with the inventory.
-#[utoipa::path(get, path = "/v1/providers/{name}/inventory", params(("name" = String, Path), Asked), responses((status = 200, body = ProviderInventory), (status = 400, body = Problem), (status = 404, body = Problem), (status = 409, body = Problem)))]
+#[utoipa::path(get, path = "/v1/providers/{name}/inventory", params(("name" = String, Path), InventoryQuery), responses((status = 200, body = ProviderInventory), (status = 400, body = Problem), (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn compare(
     State(state): State<ApiState>,
     Path(name): Path<String>,
-    Query(Asked { spares }): Query<Asked>,
+    Query(InventoryQuery { spares }): Query<InventoryQuery>,
 ) -> Result<Json<ProviderInventory>, Problem> {
     let name: ProviderId = parse(&name)?;
     let rule = spares.as_deref().unwrap_or("none").parse::<SpareRule>();
@@ -123,57 +125,68 @@ pub(super) async fn compare(
         rule.map_err(|error| Problem::bad_request(error.to_string(), "correct `spares` and try again"))?;
     let provider = state.store.read(|committed| committed.providers.get(&name).cloned());
     let provider =
-        provider.ok_or_else(|| Problem::not_there(&format!("provider {name}"), "provider list"))?;
+        provider.ok_or_else(|| Problem::not_found(&format!("provider {name}"), "provider list"))?;
     if !matches!(provider.kind, ProviderKind::Openstack { .. }) {
-        let why = format!("provider {name} is not of kind `openstack`");
-        return Err(Problem::bad_request(why, "choose an `openstack` provider from `hactl provider list`"));
+        let message = format!("provider {name} is not of kind `openstack`");
+        return Err(Problem::bad_request(
+            message,
+            "choose an `openstack` provider from `hactl provider list`",
+        ));
     }
-    let census = census(&state, &name).await?;
-    // A copy, for the state's lock must not be held as long as this takes.
+    let cloud_inventory = read_cloud_inventory(&state, &name).await?;
+    // Work on a copy, so that the state lock is not held during the computation.
     let committed = state.store.read(Clone::clone);
-    let found = tokio::task::spawn_blocking(move || answer(&provider, &rule, &census, &committed)).await;
+    let found =
+        tokio::task::spawn_blocking(move || build_response(&provider, &rule, &cloud_inventory, &committed))
+            .await;
     found
         .map(Json)
-        .map_err(|error| Problem::broken(format!("cannot compare the cloud with the inventory: {error}")))
+        .map_err(|error| Problem::internal(format!("cannot compare the cloud with the inventory: {error}")))
 }
 
-async fn census(state: &ApiState, name: &ProviderId) -> Result<Census, Problem> {
+async fn read_cloud_inventory(state: &ApiState, name: &ProviderId) -> Result<CloudInventory, Problem> {
     let deadline = Instant::now() + INVENTORY_TIME_MAX;
-    let census = state.answer(|answer| Question::Census(name.clone(), deadline, answer)).await?;
-    census.map_err(|why| {
+    let cloud_inventory =
+        state.query_runtime(|reply| RuntimeQuery::CloudInventory(name.clone(), deadline, reply)).await?;
+    cloud_inventory.map_err(|message| {
         let hint = "nothing was changed; docs/openstack.md lists the required permissions";
-        Problem::new(Code::Rejected, format!("cannot read the inventory of {name}: {why}"), hint)
+        Problem::new(ErrorCode::Rejected, format!("cannot read the inventory of {name}: {message}"), hint)
     })
 }
 
-fn answer(provider: &Provider, rule: &SpareRule, census: &Census, state: &ClusterState) -> ProviderInventory {
-    let found = Differences::between(&survey(provider, rule, census), state);
+fn build_response(
+    provider: &Provider,
+    rule: &SpareRule,
+    cloud_inventory: &CloudInventory,
+    state: &ClusterState,
+) -> ProviderInventory {
+    let found = Differences::between(&survey(provider, rule, cloud_inventory), state);
     let refused = refusal(state, &found.additions);
     let Differences { lines, additions, mut changes, left_out, notes } = found;
     changes.nodes.iter_mut().for_each(hide_node);
     ProviderInventory {
         provider: provider.name.clone(),
-        nodes: census.everything.nodes.len() as u64,
+        nodes: cloud_inventory.everything.nodes.len() as u64,
         differences: lines.into_iter().map(DifferenceLine::from).collect(),
-        left_out: gathered(left_out),
-        notes: gathered(notes),
+        left_out: group_remarks(left_out),
+        notes: group_remarks(notes),
         additions,
         changes,
         refused,
     }
 }
 
-/// Tries the additions on a copy of the state: two nodes with one initiator, say, are only seen together.
+/// Applies the additions to a copy of the state, to find conflicts between objects, such as two nodes with the same initiator.
 fn refusal(state: &ClusterState, additions: &Documents) -> Option<String> {
-    let command = Command::Describe(Box::new(additions.clone()));
-    super::documents::rejection(state.clone(), command).map(|why| why.to_string())
+    let command = Command::ApplyInventory(Box::new(additions.clone()));
+    super::documents::rejection(state.clone(), command).map(|message| message.to_string())
 }
 
-/// Objects that a remark names before it counts the rest.
+/// Maximum number of objects listed in a remark; the rest are counted.
 const NAMED_MAX: usize = 5;
 
-/// One line for each text, whatever the number of objects that it is about.
-fn gathered(remarks: Vec<Remark>) -> Vec<RemarkLine> {
+/// Merges remarks with the same text into one line.
+fn group_remarks(remarks: Vec<Remark>) -> Vec<RemarkLine> {
     let mut about: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for remark in remarks {
         about.entry(remark.text).or_default().push(remark.about);
@@ -185,14 +198,15 @@ fn gathered(remarks: Vec<Remark>) -> Vec<RemarkLine> {
     about.into_iter().map(line).collect()
 }
 
-impl From<Difference> for DifferenceLine {
-    fn from(Difference { object, drift }: Difference) -> DifferenceLine {
+impl From<ObjectDrift> for DifferenceLine {
+    fn from(ObjectDrift { object, drift }: ObjectDrift) -> DifferenceLine {
         let (how, fields) = match drift {
-            Drift::New => (How::New, vec![]),
-            Drift::Changed(fields) => (How::Changed, fields),
-            Drift::Gone => (How::Gone, vec![]),
+            Drift::New => (DifferenceKind::New, vec![]),
+            Drift::Changed(fields) => (DifferenceKind::Changed, fields),
+            Drift::Gone => (DifferenceKind::Gone, vec![]),
         };
-        let line = |Field { key, ours, theirs }: Field| FieldLine { key: key.to_owned(), ours, theirs };
+        let line =
+            |FieldDrift { key, ours, theirs }: FieldDrift| FieldLine { key: key.to_owned(), ours, theirs };
         DifferenceLine { object, how, fields: fields.into_iter().map(line).collect() }
     }
 }

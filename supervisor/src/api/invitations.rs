@@ -1,14 +1,14 @@
-//! Invitations: what their holders may do before they are members, and how they are recorded, withdrawn and expire.
+//! Member invitations: what an invitee may do before it joins, and how invitations are recorded, withdrawn and expired.
 //!
-//! `invite` needs no running member, so the holder's certificate itself says who invited it and until when.
+//! `invite` works without a running member, so the invitee's certificate itself names the inviter and the expiry time.
 
-use super::answers::{Committed, InvitationLine, Members};
-use super::change::{Body, propose};
-use super::proof::{Proof, Shown};
-use super::{ApiState, Code, Peer, Problem, to_leader};
-use crate::auth::{self, Caller, Reach, Role};
+use super::answers::{Committed, InvitationLine, MemberList};
+use super::change::{JsonBody, propose};
+use super::proof::{ClientCredential, PresentedCredential};
+use super::{ApiPeer, ApiState, ErrorCode, Problem, to_leader};
+use crate::auth::{self, Caller, Role, Scope};
 use crate::config::{Home, host_port};
-use crate::invitation::{self, NewInvitation, Terms};
+use crate::invitation::{self, InvitationTerms, NewInvitation};
 use crate::{clock, time};
 use axum::extract::{Request, State};
 use axum::http::Method;
@@ -18,73 +18,77 @@ use policies::access::AccessChange;
 use policies::{Command, Level, MemberId, Order, Wall, causes};
 use std::time::Duration;
 
-pub(super) const ON_REQUEST: &str = "its bundle no longer works";
-const TEND_EVERY: Duration = Duration::from_secs(1);
+pub(super) const WITHDRAWAL_REASON: &str = "its bundle no longer works";
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const INVITE_AGAIN: &str =
     "run `ha-supervisord invite` with a new --id, and join with an empty directory";
 
-/// The id in a member's certificate, if this member knows it neither as a member nor as a removed one.
-pub(super) fn invitee(state: &ApiState, shown: &Shown) -> Option<MemberId> {
-    let (Proof::Certificate(name), None) = (&shown.proof, &shown.session) else { return None };
+/// Returns the member id in the presented certificate, unless it belongs to a current or removed member.
+pub(super) fn invitee(state: &ApiState, presented: &PresentedCredential) -> Option<MemberId> {
+    let (ClientCredential::Certificate(name), None) = (&presented.credential, &presented.session) else {
+        return None;
+    };
     auth::member_named(name).filter(|id| !is_known(state, *id) && !state.store.is_removed(*id))
 }
 
-/// A member that has not joined yet knows only itself.
+/// Whether `id` is a member. A member that has not joined yet knows only itself.
 pub(super) fn is_known(state: &ApiState, id: MemberId) -> bool {
     id == state.config.me() || state.store.members().iter().any(|member| member.id == id)
 }
 
-/// An invitee may only add itself, as `join --start` does. `Err` is the answer to anything else.
+/// Admits an invitee only to add itself, as `join --start` does. For any other request, `Err` is the response to send.
 pub(super) fn admit(
     state: &ApiState,
     id: MemberId,
-    peer: &Peer,
+    peer: &ApiPeer,
     request: &Request,
 ) -> Result<Caller, Box<Response>> {
-    let answer = match (request.method(), request.uri().path()) {
-        // `hactl member add` asks this first, and learns only who answers.
+    let response = match (request.method(), request.uri().path()) {
+        // `hactl member add` calls this first. The response reveals only the responding member's id.
         (&Method::GET, "/v1/members") => {
-            Json(Members { answered_by: state.config.me(), members: vec![], invitations: vec![] })
+            Json(MemberList { answered_by: state.config.me(), members: vec![], invitations: vec![] })
                 .into_response()
         }
-        // Only the leader is sure to know a new member.
+        // A follower may not know about a new member yet.
         _ if !state.store.is_leader() => to_leader(state, request.uri()),
         (&Method::POST, "/v1/members") => match may_add_itself(state, id, peer) {
             Ok(()) => {
                 return Ok(Caller {
                     name: crate::pki::member_name(id),
                     role: Role::Operator,
-                    reach: Reach::Cluster,
+                    scope: Scope::Cluster,
                 });
             }
             Err(problem) => problem.into_response(),
         },
         _ => not_a_member(id).into_response(),
     };
-    Err(Box::new(answer))
+    Err(Box::new(response))
 }
 
 pub(super) fn not_a_member(id: MemberId) -> Problem {
     let error = format!("{id} is not a member of the cluster, so its certificate is not accepted");
-    Problem::new(Code::NotAllowed, error, "use hactl on a current member, or an operator's credentials")
+    Problem::new(ErrorCode::NotAllowed, error, "use hactl on a current member, or an operator's credentials")
 }
 
-fn may_add_itself(state: &ApiState, id: MemberId, peer: &Peer) -> Result<(), Problem> {
+fn may_add_itself(state: &ApiState, id: MemberId, peer: &ApiPeer) -> Result<(), Problem> {
     // Inviting again extends all bundles of the id.
     let recorded = state.store.read(|committed| committed.access.invitations.get(&id).map(|it| it.until));
-    let why = match peer.certificate.as_deref().and_then(Terms::of) {
-        Some(Terms { until, .. }) if Some(clock::wall()) >= recorded.max(Some(until)) => {
+    let reason = match peer.certificate.as_deref().and_then(InvitationTerms::of) {
+        Some(InvitationTerms { until, .. }) if Some(clock::wall()) >= recorded.max(Some(until)) => {
             format!("expired on {}", time::utc(until))
         }
-        Some(Terms { by, .. }) if state.store.is_removed(by) => format!("ended when {by} was removed"),
+        Some(InvitationTerms { by, .. }) if state.store.is_removed(by) => {
+            format!("ended when {by} was removed")
+        }
         // Bundles of earlier releases have no terms.
         Some(_) | None => return Ok(()),
     };
-    Err(Problem::new(Code::NotAllowed, format!("the invitation of {id} {why}"), INVITE_AGAIN))
+    Err(Problem::new(ErrorCode::NotAllowed, format!("the invitation of {id} {reason}"), INVITE_AGAIN))
 }
 
-/// Refuses to add a member whose invitation has ended, whoever asks.
-pub(super) fn has_not_ended(state: &ApiState, id: MemberId) -> Result<(), Problem> {
+/// Refuses to add a member whose invitation has expired or was withdrawn, regardless of the caller.
+pub(super) fn require_not_ended(state: &ApiState, id: MemberId) -> Result<(), Problem> {
     let has_ended = state.store.read(|committed| {
         let access = &committed.access;
         access.withdrawn.contains(&id)
@@ -92,7 +96,7 @@ pub(super) fn has_not_ended(state: &ApiState, id: MemberId) -> Result<(), Proble
     });
     if has_ended && !is_known(state, id) {
         let error = format!("the invitation of {id} has expired or was withdrawn; nothing was changed");
-        return Err(Problem::new(Code::Rejected, error, INVITE_AGAIN));
+        return Err(Problem::new(ErrorCode::Rejected, error, INVITE_AGAIN));
     }
     Ok(())
 }
@@ -119,7 +123,7 @@ pub(super) fn is_listed(state: &ApiState, id: MemberId) -> bool {
 pub(super) async fn record(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Body(NewInvitation { id, member_addr, until }): Body<NewInvitation>,
+    JsonBody(NewInvitation { id, member_addr, until }): JsonBody<NewInvitation>,
 ) -> Result<Json<Committed>, Problem> {
     if host_port(&member_addr).is_none() {
         return Err(Problem::bad_request(
@@ -129,11 +133,11 @@ pub(super) async fn record(
     }
     if is_known(&state, id) {
         let error = format!("{id} is already a member, and ids are never used twice");
-        return Err(Problem::new(Code::Rejected, error, "choose another id"));
+        return Err(Problem::new(ErrorCode::Rejected, error, "choose another id"));
     }
     if !records_invitations(&state) {
         let error = format!("invitations are recorded from cluster level {} on", Level::SERVICES);
-        return Err(Problem::new(Code::NotYet, error, "upgrade all members"));
+        return Err(Problem::new(ErrorCode::NotYet, error, "upgrade all members"));
     }
     let invite = AccessChange::Invite { member: id, address: member_addr, until };
     let committed = propose(&state, &caller, Command::Access(invite)).await?;
@@ -145,7 +149,7 @@ fn records_invitations(state: &ApiState) -> bool {
     state.store.read(|committed| committed.level >= Level::SERVICES)
 }
 
-/// The id need not be listed: the cluster has no record of the bundles of earlier releases.
+/// Withdraws an invitation. It need not be listed, because the cluster has no record of bundles from earlier releases.
 pub(super) async fn withdraw(
     state: &ApiState,
     caller: &Caller,
@@ -165,30 +169,30 @@ pub(super) async fn joined(state: &ApiState, caller: &Caller, member: MemberId) 
     Ok(())
 }
 
-/// A bundle has the sealing key. Until sessions have a salt, that is enough to forge one.
+/// Gives sessions a salt if they have none. A bundle contains the sealing key, which is enough to forge an unsalted session.
 async fn salt_sessions(state: &ApiState, caller: &Caller) -> Result<(), Problem> {
     if state.store.read(|committed| committed.access.session_salt.is_empty()) {
-        let change = AccessChange::EndSessions { salt: crate::seal::draw_salt() };
+        let change = AccessChange::EndSessions { salt: crate::seal::generate_salt() };
         drop(propose(state, caller, Command::Access(change)).await?);
     }
     Ok(())
 }
 
-/// Records the invitations that were made while the cluster could not, and ends those that expire. Runs until it is dropped.
-pub(crate) async fn tend(home: Home, state: ApiState) {
-    let mut told = None;
+/// Records invitations that the cluster could not record when they were created, and withdraws expired ones. Runs until it is dropped.
+pub(crate) async fn reconcile(home: Home, state: ApiState) {
+    let mut last_error = None;
     loop {
-        tokio::time::sleep(TEND_EVERY).await;
+        tokio::time::sleep(RECONCILE_INTERVAL).await;
         if !records_invitations(&state) || state.store.leader().is_none() {
             continue;
         }
         let recorded = invitation::record_pending(&home, &state.config).await.map_err(|error| causes(&error));
         let expired = expire(&state, clock::wall()).await.map_err(|problem| problem.error);
         let error = recorded.and(expired).err();
-        if let Some(error) = error.as_ref().filter(|_| error != told) {
+        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
             tracing::warn!(error, "cannot update the invitations yet");
         }
-        told = error;
+        last_error = error;
     }
 }
 
@@ -201,7 +205,7 @@ async fn expire(state: &ApiState, now: Wall) -> Result<(), Problem> {
         return Ok(());
     }
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
-    let cluster = Caller { name: Order::CLUSTER.to_owned(), role: Role::Admin, reach: Reach::Cluster };
+    let cluster = Caller { name: Order::CLUSTER.to_owned(), role: Role::Admin, scope: Scope::Cluster };
     match expired() {
         Some(id) if is_known(state, id) => joined(state, &cluster, id).await,
         Some(id) => withdraw(state, &cluster, id, "it has expired").await.map(drop),

@@ -1,45 +1,46 @@
 //! The members' side of `ha-agent join`. The leader redeems a code by storing the node's document with a new key.
 //!
-//! A code is bound to the key that it replaces, so that one commit uses it up at every member.
+//! A code is bound to the key that it replaces, so a single commit invalidates it on every member.
 
 use super::change::propose;
 use super::documents::WriteLock;
-use super::{ApiState, Code, Problem};
-use crate::auth::{Caller, Reach, Role};
-use crate::ingest::join::{Joining, Joins};
+use super::{ApiState, ErrorCode, Problem};
+use crate::auth::{Caller, Role, Scope};
+use crate::ingest::join::{Joins, PendingJoin};
 use crate::seal::Secret;
 use crate::{clock, guid, time};
-use ha_agent::join::{Kind, Outcome, Reply};
-use policies::{Command, Documents, Level, Node, NodeRecord, NodeState, Sight, Verdict};
+use ha_agent::join::{JoinMessageKind, JoinOutcome, JoinReply};
+use policies::{Command, Documents, Level, Node, NodeRecord, NodeState, Observation, Verdict};
 use std::time::Duration;
 
-/// Replies to requests until the ingest ends.
+/// Replies to join requests until the ingest stops.
 pub(crate) async fn reply_to_joins(state: ApiState, lock: WriteLock, mut joins: Joins) {
     let limit = Duration::from_millis(state.config.api.request_time_max.0);
     while let Some(joining) = joins.requests.recv().await {
-        let Joining { code, request, from, .. } = &joining;
+        let PendingJoin { code, request, from, .. } = &joining;
         let redeemed = tokio::time::timeout(limit, redeem(&state, &lock, &joining)).await;
         let outcome = match redeemed.unwrap_or_else(|_| Err(Problem::outcome_unknown())) {
-            Ok(()) => joined(&state, &joining).unwrap_or(Outcome::Undecided),
+            Ok(()) => joined(&state, &joining).unwrap_or(JoinOutcome::Undecided),
             Err(Problem { code, error, hint }) => {
                 tracing::info!(node = %request.node, %from, error, "an agent could not join");
-                if code == Code::Rejected {
-                    Outcome::Refused(format!("{error}; {hint}"))
+                if code == ErrorCode::Rejected {
+                    JoinOutcome::Refused(format!("{error}; {hint}"))
                 } else {
-                    Outcome::Undecided
+                    JoinOutcome::Undecided
                 }
             }
         };
-        let reply = code.encode(Kind::Reply, &Reply { nonce: request.nonce, to: request.to, outcome });
+        let reply =
+            code.encode(JoinMessageKind::Reply, &JoinReply { nonce: request.nonce, to: request.to, outcome });
         if let Err(error) = reply.and_then(|reply| joins.socket.send_to(&reply, from)) {
             tracing::warn!(node = %request.node, %from, %error, "cannot reply to a join request");
         }
     }
 }
 
-/// The reply if the node has the key that this request asks for. Any member can give it, as often as it is asked.
-fn joined(state: &ApiState, joining: &Joining) -> Option<Outcome> {
-    let Joining { code, request, sequence, .. } = joining;
+/// Returns the success reply if the node already has the key that this request derives. Any member can send it, any number of times.
+fn joined(state: &ApiState, joining: &PendingJoin) -> Option<JoinOutcome> {
+    let PendingJoin { code, request, sequence, .. } = joining;
     let (node, awaits_holder) = state.store.read(|state| {
         let record = state.nodes.get(&request.node)?;
         Some((
@@ -51,11 +52,11 @@ fn joined(state: &ApiState, joining: &Joining) -> Option<Outcome> {
     let verified = matches!(verify_machine(&node, joining), Ok(true));
     // Hashes compare in constant time.
     let is_same = blake3::hash(&key) == blake3::hash(code.agent_key(&request.nonce).to_hex().as_bytes());
-    is_same.then_some(Outcome::Joined { verified, sequence: *sequence, awaits_holder })
+    is_same.then_some(JoinOutcome::Joined { verified, sequence: *sequence, awaits_holder })
 }
 
-async fn redeem(state: &ApiState, lock: &WriteLock, joining: &Joining) -> Result<(), Problem> {
-    let Joining { ticket, code, request, from, .. } = joining;
+async fn redeem(state: &ApiState, lock: &WriteLock, joining: &PendingJoin) -> Result<(), Problem> {
+    let PendingJoin { ticket, code, request, from, .. } = joining;
     if !state.store.is_leader() {
         return Ok(());
     }
@@ -86,11 +87,11 @@ async fn redeem(state: &ApiState, lock: &WriteLock, joining: &Joining) -> Result
         ));
     }
     let key = state.seal.seal(Secret::AgentKey(name), code.agent_key(&request.nonce).to_hex().as_bytes());
-    let key = key.map_err(|error| Problem::broken(policies::causes(&error)))?;
+    let key = key.map_err(|error| Problem::internal(policies::causes(&error)))?;
     let nodes = vec![Node { agent_key: Some(key), ..(*record.node).clone() }];
     let by = format!("join/{}", from.ip().to_canonical());
-    let caller = Caller { name: by, role: Role::Operator, reach: Reach::Cluster };
-    propose(state, &caller, Command::Describe(Box::new(Documents { nodes, ..Documents::default() })))
+    let caller = Caller { name: by, role: Role::Operator, scope: Scope::Cluster };
+    propose(state, &caller, Command::ApplyInventory(Box::new(Documents { nodes, ..Documents::default() })))
         .await
         .map(drop)
 }
@@ -98,14 +99,16 @@ async fn redeem(state: &ApiState, lock: &WriteLock, joining: &Joining) -> Result
 /// Whether a gap in the node's heartbeats would count as a failure. The verdict lags a moment behind the members' reports.
 fn is_monitored(state: &ApiState, record: &NodeRecord) -> bool {
     let view = state.view.borrow();
-    let mut sights = view.nodes.get(&record.node.name).into_iter().flat_map(|node| node.sights.values());
-    let was_heard =
-        record.verdict != Verdict::Unknown || sights.any(|sight| matches!(sight, Sight::Alive { .. }));
-    was_heard && record.maintenance.is_none() && matches!(record.state, NodeState::Active { .. })
+    let mut observations =
+        view.nodes.get(&record.node.name).into_iter().flat_map(|node| node.observations.values());
+    let was_seen = record.verdict != Verdict::Unknown
+        || observations.any(|observation| matches!(observation, Observation::Alive { .. }));
+    was_seen && record.maintenance.is_none() && matches!(record.state, NodeState::Active { .. })
 }
 
-/// A GUID that was read from a BMC does not show whose BMC it is. The server's own UUID does. False: nothing to compare.
-fn verify_machine(node: &Node, joining: &Joining) -> Result<bool, Problem> {
+/// Checks the server's own UUID against the BMC's GUID, which by itself does not prove which server the BMC controls. Returns `false`
+/// if there is nothing to compare.
+fn verify_machine(node: &Node, joining: &PendingJoin) -> Result<bool, Problem> {
     let uuid = joining.request.uuid.as_deref().map(guid::normalize).filter(|uuid| guid::is_unique(uuid));
     let (Some(uuid), Some(guid)) = (uuid, &node.identity.guid) else { return Ok(false) };
     if policies::guid_orders(&uuid).contains(guid) {
@@ -125,5 +128,5 @@ fn verify_machine(node: &Node, joining: &Joining) -> Result<bool, Problem> {
 }
 
 fn refused(error: impl Into<String>, hint: impl Into<String>) -> Problem {
-    Problem::new(Code::Rejected, error, hint)
+    Problem::new(ErrorCode::Rejected, error, hint)
 }

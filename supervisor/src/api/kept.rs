@@ -1,27 +1,27 @@
-//! What the API keeps in this member's memory between requests. Losing it costs a sign-in link at worst.
+//! In-memory state that the API keeps between requests. Losing it at worst invalidates a sign-in link.
 
-use super::board::Boards;
-use super::web::door::Door;
+use super::board::DashboardCache;
+use super::web::door::SignInTracker;
 use policies::MemberId;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Default)]
-pub struct Kept {
-    door: Mutex<Door>,
+pub struct ApiCache {
+    sign_ins: Mutex<SignInTracker>,
     own_webhooks: Mutex<BTreeMap<MemberId, bool>>,
-    pub(super) boards: Boards,
-    /// Held from the check of an owner's order until its commit, because the next one's check depends on it.
-    pub(super) owners_order: tokio::sync::Mutex<()>,
+    pub(super) dashboards: DashboardCache,
+    /// Held from the check of an owner's order until its commit, because the next order's check depends on the result.
+    pub(super) owner_order_lock: tokio::sync::Mutex<()>,
 }
 
-impl Kept {
-    /// Whether each member has a webhook of its own, as it last said.
+impl ApiCache {
+    /// Whether each member has its own webhook, as it last reported.
     pub(crate) fn own_webhooks(&self) -> MutexGuard<'_, BTreeMap<MemberId, bool>> {
         self.own_webhooks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn door(&self) -> MutexGuard<'_, Door> {
-        self.door.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn sign_ins(&self) -> MutexGuard<'_, SignInTracker> {
+        self.sign_ins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

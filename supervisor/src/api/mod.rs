@@ -1,8 +1,7 @@
-//! The HTTPS API of a member: who may ask, what is answered, what is proposed.
+//! A member's HTTPS API: routes, authentication and authorization.
 //!
-//! Why it exists: `hactl`, Prometheus and other programs speak to the cluster only through it. Handlers read committed
-//! state, or propose and return. What it never does: act on the world, decide, or answer from a state that no quorum
-//! stands behind without saying so.
+//! It is the only interface for `hactl`, Prometheus and other programs. Handlers read committed state, or propose and return. They
+//! never act on devices or make decisions, and they never serve state that a quorum has not confirmed without saying so.
 
 pub mod answers;
 mod backup;
@@ -56,51 +55,58 @@ mod web;
 mod webhook;
 
 pub use boot::boot_router;
-pub use certificates::ConsoleHost;
-pub(crate) use certificates::{ConsoleCertificate, Renewed};
+pub use certificates::ConsoleCertificateRequest;
+pub(crate) use certificates::{ConsoleCertificate, RenewedCertificates};
 pub(crate) use change::read_json;
-pub use change::{Applying, Confirming, Draining, Limited, Reason, Switch, VerifyDisk};
-pub use console::{HOW as CONSOLE_HOW, Typing};
+pub use change::{
+    ApplyRequest, ConfirmStepRequest, DrainRequest, ExpiringRequest, ReasonRequest, ToggleRequest,
+    VerifyDiskRequest,
+};
+pub use console::{CONSOLE_STATUS as CONSOLE_HOW, ConsoleInputRequest};
 pub use diff::KeyChange;
 pub(crate) use documents::WriteLock;
-pub use documents::{Amending, DryRun};
-pub use enrol::{HeartbeatAddress, JoinCode, NewBmc, NewJoinCode};
+pub use documents::{AmendRequest, DryRunResponse};
+pub use enrol::{BmcCheckRequest, HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
 pub use fence_check::NodeCheck;
 pub(crate) use holders::serve_holders;
-pub use instance_power::{InstancePower, PowerOrder};
-pub use inventory::{DifferenceLine, FieldLine, How, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
-pub(crate) use invitations::tend as tend_invitations;
+pub use instance_power::{InstancePower, InstancePowerOrder};
+pub use inventory::{
+    DifferenceKind, DifferenceLine, FieldLine, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine,
+};
+pub(crate) use invitations::reconcile as reconcile_invitations;
 pub(crate) use join::reply_to_joins;
-pub use kept::Kept;
+pub use kept::ApiCache;
 pub(crate) use members::listed as listed_members;
-pub use members::{NewMember, Transfer};
-pub use moves::Moving;
+pub use members::{AddMemberRequest, TransferLeaderRequest};
+pub use moves::MoveRequest;
 pub use openapi::description;
 pub use operations::OperationLine;
 pub use order_state::OrderState;
 pub use orders::OrderLine;
-pub use policy::{Became, Deleting, EffectivePolicy, OtherPolicy, Policing, PolicyVersion};
-pub use power::{Offering, Powering};
-pub use problem::{Code, Problem};
+pub use policy::{
+    DeletePolicyRequest, EffectivePolicy, OtherPolicy, PolicyVersion, SetPolicyRequest, VersionStatus,
+};
+pub use power::{OfferDiskRequest, PowerRequest};
+pub use problem::{ErrorCode, Problem};
 pub use providers::ProviderLine;
-pub use rename::Renaming;
-pub use restore::Restoring;
-pub use serve::{Peer, serve};
+pub use rename::RenameRequest;
+pub use restore::RestoreRequest;
+pub use serve::{ApiPeer, serve};
 pub use spares::{HolderState, SpareLine};
-pub use users::{NewUser, Revoking, UserAdded, UserLine, UserRights};
-pub use verify::{Adopting, Comparison};
+pub use users::{AddUserRequest, AddUserResponse, RevokeRequest, SetUserRequest, UserLine};
+pub use verify::{AdoptRequest, VerifyResponse};
 pub use web::WebError;
 pub(crate) use web::console as web_console;
 pub use web::sign_in::ConsoleLink;
 pub(crate) use webhook::OwnWebhook;
-pub use webhook::{NewWebhook, WebhookLine, WebhookTest, WebhookTested, Webhooks};
+pub use webhook::{SetWebhookRequest, TestWebhookRequest, TestWebhookResponse, WebhookLine, WebhookList};
 
-use crate::auth::{Caller, Reach, Role, Tokens};
+use crate::auth::{Caller, Role, Scope, Tokens};
 use crate::clock;
 use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::renewal::Certificates;
-use crate::runtime::Question;
+use crate::runtime::RuntimeQuery;
 use crate::seal::Seal;
 use crate::tenants::Tenants;
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
@@ -110,8 +116,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Extension, Router, middleware};
 use policies::View;
-use proof::Shown;
-use raft_store::{BarrierError, Flight, Store};
+use proof::PresentedCredential;
+use raft_store::{BarrierError, FlightReader, Store};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -120,27 +126,30 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub struct ApiState {
     pub store: Store,
     /// What this member observed.
-    pub flight: Flight,
-    /// What this member believes and why it waits, as the engine last said.
+    pub flight: FlightReader,
+    /// The engine's latest view: this member's observations and its reasons for waiting.
     pub view: watch::Receiver<Arc<View>>,
-    /// Asks the loop.
-    pub ask: mpsc::Sender<Question>,
+    /// Sends queries to the runtime loop.
+    pub queries: mpsc::Sender<RuntimeQuery>,
     pub seal: Seal,
     pub metrics: Metrics,
     pub tokens: Arc<Tokens>,
     pub certificates: Arc<Certificates>,
     pub tenants: Arc<Tenants>,
     pub config: Arc<Config>,
-    pub kept: Arc<Kept>,
+    pub cache: Arc<ApiCache>,
 }
 
 impl ApiState {
-    /// Asks the loop, and waits for its answer.
-    async fn answer<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Question) -> Result<T, Problem> {
-        let (answer, answered) = oneshot::channel();
-        let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
-        self.ask.send(question(answer)).await.map_err(|_| gone())?;
-        answered.await.map_err(|_| gone())
+    /// Sends a query to the runtime loop and waits for the reply.
+    async fn query_runtime<T>(
+        &self,
+        make_query: impl FnOnce(oneshot::Sender<T>) -> RuntimeQuery,
+    ) -> Result<T, Problem> {
+        let (reply, receiver) = oneshot::channel();
+        let gone = || Problem::new(ErrorCode::NotYet, "this member is starting or stopping", "try again");
+        self.queries.send(make_query(reply)).await.map_err(|_| gone())?;
+        receiver.await.map_err(|_| gone())
     }
 }
 
@@ -149,24 +158,24 @@ pub fn router(state: ApiState) -> Router {
     router_with(state, WriteLock::default())
 }
 
-/// For a member in which joins change documents too.
+/// Like `router`, with a write lock that is shared with agent joins, which also change the inventory.
 pub(crate) fn router_with(state: ApiState, lock: WriteLock) -> Router {
     let body_bytes_max = state.config.api.body_bytes_max;
-    let by_leader = middleware::from_fn_with_state(state.clone(), lead);
-    answered_here()
-        .merge(answered_by_leader().route_layer(by_leader))
+    let by_leader = middleware::from_fn_with_state(state.clone(), require_leader);
+    local_routes()
+        .merge(leader_routes().route_layer(by_leader))
         .fallback(unknown_route)
         .layer(Extension(lock))
-        .layer(middleware::from_fn(gzip::large_answers))
+        .layer(middleware::from_fn(gzip::compress_large_responses))
         .layer(DefaultBodyLimit::max(body_bytes_max))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .layer(middleware::from_fn_with_state(state.clone(), authenticate))
-        .layer(middleware::from_fn_with_state(state.clone(), count))
+        .layer(middleware::from_fn_with_state(state.clone(), record_metrics))
         .with_state(state)
 }
 
-/// What each member answers for itself.
-fn answered_here() -> Router<ApiState> {
+/// Routes that every member serves itself.
+fn local_routes() -> Router<ApiState> {
     Router::new()
         .route("/healthz", get(read::healthz))
         .route("/metrics", get(read::metrics))
@@ -186,8 +195,8 @@ fn answered_here() -> Router<ApiState> {
         .route("/v1/flight", get(flight::record))
 }
 
-/// What only the leader answers: its state is the newest, and its view is the one that is acted on.
-fn answered_by_leader() -> Router<ApiState> {
+/// Routes that only the leader serves, because it has the latest state and the view that decisions are based on.
+fn leader_routes() -> Router<ApiState> {
     Router::new()
         .route("/v1/status", get(read::status))
         .route("/v1/overview", get(board::summary::overview))
@@ -269,38 +278,39 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/instances/{name}/adopt", post(verify::adopt))
 }
 
-/// True in the extensions of a request that is answered from this member's own memory, whoever leads.
+/// Request extension: true if the request is served from this member's local state, regardless of who leads.
 #[derive(Clone, Copy, Debug)]
-struct Local(bool);
+struct LocalRead(bool);
 
-/// Lets a request through if this member leads (reads: confirmed by a quorum) or if it asks for this member's own
-/// memory (`?local=true`); sends it to the leader otherwise.
-async fn lead(State(state): State<ApiState>, mut request: Request, next: Next) -> Response {
+/// Middleware that passes a request if this member is the leader (for reads, confirmed by a quorum) or if it is a local read
+/// (`?local=true`). Redirects all other requests to the leader.
+async fn require_leader(State(state): State<ApiState>, mut request: Request, next: Next) -> Response {
     let reads = request.method() == Method::GET || request.method() == Method::HEAD;
     let local =
         reads && request.uri().query().is_some_and(|query| query.split('&').any(|part| part == "local=true"));
-    request.extensions_mut().insert(Local(local));
+    request.extensions_mut().insert(LocalRead(local));
     if local {
         return next.run(request).await;
     }
     if !state.store.is_leader() {
         return redirect(&state, request).await;
     }
-    // A change that a cut-off leader logs takes effect whenever the quorum returns. Its lease shows that it is not cut off.
+    // A change logged by a partitioned leader would take effect whenever the quorum returns. A valid lease shows that this leader is
+    // not partitioned.
     if !reads && state.store.lease_end() > Some(clock::mono()) {
         return next.run(request).await;
     }
     match state.store.barrier().await {
         Ok(()) => next.run(request).await,
         Err(BarrierError::NotLeader { .. }) => redirect(&state, request).await,
-        Err(BarrierError::NoQuorum { .. }) => after_body(&state, request, Problem::no_quorum()).await,
-        Err(BarrierError::Fatal(why)) => Problem::broken(why).into_response(),
+        Err(BarrierError::NoQuorum { .. }) => respond_after_body(&state, request, Problem::no_quorum()).await,
+        Err(BarrierError::Fatal(reason)) => Problem::internal(reason).into_response(),
     }
 }
 
 async fn redirect(state: &ApiState, request: Request) -> Response {
-    let answer = to_leader(state, request.uri());
-    after_body(state, request, answer).await
+    let response = to_leader(state, request.uri());
+    respond_after_body(state, request, response).await
 }
 
 fn to_leader(state: &ApiState, uri: &Uri) -> Response {
@@ -310,82 +320,84 @@ fn to_leader(state: &ApiState, uri: &Uri) -> Response {
             let location = format!("https://{}{path}", leader.api);
             (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]).into_response()
         }
-        Some(_) => Problem::new(Code::NotYet, "the leader is changing; nothing was changed", "try again")
-            .into_response(),
+        Some(_) => {
+            Problem::new(ErrorCode::NotYet, "the leader is changing; nothing was changed", "try again")
+                .into_response()
+        }
         None => Problem::no_quorum().into_response(),
     }
 }
 
-async fn after_body(state: &ApiState, request: Request, answer: impl IntoResponse) -> Response {
-    // A body that is left unread makes an HTTP/1.1 connection end before the client has read the answer.
+async fn respond_after_body(state: &ApiState, request: Request, response: impl IntoResponse) -> Response {
+    // With HTTP/1.1, an unread body closes the connection before the client has read the response.
     if axum::body::to_bytes(request.into_body(), state.config.api.body_bytes_max).await.is_err() {
         return Problem::new(
-            Code::TooLarge,
+            ErrorCode::TooLarge,
             "the request body is too large",
             "split it into smaller requests",
         )
         .into_response();
     }
-    answer.into_response()
+    response.into_response()
 }
 
 async fn unknown_route(request: Request) -> Problem {
     let error = format!("there is no route {} {}", request.method(), request.uri().path());
-    Problem::new(Code::NotThere, error, "see /openapi.json for the routes")
+    Problem::new(ErrorCode::NotThere, error, "see /openapi.json for the routes")
 }
 
-/// How much of a refused request is read, and for how long. Anybody can send one.
+/// Size and time limits for reading the body of a refused request, which may come from an unauthenticated client.
 const REFUSED_BODY_MAX: (usize, Duration) = (64 << 10, Duration::from_secs(1));
 
-/// Who has an account in a cloud shows a token of its Keystone in this header, as to every service there.
+/// Header in which a cloud user sends a Keystone token, as for any OpenStack service.
 pub const TENANT_TOKEN: &str = "x-auth-token";
-/// Which of several clouds gave it.
+/// Header that names the cloud that issued the token, if there are several.
 pub const TENANT_PROVIDER: &str = "x-ha-provider";
 
-/// Lets a request through only with a caller whose role allows it.
+/// Middleware that passes a request only if the caller is authenticated and has the required role.
 async fn authenticate(
     State(state): State<ApiState>,
-    Extension(peer): Extension<Peer>,
+    Extension(peer): Extension<ApiPeer>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let shown = origin::check(&request)
-        .and_then(|()| Shown::take(&state, request.headers_mut(), peer.certificate.as_deref()));
-    let shown = match shown {
-        Ok(shown) => shown,
+    let presented = origin::check(&request)
+        .and_then(|()| PresentedCredential::take(&state, request.headers_mut(), peer.certificate.as_deref()));
+    let presented = match presented {
+        Ok(presented) => presented,
         Err(problem) => return refuse(request, problem).await,
     };
-    let caller = match invitations::invitee(&state, &shown)
+    let caller = match invitations::invitee(&state, &presented)
         .map(|id| invitations::admit(&state, id, &peer, &request))
     {
-        Some(Err(answer)) => return refuse(request, *answer).await,
+        Some(Err(response)) => return refuse(request, *response).await,
         Some(Ok(invitee)) => Ok(invitee),
-        None => shown.proof.caller(&state).await,
+        None => presented.credential.caller(&state).await,
     };
-    let caller = match caller.and_then(|caller| may(caller, &request)) {
+    let caller = match caller.and_then(|caller| authorize(caller, &request)) {
         Ok(caller) => caller,
         Err(problem) => return refuse(request, problem).await,
     };
-    peer.guest.recognise();
+    peer.slot.set_authenticated();
     request.extensions_mut().insert(caller.clone());
-    request.extensions_mut().insert(shown.clone());
-    streams::while_authorized(next.run(request).await, state, caller, shown)
+    request.extensions_mut().insert(presented.clone());
+    streams::while_authorized(next.run(request).await, state, caller, presented)
 }
 
-async fn refuse(request: Request, answer: impl IntoResponse) -> Response {
-    // An unread body resets the HTTP/2 stream, and curl 7.88 then drops the answer. The answer is the same if reading fails.
+async fn refuse(request: Request, response: impl IntoResponse) -> Response {
+    // An unread body resets the HTTP/2 stream, and curl 7.88 then drops the response. The response is the same if reading fails.
     let (bytes, time) = REFUSED_BODY_MAX;
     drop(tokio::time::timeout(time, axum::body::to_bytes(request.into_body(), bytes)).await);
-    answer.into_response()
+    response.into_response()
 }
 
-fn may(caller: Caller, request: &Request) -> Result<Caller, Problem> {
+fn authorize(caller: Caller, request: &Request) -> Result<Caller, Problem> {
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     tenant::may_use(&caller, request.method(), route)?;
     let needed = match (request.method(), route.unwrap_or_default()) {
         (&Method::GET | &Method::HEAD, _) | (_, "/v1/console-link") => Role::Reader,
         (_, "/v1/users" | "/v1/users/{name}" | "/v1/revocations" | "/v1/invitations") => Role::Admin,
-        // Whoever sets it decides who hears of a failure, and where the members send requests.
+        // The webhook determines who is notified of failures, and where the members send requests.
         (_, "/v1/webhook") => Role::Admin,
         _ => Role::Operator,
     };
@@ -393,15 +405,15 @@ fn may(caller: Caller, request: &Request) -> Result<Caller, Problem> {
         return Ok(caller);
     }
     let error = format!("{} has the role {} and may not do this", caller.name, caller.role);
-    let hint = match caller.reach {
-        Reach::Cluster => format!("use credentials with the role {needed}"),
-        Reach::Tenant { .. } => "ask for the role operator; in OpenStack, for the role member".to_owned(),
+    let hint = match caller.scope {
+        Scope::Cluster => format!("use credentials with the role {needed}"),
+        Scope::Tenant { .. } => "ask for the role operator; in OpenStack, for the role member".to_owned(),
     };
-    Err(Problem::new(Code::NotAllowed, error, hint))
+    Err(Problem::new(ErrorCode::NotAllowed, error, hint))
 }
 
-/// Answers 503 when a request takes longer than `request_time_max`; a stream of events has none, for only the time to
-/// its first byte counts.
+/// Responds with 503 when a request takes longer than `request_time_max`. Only the time to the first byte counts, so event streams are
+/// not limited.
 async fn limit_time(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     let mut limit = Duration::from_millis(state.config.api.request_time_max.0);
     if request.extensions().get::<MatchedPath>().is_some_and(|route| route.as_str() == inventory::ROUTE) {
@@ -412,19 +424,19 @@ async fn limit_time(State(state): State<ApiState>, request: Request, next: Next)
         Ok(response) => response,
         Err(_) if reads => {
             let error = format!("the request timed out after {}", state.config.api.request_time_max);
-            Problem::new(Code::NotYet, error, "try again").into_response()
+            Problem::new(ErrorCode::NotYet, error, "try again").into_response()
         }
         Err(_) => Problem::outcome_unknown().into_response(),
     }
 }
 
-async fn count(State(state): State<ApiState>, request: Request, next: Next) -> Response {
+async fn record_metrics(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     let began = Instant::now();
     let method = request.method().clone();
     let route = request.extensions().get::<MatchedPath>().map_or("none", MatchedPath::as_str).to_owned();
     let mut response = next.run(request).await;
-    state.metrics.answered(method.as_str(), &route, response.status().as_u16(), began.elapsed());
-    // Answers say what is so now; nobody between may keep them.
+    state.metrics.request_served(method.as_str(), &route, response.status().as_u16(), began.elapsed());
+    // Responses describe the current state, so they must not be cached.
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }

@@ -1,10 +1,10 @@
 //! The planned move of one instance.
 
 use super::answers::Committed;
-use super::change::{Body, checked, propose};
+use super::change::{JsonBody, propose, validate_reason};
 use super::documents::rejection;
 use super::read::parse;
-use super::{ApiState, Code, Problem};
+use super::{ApiState, ErrorCode, Problem};
 use crate::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
@@ -15,7 +15,8 @@ use utoipa::ToSchema;
 /// A request to move an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Moving {
+#[schema(as = Moving)]
+pub struct MoveRequest {
     /// Reason, recorded in the event log.
     pub reason: String,
     /// The spare. Defaults to the one that a failover would take.
@@ -25,22 +26,23 @@ pub struct Moving {
 }
 
 /// Stops an instance cleanly and starts it on a spare. Refused if no spare fits.
-#[utoipa::path(post, path = "/v1/instances/{name}/move", params(("name" = String, Path)), request_body = Moving, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/instances/{name}/move", params(("name" = String, Path)), request_body = MoveRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn move_instance(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(Moving { reason, to }): Body<Moving>,
+    JsonBody(MoveRequest { reason, to }): JsonBody<MoveRequest>,
 ) -> Result<Json<Committed>, Problem> {
-    let (instance, reason) = (parse(&name)?, checked(&reason)?);
+    let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
     let (committed, view) = (state.store.read(Clone::clone), state.view.borrow().clone());
     let command =
         tokio::task::spawn_blocking(move || command(&committed, &view, instance, to.as_ref(), reason)).await;
-    let command = command.map_err(|error| Problem::broken(format!("cannot choose a spare: {error}")))?;
+    let command = command.map_err(|error| Problem::internal(format!("cannot choose a spare: {error}")))?;
     propose(&state, &caller, command?).await
 }
 
-/// An order that waited for a spare would stop the service at a time that nobody has chosen.
+/// Builds the move command, or refuses it if no spare fits now. An order that waited for a spare would stop the service at an
+/// unpredictable time.
 fn command(
     state: &ClusterState,
     view: &View,
@@ -50,14 +52,14 @@ fn command(
 ) -> Result<Command, Problem> {
     let record = state.instances.get(&instance);
     let record =
-        record.ok_or_else(|| Problem::not_there(&format!("instance {instance}"), "instance list"))?;
+        record.ok_or_else(|| Problem::not_found(&format!("instance {instance}"), "instance list"))?;
     let command = Command::Move { instance, to: to.cloned(), reason };
-    if let Some(why) = rejection(state.clone(), command.clone()) {
-        return Err(Problem::rejected(&why));
+    if let Some(cause) = rejection(state.clone(), command.clone()) {
+        return Err(Problem::rejected(&cause));
     }
-    Coverage::spare_for_move(state, view, record, to).map_err(|why| {
-        let error = format!("cannot move {}: {why}", record.instance.name);
-        Problem::new(Code::Rejected, error, "nothing was changed; see `hactl spare list`")
+    Coverage::spare_for_move(state, view, record, to).map_err(|cause| {
+        let error = format!("cannot move {}: {cause}", record.instance.name);
+        Problem::new(ErrorCode::Rejected, error, "nothing was changed; see `hactl spare list`")
     })?;
     Ok(command)
 }

@@ -1,4 +1,4 @@
-//! The description of the API (OpenAPI 3.1), made from the handlers themselves.
+//! The OpenAPI 3.1 description, generated from the handlers.
 
 use super::{
     answers, change, console, documents, enrol, events, explain, fence_check, flight, inventory, members,
@@ -126,7 +126,7 @@ use utoipa::OpenApi;
         flight::record
     ),
     components(schemas(
-        answers::Status,
+        answers::ClusterStatus,
         answers::NodeLine,
         answers::InstanceLine,
         answers::FailoverLine,
@@ -134,10 +134,10 @@ use utoipa::OpenApi;
         problem::Problem
     ))
 )]
-struct Description;
+struct ApiDoc;
 
 pub fn description() -> utoipa::openapi::OpenApi {
-    Description::openapi()
+    ApiDoc::openapi()
 }
 
 pub(super) async fn document() -> Json<utoipa::openapi::OpenApi> {
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn every_route_is_described() {
-        let described = Description::openapi();
+        let described = ApiDoc::openapi();
         let router = include_str!("mod.rs");
         let routes: Vec<&str> = router
             .split(".route(\"")

@@ -1,11 +1,11 @@
-//! The ledger, for operators: what was or is being done to devices, for what, and on whose order.
+//! Lists the ledger for operators: past and running actions on devices, with their purpose and who ordered them.
 
 use super::ApiState;
 use super::read::facts;
 use crate::auth::Caller;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
-use policies::{Cause, ClusterState, Intent, Operation, Order, Owner};
+use policies::{Cause, ClusterState, Intent, Operation, OperationOwner, Order};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use utoipa::{IntoParams, ToSchema};
@@ -26,17 +26,17 @@ pub struct OperationLine {
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct Newest {
+pub(super) struct OperationsQuery {
     /// Maximum number of operations. Default: 100.
     limit: Option<usize>,
 }
 
 /// Lists operations, newest first.
-#[utoipa::path(get, path = "/v1/operations", params(Newest), responses((status = 200, body = Vec<OperationLine>)))]
+#[utoipa::path(get, path = "/v1/operations", params(OperationsQuery), responses((status = 200, body = Vec<OperationLine>)))]
 pub(super) async fn operations(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Query(Newest { limit }): Query<Newest>,
+    Query(OperationsQuery { limit }): Query<OperationsQuery>,
 ) -> Json<Vec<OperationLine>> {
     Json(facts(&state, &caller, |facts| OperationLine::newest(facts.state, limit.unwrap_or(100))))
 }
@@ -57,9 +57,9 @@ impl OperationLine {
         };
         OperationLine {
             owner: match owner {
-                Owner::Failover(id) => format!("failover/{id}"),
-                Owner::Node(name) => format!("node/{name}"),
-                Owner::Backup(name) => format!("instance/{name}"),
+                OperationOwner::Failover(id) => format!("failover/{id}"),
+                OperationOwner::Node(name) => format!("node/{name}"),
+                OperationOwner::Backup(name) => format!("instance/{name}"),
             },
             by: order.map_or(decider, |order| &order.by).to_owned(),
             reason: order

@@ -1,11 +1,11 @@
-//! Orders that have not begun: the list, and taking one back.
+//! Lists and cancels orders that have not begun.
 
 use super::answers::Committed;
-use super::change::{Order, Reason};
+use super::change::{OrderContext, ReasonRequest};
 use super::facts::Facts;
 use super::read::{facts, parse};
-use super::{ApiState, Code, Problem};
-use crate::auth::{Caller, Reach};
+use super::{ApiState, ErrorCode, Problem};
+use crate::auth::{Caller, Scope};
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use policies::{BackupId, Command, InstanceId, Request, Wall};
@@ -49,7 +49,7 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
         };
         let reasons =
             moved.and_then(|it| facts.view.instances.get(&it.instance.name)).or(node.map(|it| &it.waiting));
-        let (kind, name) = request.words();
+        let (kind, name) = request.verb_and_object();
         OrderLine {
             kind: kind.to_owned(),
             name: name.to_owned(),
@@ -59,7 +59,7 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
             until: order.until,
             instance: moved.map(|it| it.instance.name.clone()),
             restore: moved.and_then(|it| it.evacuate.as_ref()?.restore),
-            waiting: reasons.map(|reasons| facts.sentences(reasons, None)).unwrap_or_default(),
+            waiting: reasons.map(|reasons| facts.format_reasons(reasons, None)).unwrap_or_default(),
         }
     };
     facts.state.pending().into_iter().map(line).collect()
@@ -72,15 +72,15 @@ pub(super) async fn list(
     Extension(caller): Extension<Caller>,
 ) -> Json<Vec<OrderLine>> {
     let mut lines = facts(&state, &caller, lines);
-    lines.retain(|line| line.instance.is_some() || caller.reach == Reach::Cluster);
+    lines.retain(|line| line.instance.is_some() || caller.scope == Scope::Cluster);
     Json(lines)
 }
 
 /// Cancels an order that has not begun. A tenant cannot cancel an operator's.
-#[utoipa::path(post, path = "/v1/orders/{kind}/{name}/cancel", operation_id = "cancel_order", params(("kind" = String, Path), ("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/orders/{kind}/{name}/cancel", operation_id = "cancel_order", params(("kind" = String, Path), ("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn cancel(
     Path((kind, name)): Path<(String, String)>,
-    order: Order,
+    order: OrderContext,
 ) -> Result<Json<Committed>, Problem> {
     let request = match kind.as_str() {
         "evacuate" => Request::Evacuate(parse(&name)?),
@@ -94,7 +94,7 @@ pub(super) async fn cancel(
         }
     };
     order.propose(|reason| Command::Withdraw { request, reason }).await.map_err(|mut problem| {
-        if problem.code == Code::Rejected && problem.error.starts_with("there is no") {
+        if problem.code == ErrorCode::Rejected && problem.error.starts_with("there is no") {
             "it may have begun or finished; see `hactl order list` and `hactl failover list`"
                 .clone_into(&mut problem.hint);
         }

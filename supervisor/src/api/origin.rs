@@ -1,9 +1,9 @@
-//! What a browser sends changes something only as JSON from the same origin.
+//! CSRF protection: a browser may make changes only with a same-origin JSON request.
 //!
-//! Why it exists: a browser adds its cookie or client certificate to a request that another site causes. What it never does:
-//! refuse a program, which sends neither `Origin` nor `Sec-Fetch-Site`.
+//! Browsers attach their cookie or client certificate to requests triggered by other sites. Other clients send neither `Origin` nor
+//! `Sec-Fetch-Site`, and are never refused here.
 
-use super::{Code, Problem};
+use super::{ErrorCode, Problem};
 use axum::extract::Request;
 
 pub(super) fn check(request: &Request) -> Result<(), Problem> {
@@ -12,7 +12,7 @@ pub(super) fn check(request: &Request) -> Result<(), Problem> {
     let is_same_origin = match (text("sec-fetch-site"), text("origin")) {
         _ if request.method().is_safe() => return Ok(()),
         (None, None) => return Ok(()),
-        // It goes first, because a proxy may have rewritten the host.
+        // `Sec-Fetch-Site` takes precedence, because a proxy may have rewritten the host.
         (Some(site), _) => site == "same-origin",
         (None, Some(origin)) => host.is_some() && origin.strip_prefix("https://") == host,
     };
@@ -25,7 +25,7 @@ pub(super) fn check(request: &Request) -> Result<(), Problem> {
         }
         (true, false) => ("a browser must send changes as JSON", "set `Content-Type: application/json`"),
     };
-    Err(Problem::new(Code::NotAllowed, format!("{error}; nothing was changed"), hint))
+    Err(Problem::new(ErrorCode::NotAllowed, format!("{error}; nothing was changed"), hint))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! The status: the list of problems, which instances are protected, and where they run.
+//! Builds the cluster status: the problem list, which instances are protected, and where they run.
 
-use super::answers::{Attention, CoverageTold, FailoverLine, MemberLine, ProblemLine, Status};
+use super::answers::{AttentionItem, ClusterStatus, CoverageSummary, FailoverLine, MemberLine, ProblemLine};
 use super::facts::Facts;
-use policies::problems::{Code, Impact, MemberFault, Problem, problems};
+use policies::problems::{Impact, MemberFault, Problem, ProblemCode, problems};
 use policies::{Cover, Coverage, InstanceId, InstanceRecord, NodeId, Pause, ServiceHealth, Verdict, Wall};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,9 +16,9 @@ const FINISHED_MAX: usize = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Overview {
     /// Instances that are down, moving, or would not fail over even if the cluster is armed. Complete only at the leader.
-    pub unprotected: Vec<Attention>,
+    pub unprotected: Vec<AttentionItem>,
     /// The first few instances, unprotected ones first.
-    pub placements: Vec<Placement>,
+    pub placements: Vec<InstancePlacement>,
     /// The last few finished failovers, newest first.
     pub finished: Vec<FailoverLine>,
     /// The time of this member's latest event; present only if `local` is true.
@@ -31,7 +31,8 @@ pub struct Overview {
 
 /// Where an instance runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Placement {
+#[schema(as = Placement)]
+pub struct InstancePlacement {
     #[schema(value_type = String)]
     pub instance: InstanceId,
     #[schema(value_type = String)]
@@ -53,31 +54,31 @@ pub struct Placement {
 }
 
 impl Facts<'_> {
-    /// The status of a cluster with a quorum, except for the cluster's name. Only the leader has a coverage.
+    /// Builds the status of a cluster with a quorum, leaving the cluster name empty. Only the leader passes `coverage`.
     pub fn status(
         &self,
         members: Vec<MemberLine>,
         faults: Vec<MemberFault>,
         coverage: Option<&Coverage>,
         last_event_at: Option<Wall>,
-    ) -> Status {
+    ) -> ClusterStatus {
         let listed = MemberLine::with_faults(&members, faults);
         let all = problems(self.state, self.view, coverage.unwrap_or(&Coverage::default()), &listed);
-        Status {
+        ClusterStatus {
             cluster: String::new(),
             level: Some(self.state.level.into()),
             now: self.now,
             answered_by: self.view.member,
             local: false,
             not_acting: self.view.not_acting.as_ref().map(ToString::to_string),
-            not_judging: all.iter().find(|it| it.code == Code::NotJudging).map(|it| it.text.clone()),
+            not_judging: all.iter().find(|it| it.code == ProblemCode::NotJudging).map(|it| it.text.clone()),
             armed: self.state.armed.clone(),
             members,
             nodes: self.node_counts(),
             instances: self.state.instances.len() as u64,
             failovers: self.failovers().into_iter().filter(|line| !line.phase.is_over()).collect(),
-            coverage: coverage.map(CoverageTold::of),
-            attention: all.iter().filter(|it| it.code.is_fault()).map(Attention::of).collect(),
+            coverage: coverage.map(CoverageSummary::of),
+            attention: all.iter().filter(|it| it.code.is_fault()).map(AttentionItem::of).collect(),
             problems: Some(all.iter().map(ProblemLine::of).collect()),
             overview: Some(Overview { last_event_at, ..self.overview(coverage, &all) }),
         }
@@ -89,13 +90,14 @@ impl Facts<'_> {
             let (Some(name), Some(impact)) = (&problem.instance, problem.impact) else { continue };
             affected.insert(name);
             if impact != Impact::ServiceDown {
-                let line = || Attention { about: format!("instance/{name}"), ..Attention::of(problem) };
+                let line =
+                    || AttentionItem { about: format!("instance/{name}"), ..AttentionItem::of(problem) };
                 unprotected.entry(name).or_insert_with(line);
             }
         }
         let (first, rest): (Vec<_>, Vec<_>) =
             self.state.instances.iter().partition(|(name, _)| affected.contains(name));
-        let placement = |(name, record): (&InstanceId, &InstanceRecord)| Placement {
+        let placement = |(name, record): (&InstanceId, &InstanceRecord)| InstancePlacement {
             instance: name.clone(),
             node: record.node.clone(),
             verdict: self.state.nodes.get(&record.node).map(|it| it.verdict.clone()).unwrap_or_default(),

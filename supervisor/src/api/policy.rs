@@ -1,23 +1,23 @@
-//! Requests about policies: read them and their past, try them, change them.
+//! Routes that read, preview and change policies, and list their history.
 //!
-//! Why it exists: a policy decides whom this program may switch off, so each version has an author and a reason, and can
-//! be tried before it counts. What it never does: know which values are good; the document itself does.
+//! A policy determines which nodes may be powered off, so each version has an author and a reason, and can be previewed before it takes
+//! effect. Values are validated by `Policy`, not here.
 
 use super::answers::{Committed, PolicyDetail};
-use super::board::Why;
-use super::change::{Body, checked};
+use super::board::CodedReason;
+use super::change::{JsonBody, validate_reason};
 use super::facts::Facts;
-use super::gate::{Force, propose_gated};
+use super::gate::{ForceQuery, propose_gated};
 use super::read::{facts, parse};
 use super::{ApiState, Problem};
 use crate::auth::Caller;
 use crate::clock;
-use crate::runtime::Question;
+use crate::runtime::RuntimeQuery;
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use policies::{
-    Applies, Because, ClusterState, Command, Cover, InstanceId, LogIndex, Order, Policy, PolicyChange,
-    PolicyId, PolicyRecord, Preview, Selection, Unable,
+    Applies, ClusterState, Command, Cover, InstanceId, LintFinding, LogIndex, Order, Policy, PolicyChange,
+    PolicyId, PolicyRecord, Preview, Selection, SelectionReason,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,7 +26,8 @@ use utoipa::ToSchema;
 /// A policy change: individual keys, or the whole content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Policing {
+#[schema(as = Policing)]
+pub struct SetPolicyRequest {
     /// Pairs of `section.key` and new value, in order. A new policy starts from the default preset.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<(String, String)>,
@@ -42,10 +43,11 @@ pub struct Policing {
     pub reason: String,
 }
 
-/// A deletion.
+/// A request to delete a policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Deleting {
+#[schema(as = Deleting)]
+pub struct DeletePolicyRequest {
     /// The expected version; the request is refused if the current version differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
@@ -64,7 +66,7 @@ pub struct PolicyVersion {
     #[schema(value_type = Object)]
     pub order: Order,
     /// The status of this version.
-    pub became: Became,
+    pub became: VersionStatus,
     /// Changes from the previous version; empty for the oldest one kept.
     #[schema(value_type = Vec<Object>)]
     pub changes: Vec<PolicyChange>,
@@ -76,7 +78,8 @@ pub struct PolicyVersion {
 /// The status of a policy version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Became {
+#[schema(as = Became)]
+pub enum VersionStatus {
     /// The current version.
     InForce,
     /// Replaced by a later version.
@@ -103,7 +106,7 @@ pub(super) async fn get(
 ) -> Result<Json<PolicyDetail>, Problem> {
     let id: PolicyId = parse(&name)?;
     let found = facts(&state, &caller, |facts| facts.policy(&id));
-    found.map(Json).ok_or_else(|| Problem::not_there(&format!("policy {id}"), "policy list"))
+    found.map(Json).ok_or_else(|| Problem::not_found(&format!("policy {id}"), "policy list"))
 }
 
 /// Lists the stored versions of a policy, newest first. Also works for deleted policies.
@@ -116,7 +119,7 @@ pub(super) async fn history(
     let id: PolicyId = parse(&name)?;
     let versions = facts(&state, &caller, |facts| facts.policy_versions(&id));
     match versions.is_empty() {
-        true => Err(Problem::not_there(&format!("policy {id}"), "policy list")),
+        true => Err(Problem::not_found(&format!("policy {id}"), "policy list")),
         false => Ok(Json(versions)),
     }
 }
@@ -124,7 +127,7 @@ pub(super) async fn history(
 impl Facts<'_> {
     /// `policy effective`.
     pub fn effective_policy(&self, instance: &InstanceId) -> Option<EffectivePolicy> {
-        let Selection { policy, because, others } = self.state.selection(instance)?;
+        let Selection { policy, reason: because, others } = self.state.selection(instance)?;
         let detail = self.policy(&policy)?;
         let others = others.into_iter().map(|(name, applies)| OtherPolicy { name, applies }).collect();
         Some(EffectivePolicy { detail, instance: instance.clone(), because, others })
@@ -142,9 +145,9 @@ impl Facts<'_> {
                 before.map(|before| record.policy.changes_since(&before.policy)).unwrap_or_default();
             let is_last = position + 1 == records.len();
             let became = match (is_last, now.is_some()) {
-                (true, true) => Became::InForce,
-                (true, false) => Became::Deleted,
-                (false, _) => Became::Replaced,
+                (true, true) => VersionStatus::InForce,
+                (true, false) => VersionStatus::Deleted,
+                (false, _) => VersionStatus::Replaced,
             };
             let PolicyRecord { policy, version, order } = (*record).clone();
             versions.push(PolicyVersion { version, order, became, changes, policy });
@@ -166,7 +169,7 @@ pub struct EffectivePolicy {
     pub instance: InstanceId,
     /// Why it is this policy: `named` by the instance, `applies` to it, or the `default`.
     #[schema(value_type = Object)]
-    pub because: Because,
+    pub because: SelectionReason,
     /// The others that apply to the instance, the most specific first.
     pub others: Vec<OtherPolicy>,
 }
@@ -191,7 +194,7 @@ pub(super) async fn effective(
 ) -> Result<Json<EffectivePolicy>, Problem> {
     let id: InstanceId = parse(&name)?;
     let found = facts(&state, &caller, |facts| facts.effective_policy(&id));
-    found.map(Json).ok_or_else(|| Problem::not_there(&format!("instance {id}"), "instance list"))
+    found.map(Json).ok_or_else(|| Problem::not_found(&format!("instance {id}"), "instance list"))
 }
 
 /// Lists snapshots and backups that policies require but the storage does not support.
@@ -199,8 +202,8 @@ pub(super) async fn effective(
 pub(super) async fn lint(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-) -> Json<Vec<Unable>> {
-    Json(facts(&state, &caller, |facts| Unable::all(facts.state, &facts.view.checks)))
+) -> Json<Vec<LintFinding>> {
+    Json(facts(&state, &caller, |facts| LintFinding::all(facts.state, &facts.view.checks)))
 }
 
 /// What a policy change would do now.
@@ -210,26 +213,27 @@ pub(super) struct PolicyPlan {
     #[serde(flatten)]
     #[schema(value_type = Object)]
     preview: Preview,
-    /// The instances in `covers` that would lose their protection, with each reason once.
-    unprotected: Vec<SameReason>,
+    /// The instances in `covers` that would lose their protection, grouped by reason.
+    unprotected: Vec<ReasonGroup>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-struct SameReason {
-    reason: Why,
+#[schema(as = SameReason)]
+struct ReasonGroup {
+    reason: CodedReason,
     #[schema(value_type = Vec<String>)]
     instances: Vec<InstanceId>,
 }
 
 impl PolicyPlan {
     fn of(preview: Preview) -> PolicyPlan {
-        let mut groups: BTreeMap<String, SameReason> = BTreeMap::new();
+        let mut groups: BTreeMap<String, ReasonGroup> = BTreeMap::new();
         for (name, cover) in preview.covers.iter().filter(|(_, it)| !matches!(it.before, Cover::Uncovered(_)))
         {
-            if let Cover::Uncovered(why) = &cover.after {
-                let reason = Why::of(why);
+            if let Cover::Uncovered(cause) = &cover.after {
+                let reason = CodedReason::of(cause);
                 let group =
-                    groups.entry(reason.text.clone()).or_insert(SameReason { reason, instances: vec![] });
+                    groups.entry(reason.text.clone()).or_insert(ReasonGroup { reason, instances: vec![] });
                 group.instances.push(name.clone());
             }
         }
@@ -238,50 +242,51 @@ impl PolicyPlan {
 }
 
 /// Previews a policy change without applying it.
-#[utoipa::path(post, path = "/v1/policies/{name}/plan", params(("name" = String, Path)), request_body = Policing, responses((status = 200, body = PolicyPlan), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/policies/{name}/plan", params(("name" = String, Path)), request_body = SetPolicyRequest, responses((status = 200, body = PolicyPlan), (status = 409, body = Problem)))]
 pub(super) async fn plan(
     State(state): State<ApiState>,
     Path(name): Path<String>,
-    Body(policing): Body<Policing>,
+    JsonBody(request): JsonBody<SetPolicyRequest>,
 ) -> Result<Json<PolicyPlan>, Problem> {
     let name: PolicyId = parse(&name)?;
-    let engine = state.answer(Question::Brain).await?;
-    let (policy, check) = new_policy(engine.state(), &name, policing)?;
-    engine.state().check_version(&name, check).map_err(|why| Problem::rejected(&why))?;
+    let engine = state.query_runtime(RuntimeQuery::Engine).await?;
+    let (policy, check) = new_policy(engine.state(), &name, request)?;
+    engine.state().check_version(&name, check).map_err(|cause| Problem::rejected(&cause))?;
     let preview =
         tokio::task::spawn_blocking(move || engine.preview(clock::now(), &name, &policy).map(PolicyPlan::of))
             .await;
-    let preview = preview.map_err(|error| Problem::broken(format!("cannot compute the preview: {error}")))?;
-    preview.map(Json).map_err(|why| Problem::rejected(&why))
+    let preview =
+        preview.map_err(|error| Problem::internal(format!("cannot compute the preview: {error}")))?;
+    preview.map(Json).map_err(|cause| Problem::rejected(&cause))
 }
 
 /// Changes a policy.
-#[utoipa::path(put, path = "/v1/policies/{name}", params(("name" = String, Path), Force), request_body = Policing, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(put, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = SetPolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn set(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Query(force): Query<Force>,
-    Body(policing): Body<Policing>,
+    Query(force): Query<ForceQuery>,
+    JsonBody(request): JsonBody<SetPolicyRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let name: PolicyId = parse(&name)?;
-    let reason = checked(&policing.reason)?;
-    let (policy, check) = state.store.read(|committed| new_policy(committed, &name, policing))?;
+    let reason = validate_reason(&request.reason)?;
+    let (policy, check) = state.store.read(|committed| new_policy(committed, &name, request))?;
     let command = Command::SetPolicy { name, policy: Box::new(policy), check, reason };
     propose_gated(&state, &caller, command, force).await
 }
 
-/// The whole new content, and the version on which it rests.
+/// Returns the complete new policy, and the version that it is based on.
 fn new_policy(
     state: &ClusterState,
     name: &PolicyId,
-    policing: Policing,
+    request: SetPolicyRequest,
 ) -> Result<(Policy, Option<LogIndex>), Problem> {
-    let bad = |why: &dyn std::fmt::Display| Problem::bad_request(why.to_string(), "nothing was changed");
-    let Policing { changes, policy, check, reason: _ } = policing;
+    let bad = |cause: &dyn std::fmt::Display| Problem::bad_request(cause.to_string(), "nothing was changed");
+    let SetPolicyRequest { changes, policy, check, reason: _ } = request;
     match (policy, changes.is_empty()) {
         (Some(policy), true) => {
-            policy.validate().map_err(|why| bad(&why))?;
+            policy.validate().map_err(|cause| bad(&cause))?;
             Ok((policy, check))
         }
         (None, false) => {
@@ -289,7 +294,7 @@ fn new_policy(
             let old = state.policies.get(name).map(|record| (record.policy.clone(), Some(record.version)));
             let (old, version) = old.or_else(default).ok_or_else(|| bad(&"there is no policy to change"))?;
             let changes = changes.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-            let policy = old.with(changes).map_err(|why| bad(&why))?;
+            let policy = old.with(changes).map_err(|cause| bad(&cause))?;
             // Two operators who change different keys at once must not undo each other.
             Ok((policy, check.or(version)))
         }
@@ -298,15 +303,15 @@ fn new_policy(
 }
 
 /// Deletes an unused policy.
-#[utoipa::path(delete, path = "/v1/policies/{name}", params(("name" = String, Path), Force), request_body = Deleting, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(delete, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = DeletePolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn delete(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Query(force): Query<Force>,
-    Body(Deleting { check, reason }): Body<Deleting>,
+    Query(force): Query<ForceQuery>,
+    JsonBody(DeletePolicyRequest { check, reason }): JsonBody<DeletePolicyRequest>,
 ) -> Result<Json<Committed>, Problem> {
-    let (name, reason) = (parse(&name)?, checked(&reason)?);
+    let (name, reason) = (parse(&name)?, validate_reason(&reason)?);
     propose_gated(&state, &caller, Command::DeletePolicy { name, check, reason }, force).await
 }
 
@@ -318,7 +323,7 @@ mod tests {
     fn single_keys_change_the_version_that_was_read() {
         let state = ClusterState::default();
         let name: PolicyId = "quick".parse().unwrap();
-        let change = |key: &str, value: &str| Policing {
+        let change = |key: &str, value: &str| SetPolicyRequest {
             changes: vec![(key.into(), value.into())],
             policy: None,
             check: None,
@@ -329,8 +334,8 @@ mod tests {
         assert_eq!(check, Some(LogIndex(0)));
         let problem = new_policy(&state, &name, change("detection.suspect_afetr", "1s")).unwrap_err();
         assert!(problem.error.contains("detection.suspect_after"), "{problem:?}");
-        let nothing = Policing { changes: vec![], policy: None, check: None, reason: String::new() };
-        assert_eq!(new_policy(&state, &name, nothing).unwrap_err().code, crate::api::Code::BadRequest);
+        let nothing = SetPolicyRequest { changes: vec![], policy: None, check: None, reason: String::new() };
+        assert_eq!(new_policy(&state, &name, nothing).unwrap_err().code, crate::api::ErrorCode::BadRequest);
         let new: PolicyId = "mine".parse().unwrap();
         assert_eq!(new_policy(&state, &new, change("detection.reprobe_count", "5")).unwrap().1, None);
     }

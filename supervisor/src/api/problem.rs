@@ -1,7 +1,7 @@
-//! How the API says no: one JSON form, one status for each kind.
+//! API errors: one JSON format, and one HTTP status per error code.
 //!
-//! Why it exists: whoever reads an error needs to know what was wrong, whether anything was changed, and what to do.
-//! What it never does: say anything of a secret or of who else may ask.
+//! Each error states what was wrong, whether anything was changed, and what to do next. Errors never reveal secrets or who else has
+//! access.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -11,14 +11,14 @@ use raft_store::{MemberError, ProposeError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Longest error and hint. Many quote the request.
+/// Maximum length of an error or hint. Many of them quote the request.
 const TEXT_BYTES_MAX: usize = 8192;
 
 /// An error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
     /// The error code.
-    pub code: Code,
+    pub code: ErrorCode,
     /// What is wrong, and whether anything was changed.
     pub error: String,
     /// What to do.
@@ -28,7 +28,8 @@ pub struct Problem {
 /// A machine-readable error code. Each maps to one HTTP status and one `hactl` exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Code {
+#[schema(as = Code)]
+pub enum ErrorCode {
     /// The request is invalid: 400.
     BadRequest,
     /// Credentials are missing or invalid: 401.
@@ -55,35 +56,39 @@ pub enum Code {
     Broken,
 }
 
-impl Code {
+impl ErrorCode {
     fn status(self) -> StatusCode {
         match self {
-            Code::BadRequest => StatusCode::BAD_REQUEST,
-            Code::NotAuthenticated => StatusCode::UNAUTHORIZED,
-            Code::NotAllowed => StatusCode::FORBIDDEN,
-            Code::NotThere => StatusCode::NOT_FOUND,
-            Code::Rejected | Code::BreaksCoverage | Code::MemberUnreachable => StatusCode::CONFLICT,
-            Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            Code::NoQuorum | Code::NotYet | Code::OutcomeUnknown => StatusCode::SERVICE_UNAVAILABLE,
-            Code::Broken => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorCode::BadRequest => StatusCode::BAD_REQUEST,
+            ErrorCode::NotAuthenticated => StatusCode::UNAUTHORIZED,
+            ErrorCode::NotAllowed => StatusCode::FORBIDDEN,
+            ErrorCode::NotThere => StatusCode::NOT_FOUND,
+            ErrorCode::Rejected | ErrorCode::BreaksCoverage | ErrorCode::MemberUnreachable => {
+                StatusCode::CONFLICT
+            }
+            ErrorCode::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            ErrorCode::NoQuorum | ErrorCode::NotYet | ErrorCode::OutcomeUnknown => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            ErrorCode::Broken => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 }
 
 impl Problem {
-    /// The request cannot be right, whatever the state: 400.
+    /// The request is invalid, regardless of the state: 400.
     pub fn bad_request(error: impl Into<String>, hint: impl Into<String>) -> Self {
-        Problem::new(Code::BadRequest, error, hint)
+        Problem::new(ErrorCode::BadRequest, error, hint)
     }
 
-    /// There is no such thing: 404.
-    pub fn not_there(what: &str, list: &str) -> Self {
-        Problem::new(Code::NotThere, format!("there is no {what}"), format!("see `hactl {list}`"))
+    /// The object does not exist: 404.
+    pub fn not_found(what: &str, list: &str) -> Self {
+        Problem::new(ErrorCode::NotThere, format!("there is no {what}"), format!("see `hactl {list}`"))
     }
 
     /// The state machine refused: 409. Nothing was changed.
-    pub fn rejected(why: &Rejected) -> Self {
-        let hint = match why {
+    pub fn rejected(rejection: &Rejected) -> Self {
+        let hint = match rejection {
             Rejected::PolicyChanged { .. } => "read the policy again and repeat your change",
             Rejected::PointOfNoReturn { .. } => {
                 "the failover will continue; if it is stuck, `hactl failover show` lists the ways out"
@@ -113,19 +118,19 @@ impl Problem {
             | Rejected::NothingLapsed
             | Rejected::EndedAlready { .. } => "nothing was changed",
         };
-        Problem::new(Code::Rejected, why.to_string(), hint)
+        Problem::new(ErrorCode::Rejected, rejection.to_string(), hint)
     }
 
-    /// It would leave without cover what is covered now: 409.
-    pub(super) fn breaks_coverage(count: usize, told: &[String]) -> Self {
+    /// The request would reduce coverage: 409.
+    pub(super) fn breaks_coverage(count: usize, losses: &[String]) -> Self {
         let what = if count == 1 {
             "1 instance or failure domain".to_owned()
         } else {
             format!("{count} instances or failure domains")
         };
         Problem::new(
-            Code::BreaksCoverage,
-            format!("refused: {what} would lose protection: {}", told.join("; ")),
+            ErrorCode::BreaksCoverage,
+            format!("refused: {what} would lose protection: {}", losses.join("; ")),
             "nothing was changed; see `hactl coverage`, or override with `--force` (API: `?force=true`)",
         )
     }
@@ -133,16 +138,16 @@ impl Problem {
     /// No quorum, and the request was not carried out: 503.
     pub fn no_quorum() -> Self {
         Problem::new(
-            Code::NoQuorum,
+            ErrorCode::NoQuorum,
             "this member sees no leader: the cluster has no quorum, and nothing was changed",
             "check `hactl member list`; a majority of the voters must be running and able to reach each other",
         )
     }
 
-    /// The request was handed over and no answer came: 503.
+    /// The request was submitted, but no reply arrived: 503.
     pub fn outcome_unknown() -> Self {
         Problem::new(
-            Code::OutcomeUnknown,
+            ErrorCode::OutcomeUnknown,
             "the request timed out and its outcome is unknown; it may still take effect",
             "check `hactl events` before you retry",
         )
@@ -152,69 +157,73 @@ impl Problem {
         match error {
             ProposeError::NotLeader { leader: Some(leader) } => {
                 let error = format!("{} has just become the leader; nothing was changed", leader.id);
-                Problem::new(Code::NotYet, error, "try again")
+                Problem::new(ErrorCode::NotYet, error, "try again")
             }
             ProposeError::NotLeader { leader: None } => Problem::no_quorum(),
             ProposeError::OutcomeUnknown { .. } => Problem::outcome_unknown(),
             ProposeError::TooLarge { .. } => {
                 let error = format!("{error}; nothing was changed");
-                Problem::new(Code::TooLarge, error, "apply fewer objects at once")
+                Problem::new(ErrorCode::TooLarge, error, "apply fewer objects at once")
             }
-            ProposeError::AboveLevel { behind, .. } if behind.is_empty() => {
-                Problem::new(Code::NotYet, format!("{error}; the cluster level is being raised"), "try again")
-            }
+            ProposeError::AboveLevel { behind, .. } if behind.is_empty() => Problem::new(
+                ErrorCode::NotYet,
+                format!("{error}; the cluster level is being raised"),
+                "try again",
+            ),
             ProposeError::AboveLevel { behind, .. } => {
                 let behind: Vec<String> = behind.iter().map(ToString::to_string).collect();
                 let hint = format!("upgrade and start ha-supervisord on {}", behind.join(", "));
-                Problem::new(Code::Rejected, format!("{error}; nothing was changed"), hint)
+                Problem::new(ErrorCode::Rejected, format!("{error}; nothing was changed"), hint)
             }
-            ProposeError::Fatal(_) => Problem::broken(error.to_string()),
+            ProposeError::Fatal(_) => Problem::internal(error.to_string()),
         }
     }
 
     pub(super) fn of_member(error: &MemberError) -> Self {
         match error {
             MemberError::NotLeader(error) => Problem::of_propose(error),
-            MemberError::NotAMember(id) => Problem::not_there(&format!("member {id}"), "member list"),
+            MemberError::NotAMember(id) => Problem::not_found(&format!("member {id}"), "member list"),
             MemberError::Taken(id) => {
                 let hint = format!("choose another id, or remove it first: `hactl member remove {}`", id.0);
-                Problem::new(Code::Rejected, format!("{error}; nothing was changed"), hint)
+                Problem::new(ErrorCode::Rejected, format!("{error}; nothing was changed"), hint)
             }
             MemberError::Unreachable { .. } => {
                 let hint = "start ha-supervisord there, and compare --member-addr with its config.toml";
-                Problem::new(Code::MemberUnreachable, format!("{error}; nothing was changed"), hint)
+                Problem::new(ErrorCode::MemberUnreachable, format!("{error}; nothing was changed"), hint)
             }
             MemberError::Silent(id) => {
                 let hint = format!("start it and try again, or withdraw it: `hactl member remove {}`", id.0);
-                Problem::new(Code::NotYet, format!("{error}, so it stays a learner"), hint)
+                Problem::new(ErrorCode::NotYet, format!("{error}, so it stays a learner"), hint)
             }
             MemberError::LosesQuorum { .. } => {
                 let hint = "first start or remove the members that are down (`hactl member list`)";
-                Problem::new(Code::Rejected, format!("{error}; nothing was changed"), hint)
+                Problem::new(ErrorCode::Rejected, format!("{error}; nothing was changed"), hint)
             }
             MemberError::NotAVoter(_) | MemberError::LastVoter(_) => {
-                Problem::new(Code::Rejected, error.to_string(), "nothing was changed")
+                Problem::new(ErrorCode::Rejected, error.to_string(), "nothing was changed")
             }
-            MemberError::Behind { .. } | MemberError::Busy => {
-                Problem::new(Code::NotYet, format!("{error}; nothing was changed"), "try again in a moment")
-            }
+            MemberError::Behind { .. } | MemberError::Busy => Problem::new(
+                ErrorCode::NotYet,
+                format!("{error}; nothing was changed"),
+                "try again in a moment",
+            ),
             MemberError::NotElected { .. } => Problem::new(
-                Code::Rejected,
+                ErrorCode::Rejected,
                 error.to_string(),
                 "`hactl member list` shows the current leader",
             ),
             MemberError::OutcomeUnknown { .. } => Problem::outcome_unknown(),
-            MemberError::Fatal(_) => Problem::broken(error.to_string()),
+            MemberError::Fatal(_) => Problem::internal(error.to_string()),
         }
     }
 
-    /// This member cannot go on: 500.
-    pub fn broken(error: impl Into<String>) -> Self {
+    /// Internal error on this member: 500.
+    pub fn internal(error: impl Into<String>) -> Self {
         let hint = "check this member's log, and use another member in the meantime";
-        Problem::new(Code::Broken, error, hint)
+        Problem::new(ErrorCode::Broken, error, hint)
     }
 
-    pub fn new(code: Code, error: impl Into<String>, hint: impl Into<String>) -> Self {
+    pub fn new(code: ErrorCode, error: impl Into<String>, hint: impl Into<String>) -> Self {
         let short = |text: String| policies::text::shortened(&text, TEXT_BYTES_MAX).into_owned();
         Problem { code, error: short(error.into()), hint: short(hint.into()) }
     }

@@ -1,10 +1,10 @@
-//! What a request shows to say who it is from, and who that is at this moment.
+//! The credential that a request presents, and the caller that it currently resolves to.
 //!
-//! Why it exists: a session and a stream outlive the request that began them. They keep the proof and not the caller, so a
-//! withdrawn token or role ends them. What it never does: print a token.
+//! Sessions and streams outlive the request that started them. They store the credential instead of the caller, so revoking a token or
+//! role ends them. Tokens are never printed.
 
-use super::web::session::Session;
-use super::{ApiState, Code, Problem, TENANT_PROVIDER, TENANT_TOKEN, invitations, tenant};
+use super::web::session::WebSession;
+use super::{ApiState, ErrorCode, Problem, TENANT_PROVIDER, TENANT_TOKEN, invitations, tenant};
 use crate::auth::{self, Caller};
 use crate::{clock, tenants, time};
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -16,10 +16,10 @@ use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 #[derive(Clone, Serialize, Deserialize, Zeroize, ZeroizeOnDrop)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Proof {
+pub(super) enum ClientCredential {
     /// The name in a certificate from the CA.
     Certificate(String),
-    /// Of any other certificate whose key the client has.
+    /// The fingerprint of any other client certificate.
     Fingerprint(String),
     Token(String),
     Keystone {
@@ -29,82 +29,90 @@ pub(super) enum Proof {
 }
 
 #[derive(Clone)]
-pub(super) struct Shown {
-    pub(super) proof: Proof,
-    /// Set if it came in a session of the web console.
-    pub(super) session: Option<SessionLife>,
+pub(super) struct PresentedCredential {
+    pub(super) credential: ClientCredential,
+    /// Set if the credential came from a web console session.
+    pub(super) session: Option<SessionValidity>,
 }
 
-/// A session is over at its end, and when the salt changes.
+/// A session ends at `ends`, or when the salt changes.
 #[derive(Clone)]
-pub(super) struct SessionLife {
+pub(super) struct SessionValidity {
     ends: Wall,
     salt: String,
 }
 
-impl Shown {
-    /// Whoever shows a token of a cloud comes as its tenant, even with a certificate: of two names the one with less rights counts.
+impl PresentedCredential {
+    /// Extracts the credential from a request. A Keystone token takes precedence over a certificate, because a tenant has fewer rights.
     pub(super) fn take(
         state: &ApiState,
         headers: &mut HeaderMap,
         certificate: Option<&CertificateDer<'_>>,
-    ) -> Result<Shown, Problem> {
-        // What is no text names nothing.
+    ) -> Result<PresentedCredential, Problem> {
+        // A header that is not valid text is treated as empty.
         let text = |value: &HeaderValue| value.to_str().unwrap_or_default().to_owned();
-        let directly = |proof| Ok(Shown { proof, session: None });
+        let directly = |proof| Ok(PresentedCredential { credential: proof, session: None });
         if let Some(token) = headers.remove(TENANT_TOKEN) {
             let provider = headers.get(TENANT_PROVIDER).map(text);
-            return directly(Proof::Keystone { token: text(&token), provider });
+            return directly(ClientCredential::Keystone { token: text(&token), provider });
         }
         if let Some(name) = certificate.and_then(auth::name_with_role) {
-            return directly(Proof::Certificate(name));
+            return directly(ClientCredential::Certificate(name));
         }
-        let shown = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        match shown.and_then(|value| value.split_once(' ')) {
-            Some(("Bearer", token)) => directly(Proof::Token(token.trim().to_owned())),
-            Some((Session::SCHEME, sealed)) => {
+        let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        match authorization.and_then(|value| value.split_once(' ')) {
+            Some(("Bearer", token)) => directly(ClientCredential::Token(token.trim().to_owned())),
+            Some((WebSession::SCHEME, sealed)) => {
                 let salt = state.store.read(|committed| committed.access.session_salt.clone());
-                let session = Session::open(&state.seal.salted(&salt), sealed, clock::wall())
-                    .ok_or_else(Session::over)?;
-                Ok(Shown { session: Some(SessionLife { ends: session.ends(), salt }), proof: session.proof })
+                let session = WebSession::open(&state.seal.salted(&salt), sealed, clock::wall())
+                    .ok_or_else(WebSession::expired_error)?;
+                Ok(PresentedCredential {
+                    session: Some(SessionValidity { ends: session.ends(), salt }),
+                    credential: session.proof,
+                })
             }
             Some(_) | None => {
-                directly(Proof::Fingerprint(auth::fingerprint(certificate.ok_or_else(unknown)?)))
+                directly(ClientCredential::Fingerprint(auth::fingerprint(certificate.ok_or_else(unknown)?)))
             }
         }
     }
 
-    /// Whether a stream that was opened for this caller may go on.
-    pub(super) async fn is_still(&self, state: &ApiState, caller: &Caller) -> bool {
+    /// Whether the credential still resolves to `caller`, so that an open stream may continue.
+    pub(super) async fn still_resolves_to(&self, state: &ApiState, caller: &Caller) -> bool {
         let is_same = |now: Caller| (now.name.as_str(), now.role) == (caller.name.as_str(), caller.role);
-        let lives = |SessionLife { ends, salt }: &SessionLife| {
+        let is_valid = |SessionValidity { ends, salt }: &SessionValidity| {
             clock::wall() < *ends && state.store.read(|committed| committed.access.session_salt == *salt)
         };
-        self.session.as_ref().is_none_or(lives) && self.proof.caller(state).await.is_ok_and(is_same)
+        self.session.as_ref().is_none_or(is_valid) && self.credential.caller(state).await.is_ok_and(is_same)
     }
 }
 
-impl Proof {
+impl ClientCredential {
     pub(super) async fn caller(&self, state: &ApiState) -> Result<Caller, Problem> {
         let access = state.store.read(|committed| committed.access.clone());
         match self {
-            Proof::Certificate(name) => {
+            ClientCredential::Certificate(name) => {
                 auth::member_named(name).map_or(Ok(()), |id| is_member(state, &access, id))?;
                 unless_revoked(&access, auth::caller_named(name))
             }
-            Proof::Fingerprint(hash) => {
+            ClientCredential::Fingerprint(hash) => {
                 user(&access, &Credential::Certificate(hash.clone())).unwrap_or_else(|| Err(unknown()))
             }
-            Proof::Token(token) => user(&access, &auth::credential_of(token)).unwrap_or_else(|| {
-                let caller = state.tokens.caller(token).unwrap_or_else(|error| {
-                    let error = policies::causes(&error);
-                    tracing::error!(error, "no token in tokens.toml is accepted until the file is repaired");
-                    None
-                });
-                unless_revoked(&access, caller)
-            }),
-            Proof::Keystone { token, provider } => {
-                let denied = |why| tenant::denied(&why);
+            ClientCredential::Token(token) => {
+                user(&access, &auth::credential_of(token)).unwrap_or_else(|| {
+                    let caller = state.tokens.caller(token).unwrap_or_else(|error| {
+                        let error = policies::causes(&error);
+                        tracing::error!(
+                            error,
+                            "no token in tokens.toml is accepted until the file is repaired"
+                        );
+                        None
+                    });
+                    unless_revoked(&access, caller)
+                })
+            }
+            ClientCredential::Keystone { token, provider } => {
+                let denied = |reason| tenant::denied(&reason);
                 let cloud = state.store.read(|committed| tenants::cloud(committed, provider.as_deref()));
                 let token = Zeroizing::new(token.clone());
                 state.tenants.caller(&cloud.map_err(denied)?, &token, clock::wall()).await.map_err(denied)
@@ -113,28 +121,28 @@ impl Proof {
     }
 }
 
-/// A member's certificate is an admin's only while it is a member.
+/// A member's certificate grants admin rights only while it is a member.
 fn is_member(state: &ApiState, access: &Access, id: MemberId) -> Result<(), Problem> {
     if !state.store.is_removed(id) {
         return invitations::is_known(state, id).then_some(()).ok_or_else(|| invitations::not_a_member(id));
     }
-    let (why, hint) = match access.withdrawn.contains(&id) {
+    let (reason, hint) = match access.withdrawn.contains(&id) {
         true => (format!("the invitation of {id} has expired or was withdrawn"), invitations::INVITE_AGAIN),
         false => (
             format!("{id} was removed from the cluster"),
             "use hactl on a current member, or an operator's credentials",
         ),
     };
-    Err(Problem::new(Code::NotAllowed, format!("{why}, so its certificate is not accepted"), hint))
+    Err(Problem::new(ErrorCode::NotAllowed, format!("{reason}, so its certificate is not accepted"), hint))
 }
 
 /// `None` if no user has this credential.
 fn user(access: &Access, credential: &Credential) -> Option<Result<Caller, Problem>> {
-    let (name, user) = access.holder(credential)?;
+    let (name, user) = access.user_by_credential(credential)?;
     Some(match user.until.filter(|until| clock::wall() >= *until) {
         None => Ok(Caller::of_user(name, user)),
         Some(until) => Err(Problem::new(
-            Code::NotAuthenticated,
+            ErrorCode::NotAuthenticated,
             format!("the access of user {name} expired on {}", time::utc(until)),
             format!("ask an admin to extend it: hactl user set {name} --until TIME"),
         )),
@@ -146,7 +154,7 @@ fn unless_revoked(access: &Access, caller: Option<Caller>) -> Result<Caller, Pro
     match access.revoked.contains(&caller.name) {
         false => Ok(caller),
         true => Err(Problem::new(
-            Code::NotAuthenticated,
+            ErrorCode::NotAuthenticated,
             format!("the credentials of {} were revoked", caller.name),
             "ask an admin for new ones (`hactl user add`); a member's own member.pem is an admin's too",
         )),
@@ -156,5 +164,5 @@ fn unless_revoked(access: &Access, caller: Option<Caller>) -> Result<Caller, Pro
 fn unknown() -> Problem {
     let hint = "send a client certificate or `Authorization: Bearer` with a token, both from `hactl user add`, \
                 or `X-Auth-Token` with a Keystone token";
-    Problem::new(Code::NotAuthenticated, "not authenticated: credentials are missing or invalid", hint)
+    Problem::new(ErrorCode::NotAuthenticated, "not authenticated: credentials are missing or invalid", hint)
 }

@@ -1,7 +1,6 @@
-//! Requests about providers: which there are, and who relies on each.
+//! Lists the providers, and how many nodes and instances use each.
 //!
-//! Why it exists: a provider can be deleted once nothing relies on it, and that must be seen before. What it never does:
-//! show a token, sealed or not.
+//! A provider can be deleted only when it is unused, which this list shows. Tokens are never included, sealed or not.
 
 use super::ApiState;
 use super::facts::Facts;
@@ -42,7 +41,7 @@ pub(super) async fn list(
 impl Facts<'_> {
     /// `provider list`.
     pub fn providers(&self) -> Vec<ProviderLine> {
-        // One pass over each list, for a count by provider would be a pass for each.
+        // Count in one pass over each list, instead of one pass per provider.
         let (mut nodes, mut instances) = (BTreeMap::new(), BTreeMap::new());
         for record in self.state.nodes.values() {
             let clouds = record.node.fencing.iter().filter_map(FenceDevice::cloud);
@@ -58,18 +57,16 @@ impl Facts<'_> {
         }
         let line = |Provider { name, kind }: &Provider| {
             let (word, address) = match kind {
-                ProviderKind::Rack { url, .. } => ("rack", place(url)),
-                ProviderKind::Ovsdb { url, .. } => ("ovsdb", place(url)),
+                ProviderKind::Rack { url, .. } => ("rack", redacted_url(url)),
+                ProviderKind::Ovsdb { url, .. } => ("ovsdb", redacted_url(url)),
                 ProviderKind::Boot { urls, .. } => {
                     ("boot", urls.iter().map(|url| url.authority()).collect::<Vec<_>>().join(" "))
                 }
                 ProviderKind::Agent(switch) => ("agent", switch.device.place()),
                 ProviderKind::Exec { program, .. } => ("exec", program.to_string()),
-                ProviderKind::Shared { volumes } => {
-                    ("shared", policies::plural::counted(volumes.len(), "volume"))
-                }
-                ProviderKind::Iscsi { url, .. } => ("iscsi", place(url)),
-                ProviderKind::Openstack { cloud, .. } => ("openstack", place(&cloud.keystone)),
+                ProviderKind::Shared { volumes } => ("shared", policies::counted(volumes.len(), "volume")),
+                ProviderKind::Iscsi { url, .. } => ("iscsi", redacted_url(url)),
+                ProviderKind::Openstack { cloud, .. } => ("openstack", redacted_url(&cloud.keystone)),
             };
             ProviderLine {
                 name: name.clone(),
@@ -83,8 +80,8 @@ impl Facts<'_> {
     }
 }
 
-/// The URL without what could be a secret in it: a user with a password (RFC 3986 §3.2.1).
-fn place(url: &str) -> String {
+/// Returns the URL's scheme and host without the user information, which may contain a password (RFC 3986 §3.2.1).
+fn redacted_url(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let host = authority.rsplit('@').next().unwrap_or_default();
@@ -103,7 +100,7 @@ mod tests {
             ("array.lan", "array.lan"),
             ("", ""),
         ] {
-            assert_eq!(place(url), shown);
+            assert_eq!(redacted_url(url), shown);
         }
     }
 }

@@ -1,14 +1,14 @@
-//! Requests that read. Each is one pure function of [`Facts`].
+//! Read-only handlers. Each is a pure function of [`Facts`].
 
 use super::answers::{
-    FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine, Status,
+    ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
 };
 use super::explain::{Explanation, explain};
 use super::facts::Facts;
-use super::{ApiState, Code, Local, Problem, members, tenant};
-use crate::auth::{Caller, Reach};
+use super::{ApiState, ErrorCode, LocalRead, Problem, members, tenant};
+use crate::auth::{Caller, Scope};
 use crate::clock;
-use crate::metrics::Scene;
+use crate::metrics::ScrapeContext;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -20,7 +20,8 @@ use utoipa::ToSchema;
 
 /// The health of the responding member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub(super) struct Health {
+#[schema(as = Health)]
+pub(super) struct HealthResponse {
     /// The responding member.
     member: u64,
     /// The leader that it sees; absent without a quorum, when nothing can fail over.
@@ -29,19 +30,19 @@ pub(super) struct Health {
     applied: u64,
 }
 
-/// Answers with the committed state and the newest view, or with the caller's part of them.
-pub(super) fn facts<T>(state: &ApiState, caller: &Caller, answer: impl FnOnce(Facts<'_>) -> T) -> T {
+/// Calls `build` with the committed state and the latest view, restricted to what the caller may see.
+pub(super) fn facts<T>(state: &ApiState, caller: &Caller, build: impl FnOnce(Facts<'_>) -> T) -> T {
     let view = state.view.borrow().clone();
     let now = clock::wall();
     let mut committed = state.store.read(Clone::clone);
     if !caller.reads_consoles() {
         committed.hide_console_text();
     }
-    match &caller.reach {
-        Reach::Cluster => answer(Facts { state: &committed, view: &view, now }),
-        Reach::Tenant { tenant, .. } => {
+    match &caller.scope {
+        Scope::Cluster => build(Facts { state: &committed, view: &view, now }),
+        Scope::Tenant { tenant, .. } => {
             let (own, view) = tenant::part(&committed, &view, tenant);
-            answer(Facts { state: &own, view: &view, now })
+            build(Facts { state: &own, view: &view, now })
         }
     }
 }
@@ -49,24 +50,24 @@ pub(super) fn facts<T>(state: &ApiState, caller: &Caller, answer: impl FnOnce(Fa
 /// Returns each instance's spare, and which failure domains can be lost without an outage.
 #[utoipa::path(get, path = "/v1/coverage", responses((status = 200, body = Object)))]
 pub(super) async fn coverage(State(state): State<ApiState>) -> Result<Json<Coverage>, Problem> {
-    work_out_coverage(&state).await.map(Json)
+    compute_coverage(&state).await.map(Json)
 }
 
-async fn work_out_coverage(state: &ApiState) -> Result<Coverage, Problem> {
+async fn compute_coverage(state: &ApiState) -> Result<Coverage, Problem> {
     let view = state.view.borrow().clone();
-    // A copy, for the state's lock must not be held as long as this takes.
+    // Work on a copy, so that the state lock is not held during the computation.
     let committed = state.store.read(Clone::clone);
     let coverage = tokio::task::spawn_blocking(move || Coverage::of(&committed, &view)).await;
-    coverage.map_err(|error| Problem::broken(format!("cannot compute the coverage: {error}")))
+    coverage.map_err(|error| Problem::internal(format!("cannot compute the coverage: {error}")))
 }
 
-/// The same, if this member leads: the others do not know which spares are off.
+/// Computes the coverage only on the leader, because followers do not know which spares are off.
 async fn coverage_if_leader(state: &ApiState) -> Result<Option<Coverage>, Problem> {
     let leads = state.view.borrow().leads.is_some();
-    if leads { work_out_coverage(state).await.map(Some) } else { Ok(None) }
+    if leads { compute_coverage(state).await.map(Some) } else { Ok(None) }
 }
 
-/// Reads a name of a path; a text that is no name is a 400 that says what a name is.
+/// Parses a name or id from a URL path. Invalid input yields a 400 with examples of valid names.
 pub(super) fn parse<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, Problem> {
     text.parse().map_err(|error: T::Err| {
         Problem::bad_request(
@@ -77,39 +78,40 @@ pub(super) fn parse<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T,
 }
 
 /// Reports whether this member sees a leader.
-#[utoipa::path(get, path = "/healthz", responses((status = 200, body = Health), (status = 503, body = Health)))]
+#[utoipa::path(get, path = "/healthz", responses((status = 200, body = HealthResponse), (status = 503, body = HealthResponse)))]
 pub(super) async fn healthz(State(state): State<ApiState>) -> Response {
     let leader = state.store.leader().map(|leader| leader.id.0);
     let applied = state.store.read(|committed| committed.applied.0);
     let status = if leader.is_some() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(Health { member: state.config.member.id, leader, applied })).into_response()
+    (status, Json(HealthResponse { member: state.config.member.id, leader, applied })).into_response()
 }
 
 /// Returns this member's metrics in the Prometheus text format.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, content_type = "text/plain", body = String)))]
 pub(super) async fn metrics(State(state): State<ApiState>) -> Result<Response, Problem> {
     let coverage = coverage_if_leader(&state).await?;
-    // Several series for each node: in a large cluster that takes longer than a Raft heartbeat.
+    // Each node has several series, so in a large cluster rendering takes longer than a Raft heartbeat interval.
     let text = tokio::task::spawn_blocking(move || {
         let (me, leader) = (state.config.me(), state.store.leader().map(|leader| leader.id));
         let (progress, coverage) = (&state.store.progress(), coverage.as_ref());
         let view = &state.view.borrow().clone();
         let committed = &state.store.read(Clone::clone);
         let members = &members::listed(&state, committed, view);
-        state.metrics.text(Scene { state: committed, me, leader, progress, coverage, view, members })
+        state.metrics.text(ScrapeContext { state: committed, me, leader, progress, coverage, view, members })
     });
-    let text = text.await.map_err(|error| Problem::broken(format!("cannot collect the metrics: {error}")))?;
-    let text = text.map_err(|error| Problem::broken(policies::causes(&error)))?;
+    let text =
+        text.await.map_err(|error| Problem::internal(format!("cannot collect the metrics: {error}")))?;
+    let text = text.map_err(|error| Problem::internal(policies::causes(&error)))?;
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
 }
 
 /// Returns the cluster status.
-#[utoipa::path(get, path = "/v1/status", params(("local" = Option<bool>, Query)), responses((status = 200, body = Status)))]
+#[utoipa::path(get, path = "/v1/status", params(("local" = Option<bool>, Query)), responses((status = 200, body = ClusterStatus)))]
 pub(super) async fn status(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Extension(Local(local)): Extension<Local>,
-) -> Result<Json<Status>, Problem> {
+    Extension(LocalRead(local)): Extension<LocalRead>,
+) -> Result<Json<ClusterStatus>, Problem> {
     let members = members::lines(&state);
     let coverage = coverage_if_leader(&state).await?;
     let last_event_at = if local { last_event_at(&state).await } else { None };
@@ -117,7 +119,7 @@ pub(super) async fn status(
         let faults = members::faults(&state, facts.state, facts.view);
         facts.status(members, faults, coverage.as_ref(), last_event_at)
     });
-    Ok(Json(Status {
+    Ok(Json(ClusterStatus {
         cluster: state.config.cluster.name.clone(),
         answered_by: state.config.me(),
         local,
@@ -125,10 +127,10 @@ pub(super) async fn status(
     }))
 }
 
-/// A damaged history must not take the status with it.
+/// Returns the time of the newest event. Errors are only logged, so that the status still works with a damaged history.
 async fn last_event_at(state: &ApiState) -> Option<policies::Wall> {
     let newest = raft_store::Query { limit: Some(1), ..Default::default() };
-    match state.store.history().query_seen(newest, |_| true).await {
+    match state.store.history().query_visible(newest, |_| true).await {
         Ok(events) => events.last().map(|event| event.at),
         Err(error) => {
             tracing::warn!(error = policies::causes(&error), "cannot read the newest event");
@@ -156,7 +158,7 @@ pub(super) async fn node(
     let id: NodeId = parse(&name)?;
     facts(&state, &caller, |facts| facts.node(&id))
         .map(Json)
-        .ok_or_else(|| Problem::not_there(&format!("node {id}"), "node list"))
+        .ok_or_else(|| Problem::not_found(&format!("node {id}"), "node list"))
 }
 
 /// Lists instances.
@@ -177,7 +179,7 @@ pub(super) async fn instance(
 ) -> Result<Json<InstanceDetail>, Problem> {
     let id: InstanceId = parse(&name)?;
     let found = facts(&state, &caller, |facts| facts.instance(&id));
-    found.map(Json).ok_or_else(|| Problem::not_there(&format!("instance {id}"), "instance list"))
+    found.map(Json).ok_or_else(|| Problem::not_found(&format!("instance {id}"), "instance list"))
 }
 
 /// Lists failovers, newest first.
@@ -198,7 +200,7 @@ pub(super) async fn failover(
 ) -> Result<Json<FailoverDetail>, Problem> {
     let id: PlanId = parse(&id)?;
     let found = facts(&state, &caller, |facts| facts.failover(id));
-    found.map(Json).ok_or_else(|| Problem::not_there(&format!("failover {id}"), "failover list"))
+    found.map(Json).ok_or_else(|| Problem::not_found(&format!("failover {id}"), "failover list"))
 }
 
 /// Explains why the cluster acted on a node, instance or failover, or what it is waiting for.
@@ -210,5 +212,5 @@ pub(super) async fn explanation(
 ) -> Result<Json<Explanation>, Problem> {
     let found = facts(&state, &caller, |facts| explain(facts, &target));
     let hint = "check the name with `hactl node list`, `hactl instance list` or `hactl failover list`";
-    found.map(Json).map_err(|error| Problem::new(Code::NotThere, error.to_string(), hint))
+    found.map(Json).map_err(|error| Problem::new(ErrorCode::NotThere, error.to_string(), hint))
 }

@@ -1,7 +1,7 @@
-//! Renames a node. Its secrets are sealed for its name, so they are sealed again here: `apply` has no key.
+//! Renames a node. Its sealed secrets are bound to its name, so they are sealed again here; the state machine has no key.
 
 use super::answers::Committed;
-use super::change::{Body, checked, propose};
+use super::change::{JsonBody, propose, validate_reason};
 use super::documents::WriteLock;
 use super::read::parse;
 use super::{ApiState, Problem};
@@ -15,7 +15,8 @@ use utoipa::ToSchema;
 /// A request to rename a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Renaming {
+#[schema(as = Renaming)]
+pub struct RenameRequest {
     /// The new name.
     #[schema(value_type = String)]
     pub to: NodeId,
@@ -24,19 +25,19 @@ pub struct Renaming {
 }
 
 /// Renames a node. Its instance keeps running, and its agent needs no change.
-#[utoipa::path(post, path = "/v1/nodes/{name}/rename", params(("name" = String, Path)), request_body = Renaming, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/nodes/{name}/rename", params(("name" = String, Path)), request_body = RenameRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn rename(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(lock): Extension<WriteLock>,
     Path(name): Path<String>,
-    Body(Renaming { to, reason }): Body<Renaming>,
+    JsonBody(RenameRequest { to, reason }): JsonBody<RenameRequest>,
 ) -> Result<Json<Committed>, Problem> {
-    let (node, reason): (NodeId, _) = (parse(&name)?, checked(&reason)?);
+    let (node, reason): (NodeId, _) = (parse(&name)?, validate_reason(&reason)?);
     let _held = lock.0.lock().await;
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let old = state.store.read(|committed| committed.nodes.get(&node).map(|record| record.node.clone()));
-    let old = old.ok_or_else(|| Problem::not_there(&format!("node {node}"), "node list"))?;
+    let old = old.ok_or_else(|| Problem::not_found(&format!("node {node}"), "node list"))?;
     let to = state.seal.renamed(&old, to).map_err(|error| {
         Problem::bad_request(policies::causes(&error), "set that secret again with `hactl node set`")
     })?;

@@ -1,15 +1,15 @@
-//! Accepts connections, of HTTPS or of plain HTTP, and hands their requests to a router.
+//! Accepts HTTPS or plain HTTP connections and passes their requests to a router.
 //!
-//! Why it exists: `axum::serve` knows neither TLS nor limits. Here each connection has a place among
-//! `connections_max`, a time limit for its handshake and for each request's headers, and its client
-//! certificate goes along with every request. One that does not authenticate is closed, and at once if its place is needed. What it never does: wait for one connection while another is ready.
+//! `axum::serve` supports neither TLS nor limits. Here each connection takes one of `connections_max` slots and has a timeout for its
+//! handshake and for each request's headers. Its client certificate is attached to every request. A connection that does not
+//! authenticate is closed, and sooner if its slot is needed. A slow connection never blocks another.
 
 use crate::config::Api;
 use axum::{Extension, Router};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
-use raft_store::{Guest, Places, Vacancy};
+use raft_store::{ConnectionLimiter, Slot, SlotPermit};
 use rustls::pki_types::CertificateDer;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,21 +22,21 @@ use tokio_rustls::TlsAcceptor;
 
 /// What the accept loop adds to every request.
 #[derive(Clone, Debug)]
-pub struct Peer {
-    /// The client's, if the handshake has accepted one.
+pub struct ApiPeer {
+    /// The client certificate, if the handshake accepted one.
     pub certificate: Option<Arc<CertificateDer<'static>>>,
     pub address: SocketAddr,
-    pub(super) guest: Guest,
+    pub(super) slot: Slot,
 }
 
-/// How long a connection has to authenticate while others wait for its place. Lower: a slow client with a token is cut off.
-/// Higher: an operator waits longer behind strangers.
-const STRANGER_TIME_MIN: Duration = Duration::from_secs(1);
+/// Time that a connection gets to authenticate while others wait for its slot. Lower: a slow client with a token is disconnected.
+/// Higher: an operator waits longer behind unauthenticated peers.
+const AUTH_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// How long requests under way may take after the daemon was told to stop.
-const GOODBYE: Duration = Duration::from_secs(2);
+/// Time that in-flight requests get to finish at shutdown.
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// Serves HTTPS, or without `tls` plain HTTP, until `stop` becomes true or its sender is gone; then lets requests under way end.
+/// Serves HTTPS, or plain HTTP without `tls`, until `stop` becomes true or its sender is dropped. Then lets in-flight requests finish.
 pub async fn serve(
     listener: TcpListener,
     tls: Option<Arc<rustls::ServerConfig>>,
@@ -45,21 +45,21 @@ pub async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let acceptor = tls.map(TlsAcceptor::from);
-    let mut places = Places::new(limits.connections_max, STRANGER_TIME_MIN);
+    let mut limiter = ConnectionLimiter::new(limits.connections_max, AUTH_GRACE_PERIOD);
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
-            accepted = accept(&listener, &mut places) => accepted,
+            accepted = accept(&listener, &mut limiter) => accepted,
             Some(ended) = connections.join_next() => {
                 report(ended);
                 continue;
             }
-            () = told(&mut stop) => break,
+            () = wait_for_stop(&mut stop) => break,
         };
-        let Some((stream, address, place)) = accepted else { continue };
+        let Some((stream, address, vacancy)) = accepted else { continue };
         let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
-        connections.spawn(places.seat(place, move |guest| {
-            connection(stream, Peer { certificate: None, address, guest }, acceptor, limits, router, stop)
+        connections.spawn(limiter.admit(vacancy, move |slot| {
+            connection(stream, ApiPeer { certificate: None, address, slot }, acceptor, limits, router, stop)
         }));
     }
     let all_ended = async {
@@ -67,16 +67,19 @@ pub async fn serve(
             report(ended);
         }
     };
-    if tokio::time::timeout(GOODBYE, all_ended).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, all_ended).await.is_err() {
         tracing::info!(open = connections.len(), "closing API connections that are still open at shutdown");
     }
 }
 
-/// The next connection, once there is a place for it; until then the kernel's queue holds it.
-async fn accept(listener: &TcpListener, places: &mut Places) -> Option<(TcpStream, SocketAddr, Vacancy)> {
-    let place = places.vacancy().await?;
+/// Waits for a free slot, then accepts a connection. Until then, connections wait in the kernel's backlog.
+async fn accept(
+    listener: &TcpListener,
+    limiter: &mut ConnectionLimiter,
+) -> Option<(TcpStream, SocketAddr, SlotPermit)> {
+    let vacancy = limiter.acquire().await?;
     match listener.accept().await {
-        Ok((stream, address)) => Some((stream, address, place)),
+        Ok((stream, address)) => Some((stream, address, vacancy)),
         Err(error) => {
             // Out of file descriptors is the usual reason; without a pause this would spin.
             tracing::warn!(%error, "cannot accept an API connection");
@@ -88,46 +91,46 @@ async fn accept(listener: &TcpListener, places: &mut Places) -> Option<(TcpStrea
 
 async fn connection(
     stream: TcpStream,
-    mut peer: Peer,
+    mut peer: ApiPeer,
     acceptor: Option<TlsAcceptor>,
     limits: Api,
     router: Router,
     stop: watch::Receiver<bool>,
 ) {
     let (address, header_time) = (peer.address, Duration::from_millis(limits.header_time_max.0));
-    // Small answers must not wait for an acknowledgement (Nagle); that it cannot be set only costs time.
+    // Disable Nagle's algorithm, which delays small responses. A failure only costs latency.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
     }
     let Some(acceptor) = acceptor else {
-        return requests(stream, peer, header_time, router, stop).await;
+        return serve_requests(stream, peer, header_time, router, stop).await;
     };
     let handshake = acceptor.accept(stream).into_fallible();
     let stream = match tokio::time::timeout(header_time, handshake).await {
         Ok(Ok(stream)) => stream,
         Ok(Err((error, stream))) => {
             tracing::debug!(%address, %error, "TLS handshake failed");
-            return let_the_alert_arrive(stream, header_time).await;
+            return drain_after_alert(stream, header_time).await;
         }
         Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     peer.certificate = certificate.cloned().map(Arc::new);
-    requests(stream, peer, header_time, router, stop).await;
+    serve_requests(stream, peer, header_time, router, stop).await;
 }
 
-/// Answers the requests of one connection until it ends, or those under way if the daemon is told to stop.
-async fn requests(
+/// Serves one connection until it closes. At shutdown, finishes only the in-flight requests.
+async fn serve_requests(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    peer: Peer,
+    peer: ApiPeer,
     header_time: Duration,
     router: Router,
     mut stop: watch::Receiver<bool>,
 ) {
-    let (address, guest) = (peer.address, peer.guest.clone());
-    let stays_a_stranger = async {
+    let (address, slot) = (peer.address, peer.slot.clone());
+    let auth_timeout = async {
         tokio::time::sleep(header_time).await;
-        if guest.is_known() {
+        if slot.is_authenticated() {
             std::future::pending::<()>().await;
         }
     };
@@ -143,7 +146,7 @@ async fn requests(
     tokio::pin!(serving);
     let ended = tokio::select! {
         ended = serving.as_mut() => ended,
-        () = async { tokio::select! { () = told(&mut stop) => {}, () = stays_a_stranger => {} } } => {
+        () = async { tokio::select! { () = wait_for_stop(&mut stop) => {}, () = auth_timeout => {} } } => {
             serving.as_mut().graceful_shutdown();
             serving.await
         }
@@ -153,22 +156,21 @@ async fn requests(
     }
 }
 
-/// Reads what a refused client still sends, until it hangs up. Closing with bytes unread resets the connection, and a
-/// reset overtakes the alert that says why (RFC 1122 §4.2.2.13): the client could not tell a bad certificate from an
-/// order whose outcome is unknown.
-async fn let_the_alert_arrive(mut stream: TcpStream, header_time: Duration) {
+/// Reads from a rejected client until it disconnects. Closing with unread bytes resets the connection, and the reset can overtake the
+/// TLS alert (RFC 1122 §4.2.2.13). The client then could not distinguish a bad certificate from an order whose outcome is unknown.
+async fn drain_after_alert(mut stream: TcpStream, header_time: Duration) {
     let mut sink = tokio::io::sink();
-    let until_it_hangs_up = tokio::io::copy(&mut stream, &mut sink);
-    // However that ends, there is nothing more to say to it.
-    drop(tokio::time::timeout(header_time, until_it_hangs_up).await);
+    let until_closed = tokio::io::copy(&mut stream, &mut sink);
+    // The result does not matter: the connection is closed either way.
+    drop(tokio::time::timeout(header_time, until_closed).await);
 }
 
-/// Waits until the daemon is told to stop, or until whoever would tell is gone.
-async fn told(stop: &mut watch::Receiver<bool>) {
+/// Waits until `stop` becomes true or its sender is dropped.
+async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     drop(stop.wait_for(|stop| *stop).await);
 }
 
-/// A panic in one connection ends that connection only, but it is our mistake and must be seen.
+/// Logs a panic in a connection task. It ends only that connection, but it is a bug and must be visible.
 fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
         tracing::error!(%error, "API connection task failed");

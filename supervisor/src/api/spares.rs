@@ -1,7 +1,7 @@
-//! Requests about spares: which there are, whom each would cover, and what keeps it from being taken.
+//! Lists the spares, the instances that each would cover, and why it does not fit the others.
 //!
-//! Why it exists: spares are looked after as a stock, and `node list` tells of each only what it tells of every node. What
-//! it never does: choose one, or change one; adding and removing are those of nodes.
+//! Operators manage spares as a pool and need more detail than `node list` shows. This module neither selects nor changes spares; they
+//! are added and removed like any other node.
 
 use super::facts::Facts;
 use super::read::facts;
@@ -20,9 +20,9 @@ use utoipa::ToSchema;
 pub enum HolderState {
     /// It is running, and needs no boot.
     Warm,
-    /// It is not heard, and is powered on first.
+    /// It sends no heartbeats, and is powered on first.
     Cold,
-    /// Its holder has stopped reporting, so it takes none.
+    /// Its holder has stopped reporting, so it cannot take over a service.
     Silent,
 }
 
@@ -61,7 +61,7 @@ pub struct SpareLine {
     /// Instances that would move to it if their node were lost now.
     #[schema(value_type = Vec<String>)]
     pub covers: Vec<InstanceId>,
-    /// Instances whose requirements it meets.
+    /// Number of instances whose requirements it meets.
     pub fits: u64,
     /// Why it does not fit the other instances.
     pub misses: Vec<String>,
@@ -79,7 +79,8 @@ pub(super) async fn list(
     let view = state.view.borrow().clone();
     let committed = state.store.read(Clone::clone);
     let uses = tokio::task::spawn_blocking(move || policies::spare_uses(&committed, &view)).await;
-    let uses = uses.map_err(|error| Problem::broken(format!("cannot match spares to instances: {error}")))?;
+    let uses =
+        uses.map_err(|error| Problem::internal(format!("cannot match spares to instances: {error}")))?;
     Ok(Json(facts(&state, &caller, |facts| facts.spares(&uses))))
 }
 
@@ -90,8 +91,8 @@ impl Facts<'_> {
         let line = |(name, record): (&NodeId, &NodeRecord)| {
             let SpareUse { covers, fits, misses } = uses.get(name).cloned().unwrap_or_default();
             let capabilities = record.capabilities();
-            let is_heard = self.view.nodes.get(name).is_some_and(|node| node.heard().is_some());
-            let holder = record.holder.as_ref().map(|holder| match (holder.is_silent, is_heard) {
+            let is_alive = self.view.nodes.get(name).is_some_and(|node| node.heartbeat_epoch().is_some());
+            let holder = record.holder.as_ref().map(|holder| match (holder.is_silent, is_alive) {
                 (true, _) => HolderState::Silent,
                 (false, true) => HolderState::Warm,
                 (false, false) => HolderState::Cold,
@@ -100,7 +101,7 @@ impl Facts<'_> {
                 holder,
                 name: name.clone(),
                 power: self.power_of(name),
-                waits_hot: self.view.nodes.get(name).is_some_and(NodeView::waits_hot),
+                waits_hot: self.view.nodes.get(name).is_some_and(NodeView::is_hot_standby),
                 takeover: record.takeover,
                 cordoned: record.cordoned,
                 maintenance: record.maintenance.is_some(),

@@ -1,17 +1,18 @@
-//! Ends a streamed answer when its caller's rights end. Every route of the API passes here, so no handler checks this itself.
+//! Ends a streamed response when its caller loses access. This applies to every API route, so handlers need no check of their own.
 
 use super::ApiState;
-use super::proof::Shown;
+use super::proof::PresentedCredential;
 use crate::auth::Caller;
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
 use futures::stream::{self, StreamExt};
 use std::time::Duration;
 
-/// How long a stream that sends nothing stays open after its caller's rights have ended.
+/// How often an idle stream rechecks its caller's access.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// In the extensions of a stream that has an end. It is cut off with an error, so that nobody takes a part for the whole.
+/// Response extension that marks a finite stream. Such a stream is aborted with an error, so that a partial download is not mistaken
+/// for a complete one.
 #[derive(Clone, Copy)]
 pub(super) struct Download;
 
@@ -19,24 +20,24 @@ pub(super) fn while_authorized(
     response: Response,
     state: ApiState,
     caller: Caller,
-    shown: Shown,
+    presented: PresentedCredential,
 ) -> Response {
     if response.body().size_hint().exact().is_some() {
         return response;
     }
     let is_download = response.extensions().get::<Download>().is_some();
     let (head, body) = response.into_parts();
-    let open = Some((body.into_data_stream(), state, caller, shown));
+    let open = Some((body.into_data_stream(), state, caller, presented));
     let chunks = stream::unfold(open, move |open| async move {
-        let (mut chunks, state, caller, shown) = open?;
+        let (mut chunks, state, caller, presented) = open?;
         loop {
-            // Read before the check, so that nothing is sent that arose after the check held.
+            // Read before checking, so that only data produced while the caller had access is sent.
             let next = tokio::time::timeout(CHECK_EVERY, chunks.next()).await;
-            if !shown.is_still(&state, &caller).await {
+            if !presented.still_resolves_to(&state, &caller).await {
                 return is_download.then(|| (Err(axum::Error::new("the caller's rights have ended")), None));
             }
             if let Ok(chunk) = next {
-                return Some((chunk?, Some((chunks, state, caller, shown))));
+                return Some((chunk?, Some((chunks, state, caller, presented))));
             }
         }
     });

@@ -1,13 +1,14 @@
-//! What a tenant may do, and what it sees: its own instances and what happens to them.
+//! Tenant authorization and visibility: a tenant sees and controls only its own instances.
 //!
-//! Why it exists: both are said in one place, so that a new route is closed to tenants, a new kind of order refused, and a new field of
-//! the state empty, until somebody writes otherwise here. What it never does: tell a tenant apart what is another's and what is not there.
+//! Both are defined here and deny by default: a new route is closed to tenants, a new kind of order is refused, and a new state field
+//! is empty until it is listed here. A tenant cannot distinguish another tenant's object from one that does not exist.
 //!
-//! Answers are not filtered one by one. They are made by the same functions as everybody's, from a state that has nothing else in it.
+//! Responses are not filtered individually. They are built by the same functions as for any caller, from a state that contains only the
+//! tenant's objects.
 
-use super::{Code, Problem};
-use crate::auth::{Caller, Reach};
-use crate::tenants::Denied;
+use super::{ErrorCode, Problem};
+use crate::auth::{Caller, Scope};
+use crate::tenants::TenantAuthError;
 use axum::http::Method;
 use policies::{
     Check, ClusterState, Command, Event, InstanceId, InstanceRecord, Level, NodeView, Order, Plan,
@@ -16,15 +17,15 @@ use policies::{
 
 /// What tenants may do with a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Access {
-    /// Read, or order, about their own.
+enum TenantAccess {
+    /// A tenant may use the route on its own objects.
     Own,
     Closed,
 }
-use Access::{Closed, Own};
+use TenantAccess::{Closed, Own};
 
-/// Every route. What is not in it is closed.
-const ROUTES: &[(&str, &str, Access)] = &[
+/// Tenant access for every route. Routes that are not listed are closed.
+const ROUTES: &[(&str, &str, TenantAccess)] = &[
     ("GET", "/healthz", Closed),
     ("GET", "/metrics", Closed),
     ("GET", "/openapi.json", Closed),
@@ -34,7 +35,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("GET", "/v1/flight", Closed),
     ("GET", "/v1/me", Own),
     ("POST", "/v1/console-link", Own),
-    // The web console's listener answers these before it knows a caller.
+    // The web console's listener serves these before authentication.
     ("GET", "/v1/session", Closed),
     ("POST", "/v1/session", Closed),
     ("DELETE", "/v1/session", Closed),
@@ -141,15 +142,16 @@ const ROUTES: &[(&str, &str, Access)] = &[
 /// Whether this caller may use this route at all.
 ///
 /// # Errors
-/// What tenants may do instead.
+/// If the route is closed to tenants. The hint lists what they may do.
 pub(super) fn may_use(caller: &Caller, method: &Method, route: Option<&str>) -> Result<(), Problem> {
-    // Whatever is answered to GET is answered to HEAD, without its body.
+    // HEAD has the same access as GET.
     let method = if *method == Method::HEAD { Method::GET } else { method.clone() };
-    let is_this = |(of, path, _): &&(&str, &str, Access)| *of == method.as_str() && Some(*path) == route;
+    let is_this =
+        |(of, path, _): &&(&str, &str, TenantAccess)| *of == method.as_str() && Some(*path) == route;
     let access = ROUTES.iter().find(is_this).map_or(Closed, |(_, _, access)| *access);
-    match (&caller.reach, access) {
-        (Reach::Cluster, Own | Closed) | (Reach::Tenant { .. }, Own) => Ok(()),
-        (Reach::Tenant { .. }, Closed) => Err(not_for_tenants(caller)),
+    match (&caller.scope, access) {
+        (Scope::Cluster, Own | Closed) | (Scope::Tenant { .. }, Own) => Ok(()),
+        (Scope::Tenant { .. }, Closed) => Err(not_for_tenants(caller)),
     }
 }
 
@@ -159,20 +161,20 @@ fn not_for_tenants(caller: &Caller) -> Problem {
                 `instance evacuate`, `backup`, `restore`, `shutdown`, `start`, `reboot`, `nmi` and `console`, \
                 `failover list`, `show`, `approve` and `cancel`, `order list` and `cancel`, `explain`, \
                 `events` and `policy effective`";
-    Problem::new(Code::NotAllowed, error, hint)
+    Problem::new(ErrorCode::NotAllowed, error, hint)
 }
 
-/// Whether this caller may give this order: a tenant, only about what is its own. What is another's is not there.
+/// Checks that the caller may give this order. A tenant may act only on its own objects; other objects are reported as not found.
 pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) -> Result<(), Problem> {
-    let Reach::Tenant { tenant, .. } = &caller.reach else { return Ok(()) };
+    let Scope::Tenant { tenant, .. } = &caller.scope else { return Ok(()) };
     match order {
-        // There the old node would stay in maintenance, where nothing powers it off again (R3).
+        // Below this level the old node would stay in maintenance, where nothing powers it off again (R3).
         Command::Evacuate { instance: name, .. } | Command::Restore { instance: name, .. }
             if state.level < Level::SERVICES =>
         {
             let home = state.nodes.get(&instance(state, caller, name)?.node);
             let error = format!("{name} is shut down, starting or in maintenance; nothing was changed");
-            let refusal = Problem::new(Code::Rejected, error, "move it once it is protected again");
+            let refusal = Problem::new(ErrorCode::Rejected, error, "move it once it is protected again");
             if home.is_some_and(|it| it.maintenance.is_some()) { Err(refusal) } else { Ok(()) }
         }
         Command::Withdraw { request: Request::Evacuate(name) | Request::Move(name), .. }
@@ -188,12 +190,12 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Backup { instance: name, .. } => instance(state, caller, name).map(drop),
         Command::Cancel { plan, .. } => {
             let is_own = state.plans.get(plan).is_some_and(|plan| moves_own(state, tenant, plan));
-            let not_there = || Problem::not_there(&format!("failover {plan}"), "failover list");
-            is_own.then_some(()).ok_or_else(not_there)
+            let not_found = || Problem::not_found(&format!("failover {plan}"), "failover list");
+            is_own.then_some(()).ok_or_else(not_found)
         }
         Command::Note { .. }
-        | Command::Describe(_)
-        | Command::Piece { .. }
+        | Command::ApplyInventory(_)
+        | Command::Chunk { .. }
         | Command::SetPolicy { .. }
         | Command::DeletePolicy { .. }
         | Command::Delete { .. }
@@ -211,10 +213,10 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Fence { .. }
         | Command::ConfirmOff { .. }
         | Command::Release { .. }
-        | Command::ByHand { .. }
+        | Command::ManualPower { .. }
         | Command::Drill { .. }
         | Command::Withdraw { .. }
-        | Command::Distrust { .. }
+        | Command::MarkUnverified { .. }
         | Command::Adopt { .. }
         | Command::Access(_)
         | Command::Disk { .. }
@@ -227,18 +229,18 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
     }
 }
 
-/// An instance, if it is this caller's to see.
+/// Returns an instance, if the caller may see it.
 pub(super) fn instance<'a>(
     state: &'a ClusterState,
     caller: &Caller,
     name: &InstanceId,
 ) -> Result<&'a InstanceRecord, Problem> {
-    let is_seen = |record: &&InstanceRecord| match &caller.reach {
-        Reach::Cluster => true,
-        Reach::Tenant { tenant, .. } => owns(tenant, record),
+    let is_visible = |record: &&InstanceRecord| match &caller.scope {
+        Scope::Cluster => true,
+        Scope::Tenant { tenant, .. } => owns(tenant, record),
     };
-    let not_there = || Problem::not_there(&format!("instance {name}"), "instance list");
-    state.instances.get(name).filter(is_seen).ok_or_else(not_there)
+    let not_found = || Problem::not_found(&format!("instance {name}"), "instance list");
+    state.instances.get(name).filter(is_visible).ok_or_else(not_found)
 }
 
 fn owns(tenant: &TenantId, record: &InstanceRecord) -> bool {
@@ -250,7 +252,7 @@ fn moves_own(state: &ClusterState, tenant: &TenantId, plan: &Plan) -> bool {
     instance.is_some_and(|record| owns(tenant, record))
 }
 
-/// The part of the state and of the view that is the tenant's: its instances, their nodes, policies and failovers.
+/// Returns the tenant's part of the state and the view: its instances, and their nodes, policies and failovers.
 pub(super) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (ClusterState, View) {
     let instances = state.instances.iter().filter(|(_, record)| owns(tenant, record));
     let mut own = ClusterState {
@@ -258,7 +260,7 @@ pub(super) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
         leadership: state.leadership,
         armed: state.armed.clone(),
         instances: instances.map(|(name, record)| (name.clone(), record.clone())).collect(),
-        // Not what comes with an empty state: policies that protect none of its instances are not its business.
+        // Omit the presets of the default state: a tenant sees only the policies that protect its instances.
         policies: Default::default(),
         ..ClusterState::default()
     };
@@ -268,19 +270,20 @@ pub(super) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
         own.policies.extend(policy.map(|(name, policy)| (name.clone(), only_for(tenant, policy))));
     }
     for record in own.nodes.values_mut() {
-        record.withheld = record.withheld.take().map(without_others);
+        record.withheld = record.withheld.take().map(redact_reason);
         record.leftovers = None;
         record.key_known_to.clear();
         if let Some(holder) = &mut record.holder {
             holder.status.prepared.clear();
             holder.status.holding.take_if(|it| !own.instances.contains_key(&it.instance));
         }
-        // The node may have been another's before. The order that has paused it is about this instance, whoever gave it.
+        // The node may have belonged to another tenant, so hide others' operations. Keep the one that paused this instance, whoever
+        // ordered it.
         let pause = state.instance_on(&record.node.name).and_then(|it| state.pause_of(it));
         let is_same = |order: &Order| pause.is_some_and(|it| it.by == order.by && it.reason == order.reason);
-        let pausing = record.errands.last().filter(|it| is_same(&it.order)).map(|it| it.intent.token);
+        let pausing = record.operations.last().filter(|it| is_same(&it.order)).map(|it| it.intent.token);
         let own_name = format!("tenant/{tenant}/");
-        record.errands.retain(|it| it.order.by.starts_with(&own_name) || Some(it.intent.token) == pausing);
+        record.operations.retain(|it| it.order.by.starts_with(&own_name) || Some(it.intent.token) == pausing);
     }
     let plans = state.plans.values().filter(|plan| moves_own(state, tenant, plan));
     own.plans = plans.map(|plan| (plan.id, part_of_plan(plan, tenant))).collect();
@@ -289,7 +292,7 @@ pub(super) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
 }
 
 fn part_of_view(view: &View, own: &ClusterState) -> View {
-    let plain = |reasons: &Vec<Waiting>| reasons.iter().cloned().map(without_others).collect::<Vec<_>>();
+    let plain = |reasons: &Vec<Waiting>| reasons.iter().cloned().map(redact_reason).collect::<Vec<_>>();
     let nodes = view.nodes.iter().filter(|(name, _)| own.nodes.contains_key(*name));
     let instances = view.instances.iter().filter(|(name, _)| own.instances.contains_key(*name));
     let plans = view.plans.iter().filter(|(id, _)| own.plans.contains_key(id));
@@ -305,11 +308,11 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
     View {
         differences: 0,
         needed: Default::default(),
-        would_doubt: None,
+        would_abstain: None,
         member: view.member,
         at: view.at,
         leads: view.leads,
-        not_acting: view.not_acting.clone().map(without_others),
+        not_acting: view.not_acting.clone().map(redact_reason),
         members: view.members.clone(),
         nodes: nodes
             .map(|(name, node)| {
@@ -322,7 +325,7 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
     }
 }
 
-/// A policy may name other tenants to which it applies, too.
+/// Removes other tenants' names from a policy's selector.
 fn only_for(tenant: &TenantId, record: &PolicyRecord) -> PolicyRecord {
     let mut record = record.clone();
     record.policy.applies.tenants.retain(|applies| applies == tenant);
@@ -331,7 +334,7 @@ fn only_for(tenant: &TenantId, record: &PolicyRecord) -> PolicyRecord {
 
 fn part_of_plan(plan: &Plan, tenant: &TenantId) -> Plan {
     let mut plan = plan.clone();
-    // Why a spare was not taken may tell to whom it is promised.
+    // The reason why a spare was not chosen may reveal whom it is reserved for.
     plan.decision.runners_up = vec![];
     if plan.tenant.as_ref() != Some(tenant) {
         plan.tenant = None;
@@ -340,17 +343,17 @@ fn part_of_plan(plan: &Plan, tenant: &TenantId) -> Plan {
     plan
 }
 
-/// A reason without what it says of others' spares and failovers.
-pub(super) fn without_others(reason: Waiting) -> Waiting {
+/// Removes details about other tenants' spares and failovers from a reason.
+pub(super) fn redact_reason(reason: Waiting) -> Waiting {
     match reason {
         Waiting::NoFittingSpare { .. } => Waiting::NoFittingSpare { missing: vec![] },
         Waiting::Draining { token, older: _ } => {
             Waiting::Draining { older: "a step of an earlier failover".to_owned(), token }
         }
         Waiting::OutsideWindow { begins, meanwhile } => {
-            Waiting::OutsideWindow { begins, meanwhile: Box::new(without_others(*meanwhile)) }
+            Waiting::OutsideWindow { begins, meanwhile: Box::new(redact_reason(*meanwhile)) }
         }
-        Waiting::CannotFinish { why } => Waiting::CannotFinish { why: Box::new(without_others(*why)) },
+        Waiting::CannotFinish { why } => Waiting::CannotFinish { why: Box::new(redact_reason(*why)) },
         Waiting::WouldHold { place, max, .. } => Waiting::WouldHold { place, max, failed: vec![] },
         reason @ (Waiting::NotLeader { .. }
         | Waiting::TakingOver
@@ -358,14 +361,14 @@ pub(super) fn without_others(reason: Waiting) -> Waiting {
         | Waiting::Disarmed { .. }
         | Waiting::Maintenance { .. }
         | Waiting::MembersDisagree { .. }
-        | Waiting::MembersDoubt { .. }
-        | Waiting::WouldDoubt { .. }
+        | Waiting::MembersAbstain { .. }
+        | Waiting::WouldAbstain { .. }
         | Waiting::DomainsTooFew { .. }
-        | Waiting::AskingKernel
+        | Waiting::Probing
         | Waiting::CannotProbe { .. }
         | Waiting::NeverHeard
         | Waiting::NotSeenRunning { .. }
-        | Waiting::Gray { .. }
+        | Waiting::Degraded { .. }
         | Waiting::Hold { .. }
         | Waiting::CalledOff { .. }
         | Waiting::HoldSettles { .. }
@@ -402,9 +405,9 @@ pub(super) fn without_others(reason: Waiting) -> Waiting {
     }
 }
 
-/// Whether a caller sees an event: a tenant does if it is about its instances, by who owns what now, and about nobody else's.
-pub(super) fn sees(state: &ClusterState, caller: &Caller, event: &Event) -> bool {
-    let Reach::Tenant { tenant, .. } = &caller.reach else { return true };
+/// Whether the caller may see an event. A tenant may if the event concerns instances that it currently owns, and no others.
+pub(super) fn may_see(state: &ClusterState, caller: &Caller, event: &Event) -> bool {
+    let Scope::Tenant { tenant, .. } = &caller.scope else { return true };
     let is_own = |name: &str| {
         let record = name.parse::<InstanceId>().ok().and_then(|name| state.instances.get(&name));
         record.is_some_and(|record| owns(tenant, record))
@@ -413,43 +416,43 @@ pub(super) fn sees(state: &ClusterState, caller: &Caller, event: &Event) -> bool
     for object in &event.about {
         match object.split_once('/') {
             Some(("instance", name)) if is_own(name) => about_own = true,
-            // A failover is told together with the instance that it moves.
+            // An event about a failover also names the instance that it moves.
             Some(("node" | "failover", _)) => {}
             _ => return false,
         }
     }
-    // What a forced order leaves without cover is only in its text.
+    // The instances that a forced order leaves unprotected appear only in the event's text.
     let mut named = event.text.split_whitespace().filter_map(|word| word.strip_prefix("instance/"));
     about_own && named.all(|name| is_own(name.trim_end_matches([':', ';', ',', '.'])))
 }
 
-/// Why a tenant was not let in, as an answer.
-pub(super) fn denied(why: &Denied) -> Problem {
-    let (code, hint) = match why {
-        Denied::NoCloud | Denied::Unknown => (
-            Code::NotAuthenticated,
+/// Converts a tenant's authentication failure to an error response.
+pub(super) fn denied(cause: &TenantAuthError) -> Problem {
+    let (code, hint) = match cause {
+        TenantAuthError::NoCloud | TenantAuthError::InvalidToken => (
+            ErrorCode::NotAuthenticated,
             "get a new Keystone token for the project that owns the instances, and send it as `X-Auth-Token`",
         ),
-        Denied::WhichCloud | Denied::NotThere => (
-            Code::BadRequest,
+        TenantAuthError::AmbiguousCloud | TenantAuthError::UnknownCloud => (
+            ErrorCode::BadRequest,
             "name the provider that issued your token: `X-HA-Provider: NAME` (`hactl --os-provider NAME`)",
         ),
-        Denied::NoProject => (Code::NotAllowed, "log in with a project-scoped token"),
-        Denied::NoRole(_) => {
-            (Code::NotAllowed, "ask the project's administrator for the role reader or member")
+        TenantAuthError::NoProject => (ErrorCode::NotAllowed, "log in with a project-scoped token"),
+        TenantAuthError::NoRole(_) => {
+            (ErrorCode::NotAllowed, "ask the project's administrator for the role reader or member")
         }
-        Denied::CannotTell(_) => (
-            Code::NotYet,
+        TenantAuthError::Unavailable(_) => (
+            ErrorCode::NotYet,
             "nothing was done; retry when Keystone is available. This member's log has the cause. Operator certificates still work",
         ),
     };
-    Problem::new(code, why.to_string(), hint)
+    Problem::new(code, cause.to_string(), hint)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::explain::{Unexplained, explain};
+    use crate::api::explain::{ExplainError, explain};
     use crate::api::facts::Facts;
     use crate::auth::Role;
     use crate::story::{mid_failover, name};
@@ -459,14 +462,14 @@ mod tests {
     use tokio::time::Instant;
 
     fn caller(tenant: &str) -> Caller {
-        let reach = Reach::Tenant { tenant: name(tenant), until: Instant::now() };
-        Caller { name: format!("tenant/{tenant}/eve"), role: Role::Operator, reach }
+        let reach = Scope::Tenant { tenant: name(tenant), until: Instant::now() };
+        Caller { name: format!("tenant/{tenant}/eve"), role: Role::Operator, scope: reach }
     }
 
-    /// `web`, which moves from n1 to n2, is shop's; `db` on n3 is bank's.
+    /// `web` belongs to shop and moves from n1 to n2; `db` belongs to bank and runs on n3.
     fn two_tenants() -> (ClusterState, View) {
-        let story = mid_failover();
-        let (mut state, mut view) = (story.state, story.view);
+        let fixture = mid_failover();
+        let (mut state, mut view) = (fixture.state, fixture.view);
         let web = state.instances.get_mut(&name::<InstanceId>("web")).unwrap();
         Arc::make_mut(&mut web.instance).tenant = Some(name("shop"));
         let mut db = web.clone();
@@ -488,10 +491,10 @@ mod tests {
 
     #[test]
     fn the_consoles_lines_in_a_diagnosis_are_only_for_the_project_that_had_the_instance() {
-        use policies::{Outcome, Seen};
+        use policies::{Confirmation, Outcome};
         let (mut state, view) = two_tenants();
         let lines = ["chassis: power on", "console, connected since noon, last lines:", "root password"];
-        let outcome = Outcome::Done(Seen::Diagnosed(lines.map(String::from).into()));
+        let outcome = Outcome::Done(Confirmation::Diagnosed(lines.map(String::from).into()));
         for plan in state.plans.values_mut() {
             (plan.tenant, plan.intents[0].end) = (Some(name("shop")), Some((outcome.clone(), Wall(1))));
         }
@@ -511,11 +514,11 @@ mod tests {
         let (code, values) = ("step_ended".to_owned(), serde_json::json!({ "outcome": outcome }).into());
         let event =
             Event { index: LogIndex(1), at: Wall(1), about: vec![], text: String::new(), code, values };
-        let of_cluster = |role| Caller { name: "ann".to_owned(), role, reach: Reach::Cluster };
+        let of_cluster = |role| Caller { name: "ann".to_owned(), role, scope: Scope::Cluster };
         for (caller, sees) in
             [(of_cluster(Role::Operator), true), (of_cluster(Role::Reader), false), (caller("bank"), false)]
         {
-            let event = crate::api::events::shown_to(&caller, event.clone());
+            let event = crate::api::events::redact_for(&caller, event.clone());
             assert_eq!(shown(format!("{event:?}")), [true, sees], "{caller:?}");
         }
     }
@@ -550,7 +553,7 @@ mod tests {
 
     #[test]
     fn what_is_not_listed_is_closed_to_tenants_and_to_nobody_else() {
-        let (operator, tenant) = (Caller { reach: Reach::Cluster, ..caller("shop") }, caller("shop"));
+        let (operator, tenant) = (Caller { scope: Scope::Cluster, ..caller("shop") }, caller("shop"));
         for (method, route, open) in [
             (Method::GET, Some("/v1/instances"), true),
             (Method::HEAD, Some("/v1/instances"), true),
@@ -567,16 +570,16 @@ mod tests {
     #[test]
     fn the_part_of_a_tenant_has_nothing_of_another() {
         let (state, view) = two_tenants();
-        let told = |tenant: &str| {
+        let visible_json = |tenant: &str| {
             let (own, own_view) = part(&state, &view, &name(tenant));
             let own = serde_json::to_string(&own).unwrap();
             own + &serde_json::to_string(&own_view).unwrap()
         };
-        let shop = told("shop");
+        let shop = visible_json("shop");
         for (other, is_there) in [("\"web\"", true), ("bank", false), ("db", false), ("n3", false)] {
             assert_eq!(shop.contains(other), is_there, "{other}: {shop}");
         }
-        let bank = told("bank");
+        let bank = visible_json("bank");
         for other in ["web", "shop", "n1", "n2"] {
             assert!(!bank.contains(other), "{other}: {bank}");
         }
@@ -589,7 +592,7 @@ mod tests {
     fn a_tenant_s_node_names_no_other_instance_that_its_holder_knows() {
         let (mut state, view) = two_tenants();
         let mut status = crate::story::holding(policies::ServiceState::Running, None, policies::Epoch(1));
-        status.prepared.insert(name("payroll"), policies::Prepared::default());
+        status.prepared.insert(name("payroll"), policies::SpareReadiness::default());
         let volumes = status.holding.as_ref().unwrap().volumes.clone();
         let node = state.nodes.get_mut(&name("n1")).unwrap();
         node.holder = Some(Box::new(policies::HolderRecord {
@@ -615,7 +618,7 @@ mod tests {
         assert_eq!(facts.effective_policy(&name("web")).unwrap().detail.instances, 1);
         assert!(explain(facts, "web").is_ok() && explain(facts, &format!("{plan}")).is_ok());
         for other in ["db", "n2", "n3", "nothing"] {
-            assert_eq!(explain(facts, other), Err(Unexplained::NotThere(other.to_owned())));
+            assert_eq!(explain(facts, other), Err(ExplainError::NotFound(other.to_owned())));
         }
     }
 
@@ -629,8 +632,8 @@ mod tests {
         };
         for (instance, tenant, expected) in [
             ("web", "shop", Ok(())),
-            ("web", "bank", Err(Code::NotThere)),
-            ("new", "bank", Err(Code::NotThere)),
+            ("web", "bank", Err(ErrorCode::NotThere)),
+            ("new", "bank", Err(ErrorCode::NotThere)),
         ] {
             let instance: InstanceId = name(instance);
             let evacuate = Command::Evacuate { instance: instance.clone(), reason: reason() };
@@ -639,14 +642,14 @@ mod tests {
         }
         let cancel = |plan| Command::Cancel { plan, reason: reason() };
         assert_eq!(may("shop", &cancel(plan)), Ok(()));
-        assert_eq!(may("bank", &cancel(plan)), Err(Code::NotThere));
-        assert_eq!(may("shop", &cancel(PlanId(4711))), Err(Code::NotThere));
+        assert_eq!(may("bank", &cancel(plan)), Err(ErrorCode::NotThere));
+        assert_eq!(may("shop", &cancel(PlanId(4711))), Err(ErrorCode::NotThere));
         let forced = Command::Forced { order: Box::new(cancel(plan)), gaps: vec![] };
         for order in
             [Command::Arm { reason: reason() }, Command::Fence { node: name("n1"), reason: reason() }, forced]
         {
-            assert_eq!(may("shop", &order), Err(Code::NotAllowed));
-            assert!(may_order(&state, &Caller { reach: Reach::Cluster, ..caller("shop") }, &order).is_ok());
+            assert_eq!(may("shop", &order), Err(ErrorCode::NotAllowed));
+            assert!(may_order(&state, &Caller { scope: Scope::Cluster, ..caller("shop") }, &order).is_ok());
         }
     }
 
@@ -657,8 +660,8 @@ mod tests {
             let about = about.iter().map(|&object| object.to_owned()).collect();
             let event =
                 Event { index: LogIndex(1), at: Wall(1), about, text: text.to_owned(), ..Event::default() };
-            assert!(sees(&state, &Caller { reach: Reach::Cluster, ..caller("shop") }, &event));
-            sees(&state, &caller("shop"), &event)
+            assert!(may_see(&state, &Caller { scope: Scope::Cluster, ..caller("shop") }, &event));
+            may_see(&state, &caller("shop"), &event)
         };
         assert!(of(&["instance/web"], "x"));
         assert!(of(&["failover/f9", "node/n1", "instance/web", "node/n2"], "x"));

@@ -1,9 +1,9 @@
-//! The cluster's users: who they are, and how they come and go.
+//! Lists, adds, changes and removes users, and revokes other credentials.
 
 use super::answers::Committed;
-use super::change::{Body, in_the_future, propose};
+use super::change::{JsonBody, propose, require_future};
 use super::read::parse;
-use super::{ApiState, Code, Problem, invitations};
+use super::{ApiState, ErrorCode, Problem, invitations};
 use crate::auth::{self, Caller, Role};
 use crate::pki;
 use axum::extract::{Path, State};
@@ -13,7 +13,7 @@ use policies::{Command, TenantId, UserId, Wall, causes};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Somebody who can use the API, or no longer can.
+/// An API user, another credential, or a revoked name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UserLine {
     pub name: String,
@@ -23,7 +23,7 @@ pub struct UserLine {
     /// `null` for the whole cluster.
     #[schema(value_type = Option<String>)]
     pub project: Option<TenantId>,
-    /// A user's `certificate` or `token`; otherwise `ca`, or `file` for the leader's tokens.toml.
+    /// `certificate` or `token` for a user; otherwise `ca`, or `file` for the leader's tokens.toml.
     pub credential: String,
     /// When a user's access ends, in milliseconds since 1970.
     #[schema(value_type = Option<u64>)]
@@ -35,7 +35,8 @@ pub struct UserLine {
 /// A user to be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NewUser {
+#[schema(as = NewUser)]
+pub struct AddUserRequest {
     #[schema(value_type = String)]
     pub name: UserId,
     /// `reader`, `operator` or `admin`.
@@ -49,24 +50,26 @@ pub struct NewUser {
     #[serde(default)]
     #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
-    /// Its client certificate in PEM, signed by anybody. Without one it gets a token.
+    /// Its client certificate in PEM, from any issuer. Without one the user gets a token.
     #[serde(default)]
     pub certificate: Option<String>,
 }
 
-/// What adding a user did.
+/// Response to adding a user.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
-pub struct UserAdded {
+#[schema(as = UserAdded)]
+pub struct AddUserResponse {
     #[serde(flatten)]
     pub committed: Committed,
-    /// It cannot be shown again.
+    /// The user's token. It is shown only once.
     pub token: Option<String>,
 }
 
 /// A user's new role and expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct UserRights {
+#[schema(as = UserRights)]
+pub struct SetUserRequest {
     /// `reader`, `operator` or `admin`.
     #[schema(value_type = String)]
     pub role: Role,
@@ -76,16 +79,17 @@ pub struct UserRights {
     pub until: Option<Wall>,
 }
 
-/// Credentials that are no user's.
+/// A request to revoke credentials that do not belong to a user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Revoking {
+#[schema(as = Revoking)]
+pub struct RevokeRequest {
     /// `admin` or `operator-NAME` for certificates from the CA, `token/NAME` for tokens in any member's tokens.toml,
     /// `member-ID` for an invited member that has not joined.
     pub name: String,
 }
 
-/// As a certificate's common name (RFC 5280, ub-common-name), with room for `token/`.
+/// The maximum length of a certificate's common name (RFC 5280, ub-common-name), plus room for `token/`.
 const NAME_BYTES_MAX: usize = 70;
 
 /// Lists the users, the other credentials that the leader knows of, and the revoked names.
@@ -106,7 +110,7 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserL
             by: Some(user.by.clone()),
         }
     });
-    let in_file = state.tokens.callers().map_err(|error| Problem::broken(causes(&error)))?;
+    let in_file = state.tokens.callers().map_err(|error| Problem::internal(causes(&error)))?;
     let valid = auth::caller_named("admin").into_iter().chain(in_file).map(|it| (it.name, Some(it.role)));
     let valid = valid.filter(|(name, _)| !access.revoked.contains(name));
     let others = valid.chain(access.revoked.iter().map(|name| (name.clone(), None))).map(|(name, role)| {
@@ -117,12 +121,12 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserL
 }
 
 /// Adds a user.
-#[utoipa::path(post, path = "/v1/users", operation_id = "add_user", request_body = NewUser, responses((status = 200, body = UserAdded), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/users", operation_id = "add_user", request_body = AddUserRequest, responses((status = 200, body = AddUserResponse), (status = 409, body = Problem)))]
 pub(super) async fn add(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Body(NewUser { name, role, project, until, certificate }): Body<NewUser>,
-) -> Result<Json<UserAdded>, Problem> {
+    JsonBody(AddUserRequest { name, role, project, until, certificate }): JsonBody<AddUserRequest>,
+) -> Result<Json<AddUserResponse>, Problem> {
     if auth::caller_named(name.as_str()).is_some() {
         let error = format!("{name} is a name for the CA's certificates; nothing was changed");
         return Err(Problem::bad_request(error, "choose another name"));
@@ -130,19 +134,19 @@ pub(super) async fn add(
     let (credential, token) = match certificate {
         Some(pem) => (Credential::Certificate(fingerprint(&pem)?), None),
         None => {
-            let token = auth::draw_token().map_err(|error| Problem::broken(causes(&error)))?;
+            let token = auth::generate_token().map_err(|error| Problem::internal(causes(&error)))?;
             (auth::credential_of(&token), Some(token.to_string()))
         }
     };
-    let until = until.map(in_the_future).transpose()?;
+    let until = until.map(require_future).transpose()?;
     let add = AccessChange::Add { name, role, project, credential, until };
     let Json(committed) = propose(&state, &caller, Command::Access(add)).await?;
-    Ok(Json(UserAdded { committed, token }))
+    Ok(Json(AddUserResponse { committed, token }))
 }
 
 fn fingerprint(pem: &str) -> Result<String, Problem> {
-    let refused = |why: String, hint| {
-        Problem::bad_request(format!("key certificate: {why}; nothing was changed"), hint)
+    let refused = |reason: String, hint| {
+        Problem::bad_request(format!("key certificate: {reason}; nothing was changed"), hint)
     };
     let cert =
         pki::from_pem(pem).map_err(|_| refused("not a certificate".to_owned(), "send it in PEM format"))?;
@@ -155,14 +159,14 @@ fn fingerprint(pem: &str) -> Result<String, Problem> {
 }
 
 /// Sets a user's role and expiry.
-#[utoipa::path(put, path = "/v1/users/{name}", operation_id = "set_user", params(("name" = String, Path)), request_body = UserRights, responses((status = 200, body = Committed), (status = 404, body = Problem)))]
+#[utoipa::path(put, path = "/v1/users/{name}", operation_id = "set_user", params(("name" = String, Path)), request_body = SetUserRequest, responses((status = 200, body = Committed), (status = 404, body = Problem)))]
 pub(super) async fn set(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(UserRights { role, until }): Body<UserRights>,
+    JsonBody(SetUserRequest { role, until }): JsonBody<SetUserRequest>,
 ) -> Result<Json<Committed>, Problem> {
-    let (name, until) = (known(&state, &name)?, until.map(in_the_future).transpose()?);
+    let (name, until) = (existing_user(&state, &name)?, until.map(require_future).transpose()?);
     propose(&state, &caller, Command::Access(AccessChange::Set { name, role, until })).await
 }
 
@@ -173,21 +177,21 @@ pub(super) async fn remove(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<Json<Committed>, Problem> {
-    let name = known(&state, &name)?;
+    let name = existing_user(&state, &name)?;
     propose(&state, &caller, Command::Access(AccessChange::Remove { name })).await
 }
 
-fn known(state: &ApiState, text: &str) -> Result<UserId, Problem> {
+fn existing_user(state: &ApiState, text: &str) -> Result<UserId, Problem> {
     if is_revocable(text) {
         return Err(Problem::new(
-            Code::NotThere,
+            ErrorCode::NotThere,
             format!("{text} is not a user"),
             format!("use `hactl user revoke {text}`"),
         ));
     }
     let name: UserId = parse(text)?;
     let is_there = state.store.read(|committed| committed.access.users.contains_key(&name));
-    is_there.then_some(name).ok_or_else(|| Problem::not_there(&format!("user {text}"), "user list"))
+    is_there.then_some(name).ok_or_else(|| Problem::not_found(&format!("user {text}"), "user list"))
 }
 
 fn is_revocable(name: &str) -> bool {
@@ -196,15 +200,15 @@ fn is_revocable(name: &str) -> bool {
     (is_token || is_certificate) && name.len() <= NAME_BYTES_MAX
 }
 
-/// Revokes for good all certificates from the CA, or all tokens in the members' files, that have one name.
-#[utoipa::path(post, path = "/v1/revocations", request_body = Revoking, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+/// Permanently revokes all certificates from the CA, or all tokens in the members' files, that have the given name.
+#[utoipa::path(post, path = "/v1/revocations", request_body = RevokeRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn revoke(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Body(Revoking { name }): Body<Revoking>,
+    JsonBody(RevokeRequest { name }): JsonBody<RevokeRequest>,
 ) -> Result<Json<Committed>, Problem> {
     if let Some(invited) = auth::member_named(&name).filter(|id| !invitations::is_known(&state, *id)) {
-        return invitations::withdraw(&state, &caller, invited, invitations::ON_REQUEST).await;
+        return invitations::withdraw(&state, &caller, invited, invitations::WITHDRAWAL_REASON).await;
     }
     if !is_revocable(&name) {
         let error = "only admin, operator-NAME and token/NAME can be revoked; nothing was changed";
@@ -216,7 +220,7 @@ pub(super) async fn revoke(
     if name == caller.name {
         let error = format!("{name} cannot revoke itself; nothing was changed");
         return Err(Problem::new(
-            Code::Rejected,
+            ErrorCode::Rejected,
             error,
             "add a user with the role admin, and repeat this as that user",
         ));

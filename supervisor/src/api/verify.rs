@@ -1,11 +1,11 @@
-//! Compares the state with what members see of the servers, and lets an operator correct it after a restore or recovery.
+//! Compares the state with the members' observations of the servers, and lets an operator correct it after a restore or recovery.
 
-use super::answers::{Attention, Committed};
-use super::change::{Body, checked, propose};
+use super::answers::{AttentionItem, Committed};
+use super::change::{JsonBody, propose, validate_reason};
 use super::facts::{Facts, state_word};
-use super::gate::Force;
+use super::gate::ForceQuery;
 use super::read::{facts, parse};
-use super::{ApiState, Code, Problem};
+use super::{ApiState, ErrorCode, Problem};
 use crate::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
@@ -13,35 +13,38 @@ use policies::{Check, Command, Epoch, Finding, Holding, NodeId, NodeRecord, Node
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Differences that a refusal or an event names.
+/// Maximum number of differences listed in a refusal or an event.
 const NAMED_MAX: usize = 5;
 
 /// The cluster's records, compared with power readings, heartbeats and storage checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Comparison {
+#[schema(as = Comparison)]
+pub struct VerifyResponse {
     /// Why the records may be out of date. While it is present, the cluster only monitors.
     pub unverified: Option<String>,
     /// What contradicts the records, or is not known yet.
-    pub differences: Vec<Attention>,
+    pub differences: Vec<AttentionItem>,
 }
 
-/// Where an instance really runs.
+/// A request to record the node on which an instance actually runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Adopting {
+#[schema(as = Adopting)]
+pub struct AdoptRequest {
     pub node: String,
-    /// How you know; recorded in the event log.
+    /// How you verified it; recorded in the event log.
     pub reason: String,
 }
 
-fn heard(facts: Facts<'_>, node: &NodeId) -> Option<Epoch> {
-    facts.view.nodes.get(node)?.heard()
+fn reported_epoch(facts: Facts<'_>, node: &NodeId) -> Option<Epoch> {
+    facts.view.nodes.get(node)?.heartbeat_epoch()
 }
 
-/// What is wrong, and the next step.
+/// Returns how a node differs from its record, and the next step.
 fn node_difference(facts: Facts<'_>, record: &NodeRecord) -> Option<(String, String)> {
     let name = &record.node.name;
-    let (heard, power) = (heard(facts, name), facts.view.nodes.get(name).and_then(|it| it.power?.0));
+    let (reported, power) =
+        (reported_epoch(facts, name), facts.view.nodes.get(name).and_then(|it| it.power?.0));
     let is_watched = record.node.agent_key.is_some() || !record.node.probe.is_empty();
     let powered = match power {
         Some(Power::On) => "power is on",
@@ -50,7 +53,7 @@ fn node_difference(facts: Facts<'_>, record: &NodeRecord) -> Option<(String, Str
     };
     if let NodeState::Active { instance } = &record.state {
         let epoch = facts.state.instances.get(instance)?.epoch;
-        let found = match heard {
+        let found = match reported {
             Some(Epoch::STANDBY) => "it waits as a hot spare".to_owned(),
             Some(seen) if seen == Epoch(0) || seen == epoch => return None,
             Some(seen) => format!("its agent reports epoch {seen}, not {epoch}"),
@@ -63,12 +66,12 @@ fn node_difference(facts: Facts<'_>, record: &NodeRecord) -> Option<(String, Str
         return Some((format!("should run {instance}, but {found}"), next));
     }
     let is_warm = record.holder.is_some() && !record.has_silent_holder();
-    if let Some(Holding { instance, epoch, .. }) = record.holding().filter(|_| heard.is_some()) {
+    if let Some(Holding { instance, epoch, .. }) = record.holding().filter(|_| reported.is_some()) {
         let next = format!("hactl instance adopt {instance} --node {name} --reason TEXT");
         let state = state_word(&record.state);
         return Some((format!("is recorded as {state}, but it holds {instance} in epoch {epoch}"), next));
     }
-    let found = match (heard, power) {
+    let found = match (reported, power) {
         (Some(Epoch(0)), _) if is_warm => return None,
         (Some(Epoch::STANDBY), _) | (None, Some(Power::Off)) => return None,
         (None, None) if record.node.fencing.is_empty() => return None,
@@ -82,8 +85,8 @@ fn node_difference(facts: Facts<'_>, record: &NodeRecord) -> Option<(String, Str
     Some((format!("is recorded as {}, but {found}", state_word(&record.state)), next))
 }
 
-fn differences(facts: Facts<'_>) -> Vec<Attention> {
-    let line = |about, (what, next)| Attention { about, what, next: Some(next) };
+fn differences(facts: Facts<'_>) -> Vec<AttentionItem> {
+    let line = |about, (what, next)| AttentionItem { about, what, next: Some(next) };
     let plans = facts.state.running().map(|plan| {
         let what = format!("is in phase {} and continues when the cluster is armed", plan.phase);
         line(format!("failover/{}", plan.id), (what, format!("hactl failover show {}", plan.id)))
@@ -103,13 +106,13 @@ fn differences(facts: Facts<'_>) -> Vec<Attention> {
     plans.chain(nodes).chain(volumes).collect()
 }
 
-/// Refuses to arm on records that the servers contradict, or records that an operator insisted.
+/// Refuses to arm if the servers contradict the unverified state. With `force`, logs the accepted differences instead.
 pub(super) async fn before_arming(
     state: &ApiState,
     caller: &Caller,
-    Force { force }: Force,
+    ForceQuery { force }: ForceQuery,
 ) -> Result<(), Problem> {
-    // The lease, which lets other changes through, does not say that this member has applied its whole log.
+    // Other changes need only the lease, but the lease does not show that this member has applied its whole log.
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let found = facts(state, caller, |facts| facts.state.unverified().map(|_| differences(facts)));
     let found = found.unwrap_or_default().into_iter().map(|it| format!("{} {}", it.about, it.what));
@@ -121,7 +124,7 @@ pub(super) async fn before_arming(
         let error =
             format!("refused: the cluster's records may be out of date, and the servers differ: {found}");
         let hint = "nothing was changed; see `hactl verify`. If no instance runs anywhere but on its recorded node, add --force";
-        return Err(Problem::new(Code::Rejected, error, hint));
+        return Err(Problem::new(ErrorCode::Rejected, error, hint));
     }
     propose(state, caller, Command::Note { text: format!("accepted these differences: {found}") })
         .await
@@ -129,30 +132,30 @@ pub(super) async fn before_arming(
 }
 
 /// Compares the cluster's records with the servers.
-#[utoipa::path(get, path = "/v1/verify", operation_id = "verify", responses((status = 200, body = Comparison)))]
+#[utoipa::path(get, path = "/v1/verify", operation_id = "verify", responses((status = 200, body = VerifyResponse)))]
 pub(super) async fn compare(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-) -> Json<Comparison> {
-    Json(facts(&state, &caller, |facts| Comparison {
+) -> Json<VerifyResponse> {
+    Json(facts(&state, &caller, |facts| VerifyResponse {
         unverified: facts.state.unverified().map(|order| order.reason.clone()),
         differences: differences(facts),
     }))
 }
 
 /// Records that an instance runs on another node, after a restore or recovery. Touches no server.
-#[utoipa::path(post, path = "/v1/instances/{name}/adopt", params(("name" = String, Path)), request_body = Adopting, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/instances/{name}/adopt", params(("name" = String, Path)), request_body = AdoptRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn adopt(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(Adopting { node, reason }): Body<Adopting>,
+    JsonBody(AdoptRequest { node, reason }): JsonBody<AdoptRequest>,
 ) -> Result<Json<Committed>, Problem> {
-    let (instance, node, reason) = (parse(&name)?, parse(&node)?, checked(&reason)?);
-    let epoch = facts(&state, &caller, |facts| heard(facts, &node));
+    let (instance, node, reason) = (parse(&name)?, parse(&node)?, validate_reason(&reason)?);
+    let epoch = facts(&state, &caller, |facts| reported_epoch(facts, &node));
     if epoch == Some(Epoch::STANDBY) {
         let error = format!("{node} waits as a hot spare and runs no instance; nothing was changed");
-        return Err(Problem::new(Code::Rejected, error, "see `hactl verify`"));
+        return Err(Problem::new(ErrorCode::Rejected, error, "see `hactl verify`"));
     }
     propose(&state, &caller, Command::Adopt { instance, node, epoch: epoch.unwrap_or_default(), reason })
         .await
@@ -161,26 +164,27 @@ pub(super) async fn adopt(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::story::{calm, name};
-    use policies::Sight;
+    use crate::story::{healthy, name};
+    use policies::Observation;
     use policies::{Millis, NodeView, View, Wall};
 
     #[test]
     fn only_what_agrees_with_the_records_passes() {
-        let story = calm();
+        let fixture = healthy();
         let found = |is_active: bool, epoch: Option<Epoch>, power: Option<Power>| {
-            let (mut view, mut record) = (View::default(), story.state.nodes[&name("n1")].clone());
+            let (mut view, mut record) = (View::default(), fixture.state.nodes[&name("n1")].clone());
             if !is_active {
                 record.state = NodeState::Spare;
             }
-            let alive =
-                |epoch| (policies::MemberId(1), Sight::Alive { epoch, write_stale: None, few_paths: None });
-            let sights = epoch.map(alive).into_iter().collect();
+            let alive = |epoch| {
+                (policies::MemberId(1), Observation::Alive { epoch, write_stale: None, few_paths: None })
+            };
+            let observations = epoch.map(alive).into_iter().collect();
             view.nodes.insert(
                 name("n1"),
-                NodeView { sights, power: Some((power, Millis(0))), ..NodeView::default() },
+                NodeView { observations, power: Some((power, Millis(0))), ..NodeView::default() },
             );
-            let facts = Facts { state: &story.state, view: &view, now: Wall(0) };
+            let facts = Facts { state: &fixture.state, view: &view, now: Wall(0) };
             node_difference(facts, &record).map(|(what, _)| what.split(", but ").last().unwrap().to_owned())
         };
         let (on, off) = (Some(Power::On), Some(Power::Off));
@@ -202,11 +206,11 @@ mod tests {
 
     #[test]
     fn a_warm_spare_passes_while_its_holder_reports_that_it_has_nothing() {
-        let (story, mut view) = (calm(), View::default());
-        let alive = Sight::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
+        let (fixture, mut view) = (healthy(), View::default());
+        let alive = Observation::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
         view.nodes.insert(
             name("n1"),
-            NodeView { sights: [(policies::MemberId(1), alive)].into(), ..NodeView::default() },
+            NodeView { observations: [(policies::MemberId(1), alive)].into(), ..NodeView::default() },
         );
         for is_silent in [false, true] {
             let holder = policies::HolderRecord {
@@ -218,9 +222,9 @@ mod tests {
             let record = NodeRecord {
                 state: NodeState::Spare,
                 holder: Some(Box::new(holder)),
-                ..story.state.nodes[&name("n1")].clone()
+                ..fixture.state.nodes[&name("n1")].clone()
             };
-            let facts = Facts { state: &story.state, view: &view, now: Wall(0) };
+            let facts = Facts { state: &fixture.state, view: &view, now: Wall(0) };
             assert_eq!(node_difference(facts, &record).is_some(), is_silent);
         }
     }

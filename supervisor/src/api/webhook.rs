@@ -1,14 +1,14 @@
-//! The cluster's webhook. No answer holds any part of its URL or token.
+//! Routes for the cluster's webhook. Responses never include any part of its URL or token.
 
 use super::answers::Committed;
-use super::change::{Body, propose};
-use super::{ApiState, Code, Problem};
+use super::change::{JsonBody, propose};
+use super::{ApiState, ErrorCode, Problem};
 use crate::auth::Caller;
 use crate::notices::endpoint::Endpoint;
 use crate::notices::{Notice, webhook};
 use axum::extract::State;
 use axum::{Extension, Json};
-use policies::webhook::{Format, Webhook, WebhookChange};
+use policies::webhook::{Webhook, WebhookChange, WebhookFormat};
 use policies::{Command, LogIndex, MemberId, Wall, causes};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -17,12 +17,13 @@ use utoipa::ToSchema;
 /// A webhook for the whole cluster.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NewWebhook {
+#[schema(as = NewWebhook)]
+pub struct SetWebhookRequest {
     pub url: String,
     /// `json`, `slack`, `teams`, `google-chat` or `alertmanager`. By default the URL decides.
     #[serde(default)]
     #[schema(value_type = Option<String>)]
-    pub format: Option<Format>,
+    pub format: Option<WebhookFormat>,
     /// Sent as `Authorization: Bearer`.
     #[serde(default)]
     pub token: Option<String>,
@@ -30,13 +31,14 @@ pub struct NewWebhook {
 
 /// The webhooks that are set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Webhooks {
+#[schema(as = Webhooks)]
+pub struct WebhookList {
     /// The last entry that the responding member has applied.
     #[schema(value_type = u64)]
     pub index: LogIndex,
     /// `null` if the cluster has none.
     pub cluster: Option<WebhookLine>,
-    /// The members that are known to have one of their own.
+    /// The members that are known to have their own webhook.
     #[schema(value_type = Vec<u64>)]
     pub members: Vec<MemberId>,
 }
@@ -44,7 +46,7 @@ pub struct Webhooks {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WebhookLine {
     #[schema(value_type = String)]
-    pub format: Format,
+    pub format: WebhookFormat,
     pub has_token: bool,
     /// Who set it.
     pub by: String,
@@ -61,16 +63,18 @@ pub(crate) struct OwnWebhook {
 /// A request for a test notice.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct WebhookTest {
+#[schema(as = WebhookTest)]
+pub struct TestWebhookRequest {
     /// The `index` of `/v1/webhook`. A member that is behind it answers 503, as it may have an older webhook.
     #[serde(default)]
     #[schema(value_type = Option<u64>)]
     pub index: Option<LogIndex>,
 }
 
-/// What became of one member's test notice.
+/// The result of one member's test notice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct WebhookTested {
+#[schema(as = WebhookTested)]
+pub struct TestWebhookResponse {
     #[schema(value_type = u64)]
     pub member: MemberId,
     /// `null` if the webhook accepted it.
@@ -78,8 +82,8 @@ pub struct WebhookTested {
 }
 
 /// Shows which webhooks are set, without their URLs.
-#[utoipa::path(get, path = "/v1/webhook", operation_id = "webhook", responses((status = 200, body = Webhooks)))]
-pub(super) async fn show(State(state): State<ApiState>) -> Json<Webhooks> {
+#[utoipa::path(get, path = "/v1/webhook", operation_id = "webhook", responses((status = 200, body = WebhookList)))]
+pub(super) async fn show(State(state): State<ApiState>) -> Json<WebhookList> {
     let (index, webhook) = state.store.read(|committed| (committed.applied, committed.webhook.clone()));
     let cluster = webhook.as_deref().map(|Webhook { endpoint, by, at, .. }| WebhookLine {
         format: endpoint.format,
@@ -88,21 +92,21 @@ pub(super) async fn show(State(state): State<ApiState>) -> Json<Webhooks> {
         at: *at,
     });
     let members =
-        state.kept.own_webhooks().iter().filter(|(_, is_set)| **is_set).map(|(id, _)| *id).collect();
-    Json(Webhooks { index, cluster, members })
+        state.cache.own_webhooks().iter().filter(|(_, is_set)| **is_set).map(|(id, _)| *id).collect();
+    Json(WebhookList { index, cluster, members })
 }
 
 /// Sets or replaces the cluster's webhook. Requires the role admin.
-#[utoipa::path(put, path = "/v1/webhook", operation_id = "set_webhook", request_body = NewWebhook, responses((status = 200, body = Committed), (status = 400, body = Problem)))]
+#[utoipa::path(put, path = "/v1/webhook", operation_id = "set_webhook", request_body = SetWebhookRequest, responses((status = 200, body = Committed), (status = 400, body = Problem)))]
 pub(super) async fn set(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Body(NewWebhook { url, format, token }): Body<NewWebhook>,
+    JsonBody(SetWebhookRequest { url, format, token }): JsonBody<SetWebhookRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let endpoint = Endpoint::new(&url, format, token.as_deref());
     let endpoint =
         endpoint.map_err(|error| Problem::bad_request(error.to_string(), "nothing was changed"))?;
-    let sealed = endpoint.seal(&state.seal).map_err(|error| Problem::broken(causes(&error)))?;
+    let sealed = endpoint.seal(&state.seal).map_err(|error| Problem::internal(causes(&error)))?;
     propose(&state, &caller, Command::Webhook(WebhookChange::Set(sealed))).await
 }
 
@@ -117,13 +121,13 @@ pub(super) async fn remove(
 }
 
 /// Sends a test notice from the responding member to the cluster's webhook.
-#[utoipa::path(post, path = "/v1/webhook/test", operation_id = "test_webhook", request_body = WebhookTest, responses((status = 200, body = WebhookTested), (status = 404, body = Problem)))]
+#[utoipa::path(post, path = "/v1/webhook/test", operation_id = "test_webhook", request_body = TestWebhookRequest, responses((status = 200, body = TestWebhookResponse), (status = 404, body = Problem)))]
 pub(super) async fn test(
     State(state): State<ApiState>,
-    Body(WebhookTest { index }): Body<WebhookTest>,
-) -> Result<Json<WebhookTested>, Problem> {
+    JsonBody(TestWebhookRequest { index }): JsonBody<TestWebhookRequest>,
+) -> Result<Json<TestWebhookResponse>, Problem> {
     if Some(state.store.read(|committed| committed.applied)) < index {
-        return Err(Problem::new(Code::NotYet, "this member is behind the leader", "try again"));
+        return Err(Problem::new(ErrorCode::NotYet, "this member is behind the leader", "try again"));
     }
     must_be_set(&state)?;
     let member = state.config.me();
@@ -137,19 +141,20 @@ pub(super) async fn test(
             Some(format!("the webhook did not answer within {limit:?}; check its URL and the firewall"))
         }
     };
-    Ok(Json(WebhookTested { member, error }))
+    Ok(Json(TestWebhookResponse { member, error }))
 }
 
-/// Tells whether the responding member has a webhook of its own.
+/// Reports whether the responding member has its own webhook.
 #[utoipa::path(get, path = "/v1/webhook/own", operation_id = "own_webhook", responses((status = 200, body = OwnWebhook), (status = 503, body = Problem)))]
 pub(super) async fn own(State(state): State<ApiState>) -> Result<Json<OwnWebhook>, Problem> {
-    let is_set = state.kept.own_webhooks().get(&state.config.me()).copied();
-    let is_set = is_set.ok_or_else(|| Problem::new(Code::NotYet, "this member is starting", "try again"))?;
+    let is_set = state.cache.own_webhooks().get(&state.config.me()).copied();
+    let is_set =
+        is_set.ok_or_else(|| Problem::new(ErrorCode::NotYet, "this member is starting", "try again"))?;
     Ok(Json(OwnWebhook { is_set }))
 }
 
 fn must_be_set(state: &ApiState) -> Result<(), Problem> {
     let hint = "set one with `hactl webhook set`; for a member's own, use `ha-supervisord webhook` there";
     let is_set = state.store.read(|committed| committed.webhook.is_some());
-    is_set.then_some(()).ok_or_else(|| Problem::new(Code::NotThere, "the cluster has no webhook", hint))
+    is_set.then_some(()).ok_or_else(|| Problem::new(ErrorCode::NotThere, "the cluster has no webhook", hint))
 }

@@ -1,6 +1,6 @@
-//! The daemon: makes a member's directory, checks it, runs the member.
+//! The daemon: creates and checks a member's directory, and runs the member.
 //!
-//! Why it exists: one binary is all that a member needs. What it never does: hold logic; each verb calls the library.
+//! A member needs only this binary. It contains no logic; each subcommand calls the library.
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, CommandFactory, Parser, Subcommand};
@@ -81,7 +81,7 @@ enum Verb {
         #[arg(long)]
         start: bool,
     },
-    /// Make this stopped member the only one of its cluster, after the quorum was lost for good.
+    /// Make this stopped member the only one of its cluster, after the quorum was permanently lost.
     ///
     /// The cluster then only monitors until you have run `hactl verify` and armed it.
     #[command(after_help = "Example:\n  systemctl stop ha-supervisord\n  ha-supervisord recover")]
@@ -89,7 +89,7 @@ enum Verb {
         #[command(flatten)]
         dir: Dir,
         #[command(flatten)]
-        gone: Gone,
+        gone: GoneMembers,
     },
     /// Create the first member of a cluster from a file of `hactl backup`, after all members were lost.
     ///
@@ -106,16 +106,16 @@ enum Verb {
         #[command(flatten)]
         addrs: Addrs,
         #[command(flatten)]
-        gone: Gone,
+        gone: GoneMembers,
     },
     /// Check a member's directory without starting anything.
     Check {
         #[command(flatten)]
         dir: Dir,
     },
-    /// Give a member's directory to the service's user. The unit does this before each start.
+    /// Make the service's user the owner of a member's directory. The unit does this before each start.
     ///
-    /// Links are not followed. Root keeps what the member does not need, and ca.key if that belongs to root.
+    /// Links are not followed. Files that the member does not need stay with root, as does ca.key if root owns it.
     FixOwner {
         #[command(flatten)]
         dir: Dir,
@@ -194,13 +194,13 @@ struct Dir {
 }
 
 #[derive(Args)]
-struct Gone {
+struct GoneMembers {
     /// Confirm without a prompt that these members are off and will never start again, e.g. 2,3.
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     gone: Vec<u64>,
 }
 
-impl Gone {
+impl GoneMembers {
     fn confirm(&self, member: &raft_store::Member) -> std::io::Result<bool> {
         let (id, input) = (member.id.0, std::io::stdin());
         if self.gone.contains(&id) || !input.is_terminal() {
@@ -212,9 +212,9 @@ impl Gone {
              Is it off for good? Type {id} to confirm: ",
             member.address
         )?;
-        let mut answer = String::new();
-        input.lock().take(100).read_line(&mut answer)?;
-        Ok(answer.trim() == id.to_string())
+        let mut typed = String::new();
+        input.lock().take(100).read_line(&mut typed)?;
+        Ok(typed.trim() == id.to_string())
     }
 }
 
@@ -252,17 +252,17 @@ impl From<Addrs> for Addresses {
 }
 
 fn main() -> ExitCode {
-    match carry_out(Cli::parse().verb) {
+    match dispatch(Cli::parse().verb) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // If even standard error is gone, nobody is left to tell; the exit code still says it.
+            // If standard error is closed too, only the exit code reports the failure.
             writeln!(std::io::stderr(), "ha-supervisord: {error:#}")
                 .map_or(ExitCode::from(2), |()| ExitCode::FAILURE)
         }
     }
 }
 
-fn carry_out(verb: Verb) -> Result<()> {
+fn dispatch(verb: Verb) -> Result<()> {
     match verb {
         Verb::Init { dir, id, cluster, addrs, start } => {
             let home = new_home(dir, start)?;
@@ -270,7 +270,7 @@ fn carry_out(verb: Verb) -> Result<()> {
             if start {
                 service::start(None)?;
             }
-            say(&after_init(&home, &config, start))
+            print(&after_init(&home, &config, start))
         }
         Verb::Invite { dir, id, addrs, ttl, out } => {
             invite(&Home::new(dir.dir), MemberId(id), &addrs.into(), ttl, out)
@@ -281,14 +281,14 @@ fn carry_out(verb: Verb) -> Result<()> {
             let config = load(&home)?;
             let events =
                 runtime()?.block_on(recovery::recover(&home, &config, &mut |it| gone.confirm(it)))?;
-            say(&after_recovery(&home, &config, &events))
+            print(&after_recovery(&home, &config, &events))
         }
         Verb::Restore { file, key, dir, addrs, gone } => {
             let (home, mut confirm) = (new_home(dir, false)?, |it: &raft_store::Member| gone.confirm(it));
             let (config, events) =
                 runtime()?.block_on(recovery::restore(&home, (&file, &key), addrs.into(), &mut confirm))?;
-            say(&after_recovery(&home, &config, &events))?;
-            say(&format!(
+            print(&after_recovery(&home, &config, &events))?;
+            print(&format!(
                 "The cluster has a new CA: keep an offline copy of {}, give users the new ca.pem, and check `hactl user list`: \
                  users that were removed after the backup are back.\n",
                 home.ca_key().display()
@@ -301,7 +301,7 @@ fn carry_out(verb: Verb) -> Result<()> {
         Verb::Completion { shell } => {
             let mut script = vec![];
             clap_complete::generate(shell, &mut Cli::command(), "ha-supervisord", &mut script);
-            say(&String::from_utf8_lossy(&script))
+            print(&String::from_utf8_lossy(&script))
         }
         Verb::Man { dir } => clap_mangen::generate_to(Cli::command(), &dir)
             .with_context(|| format!("cannot write manual pages into {}", dir.display())),
@@ -321,12 +321,12 @@ fn carry_out(verb: Verb) -> Result<()> {
             );
             // `> FILE` must give a file that Prometheus and hactl can read. Scripts that read a pipe expect the rest too.
             if std::fs::metadata("/dev/stdout").is_ok_and(|it| it.is_file()) {
-                say(&format!("{}\n", *token))?;
+                print(&format!("{}\n", *token))?;
                 return std::io::stderr()
                     .write_all(advice.as_bytes())
                     .context("cannot write to standard error");
             }
-            say(&format!("{}\n\n{advice}", *token))
+            print(&format!("{}\n\n{advice}", *token))
         }
     }
 }
@@ -337,7 +337,7 @@ fn new_home(dir: Dir, start: bool) -> Result<Home> {
         !start || service::is_service(&home),
         "the service runs in {SERVICE_DIR}; leave out --dir or --start"
     );
-    // On a new file system the directory is root's, and so would be every file in it.
+    // On a new file system root owns the directory, and would own every file created in it.
     if let Some(owner) = service::owner_of(&home)?
         && !home.config().exists()
     {
@@ -354,7 +354,7 @@ fn fix_owner(home: &Home, user: &str) -> Result<()> {
     ensure!(owner.uid != 0, "{user} is root; give --user the unprivileged user that runs the member");
     match ownership::fix(home, owner)? {
         0 => Ok(()),
-        changed => say(&format!("Gave {changed} files in {} to user {user}.\n", home.dir().display())),
+        changed => print(&format!("Gave {changed} files in {} to user {user}.\n", home.dir().display())),
     }
 }
 
@@ -367,7 +367,7 @@ fn invite(home: &Home, id: MemberId, addresses: &Addresses, ttl: Millis, out: Op
     if let Some(out) = out.as_ref().filter(|out| out.exists()) {
         bail!("{} exists already, and is never overwritten; give another --out", out.display());
     }
-    let invited = init::Invited::new(home, id, addresses.clone(), Timestamp::now(), ttl)?;
+    let invited = init::InviteBundle::new(home, id, addresses.clone(), Timestamp::now(), ttl)?;
     let until = supervisor::time::utc(invited.invitation.until);
     let is_listed =
         runtime()?.block_on(invitation::record(home, &Config::load(home)?, &invited.invitation))?;
@@ -386,7 +386,7 @@ fn invite(home: &Home, id: MemberId, addresses: &Addresses, ttl: Millis, out: Op
     };
     invited.deliver(home, |text| files::create(&out, text, files::Access::Private))?;
     let later = if is_listed { "" } else { " once this member runs in a fully upgraded cluster" };
-    say(&format!(
+    print(&format!(
         "Wrote {file}; it contains keys. Copy it to the new member and run there:\n  {next}\n\
          The invitation expires on {until}. `hactl member list` shows it{later}.\n"
     ))
@@ -411,12 +411,17 @@ fn join(home: &Home, bundle: Option<&Path>, start: bool) -> Result<()> {
         }
     };
     let delete = bundle.map(|file| format!(" Delete {} and its copies.", file.display())).unwrap_or_default();
-    say(&format!("Created member {} of {} in {}.{delete}\n", member.id, cluster.name, home.dir().display()))?;
+    print(&format!(
+        "Created member {} of {} in {}.{delete}\n",
+        member.id,
+        cluster.name,
+        home.dir().display()
+    ))?;
     let add = service::member_add(member.id, &member.member_addr, &member.api_addr);
     let add = format!("{add} --context {} --wait=2m", home.hactl().display());
     match start {
         true => Ok(service::start(Some(&add))?),
-        false => say(&format!("Next:\n  {}\n  {add}\n", start_command(home))),
+        false => print(&format!("Next:\n  {}\n  {add}\n", start_command(home))),
     }
 }
 
@@ -425,22 +430,22 @@ fn manage_webhook(home: &Home, verb: WebhookVerb) -> Result<()> {
     match verb {
         WebhookVerb::Set => {
             if std::io::stdin().is_terminal() {
-                say("Paste the webhook's URL and press Enter:\n")?;
+                print("Paste the webhook's URL and press Enter:\n")?;
             }
             let (mut url, mut input) = (String::new(), std::io::stdin().lock().take(webhook::URL_BYTES_MAX));
             input.read_line(&mut url).context("cannot read the URL from standard input")?;
             webhook::set(home, &url)?;
-            say(
+            print(
                 "Webhook set on this member. Try it with `ha-supervisord webhook test`.\nSet it on the other members too, or once for all with `hactl webhook set`.\n",
             )
         }
         WebhookVerb::Test => {
             runtime()?.block_on(webhook::test_own(home, &config))?;
-            say("The webhook accepted a test notice.\n")
+            print("The webhook accepted a test notice.\n")
         }
         WebhookVerb::Remove => {
             files::remove(&home.webhook())?;
-            say("Webhook removed from this member.\n")
+            print("Webhook removed from this member.\n")
         }
     }
 }
@@ -456,7 +461,7 @@ fn check(home: &Home) -> Result<()> {
     dates.iter().try_for_each(warn)?;
     ensure!(!certificates.iter().any(|it| it.has_expired(now)), "a certificate has expired; renew it");
     let verdict = if warnings.is_empty() && dates.is_empty() { "good" } else { "see the warnings" };
-    say(&format!(
+    print(&format!(
         "{}: member {} of {}: {verdict}\n",
         home.config().display(),
         config.member.id,
@@ -466,11 +471,11 @@ fn check(home: &Home) -> Result<()> {
 
 fn renew(home: &Home) -> Result<()> {
     let config = load(home)?;
-    runtime()?.block_on(renewal::renew_by_hand(home, &config))?;
+    runtime()?.block_on(renewal::renew_now(home, &config))?;
     for Validity { name, until, .. } in Validity::watched(home)? {
-        say(&format!("{name}.pem is valid until {}.\n", supervisor::time::utc(until)))?;
+        print(&format!("{name}.pem is valid until {}.\n", supervisor::time::utc(until)))?;
     }
-    say(
+    print(
         "A running member uses them within a minute. Copy ca.pem to Prometheus and other clients before their copy expires.\n",
     )
 }
@@ -488,7 +493,7 @@ fn configuration(home: &Home) -> Result<Config> {
     Ok(Config::load(home)?)
 }
 
-/// Reads all that a member needs to start. The dates of certificates do not count: the clock may not be set yet.
+/// Loads everything that a member needs to start. Certificate dates are not checked: the clock may not be set yet.
 fn load(home: &Home) -> Result<Config> {
     let config = configuration(home)?;
     telemetry::filter("log.filter", &config.log.filter)?;
@@ -506,7 +511,7 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
 
 fn run(home: &Home) -> Result<()> {
     let warnings = inspect::warnings(home, clock::wall());
-    // They may explain why it cannot start.
+    // The warnings may explain why the member cannot start.
     let config = load(home).map_err(|error| warnings.iter().cloned().fold(error, anyhow::Error::context))?;
     telemetry::start(&config.log)?;
     for warning in warnings {
@@ -588,7 +593,7 @@ fn after_recovery(home: &Home, config: &Config, events: &[policies::Event]) -> S
     )
 }
 
-fn say(text: &str) -> Result<()> {
+fn print(text: &str) -> Result<()> {
     std::io::stdout().write_all(text.as_bytes()).context("cannot write to standard output")
 }
 

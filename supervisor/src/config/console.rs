@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Console {
-    /// Absent: this member serves none.
+    /// If absent, this member serves no console.
     pub listen: Option<SocketAddr>,
     /// Where browsers reach this member's console, if not at the host of `member.api_addr`.
     pub url: Option<String>,

@@ -1,12 +1,11 @@
-//! The ingest's answers to heartbeats that want one.
+//! Replies to heartbeats that request one.
 //!
-//! Why it exists: a node under a watchdog lives only while a majority of the members hears it, so they tell it
-//! (`docs/drivers/watchdog.md`).
-//! What it never does: answer what is not authentic, not of the life that is heard, or older than the newest; answer one
-//! heartbeat twice; send more bytes than came; wait. So neither a forger nor a recording gets a word out of a member,
-//! and no node can hold it up.
+//! A node with a watchdog stays up only while a majority of the members receives its heartbeats, so they acknowledge them
+//! (`docs/drivers/watchdog.md`). A heartbeat gets no reply if it is not authentic, not from the current boot, older than the newest, or
+//! already acknowledged. A reply is never larger than the heartbeat, and sending never blocks. So forged or replayed datagrams get no
+//! reply, and no node can stall a member.
 
-use ha_agent::answer::{Answer, encode};
+use ha_agent::answer::{HeartbeatReply, encode};
 use ha_agent::key::Key;
 use ha_agent::wire::{BEAT_BYTES, Beat};
 use nix::sys::socket::{MsgFlags, SockaddrStorage, sendto};
@@ -14,15 +13,15 @@ use policies::{BootId, MemberId};
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// What became of the answers, for the metrics.
+/// Reply counts by result, for the metrics.
 #[derive(Debug, Default)]
-pub struct Answered {
+pub struct ReplyCounters {
     pub sent: AtomicU64,
-    /// Answers that were not: the socket's buffer was full, or there is no way to where the heartbeat came from.
+    /// Replies that were not sent: the socket's buffer was full, or there is no route to the sender.
     pub dropped: AtomicU64,
 }
 
-impl Answered {
+impl ReplyCounters {
     /// Name and value of each, for the metrics.
     pub fn totals(&self) -> [(&'static str, u64); 2] {
         [("sent", &self.sent), ("dropped", &self.dropped)]
@@ -30,46 +29,46 @@ impl Answered {
     }
 }
 
-/// What one member has to answer. No I/O.
+/// Decides which heartbeats this member replies to. No I/O.
 #[derive(Default)]
-pub(super) struct Answers {
-    /// In whose name. `None`: nothing is answered.
+pub(super) struct Replier {
+    /// The sender of the replies. `None` disables them.
     pub(super) me: Option<MemberId>,
     due: Option<[u8; BEAT_BYTES]>,
 }
 
-impl Answers {
-    /// Takes up a heartbeat that is authentic and not older than the newest; `last` is the newest that was answered. All
-    /// copies of a heartbeat have one sequence, and only some may ask, so the first copy that asks is answered.
+impl Replier {
+    /// Handles an authentic heartbeat that is not older than the newest; `last` is the newest that got a reply. All copies of a
+    /// heartbeat share one sequence and not all may request a reply, so the first copy that does gets it.
     pub(super) fn consider(&mut self, beat: &Beat, key: &Key, last: &mut Option<(BootId, u64)>) {
-        let this = Some((beat.said.boot, beat.sequence));
-        if let Some(me) = self.me.filter(|_| beat.asks && *last != this) {
+        let this = Some((beat.heartbeat.boot, beat.sequence));
+        if let Some(me) = self.me.filter(|_| beat.wants_reply && *last != this) {
             *last = this;
-            self.due = Some(encode(&Answer::to(beat, me), key));
+            self.due = Some(encode(&HeartbeatReply::to(beat, me), key));
         }
     }
 
-    /// The answer to the datagram that was looked at last.
+    /// Takes the reply to the last datagram.
     pub(super) fn take(&mut self) -> Option<[u8; BEAT_BYTES]> {
         self.due.take()
     }
 }
 
-/// Answers that wait for the end of a batch, with where they go.
+/// Replies and their destinations, queued until the end of a batch.
 #[derive(Default)]
-pub(super) struct Outbox(Vec<(SockaddrStorage, [u8; BEAT_BYTES])>);
+pub(super) struct ReplyQueue(Vec<(SockaddrStorage, [u8; BEAT_BYTES])>);
 
-impl Outbox {
-    /// Keeps an answer to whoever sent from there.
-    pub(super) fn put(&mut self, to: Option<SockaddrStorage>, answer: Option<[u8; BEAT_BYTES]>) {
-        self.0.extend(to.zip(answer));
+impl ReplyQueue {
+    /// Queues a reply, if there is one and its destination is known.
+    pub(super) fn put(&mut self, to: Option<SockaddrStorage>, reply: Option<[u8; BEAT_BYTES]>) {
+        self.0.extend(to.zip(reply));
     }
 
-    /// Sends all, or drops them: a node asks again soon, and heartbeats matter more.
-    pub(super) fn send(&mut self, socket: RawFd, answered: &Answered) {
-        for (to, answer) in self.0.drain(..) {
-            let sent = sendto(socket, &answer, &to, MsgFlags::MSG_DONTWAIT).is_ok();
-            let counter = if sent { &answered.sent } else { &answered.dropped };
+    /// Sends all replies, dropping those that fail: a node soon requests another, and heartbeats matter more.
+    pub(super) fn send(&mut self, socket: RawFd, counters: &ReplyCounters) {
+        for (to, reply) in self.0.drain(..) {
+            let sent = sendto(socket, &reply, &to, MsgFlags::MSG_DONTWAIT).is_ok();
+            let counter = if sent { &counters.sent } else { &counters.dropped };
             counter.fetch_add(1, Relaxed);
         }
     }

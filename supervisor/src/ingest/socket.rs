@@ -1,10 +1,10 @@
 //! The heartbeat socket: reads datagrams in batches, and decides how often.
 //!
-//! Waking up costs as much as twenty heartbeats, and a socket that is registered with epoll wakes the runtime for each datagram,
-//! whether or not a task waits. So in a large cluster it is not registered, and is read by the clock alone.
+//! A wake-up costs as much as twenty heartbeats, and a socket registered with epoll wakes the runtime for each datagram, whether or not
+//! a task waits. So in a large cluster the socket is not registered, and is polled on a timer.
 
-use super::Table;
-use super::answer::Outbox;
+use super::IngestTable;
+use super::answer::ReplyQueue;
 use crate::clock;
 use ha_agent::inventory::INVENTORY_BYTES_MAX;
 use nix::errno::Errno;
@@ -19,21 +19,21 @@ use tokio::time::Instant;
 
 /// Datagrams read by one system call. Measured: 0.75 µs each, one by one 0.95 µs; 256 at once gain nothing more.
 const BATCH: usize = 64;
-/// A byte more than the longest datagram of ours, so that a longer one is seen to be longer.
+/// One byte more than the longest valid datagram, so that a longer one is detected.
 const BUFFER_BYTES: usize = INVENTORY_BYTES_MAX + 1;
-/// Wished-for receive buffer: about 90,000 heartbeats, which bridges a stall of a second at 20,000 nodes. Smaller: a
-/// stall of this process drops heartbeats; larger: only memory that the kernel takes when it needs it.
+/// Requested receive buffer: about 90,000 heartbeats, which covers a one-second stall at 20,000 nodes. Smaller: a stall of this process
+/// drops heartbeats. Larger: only costs memory, which the kernel allocates on demand.
 const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
 /// What the kernel charges to the receive buffer for one heartbeat.
 const DATAGRAM_COST: usize = 768;
-/// Batches read at once before other work gets a turn: twice the receive buffer, so that all that had arrived when a
-/// tick began is read before silence is looked for, and a flood cannot stop the ticks.
+/// Maximum number of batches read before yielding. Twice the receive buffer, so that everything that arrived before a tick is read
+/// before the check for silence, and a flood cannot stop the ticks.
 const BATCHES_AT_ONCE_MAX: usize = 2 * RECEIVE_BUFFER_BYTES / DATAGRAM_COST / BATCH;
-/// Up to so many nodes, each datagram is read as it arrives. Higher: more CPU time. Lower: heartbeats wait in smaller clusters too.
+/// Up to this many nodes, each datagram is read as it arrives. Higher: more CPU time. Lower: heartbeats wait in smaller clusters too.
 const PROMPT_NODES_MAX: usize = 100;
-/// Above that they gather for so long. Lower: more CPU time. Higher: silence is noticed later, by up to twice this.
+/// The polling interval in larger clusters. Lower: more CPU time. Higher: silence is detected later, by up to twice this.
 const GATHER_MS: u64 = 2 * STEP_MS;
-/// Between two reads the receive buffer may fill to one part in so many. The rest is for bursts and stalls.
+/// Between two reads, 1/N of the receive buffer may fill. The rest is for bursts and stalls.
 const BUFFER_PARTS: usize = 4;
 
 type Buffer = [u8; BUFFER_BYTES];
@@ -42,7 +42,7 @@ type Received = (usize, Option<SockaddrStorage>);
 
 pub(super) struct Socket {
     socket: UdpSocket,
-    /// A second handle, for epoll; `None` while it is read by the clock alone.
+    /// A second handle, for epoll; `None` while the socket is polled on a timer.
     registered: Option<tokio::net::UdpSocket>,
     /// Heartbeats that fit into the receive buffer.
     capacity: usize,
@@ -69,13 +69,14 @@ impl Socket {
         self.socket.try_clone()
     }
 
-    /// Reads what has arrived, and returns the pause before the next call: until a step of the wheel begins, if the buffer lasts.
-    pub(super) fn read_on_time(&mut self, table: &mut Table) -> io::Result<Duration> {
+    /// Reads pending datagrams and returns the pause before the next call: until the timer wheel's next step, or less if the buffer
+    /// would fill.
+    pub(super) fn read_on_time(&mut self, table: &mut IngestTable) -> io::Result<Duration> {
         let is_large = table.slots.len() > PROMPT_NODES_MAX;
         if is_large {
             self.registered = None;
         } else if self.registered.is_none() {
-            // Out of descriptors, the clock alone reads it until the next try.
+            // If descriptors run out, rely on the timer until the next attempt.
             let registered = self.socket.try_clone().and_then(tokio::net::UdpSocket::from_std);
             self.registered = registered.inspect_err(|error| tracing::debug!(%error, "cannot register")).ok();
         }
@@ -87,13 +88,13 @@ impl Socket {
     }
 
     /// Waits for datagrams and reads them; in a large cluster it waits for ever. Cancel safe.
-    pub(super) async fn read_when_ready(&mut self, table: &mut Table) -> io::Result<()> {
+    pub(super) async fn read_when_ready(&mut self, table: &mut IngestTable) -> io::Result<()> {
         let Some(registered) = &self.registered else { return std::future::pending().await };
         registered.readable().await?;
         // Only `WouldBlock` makes tokio wait for the next datagram.
         let read = || match drain(&self.socket, &mut self.buffers, table)? {
-            (_, Queue::Empty) => Err(io::ErrorKind::WouldBlock.into()),
-            (_, Queue::NotEmpty) => Ok(()),
+            (_, SocketQueue::Empty) => Err(io::ErrorKind::WouldBlock.into()),
+            (_, SocketQueue::NotEmpty) => Ok(()),
         };
         match registered.try_io(Interest::READABLE, read) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
@@ -102,7 +103,7 @@ impl Socket {
     }
 }
 
-/// The time in which datagrams that keep coming at this rate fill their part of the receive buffer.
+/// How long datagrams at the current rate take to fill their share of the receive buffer.
 fn pause(read: usize, gathered_for: Duration, capacity: usize) -> Duration {
     let count = |datagrams| u32::try_from(datagrams).unwrap_or(u32::MAX);
     gathered_for
@@ -111,19 +112,23 @@ fn pause(read: usize, gathered_for: Duration, capacity: usize) -> Duration {
         .unwrap_or(Duration::MAX)
 }
 
-enum Queue {
+enum SocketQueue {
     Empty,
     NotEmpty,
 }
 
-/// Reads until nothing is left, or until the limit. Returns how many datagrams that were.
-fn drain(socket: &UdpSocket, buffers: &mut [Buffer], table: &mut Table) -> io::Result<(usize, Queue)> {
+/// Reads until the socket is empty or the limit is reached. Returns the number of datagrams.
+fn drain(
+    socket: &UdpSocket,
+    buffers: &mut [Buffer],
+    table: &mut IngestTable,
+) -> io::Result<(usize, SocketQueue)> {
     let mut headers = MultiHeaders::preallocate(buffers.len(), None);
-    let (mut outbox, mut read) = (Outbox::default(), 0);
+    let (mut outbox, mut read) = (ReplyQueue::default(), 0);
     for _ in 0..BATCHES_AT_ONCE_MAX {
         let received = match receive(socket, buffers, &mut headers) {
             Ok(received) => received,
-            Err(Errno::EAGAIN) => return Ok((read, Queue::Empty)),
+            Err(Errno::EAGAIN) => return Ok((read, SocketQueue::Empty)),
             Err(Errno::EINTR) => continue,
             Err(errno) => return Err(errno.into()),
         };
@@ -135,12 +140,12 @@ fn drain(socket: &UdpSocket, buffers: &mut [Buffer], table: &mut Table) -> io::R
                 table.datagram(datagram, now);
                 table.came_from(|| address_of(from.as_ref()?));
                 table.send_due(socket.as_raw_fd(), from.as_ref());
-                outbox.put(from, table.take_answer());
+                outbox.put(from, table.take_reply());
             }
         }
-        outbox.send(socket.as_raw_fd(), &table.counters.answered);
+        outbox.send(socket.as_raw_fd(), &table.counters.replies);
     }
-    Ok((read, Queue::NotEmpty))
+    Ok((read, SocketQueue::NotEmpty))
 }
 
 fn address_of(from: &SockaddrStorage) -> Option<IpAddr> {
@@ -148,7 +153,7 @@ fn address_of(from: &SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| Some(from.as_sockaddr_in6()?.ip().to_canonical()))
 }
 
-/// One `recvmmsg(2)`: what is now in the first buffers.
+/// Calls `recvmmsg(2)` once, and returns the length and source of each filled buffer.
 fn receive(
     socket: &UdpSocket,
     buffers: &mut [Buffer],

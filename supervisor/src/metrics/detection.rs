@@ -1,20 +1,20 @@
-//! Gauges for what hinders detection. Nothing of this is in the committed state, so they are set from the member's view.
+//! Gauges for what hinders detection. They are set from the member's view, because the committed state has none of this.
 
-use super::{MetricsError, add, word};
+use super::{MetricsError, add, variant_name};
 use policies::View;
 use prometheus::{IntCounter, IntGaugeVec, Opts, Registry};
 
 #[derive(Clone, Debug)]
-pub(crate) struct Detection {
+pub(crate) struct DetectionMetrics {
     probe_faults: IntGaugeVec,
     unjudged: IntGaugeVec,
     differences: IntCounter,
 }
 
-impl Detection {
+impl DetectionMetrics {
     pub(super) fn new(registry: &Registry) -> Result<Self, MetricsError> {
         let gauges = |name, help| add(registry, IntGaugeVec::new(Opts::new(name, help), &["node", "reason"]));
-        Ok(Detection {
+        Ok(DetectionMetrics {
             differences: add(
                 registry,
                 IntCounter::new(
@@ -33,16 +33,16 @@ impl Detection {
         })
     }
 
-    pub(crate) fn show(&self, view: &View) {
+    pub(crate) fn update(&self, view: &View) {
         self.differences.inc_by(view.differences.saturating_sub(self.differences.get()));
         self.probe_faults.reset();
         self.unjudged.reset();
         for (name, node) in &view.nodes {
             if let Some(fault) = node.probe_faults.get(&view.member) {
-                self.probe_faults.with_label_values(&[name.as_str(), &word(fault)]).set(1);
+                self.probe_faults.with_label_values(&[name.as_str(), &variant_name(fault)]).set(1);
             }
-            for why in node.waiting.iter().filter(|why| why.delays_verdict()) {
-                self.unjudged.with_label_values(&[name.as_str(), &word(why)]).set(1);
+            for reason in node.waiting.iter().filter(|reason| reason.delays_verdict()) {
+                self.unjudged.with_label_values(&[name.as_str(), &variant_name(reason)]).set(1);
             }
         }
     }
@@ -63,9 +63,9 @@ pub(super) mod tests {
     #[test]
     fn a_fault_is_shown_until_it_ends() {
         let registry = Registry::new();
-        let detection = Detection::new(&registry).unwrap();
+        let detection = DetectionMetrics::new(&registry).unwrap();
         let text = |view| {
-            detection.show(&view);
+            detection.update(&view);
             prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap()
         };
         assert!(text(view()).contains(r#"ha_node_probe_fault{node="n1",reason="no_route"} 1"#));

@@ -1,18 +1,18 @@
-//! Metrics of members, agents, certificates and placements: what the alerts and the dashboard need beside the counters.
+//! Metrics of members, agents, certificates and placements, for the alerts and the dashboard.
 
-use super::{MetricsError, Scene, add};
+use super::{MetricsError, ScrapeContext, add};
 use crate::expiry::Validity;
 use policies::problems::{expected_agents, is_silent};
 use policies::{Cause, Wall};
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
 #[derive(Clone, Debug)]
-pub(crate) struct Health {
+pub(crate) struct HealthMetrics {
     certificates: IntGaugeVec,
     notices: IntCounterVec,
 }
 
-impl Health {
+impl HealthMetrics {
     pub(super) fn new(r: &Registry) -> Result<Self, MetricsError> {
         let help = "Expiry time of each certificate that this member uses.";
         let certificates = gauges(r, "ha_certificate_expiry_timestamp_seconds", help, &["certificate"])?;
@@ -22,7 +22,7 @@ impl Health {
         for result in ["sent", "lost"] {
             notices.with_label_values(&[result]);
         }
-        Ok(Health { certificates, notices })
+        Ok(HealthMetrics { certificates, notices })
     }
 
     pub(crate) fn certificates(&self, certificates: &[Validity]) {
@@ -37,15 +37,15 @@ impl Health {
     }
 }
 
-pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsError> {
-    let Scene { state, view, me, .. } = scene;
+pub(super) fn describe(r: &Registry, context: ScrapeContext<'_>) -> Result<(), MetricsError> {
+    let ScrapeContext { state, view, me, .. } = context;
     let up = gauges(
         r,
         "ha_member_up",
         "1 if the member is in contact with the leader; reported by the leader.",
         &["member"],
     )?;
-    for id in scene.members.all.iter().map(|it| it.id).filter(|_| scene.leader == Some(me)) {
+    for id in context.members.all.iter().map(|it| it.id).filter(|_| context.leader == Some(me)) {
         up.with_label_values(&[&id.0.to_string()]).set(i64::from(view.is_up(id)));
     }
     let help = "1 if this member gets no heartbeats from an active node; absent during maintenance and failover, and while its instance is stopped.";
@@ -82,7 +82,7 @@ pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsErro
     let help = "When a user's access ends; absent if it never does, or was granted for less than 30 days.";
     let expiry = gauges(r, "ha_user_expiry_timestamp_seconds", help, &["user"])?;
     for (name, user) in &state.access.users {
-        if let Some(until) = user.lasting_until() {
+        if let Some(until) = user.long_term_expiry() {
             expiry.with_label_values(&[name.as_str()]).set(timestamp(until));
         }
     }

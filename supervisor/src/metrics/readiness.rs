@@ -1,6 +1,6 @@
-//! Gauges that tell whether a failover would find its fence devices and spares in order.
+//! Gauges for whether fence devices and spares are ready for a failover.
 
-use super::{MetricsError, add, word};
+use super::{MetricsError, add, variant_name};
 use policies::{ClusterState, Coverage};
 use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
 
@@ -15,7 +15,7 @@ pub(super) fn describe_fences(r: &Registry, coverage: &Coverage) -> Result<(), M
         unfenceable.add(i64::from(is_blocked));
         let impact = if is_blocked { "unfenceable" } else { "at_risk" };
         for finding in fence.findings() {
-            faults.with_label_values(&[node.as_str(), &word(&finding.fault), impact]).set(1);
+            faults.with_label_values(&[node.as_str(), &variant_name(&finding.fault), impact]).set(1);
         }
     }
     Ok(())

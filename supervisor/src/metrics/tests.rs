@@ -1,14 +1,14 @@
-//! The metrics, and the pages, alerts and dashboard that name them.
+//! Tests of the metrics, and of the docs, alerts and dashboard that refer to them.
 
 use super::*;
 use crate::expiry::Validity;
-use crate::story::{calm, mid_failover};
+use crate::story::{healthy, mid_failover};
 use policies::problems;
 use policies::*;
 
 pub(super) fn text(metrics: &Metrics, state: &ClusterState) -> String {
     let replicated = [(MemberId(2), LogIndex(7))].into();
-    let progress = Progress { last: Some(LogIndex(9)), replicated, ..Progress::default() };
+    let progress = LogProgress { last: Some(LogIndex(9)), replicated, ..LogProgress::default() };
     let leader = Some(MemberId(1));
     let losses =
         [("rack/r1".to_owned(), Loss { spares: [("web".parse().unwrap(), None)].into(), ..Loss::default() })];
@@ -17,9 +17,12 @@ pub(super) fn text(metrics: &Metrics, state: &ClusterState) -> String {
     let fences = [("n1".parse().unwrap(), FenceReadiness { levels, ..FenceReadiness::default() })].into();
     let coverage = &Coverage { losses: losses.into(), fences, ..Coverage::default() };
     let (me, progress) = (MemberId(1), &progress);
-    let all = [1, 2, 3].map(|id| problems::Member { id: MemberId(id), is_voter: true, level: None }).into();
-    let (view, members) = (&mid_failover().view, &Members { all, faults: vec![] });
-    metrics.text(Scene { view, members, state, me, leader, progress, coverage: Some(coverage) }).unwrap()
+    let all =
+        [1, 2, 3].map(|id| problems::MemberSummary { id: MemberId(id), is_voter: true, level: None }).into();
+    let (view, members) = (&mid_failover().view, &MemberFacts { all, faults: vec![] });
+    metrics
+        .text(ScrapeContext { view, members, state, me, leader, progress, coverage: Some(coverage) })
+        .unwrap()
 }
 
 #[test]
@@ -46,7 +49,7 @@ fn an_empty_cluster_shows_its_gauges() {
 fn unknown_methods_share_a_series() {
     let metrics = Metrics::new("demo", MemberId(1)).unwrap();
     for method in ["GET", "get", "BREW"] {
-        metrics.answered(method, "/boot", 405, Duration::ZERO);
+        metrics.request_served(method, "/boot", 405, Duration::ZERO);
     }
     let text = text(&metrics, &ClusterState::default());
     assert!(text.contains(r#"method="GET",route="/boot"} 1"#), "{text}");
@@ -57,11 +60,11 @@ fn unknown_methods_share_a_series() {
 fn what_happened_is_counted_by_its_words() {
     let metrics = Metrics::new("demo", MemberId(1)).unwrap();
     let node: NodeId = "n1".parse().unwrap();
-    let done = Outcome::Done(Seen::On);
+    let done = Outcome::Done(Confirmation::On);
     metrics.effect(&Action::PowerOn { node: node.clone() }, &done, Millis(300));
     metrics.heartbeats([("accepted", 5)]);
     metrics.heartbeats([("accepted", 7)]);
-    metrics.answered("GET", "/v1/nodes/{name}", 200, Duration::from_millis(2));
+    metrics.request_served("GET", "/v1/nodes/{name}", 200, Duration::from_millis(2));
     let step = Step::Withhold { node, why: Waiting::FencesInFlight { now: 1, max: 1 } };
     let command = Command::Lead { leader: LeaderEpoch(1), step };
     metrics.applied(&Proposal { at: Wall(0), by: "member/m1".into(), command }, &ClusterState::default());
@@ -84,15 +87,15 @@ fn every_name_follows_the_conventions() {
     metrics.proposed("applied", Duration::from_millis(1));
     metrics.heartbeats([("accepted", 1)]);
     for line in text(&metrics, &ClusterState::default()).lines().filter(|line| line.starts_with("# TYPE ")) {
-        let words: Vec<&str> = line.split(' ').collect();
-        let (name, kind) = (words[2], words[3]);
+        let tokens: Vec<&str> = line.split(' ').collect();
+        let (name, kind) = (tokens[2], tokens[3]);
         assert!(name.starts_with("ha_"), "{name}");
         assert_eq!(kind == "counter", name.ends_with("_total"), "{name}");
         assert_eq!(kind == "histogram", name.ends_with("_duration_seconds"), "{name}");
     }
 }
 
-/// Every family once, so that each shows its labels.
+/// Renders every metric family at least once, with its labels.
 pub(super) fn everything() -> String {
     let metrics = Metrics::new("demo", MemberId(1)).unwrap();
     let mut state = ClusterState::default();
@@ -107,7 +110,7 @@ pub(super) fn everything() -> String {
     let withhold = lead(Step::Withhold { node: n1.clone(), why: Waiting::NothingToMove });
     let found = Box::new(Capabilities { cpus: Some(32), ..Capabilities::default() });
     let discover = lead(Step::Discover { node: n1.clone(), found });
-    let describe = Command::Describe(Box::new(documents));
+    let describe = Command::ApplyInventory(Box::new(documents));
     let commands = [describe, maintain, took_over, judge, withhold, discover];
     for (index, command) in (1..).zip(commands) {
         let proposal = Proposal { at: Wall(0), by: "test".into(), command };
@@ -117,20 +120,20 @@ pub(super) fn everything() -> String {
     let stage = DrillStage::Ended { result: DrillResult::Passed(String::new()), at: Wall(0) };
     let drill = Drill { id: LogIndex(7), order: Order::default(), start_max: Millis(0), stage };
     state.nodes.get_mut(&n1).unwrap().drill = Some(Box::new(drill));
-    metrics.effect(&Action::PowerOn { node: n1 }, &Outcome::Done(Seen::On), Millis(300));
+    metrics.effect(&Action::PowerOn { node: n1 }, &Outcome::Done(Confirmation::On), Millis(300));
     metrics.heartbeats([("accepted", 1)]);
-    metrics.answers([("sent", 1)]);
-    metrics.detection.show(&detection::tests::view());
-    metrics.flight(&TapeState::default());
+    metrics.replies([("sent", 1)]);
+    metrics.detection.update(&detection::tests::view());
+    metrics.flight(&FlightStats::default());
     metrics.drift([(&"gone".parse().unwrap(), 7)]);
     metrics.drift([(&"cloud".parse().unwrap(), 2)]);
     metrics.proposed("applied", Duration::from_millis(1));
-    metrics.answered("GET", "/v1/status", 200, Duration::from_millis(2));
+    metrics.request_served("GET", "/v1/status", 200, Duration::from_millis(2));
     metrics.failovers.with_label_values(&["done"]).inc();
     metrics.cut_again.with_label_values(&["n1"]).inc();
     metrics.phase_seconds.with_label_values(&["fencing"]).observe(1.0);
     metrics.health.certificates(&[Validity { name: "ca".into(), from: Wall(0), until: Wall(0) }]);
-    let (calm, failing) = (calm().state, mid_failover().state);
+    let (calm, failing) = (healthy().state, mid_failover().state);
     state.nodes.insert(
         "n2".parse().unwrap(),
         calm.nodes.iter().next().map(|(name, record)| (name.clone(), record.clone())).unwrap().1,
@@ -149,7 +152,7 @@ pub(super) fn everything() -> String {
 #[test]
 fn members_agents_placements_and_failovers_are_shown() {
     let metrics = Metrics::new("demo", MemberId(1)).unwrap();
-    let text = text(&metrics, &calm().state)
+    let text = text(&metrics, &healthy().state)
         + &text(&metrics, &mid_failover().state)
         + &text(&metrics, &crate::story::held().state);
     for line in [
@@ -169,8 +172,11 @@ fn members_agents_placements_and_failovers_are_shown() {
 #[test]
 fn a_failover_is_counted_as_stuck_once() {
     let metrics = Metrics::new("demo", MemberId(1)).unwrap();
-    for why in ["no answer", "refused"] {
-        metrics.applied_step(&Step::Stick { plan: PlanId(9), why: Some(why.into()) }, &mid_failover().state);
+    for reason in ["no answer", "refused"] {
+        metrics.applied_step(
+            &Step::MarkStuck { plan: PlanId(9), why: Some(reason.into()) },
+            &mid_failover().state,
+        );
     }
     assert_eq!(metrics.failovers.with_label_values(&["stuck"]).get(), 1);
 }
@@ -180,7 +186,7 @@ fn a_restart_does_not_count_old_entries_again() {
     let metrics = Metrics::new("demo", MemberId(1)).unwrap().counting_after(LogIndex(7));
     let command =
         Command::Lead { leader: LeaderEpoch(1), step: Step::CutAgain { node: "n1".parse().unwrap() } };
-    let (proposal, mut state) = (Proposal { at: Wall(0), by: "test".into(), command }, calm().state);
+    let (proposal, mut state) = (Proposal { at: Wall(0), by: "test".into(), command }, healthy().state);
     for index in 6..=8 {
         state.applied = LogIndex(index);
         metrics.applied(&proposal, &state);
@@ -193,9 +199,9 @@ fn alerts_and_dashboard_ask_for_metrics_that_exist() {
     let text = everything();
     let rules =
         concat!(include_str!("../../../docs/alerts.yml"), include_str!("../../../docs/dashboard.json"));
-    let words = rules.lines().filter(|line| line.contains("expr"));
-    let words = words.flat_map(|line| line.split(|c: char| c != '_' && !c.is_ascii_alphanumeric()));
-    let names: Vec<&str> = words.filter(|word| word.starts_with("ha_")).collect();
+    let tokens = rules.lines().filter(|line| line.contains("expr"));
+    let tokens = tokens.flat_map(|line| line.split(|c: char| c != '_' && !c.is_ascii_alphanumeric()));
+    let names: Vec<&str> = tokens.filter(|word| word.starts_with("ha_")).collect();
     assert!(names.len() >= 8, "{names:?}");
     for name in names {
         assert!(text.lines().any(|line| line.split([' ', '{']).next() == Some(name)), "{name}");

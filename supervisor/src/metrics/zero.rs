@@ -8,7 +8,7 @@ use serde::de::value::{MapDeserializer, StrDeserializer};
 use serde::de::{Deserialize, Error};
 
 impl Metrics {
-    /// The series whose labels are known at the start.
+    /// Creates the series whose labels are known at start-up.
     pub(super) fn zeroed(self) -> Self {
         for (counter, labels) in [
             (&self.detections, variants(Verdict::deserialize(StrDeserializer::new("")))),
@@ -35,7 +35,7 @@ impl Metrics {
         self
     }
 
-    /// The series of each node. Not only of quarantined ones: the fence and the event may fall between two scrapes.
+    /// Creates the series of every node, not only quarantined ones: the fence and the event may fall between two scrapes.
     pub(super) fn zero_nodes(&self, state: &ClusterState) {
         for node in state.nodes.keys() {
             self.cut_again.with_label_values(&[node.as_str()]);
@@ -43,7 +43,7 @@ impl Metrics {
     }
 }
 
-/// The names of an enum's variants, which serde lists when it is given an unknown one. A list kept here would miss new ones.
+/// Returns an enum's variant names, which serde lists when given an unknown one. A static list would miss new variants.
 fn variants<T>(refused: Result<T, Variants>) -> &'static [&'static str] {
     refused.err().map_or(&[], |variants| variants.0)
 }
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn counters_of_events_exist_at_zero_before_the_first_one() {
         let mut state = ClusterState::default();
-        let command = Command::Describe(Box::new(
+        let command = Command::ApplyInventory(Box::new(
             toml::from_str("[[node]]\nname = 'n1'\n[[node]]\nname = 'n2'").unwrap(),
         ));
         state.apply(LogIndex(1), &Proposal { at: Wall(0), by: "test".into(), command }).unwrap();

@@ -1,11 +1,12 @@
 //! Sends Alertmanager all of this member's alerts, after each change and at intervals.
 //!
-//! It keeps none over a restart, and resolves one that is not sent again (its docs/alerts_api.md, "Expectations from clients").
+//! Alertmanager loses its alerts on a restart, and resolves one that is not resent (its docs/alerts_api.md, "Expectations from
+//! clients").
 
 use super::webhook::{self, WebhookError};
 use super::{Alerts, formats};
 use crate::api::ApiState;
-use policies::webhook::Format;
+use policies::webhook::WebhookFormat;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -13,9 +14,9 @@ use tokio::time::{Instant, timeout};
 
 /// Well below any usual `resolve_timeout` (5 minutes by default), so that several attempts and an election fit into it.
 const RESEND_EVERY: Duration = Duration::from_secs(15);
-/// Alerts in one request, some 50 kB.
+/// Maximum number of alerts in one request, about 50 kB.
 const BATCH_MAX: usize = 200;
-/// Alerts count as lost after failing for so long, because Alertmanager has resolved them by then.
+/// Alerts count as lost once sending has failed for this long, because Alertmanager has resolved them by then.
 const LOST_AFTER: Duration = Duration::from_secs(300);
 
 /// Runs until the sender is gone.
@@ -51,7 +52,7 @@ pub(super) async fn resend(member: &ApiState, mut alerts: watch::Receiver<Alerts
 }
 
 fn render(member: &ApiState, alerts: &Alerts) -> Vec<Value> {
-    if alerts.endpoint.as_ref().is_none_or(|it| it.format != Format::Alertmanager) {
+    if alerts.endpoint.as_ref().is_none_or(|it| it.format != WebhookFormat::Alertmanager) {
         return vec![];
     }
     let own = alerts.own.iter().map(|it| (Some(member.config.me()), it));
@@ -62,10 +63,10 @@ fn render(member: &ApiState, alerts: &Alerts) -> Vec<Value> {
 async fn send(member: &ApiState, alerts: &[Value]) -> Result<(), WebhookError> {
     let bodies = Vec::from_iter(alerts.chunks(BATCH_MAX).map(Value::from));
     match webhook::of_cluster(member) {
-        Ok(endpoint) if endpoint.format == Format::Alertmanager && !bodies.is_empty() => {
+        Ok(endpoint) if endpoint.format == WebhookFormat::Alertmanager && !bodies.is_empty() => {
             endpoint.post(&bodies).await
         }
-        // It was changed meanwhile, or there is nothing to send.
+        // The webhook was changed meanwhile, or there is nothing to send.
         Ok(_) | Err(WebhookError::NotSet) => Ok(()),
         Err(error) => Err(error),
     }

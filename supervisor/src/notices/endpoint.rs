@@ -1,10 +1,10 @@
-//! Where notices are posted: a URL, its format and perhaps a bearer token.
+//! A webhook endpoint: a URL, its format and an optional bearer token.
 //!
-//! The URL of a chat service's webhook is its password, so no message has it, and nothing that the receiver answers but the status.
+//! A chat webhook's URL is its password, so error messages contain neither the URL nor any part of the response except its status.
 
 use crate::files::FileError;
 use crate::seal::{Seal, SealError, Secret};
-use policies::webhook::{Format, SealedEndpoint};
+use policies::webhook::{SealedEndpoint, WebhookFormat};
 use reqwest::{Client, StatusCode, Url};
 use serde_json::Value;
 use std::time::Duration;
@@ -58,19 +58,23 @@ impl WebhookError {
 }
 
 pub struct Endpoint {
-    pub(super) format: Format,
+    pub(super) format: WebhookFormat,
     pub(super) url: Url,
     token: Option<Zeroizing<String>>,
 }
 
 impl Endpoint {
-    /// Without a format, the URL decides. Alertmanager's URL may lack the path of its API.
-    pub fn new(url: &str, format: Option<Format>, token: Option<&str>) -> Result<Endpoint, WebhookError> {
+    /// Without a format, it is inferred from the URL. An Alertmanager URL may omit the API path.
+    pub fn new(
+        url: &str,
+        format: Option<WebhookFormat>,
+        token: Option<&str>,
+    ) -> Result<Endpoint, WebhookError> {
         let text = url.trim();
         let is_one_word = (text.len() as u64) < URL_BYTES_MAX && !text.contains(char::is_whitespace);
         let mut url = is_one_word.then(|| Url::parse(text).ok()).flatten().ok_or(WebhookError::Url)?;
         let format = format.unwrap_or_else(|| format_of(&url));
-        if format == Format::Alertmanager {
+        if format == WebhookFormat::Alertmanager {
             let base = url.path().trim_end_matches('/').trim_end_matches(ALERTMANAGER_PATH).to_owned();
             url.set_path(&(base + ALERTMANAGER_PATH));
         }
@@ -103,7 +107,7 @@ impl Endpoint {
         Endpoint::new(&url, Some(sealed.format), token.as_ref().map(|it| it.as_str()))
     }
 
-    /// One request for each body, until one fails.
+    /// Sends one request per body, and stops at the first failure.
     pub(super) async fn post(&self, bodies: &[Value]) -> Result<(), WebhookError> {
         let is_plain = self.url.scheme() == "http";
         let client =
@@ -113,7 +117,7 @@ impl Endpoint {
             if let Some(token) = &self.token {
                 request = request.bearer_auth(token.as_str());
             }
-            let status = request.send().await.map_err(unsent)?.status();
+            let status = request.send().await.map_err(send_error)?.status();
             if !status.is_success() {
                 return Err(WebhookError::Status(status));
             }
@@ -122,28 +126,30 @@ impl Endpoint {
     }
 }
 
-fn format_of(url: &Url) -> Format {
+fn format_of(url: &Url) -> WebhookFormat {
     let host = url.host_str().unwrap_or_default();
     match host {
-        "hooks.slack.com" => Format::Slack,
-        "chat.googleapis.com" => Format::GoogleChat,
-        _ if host.ends_with(".logic.azure.com") || host.ends_with(".api.powerplatform.com") => Format::Teams,
-        _ if url.path().trim_end_matches('/').ends_with(ALERTMANAGER_PATH) => Format::Alertmanager,
-        _ => Format::Json,
+        "hooks.slack.com" => WebhookFormat::Slack,
+        "chat.googleapis.com" => WebhookFormat::GoogleChat,
+        _ if host.ends_with(".logic.azure.com") || host.ends_with(".api.powerplatform.com") => {
+            WebhookFormat::Teams
+        }
+        _ if url.path().trim_end_matches('/').ends_with(ALERTMANAGER_PATH) => WebhookFormat::Alertmanager,
+        _ => WebhookFormat::Json,
     }
 }
 
-/// Blocks: it reads the machine's certificate authorities.
+/// Blocks while it reads the system's CA certificates.
 fn client(is_plain: bool) -> Result<Client, WebhookError> {
     // Fails only if it is installed already.
     drop(rustls::crypto::ring::default_provider().install_default());
     let client = Client::builder().timeout(REQUEST_TIME_MAX).redirect(reqwest::redirect::Policy::none());
-    // Plain HTTP is for receivers on site: no proxy gets to read the URL, and the machine needs no authorities.
+    // Plain HTTP is for on-site receivers: no proxy may see the URL, and no CA certificates are needed.
     let client = if is_plain { client.no_proxy().tls_certs_only([]) } else { client };
-    client.dns_resolver(crate::names::Resolver).user_agent("ha-supervisord").build().map_err(unsent)
+    client.dns_resolver(crate::names::Resolver).user_agent("ha-supervisord").build().map_err(send_error)
 }
 
-fn unsent(error: reqwest::Error) -> WebhookError {
+fn send_error(error: reqwest::Error) -> WebhookError {
     WebhookError::Send(error.without_url())
 }
 
@@ -154,12 +160,15 @@ mod tests {
     #[test]
     fn the_url_names_the_format() {
         for (url, format) in [
-            ("https://hooks.slack.com/services/T/B/x", Format::Slack),
-            ("https://chat.googleapis.com/v1/spaces/A/messages?key=k&token=t", Format::GoogleChat),
-            ("https://prod-1.westus.logic.azure.com:443/workflows/1", Format::Teams),
-            ("https://a.1.environment.api.powerplatform.com:443/powerautomate/automations", Format::Teams),
-            ("http://am.example:9093/prefix/api/v2/alerts", Format::Alertmanager),
-            ("https://hooks.slack.com.example/hooks/x", Format::Json),
+            ("https://hooks.slack.com/services/T/B/x", WebhookFormat::Slack),
+            ("https://chat.googleapis.com/v1/spaces/A/messages?key=k&token=t", WebhookFormat::GoogleChat),
+            ("https://prod-1.westus.logic.azure.com:443/workflows/1", WebhookFormat::Teams),
+            (
+                "https://a.1.environment.api.powerplatform.com:443/powerautomate/automations",
+                WebhookFormat::Teams,
+            ),
+            ("http://am.example:9093/prefix/api/v2/alerts", WebhookFormat::Alertmanager),
+            ("https://hooks.slack.com.example/hooks/x", WebhookFormat::Json),
         ] {
             assert_eq!(Endpoint::new(url, None, None).unwrap().format, format, "{url}");
         }
@@ -168,7 +177,7 @@ mod tests {
     #[test]
     fn alertmanager_s_path_is_added_once() {
         for url in ["http://am.example/prefix", "http://am.example/prefix/api/v2/alerts/"] {
-            let endpoint = Endpoint::new(url, Some(Format::Alertmanager), None).unwrap();
+            let endpoint = Endpoint::new(url, Some(WebhookFormat::Alertmanager), None).unwrap();
             assert_eq!(endpoint.url.as_str(), "http://am.example/prefix/api/v2/alerts");
         }
     }

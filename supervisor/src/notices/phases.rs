@@ -1,6 +1,6 @@
 //! One sentence for each phase that a failover enters.
 
-use super::{Notice, Status};
+use super::{Notice, NoticeStatus};
 use crate::time::length;
 use policies::problems::Severity;
 use policies::{ClusterState, Milestone, Phase, Plan, PlanId, Wall};
@@ -8,36 +8,36 @@ use std::collections::BTreeMap;
 
 /// How many phases of each failover have been reported.
 #[derive(Default)]
-pub(super) struct Phases(BTreeMap<PlanId, usize>);
+pub(super) struct ReportedPhases(BTreeMap<PlanId, usize>);
 
-pub(super) struct Entered {
+pub(super) struct PhaseEntered {
     pub(super) plan: PlanId,
     pub(super) phase: Phase,
     pub(super) text: String,
     at: Wall,
 }
 
-impl Phases {
-    /// Skips what this state holds, so that a restart does not report old failovers again.
-    pub(super) fn after(state: &ClusterState) -> Phases {
-        Phases(state.plans.values().map(|plan| (plan.id, plan.entered.len())).collect())
+impl ReportedPhases {
+    /// Marks all phases in `state` as reported, so that a restart does not report old failovers again.
+    pub(super) fn after(state: &ClusterState) -> ReportedPhases {
+        ReportedPhases(state.plans.values().map(|plan| (plan.id, plan.entered.len())).collect())
     }
 
-    pub(super) fn news(&mut self, state: &ClusterState) -> Vec<Entered> {
-        let reported = std::mem::replace(self, Phases::after(state)).0;
+    pub(super) fn take_new(&mut self, state: &ClusterState) -> Vec<PhaseEntered> {
+        let reported = std::mem::replace(self, ReportedPhases::after(state)).0;
         let mut news = vec![];
         for plan in state.plans.values() {
             for &(phase, at) in plan.entered.iter().skip(reported.get(&plan.id).copied().unwrap_or(0)) {
                 let text = format!("failover {}: {}", plan.id, sentence(plan, phase, at));
-                news.push(Entered { plan: plan.id, phase, text, at });
+                news.push(PhaseEntered { plan: plan.id, phase, text, at });
             }
         }
         news
     }
 }
 
-impl Entered {
-    /// Only the start and the end are worth a message.
+impl PhaseEntered {
+    /// Returns a notice only for the start and the end of a failover.
     pub(super) fn notice(self) -> Option<Notice> {
         let (name, severity) = match self.phase {
             Phase::Reserved => ("HaFailoverStarted", Severity::Warning),
@@ -49,7 +49,7 @@ impl Entered {
             Phase::Stopping | Phase::Fencing | Phase::Moving | Phase::Starting => return None,
         };
         let about = format!("failover/{}", self.plan);
-        Some(Notice { name, status: Status::Event, about, at: self.at, text: self.text, severity })
+        Some(Notice { name, status: NoticeStatus::Event, about, at: self.at, text: self.text, severity })
     }
 }
 
@@ -95,26 +95,34 @@ mod tests {
 
     #[test]
     fn a_clean_move_is_no_fence_and_does_not_run_before_its_check() {
-        let mut story = crate::story::moved();
-        story.finish_move();
-        let told =
-            Vec::from_iter(Phases::default().news(&story.state).into_iter().map(|it| it.text)).join("\n");
-        assert!(told.contains("stopping orders on n1") && told.ends_with("has not passed yet"), "{told}");
-        assert!(["fenc", "shut", "runs on"].iter().all(|word| !told.contains(word)), "{told}");
+        let mut fixture = crate::story::moved();
+        fixture.finish_move();
+        let reported_text =
+            Vec::from_iter(ReportedPhases::default().take_new(&fixture.state).into_iter().map(|it| it.text))
+                .join("\n");
+        assert!(
+            reported_text.contains("stopping orders on n1") && reported_text.ends_with("has not passed yet"),
+            "{reported_text}"
+        );
+        assert!(
+            ["fenc", "shut", "runs on"].iter().all(|word| !reported_text.contains(word)),
+            "{reported_text}"
+        );
     }
 
     #[test]
     fn each_phase_is_reported_once_and_not_again_after_a_restart() {
         let mut state = crate::story::mid_failover().state;
-        let (mut phases, mut restarted) = (Phases::default(), Phases::after(&state));
-        let names = |news: Vec<Entered>| news.iter().map(|it| it.phase).collect::<Vec<_>>();
-        assert_eq!(names(phases.news(&state)), [Phase::Reserved, Phase::Fencing]);
-        assert_eq!(names(phases.news(&state)), []);
+        let (mut phases, mut restarted) = (ReportedPhases::default(), ReportedPhases::after(&state));
+        let names = |news: Vec<PhaseEntered>| news.iter().map(|it| it.phase).collect::<Vec<_>>();
+        assert_eq!(names(phases.take_new(&state)), [Phase::Reserved, Phase::Fencing]);
+        assert_eq!(names(phases.take_new(&state)), []);
         let plan = state.plans.values_mut().next().unwrap();
         let (rest, at) = ([Phase::Moving, Phase::Starting, Phase::Done], Wall(plan.at.0 + 2000));
         plan.entered.extend(rest.map(|phase| (phase, at)));
-        assert_eq!(names(restarted.news(&state)), rest);
-        let sent: Vec<_> = phases.news(&state).into_iter().filter_map(|it| Some(it.notice()?.text)).collect();
+        assert_eq!(names(restarted.take_new(&state)), rest);
+        let sent: Vec<_> =
+            phases.take_new(&state).into_iter().filter_map(|it| Some(it.notice()?.text)).collect();
         assert_eq!(sent, ["failover f9: web runs on n2 after 2s"]);
     }
 }

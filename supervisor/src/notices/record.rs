@@ -1,6 +1,6 @@
-//! Keeps the leader's firing alerts in the log, for the next leader. Without a webhook in the cluster it writes nothing.
+//! Records the leader's firing alerts in the log, for the next leader. Writes nothing if the cluster has no webhook.
 
-use super::{Alerts, Notice, Status};
+use super::{Alerts, Notice, NoticeStatus};
 use crate::clock;
 use policies::webhook::Alert;
 use policies::{Command, Proposal};
@@ -25,7 +25,7 @@ pub(super) async fn run(store: &Store, mut alerts: watch::Receiver<Alerts>) {
         let proposal = Proposal { at: clock::wall(), by, command: Command::Webhook(change) };
         let error = match store.propose(proposal).await {
             Ok((_, Ok(_))) => continue,
-            Ok((_, Err(why))) => why.to_string(),
+            Ok((_, Err(reason))) => reason.to_string(),
             Err(error) => error.to_string(),
         };
         // The leader has changed, or the webhook was removed.
@@ -41,5 +41,5 @@ fn firing(notices: &[Notice]) -> Vec<Alert> {
         severity: it.severity,
         text: it.text.clone(),
     };
-    notices.iter().filter(|it| it.status == Status::Firing).map(alert).collect()
+    notices.iter().filter(|it| it.status == NoticeStatus::Firing).map(alert).collect()
 }

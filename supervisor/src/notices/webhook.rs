@@ -2,11 +2,11 @@
 
 use super::endpoint::Endpoint;
 use super::formats::{BATCH_MAX, body};
-use super::{Notice, Status};
+use super::{Notice, NoticeStatus};
 use crate::api::ApiState;
 use crate::config::{Config, Home};
 use crate::files::{self, Access, FileError};
-use policies::webhook::Format;
+use policies::webhook::WebhookFormat;
 use reqwest::Url;
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -14,23 +14,23 @@ use tokio::sync::mpsc;
 
 pub use super::endpoint::{URL_BYTES_MAX, WebhookError};
 
-/// Seconds between attempts. A quarter of an hour in all, as the receiver may run on the server that is failing over.
+/// Seconds between attempts. They total 15 minutes, because the receiver may run on the server that is failing over.
 const PAUSES: [u64; 10] = [1, 4, 10, 15, 30, 60, 120, 120, 240, 300];
 
 /// Sets the member's own webhook.
 pub fn set(home: &Home, text: &str) -> Result<(), WebhookError> {
-    let line = format!("{}\n", Endpoint::new(text, Some(Format::Json), None)?.url);
+    let line = format!("{}\n", Endpoint::new(text, Some(WebhookFormat::Json), None)?.url);
     files::replace(&home.webhook(), line.as_bytes(), Access::Member).map_err(WebhookError::File)
 }
 
-/// Of the member's own webhook.
+/// Returns the URL of the member's own webhook.
 pub fn url(home: &Home) -> Result<Url, WebhookError> {
     read(home).map(|endpoint| endpoint.url)
 }
 
 fn read(home: &Home) -> Result<Endpoint, WebhookError> {
     match files::read_text_of(&home.webhook(), URL_BYTES_MAX) {
-        Ok(text) => Endpoint::new(&text, Some(Format::Json), None),
+        Ok(text) => Endpoint::new(&text, Some(WebhookFormat::Json), None),
         Err(FileError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
             Err(WebhookError::NotSet)
         }
@@ -48,7 +48,7 @@ pub(crate) fn of_cluster(member: &ApiState) -> Result<Endpoint, WebhookError> {
     Endpoint::open(&webhook.endpoint, &member.seal)
 }
 
-/// One attempt at the member's own webhook.
+/// Sends a test notice to the member's own webhook, without retries.
 pub async fn test_own(home: &Home, config: &Config) -> Result<(), WebhookError> {
     send(&own(home).await?, config, &[Notice::test(config.me())]).await
 }
@@ -57,14 +57,14 @@ pub(crate) async fn send(to: &Endpoint, config: &Config, notices: &[Notice]) -> 
     to.post(&[body(to.format, &config.cluster.name, config.me(), notices)]).await
 }
 
-/// Each has a queue of its own, so that one that is down does not delay the other.
+/// A webhook to deliver to. Each has its own queue, so that one that is down does not delay the other.
 #[derive(Clone, Copy)]
-pub(super) enum Target<'a> {
+pub(super) enum WebhookTarget<'a> {
     Cluster,
     Own(&'a Home),
 }
 
-impl Target<'_> {
+impl WebhookTarget<'_> {
     /// Sends what arrives, in order, until the queue is closed.
     pub(super) async fn deliver(self, member: &ApiState, mut queue: mpsc::Receiver<Notice>) {
         let mut batch = vec![];
@@ -88,8 +88,8 @@ impl Target<'_> {
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Target::Cluster => "cluster",
-            Target::Own(_) => "member",
+            WebhookTarget::Cluster => "cluster",
+            WebhookTarget::Own(_) => "member",
         }
     }
 
@@ -111,11 +111,11 @@ impl Target<'_> {
         self.attempt(member, batch).await
     }
 
-    /// It reads the setting again, so a change needs no restart.
+    /// Reads the setting on each attempt, so a change needs no restart.
     async fn attempt(self, member: &ApiState, batch: &mut Vec<Notice>) -> Result<(), WebhookError> {
         let endpoint = match self {
-            Target::Cluster => of_cluster(member)?,
-            Target::Own(home) => {
+            WebhookTarget::Cluster => of_cluster(member)?,
+            WebhookTarget::Own(home) => {
                 let own = own(home).await?;
                 if of_cluster(member).is_ok_and(|cluster| cluster.url == own.url) {
                     return Err(WebhookError::NotSet);
@@ -124,7 +124,7 @@ impl Target<'_> {
             }
         };
         // `alertmanager.rs` sends the problems.
-        batch.retain(|it| endpoint.format != Format::Alertmanager || it.status == Status::Event);
+        batch.retain(|it| endpoint.format != WebhookFormat::Alertmanager || it.status == NoticeStatus::Event);
         if batch.is_empty() { Ok(()) } else { send(&endpoint, &member.config, batch).await }
     }
 }

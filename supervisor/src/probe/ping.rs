@@ -1,7 +1,7 @@
 //! One ICMP echo: by a datagram socket where `net.ipv4.ping_group_range` allows it (icmp(7); by default it allows nobody), else by
 //! a raw socket, which needs CAP_NET_RAW.
 
-use super::reply::{self, Reply};
+use super::reply::{self, PacketReply};
 use policies::ProbeFault;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::io::{self, ErrorKind, Read};
@@ -19,14 +19,14 @@ fn open(domain: Domain, protocol: Protocol) -> io::Result<Socket> {
         .or_else(|_| Socket::new(domain, Type::RAW, Some(protocol)))
 }
 
-/// Waits until something comes back. An error is this member's own.
-pub(super) async fn echo(to: SocketAddr) -> io::Result<Reply> {
+/// Sends an echo request and waits for a reply. An error means a local failure.
+pub(super) async fn echo(to: SocketAddr) -> io::Result<PacketReply> {
     // The types of request and reply: RFC 792, RFC 4443 §4.
-    let (protocol, asks, replies) =
+    let (protocol, request_type, reply_type) =
         if to.is_ipv4() { (Protocol::ICMPV4, 8, 0) } else { (Protocol::ICMPV6, 128, 129) };
     let socket = match open(Domain::for_address(to), protocol) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            return Ok(Reply::Unsent(ProbeFault::PingNotPermitted, error.to_string()));
+            return Ok(PacketReply::Unsent(ProbeFault::PingNotPermitted, error.to_string()));
         }
         opened => opened?,
     };
@@ -34,16 +34,16 @@ pub(super) async fn echo(to: SocketAddr) -> io::Result<Reply> {
     socket.connect(&to.into())?;
     // A raw socket also receives the replies to other pings.
     let token: [u8; 8] = rand::random();
-    socket.send(&request(asks, token))?;
+    socket.send(&request(request_type, token))?;
     let socket = UdpSocket::from_std(socket.into())?;
     let mut packet = [0u8; 128];
     let mut receive = || match (&*SockRef::from(&socket)).read(&mut packet) {
         Ok(length) => {
             // Counted from the end, because a raw IPv4 socket puts the IP header first.
             let message = packet.get(..length).and_then(<[u8]>::last_chunk::<16>);
-            let is_ours =
-                message.is_some_and(|message| message.starts_with(&[replies]) && message.ends_with(&token));
-            Ok(is_ours.then_some(Reply::Alive))
+            let is_ours = message
+                .is_some_and(|message| message.starts_with(&[reply_type]) && message.ends_with(&token));
+            Ok(is_ours.then_some(PacketReply::Alive))
         }
         // Any other error than "would block" announces a message in the error queue.
         Err(error) => match reply::queued(&socket, to.ip())? {

@@ -1,18 +1,19 @@
-//! Bounds the probes of silent nodes.
+//! Limits concurrent probes of silent nodes.
 //!
-//! When thousands fall silent at once, probing all of them would use up the member's ports and CPU, and keep it deaf. A node
-//! that waits here counts as "being probed", which is no evidence of death.
+//! If thousands fall silent at once, probing all of them would exhaust the member's ports and CPU, and keep it from receiving
+//! heartbeats. A queued node counts as "being probed", which is not evidence of death.
 
 use policies::{Millis, Mono, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Nodes probed at the same time. Lower: a lost rack is judged in several rounds. Higher: more sockets, up to 12 for each.
 const RUNNING_MAX: usize = 128;
-/// Routine probes in a second, as of spares that are off. Lower: one that was switched on is noticed later. Higher: more CPU at rest.
+/// Routine probes per second, e.g. of spares that are off. Lower: one that was switched on is noticed later. Higher: more CPU when
+/// idle.
 const ROUTINE_MAX: usize = 20;
 
 /// At most one waiting probe for each node, served in turn, urgent ones first.
-pub(crate) struct Queue<T> {
+pub(crate) struct ProbeQueue<T> {
     urgent: Lane<T>,
     routine: Lane<T>,
     running: usize,
@@ -22,7 +23,7 @@ pub(crate) struct Queue<T> {
 
 struct Lane<T> {
     order: VecDeque<NodeId>,
-    /// Of the nodes in `order`; `None`: cancelled.
+    /// The probes of the nodes in `order`; `None` if cancelled.
     probes: BTreeMap<NodeId, Option<T>>,
 }
 
@@ -32,10 +33,10 @@ impl<T> Lane<T> {
     }
 }
 
-impl<T> Queue<T> {
+impl<T> ProbeQueue<T> {
     pub(crate) fn new() -> Self {
         let lane = || Lane { order: VecDeque::new(), probes: BTreeMap::new() };
-        Queue { urgent: lane(), routine: lane(), running: 0, second: (Mono(0), 0) }
+        ProbeQueue { urgent: lane(), routine: lane(), running: 0, second: (Mono(0), 0) }
     }
 
     /// Replaces the node's waiting probe, and keeps its place.
@@ -53,7 +54,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// The next probe that may begin. Call [`Queue::ended`] when it has ended.
+    /// The next probe that may begin. Call [`ProbeQueue::ended`] when it has ended.
     pub(crate) fn pop(&mut self, now: Mono) -> Option<T> {
         if now >= self.second.0 {
             self.second = (now + Millis::secs(1), 0);
@@ -78,13 +79,13 @@ mod tests {
         format!("n{number}").parse().unwrap()
     }
 
-    fn begun(queue: &mut Queue<usize>, now: u64) -> Vec<usize> {
+    fn begun(queue: &mut ProbeQueue<usize>, now: u64) -> Vec<usize> {
         std::iter::from_fn(|| queue.pop(Mono(now))).collect()
     }
 
     #[test]
     fn mass_silence_is_probed_in_turn_and_a_node_that_is_back_is_skipped() {
-        let mut queue = Queue::new();
+        let mut queue = ProbeQueue::new();
         (0..1000).cycle().take(3000).for_each(|n| queue.push(node(n), true, n));
         assert_eq!(queue.urgent.order.len(), 1000);
         assert_eq!(begun(&mut queue, 0), Vec::from_iter(0..RUNNING_MAX));
@@ -96,7 +97,7 @@ mod tests {
 
     #[test]
     fn routine_probes_are_paced_and_never_delay_an_urgent_one() {
-        let mut queue = Queue::new();
+        let mut queue = ProbeQueue::new();
         (0..1000).for_each(|n| queue.push(node(n), false, n));
         assert_eq!([0, 999, 1000].map(|now| begun(&mut queue, now).len()), [ROUTINE_MAX, 0, ROUTINE_MAX]);
         (2..20).for_each(|second| drop(begun(&mut queue, second * 1000)));

@@ -1,33 +1,33 @@
 //! The last ICMP error for each probed address.
 //!
-//! Why it exists: Linux sends a peer one ICMP error a second (icmp(7), `icmp_ratelimit`), and probes come faster. Without
-//! this memory, a live node behind a firewall or a lost route would look dead between two errors.
+//! Linux sends a peer one ICMP error a second (icmp(7), `icmp_ratelimit`), and probes are more frequent. Without this cache, a live
+//! node behind a firewall or a lost route would look dead between two errors.
 
-use super::reply::Reply;
+use super::reply::PacketReply;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a node's own rejection explains silence: one error may be lost. Its death is noticed this much later.
+/// How long a node's own rejection explains silence, allowing for one lost error. Detection of its death is delayed by this much.
 const REJECTED_LASTS: Duration = Duration::from_secs(3);
-/// The same for a router or firewall on the way, which shares its one error a second among all nodes behind it.
+/// The same for a router or firewall on the path, which shares its one error a second among all nodes behind it.
 const RETURNED_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
-pub(super) struct Recent(BTreeMap<SocketAddr, (Reply, Instant)>);
+pub(super) struct RecentErrors(BTreeMap<SocketAddr, (PacketReply, Instant)>);
 
-impl Recent {
-    /// The reply itself, or in place of silence the error that still explains it.
-    pub(super) fn explain(&mut self, to: SocketAddr, reply: Reply, now: Instant) -> Reply {
+impl RecentErrors {
+    /// Returns the reply, or instead of silence the recent error that explains it.
+    pub(super) fn explain(&mut self, to: SocketAddr, reply: PacketReply, now: Instant) -> PacketReply {
         let lasts = match reply {
-            Reply::Rejected => REJECTED_LASTS,
-            Reply::Returned(..) => RETURNED_LASTS,
-            Reply::Nothing => {
+            PacketReply::Rejected => REJECTED_LASTS,
+            PacketReply::Returned(..) => RETURNED_LASTS,
+            PacketReply::Nothing => {
                 let last = self.0.get(&to).filter(|(_, until)| now < *until);
                 return last.map_or(reply, |(last, _)| last.clone());
             }
-            Reply::Alive | Reply::Unsent(..) => {
+            PacketReply::Alive | PacketReply::Unsent(..) => {
                 self.0.remove(&to);
                 return reply;
             }
@@ -46,13 +46,13 @@ mod tests {
     #[test]
     fn an_error_explains_silence_until_it_is_old_or_the_node_answers() {
         let (to, start) = ("127.0.0.1:22".parse().unwrap(), Instant::now());
-        let mut recent = Recent::default();
+        let mut recent = RecentErrors::default();
         let mut at = |ms, reply| recent.explain(to, reply, start + Duration::from_millis(ms));
-        at(0, Reply::Rejected);
-        assert_eq!(at(2_999, Reply::Nothing), Reply::Rejected);
-        assert_eq!(at(3_000, Reply::Nothing), Reply::Nothing);
-        at(4_000, Reply::Rejected);
-        at(4_001, Reply::Alive);
-        assert_eq!(at(4_002, Reply::Nothing), Reply::Nothing);
+        at(0, PacketReply::Rejected);
+        assert_eq!(at(2_999, PacketReply::Nothing), PacketReply::Rejected);
+        assert_eq!(at(3_000, PacketReply::Nothing), PacketReply::Nothing);
+        at(4_000, PacketReply::Rejected);
+        at(4_001, PacketReply::Alive);
+        assert_eq!(at(4_002, PacketReply::Nothing), PacketReply::Nothing);
     }
 }

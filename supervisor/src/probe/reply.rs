@@ -1,8 +1,8 @@
-//! What came back for one packet, and from whom.
+//! Classifies the reply to one packet by its kind and sender.
 //!
-//! Why it exists: `errno` hides the difference. Linux reports EHOSTUNREACH for a dead neighbour and also for the
-//! "administratively prohibited" that firewalld sends from a live node (`src/firewall/core/nftables.py`). The socket's error
-//! queue has the ICMP message and its sender (ip(7), `IP_RECVERR`; for a connecting TCP socket see `tcp_v4_err` in Linux).
+//! `errno` is not enough: Linux reports EHOSTUNREACH both for a dead neighbour and for the "administratively prohibited" that firewalld
+//! sends from a live node (`src/firewall/core/nftables.py`). The socket's error queue has the ICMP message and its sender (ip(7),
+//! `IP_RECVERR`; for a connecting TCP socket see `tcp_v4_err` in Linux).
 
 use nix::errno::Errno;
 use nix::libc;
@@ -14,21 +14,21 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Reply {
+pub(super) enum PacketReply {
     /// A connection, a reset or an echo reply.
     Alive,
     /// The node's own firewall rejected the packet, so its kernel runs.
     Rejected,
-    /// Nothing, or the last hop found nobody at the address.
+    /// No reply, or the last hop found no host at the address.
     Nothing,
-    /// Something on the way sent the packet back.
+    /// A router or firewall on the path returned an error.
     Returned(ProbeFault, String),
     /// The packet did not leave this member.
     Unsent(ProbeFault, String),
 }
 
-impl Reply {
-    pub(super) fn unsent(error: &io::Error) -> Reply {
+impl PacketReply {
+    pub(super) fn unsent(error: &io::Error) -> PacketReply {
         let fault = match error.kind() {
             ErrorKind::NetworkUnreachable | ErrorKind::HostUnreachable | ErrorKind::NetworkDown => {
                 ProbeFault::NoRoute
@@ -36,20 +36,23 @@ impl Reply {
             ErrorKind::PermissionDenied => ProbeFault::Filtered,
             _ => ProbeFault::Local,
         };
-        Reply::Unsent(fault, error.to_string())
+        PacketReply::Unsent(fault, error.to_string())
     }
 
-    /// What an ICMP error from `from` says about `to` (RFC 792, RFC 1812 §5.2.7.1, RFC 4443 §3). `None`: nothing, as a redirect.
-    fn of_icmp(kind: u8, code: u8, from: IpAddr, to: IpAddr) -> Option<Reply> {
-        let returned = |fault| Reply::Returned(fault, format!("ICMP type {kind} code {code} from {from}"));
+    /// Interprets an ICMP error from `from` about `to` (RFC 792, RFC 1812 §5.2.7.1, RFC 4443 §3). `None` if it is irrelevant, such as a
+    /// redirect.
+    fn of_icmp(kind: u8, code: u8, from: IpAddr, to: IpAddr) -> Option<PacketReply> {
+        let returned =
+            |fault| PacketReply::Returned(fault, format!("ICMP type {kind} code {code} from {from}"));
         Some(match (to, kind, code) {
-            // Host unreachable. In the node's own name it may be its firewall, or address translation before a dead node.
+            // Host unreachable. If sent from the node's own address, it may come from its firewall, or from NAT in front of a dead
+            // node.
             (IpAddr::V4(_), 3, 1) | (IpAddr::V6(_), 1, 3) if from == to => returned(ProbeFault::Filtered),
-            (IpAddr::V4(_), 3, 1) | (IpAddr::V6(_), 1, 3) => Reply::Nothing,
+            (IpAddr::V4(_), 3, 1) | (IpAddr::V6(_), 1, 3) => PacketReply::Nothing,
             // Protocol or port unreachable, and the kinds of "prohibited".
             (IpAddr::V4(_), 3, 2 | 3 | 9 | 10 | 13) | (IpAddr::V6(_), 1, 1 | 4..=6) => {
                 if from == to {
-                    Reply::Rejected
+                    PacketReply::Rejected
                 } else {
                     returned(ProbeFault::Filtered)
                 }
@@ -70,8 +73,8 @@ pub(super) fn prepare(socket: &Socket, to: IpAddr) -> io::Result<()> {
     socket.set_nonblocking(true)
 }
 
-/// Takes the first ICMP error in the socket's queue that says something about `to`.
-pub(super) fn queued(socket: &impl AsRawFd, to: IpAddr) -> io::Result<Option<Reply>> {
+/// Takes the first ICMP error in the socket's queue that is relevant to `to`.
+pub(super) fn queued(socket: &impl AsRawFd, to: IpAddr) -> io::Result<Option<PacketReply>> {
     let mut space = nix::cmsg_space!(libc::sock_extended_err, libc::sockaddr_in6);
     loop {
         let message =
@@ -90,7 +93,7 @@ pub(super) fn queued(socket: &impl AsRawFd, to: IpAddr) -> io::Result<Option<Rep
                 }
                 _ => continue,
             };
-            if let Some(reply) = Reply::of_icmp(error.ee_type, error.ee_code, from, to) {
+            if let Some(reply) = PacketReply::of_icmp(error.ee_type, error.ee_code, from, to) {
                 return Ok(Some(reply));
             }
         }

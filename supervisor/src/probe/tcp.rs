@@ -1,6 +1,6 @@
-//! One TCP connection attempt, on a socket that can still be asked why it failed.
+//! One TCP connection attempt, on a socket whose error queue can be read after a failure.
 
-use super::reply::{self, Reply};
+use super::reply::{self, PacketReply};
 use policies::ProbeFault;
 use socket2::{Domain, Socket, Type};
 use std::io::{self, ErrorKind};
@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// The reply, and the connection if there is one. An error is this member's own.
-pub(super) async fn connect(to: SocketAddr) -> io::Result<(Reply, Option<TcpStream>)> {
+/// Returns the reply, and the connection if there is one. An error means a local failure.
+pub(super) async fn connect(to: SocketAddr) -> io::Result<(PacketReply, Option<TcpStream>)> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
     reply::prepare(&socket, to.ip())?;
     if let Err(error) = socket.connect(&to.into())
@@ -23,7 +23,7 @@ pub(super) async fn connect(to: SocketAddr) -> io::Result<(Reply, Option<TcpStre
         let error = stream.take_error()?;
         match reply::queued(&stream, to.ip())?.or(error.as_ref().map(without_sender)) {
             Some(reply) => Ok((reply, false)),
-            None if stream.peer_addr().is_ok() => Ok((Reply::Alive, true)),
+            None if stream.peer_addr().is_ok() => Ok((PacketReply::Alive, true)),
             None => Err(io::Error::from(ErrorKind::WouldBlock)),
         }
     };
@@ -31,13 +31,15 @@ pub(super) async fn connect(to: SocketAddr) -> io::Result<(Reply, Option<TcpStre
     Ok((reply, connected.then_some(stream)))
 }
 
-fn without_sender(error: &io::Error) -> Reply {
+fn without_sender(error: &io::Error) -> PacketReply {
     match error.kind() {
         // A reset comes from the node's kernel (RFC 9293 §3.5.2).
-        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => Reply::Alive,
-        ErrorKind::TimedOut => Reply::Nothing,
-        ErrorKind::NetworkUnreachable => Reply::Returned(ProbeFault::NoRoute, error.to_string()),
+        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+            PacketReply::Alive
+        }
+        ErrorKind::TimedOut => PacketReply::Nothing,
+        ErrorKind::NetworkUnreachable => PacketReply::Returned(ProbeFault::NoRoute, error.to_string()),
         // An old kernel queues no ICMP errors for TCP. The node's own firewall may have sent this one.
-        _ => Reply::Returned(ProbeFault::Filtered, error.to_string()),
+        _ => PacketReply::Returned(ProbeFault::Filtered, error.to_string()),
     }
 }

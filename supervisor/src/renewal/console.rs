@@ -3,17 +3,17 @@
 //! Safari refuses a member's own certificate, which lasts ten years so that `ca.key` can stay offline. This one is for the same
 //! key and lasts less than Apple's limit. Only browsers depend on it.
 
-use super::{RENEW_BEFORE, RenewalError, ask};
-use crate::api::{ConsoleCertificate, ConsoleHost};
+use super::{RENEW_BEFORE, RenewalError, request_from_signer};
+use crate::api::{ConsoleCertificate, ConsoleCertificateRequest};
 use crate::clock;
 use crate::config::{Config, Home};
 use crate::expiry::{self, Validity};
 use crate::files::{self, Access};
-use crate::pki::{self, Issued};
+use crate::pki::{self, IssuedCert};
 use crate::tls;
 use jiff::Timestamp;
 
-/// Gets one if it is missing or due, and removes one that is not needed.
+/// Obtains the certificate if it is missing or due, and removes it if it is not needed.
 pub(super) async fn renew_if_due(
     home: &Home,
     config: &Config,
@@ -32,11 +32,18 @@ pub(super) async fn renew_if_due(
     {
         return Ok(());
     }
-    let certificate = match Issued::ca_in(home)? {
+    let certificate = match IssuedCert::ca_in(home)? {
         Some(ca) => pki::make_console(&ca, &tls::read_cert(&home.member_cert())?, &host, Timestamp::now())?,
         None => {
             let route = "/v1/certificates/console";
-            ask::<ConsoleCertificate>(home, others, route, &ConsoleHost { host }).await?.certificate
+            request_from_signer::<ConsoleCertificate>(
+                home,
+                others,
+                route,
+                &ConsoleCertificateRequest { host },
+            )
+            .await?
+            .certificate
         }
     };
     Ok(files::replace(&path, certificate.as_bytes(), Access::Public)?)

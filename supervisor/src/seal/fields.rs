@@ -1,11 +1,11 @@
 //! The secret fields of a document, each with the settings that decide who receives it.
 //!
-//! The patterns name every setting, so that a new one does not compile until somebody has decided whether it is one of those.
+//! The patterns name every setting, so a new setting does not compile until someone decides whether it affects the destination.
 
 use policies::{AgentDevice, CloudAccess, FenceDevice, Node, ProviderKind, Sealed};
 use serde_json::json;
 
-pub(super) struct Field<'a> {
+pub(super) struct SecretField<'a> {
     /// `sealed:unchanged` keeps the stored secret of the same position.
     pub(super) position: String,
     /// Only compared, never shown.
@@ -13,13 +13,13 @@ pub(super) struct Field<'a> {
     pub(super) value: &'a mut Sealed,
 }
 
-/// Without the agent's key, which is sent nowhere.
-pub(super) fn of_node(node: &mut Node) -> Vec<Field<'_>> {
+/// Returns a node's secret fields, except the agent key, which is never sent anywhere.
+pub(super) fn of_node(node: &mut Node) -> Vec<SecretField<'_>> {
     let levels = (1usize..).zip(&mut node.fencing);
     levels.flat_map(|(level, device)| of_device(&format!("fencing.{level}."), device)).collect()
 }
 
-fn of_device<'a>(prefix: &str, device: &'a mut FenceDevice) -> Vec<Field<'a>> {
+fn of_device<'a>(prefix: &str, device: &'a mut FenceDevice) -> Vec<SecretField<'a>> {
     let (destination, value) = match device {
         FenceDevice::Ipmi { address, password, user: _, cipher_suite: _, boot_device: _, console: _ } => {
             (json!(["ipmi", address]), password)
@@ -37,15 +37,15 @@ fn of_device<'a>(prefix: &str, device: &'a mut FenceDevice) -> Vec<Field<'a>> {
                 .collect();
         }
     };
-    vec![Field { position: format!("{prefix}password"), destination: destination.to_string(), value }]
+    vec![SecretField { position: format!("{prefix}password"), destination: destination.to_string(), value }]
 }
 
-/// Agents differ in what their parameters mean, so all of them count.
+/// The meaning of parameters differs between fence agents, so all of them are part of the destination.
 fn of_agent<'a>(
     prefix: &str,
     AgentDevice { agent, parameters, secrets }: &'a mut AgentDevice,
-) -> Vec<Field<'a>> {
-    let field = |(key, value): (&String, &'a mut Sealed)| Field {
+) -> Vec<SecretField<'a>> {
+    let field = |(key, value): (&String, &'a mut Sealed)| SecretField {
         position: format!("{prefix}secrets.{key}"),
         destination: json!(["agent", agent, parameters, key]).to_string(),
         value,
@@ -53,7 +53,7 @@ fn of_agent<'a>(
     secrets.iter_mut().map(field).collect()
 }
 
-pub(super) fn of_provider(kind: &mut ProviderKind) -> Vec<Field<'_>> {
+pub(super) fn of_provider(kind: &mut ProviderKind) -> Vec<SecretField<'_>> {
     let (destination, value) = match kind {
         ProviderKind::Agent(switch) => return of_agent("", &mut switch.device),
         ProviderKind::Rack { url, token } => (json!(["rack", url]), token),
@@ -73,5 +73,5 @@ pub(super) fn of_provider(kind: &mut ProviderKind) -> Vec<Field<'_>> {
         | ProviderKind::Boot { .. }
         | ProviderKind::Shared { .. } => return vec![],
     };
-    vec![Field { position: "the secret".to_owned(), destination: destination.to_string(), value }]
+    vec![SecretField { position: "the secret".to_owned(), destination: destination.to_string(), value }]
 }

@@ -1,6 +1,6 @@
 //! Which client certificates the API's handshake accepts: the CA's, and users' own.
 //!
-//! It grants nothing. Each request looks its certificate up again.
+//! The handshake grants no access: each request looks its certificate up again.
 
 use crate::auth;
 use raft_store::Store;
@@ -29,8 +29,8 @@ impl ClientCertVerifier for KnownClients {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let user = policies::access::Credential::Certificate(auth::fingerprint(cert));
-        let is_a_users = self.store.read(|state| state.access.holder(&user).is_some());
-        match is_a_users && auth::name_with_role(cert).is_none() {
+        let is_user_cert = self.store.read(|state| state.access.user_by_credential(&user).is_some());
+        match is_user_cert && auth::name_with_role(cert).is_none() {
             true => Ok(ClientCertVerified::assertion()),
             false => self.ca.verify_client_cert(cert, intermediates, now),
         }

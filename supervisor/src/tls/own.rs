@@ -1,4 +1,4 @@
-//! The certificate that this side shows. It can be replaced while servers and clients use it.
+//! The certificate that this side presents. It can be replaced while servers and clients use it.
 
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -7,11 +7,11 @@ use rustls::sign::CertifiedKey;
 use std::sync::{Arc, PoisonError, RwLock};
 
 #[derive(Debug)]
-pub(super) struct Own(RwLock<Arc<CertifiedKey>>);
+pub(super) struct ReloadableCert(RwLock<Arc<CertifiedKey>>);
 
-impl Own {
-    pub(super) fn new(pair: CertifiedKey) -> Own {
-        Own(RwLock::new(Arc::new(pair)))
+impl ReloadableCert {
+    pub(super) fn new(pair: CertifiedKey) -> ReloadableCert {
+        ReloadableCert(RwLock::new(Arc::new(pair)))
     }
 
     pub(super) fn replace(&self, pair: CertifiedKey) {
@@ -23,13 +23,13 @@ impl Own {
     }
 }
 
-impl ResolvesServerCert for Own {
+impl ResolvesServerCert for ReloadableCert {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.get())
     }
 }
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for ReloadableCert {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.get())
     }

@@ -1,33 +1,33 @@
 //! The API over real TLS with real stores: who is let in, who is sent where, what is committed, what is refused.
 
 use crate::daemon::*;
-use policies::flight::Record;
+use policies::flight::FlightEntry;
 use policies::{Documents, MemberId};
 use reqwest::Method;
 use std::net::SocketAddr;
 use std::time::Duration;
-use supervisor::api::answers::{Committed, Events, Members, NodeDetail, Status};
-use supervisor::api::{Applying, Code, NewMember, Reason};
+use supervisor::api::answers::{ClusterStatus, Committed, EventList, MemberList, NodeDetail};
+use supervisor::api::{AddMemberRequest, ApplyRequest, ErrorCode, ReasonRequest};
 use supervisor::auth::{Role, create_token};
 use supervisor::client::{Client, ClientError};
 use supervisor::clock;
 use supervisor::config::Home;
 use supervisor::init;
 
-fn code(error: &ClientError) -> Option<Code> {
+fn code(error: &ClientError) -> Option<ErrorCode> {
     match error {
         ClientError::Refused(problem) => Some(problem.code),
         _ => None,
     }
 }
 
-fn reason() -> Reason {
-    Reason { reason: "because".into() }
+fn reason() -> ReasonRequest {
+    ReasonRequest { reason: "because".into() }
 }
 
-fn node(text: &str) -> Applying {
+fn node(text: &str) -> ApplyRequest {
     let documents: Documents = toml::from_str(text).unwrap();
-    Applying { documents }
+    ApplyRequest { documents }
 }
 
 const NODE: &str = "[[node]]\nname = \"n1\"\n[[node.fencing]]\ndriver = \"ipmi\"\naddress = \"127.0.0.1:623\"\n\
@@ -37,17 +37,17 @@ const NODE: &str = "[[node]]\nname = \"n1\"\n[[node.fencing]]\ndriver = \"ipmi\"
 async fn who_asks_decides_what_is_allowed() {
     let (_dir, daemon) = one_member().await;
     let nobody = Client::open(&token_context(&daemon, "hat_0000"), PATIENCE).unwrap();
-    let refused = nobody.get::<Status>("/v1/status").await.unwrap_err();
-    assert_eq!(code(&refused), Some(Code::NotAuthenticated));
+    let refused = nobody.get::<ClusterStatus>("/v1/status").await.unwrap_err();
+    assert_eq!(code(&refused), Some(ErrorCode::NotAuthenticated));
     for path in ["/healthz", "/metrics", "/openapi.json", "/v1/events", "/nowhere"] {
         let refused = nobody.get::<serde_json::Value>(path).await.unwrap_err();
-        assert_eq!(code(&refused), Some(Code::NotAuthenticated), "{path}");
+        assert_eq!(code(&refused), Some(ErrorCode::NotAuthenticated), "{path}");
     }
     let (token, _) = create_token(&daemon.home.tokens(), "grafana", Role::Reader, clock::wall()).unwrap();
     let reader = Client::open(&token_context(&daemon, &token), PATIENCE).unwrap();
-    assert_eq!(reader.get::<Status>("/v1/status").await.unwrap().cluster, "test");
+    assert_eq!(reader.get::<ClusterStatus>("/v1/status").await.unwrap().cluster, "test");
     let refused = reader.order::<Committed>(Method::POST, "/v1/arm", &reason()).await.unwrap_err();
-    assert_eq!(code(&refused), Some(Code::NotAllowed));
+    assert_eq!(code(&refused), Some(ErrorCode::NotAllowed));
     assert!(!daemon.store.read(|state| state.armed.armed));
 
     let (token, _) = create_token(&daemon.home.tokens(), "deploy", Role::Operator, clock::wall()).unwrap();
@@ -71,16 +71,16 @@ async fn certificates_of_another_cluster_open_nothing() {
     let theirs = std::fs::read_to_string(other.home.hactl()).unwrap();
     let here = theirs.replace(&other.config.member.api_addr, &daemon.config.member.api_addr);
     // They do not trust us ...
-    let refused = context(here.clone(), "here.toml").get::<Status>("/v1/status").await.unwrap_err();
-    assert_eq!(code(&refused), Some(Code::NotAuthenticated), "{refused:?}");
+    let refused = context(here.clone(), "here.toml").get::<ClusterStatus>("/v1/status").await.unwrap_err();
+    assert_eq!(code(&refused), Some(ErrorCode::NotAuthenticated), "{refused:?}");
     assert!(refused.to_string().contains("this member belongs to another cluster"), "{refused}");
     let outdated = theirs.replace("[\"", &format!("[\"https://{}\", \"", daemon.config.member.api_addr));
-    context(outdated, "outdated.toml").get::<Status>("/v1/status").await.unwrap();
+    context(outdated, "outdated.toml").get::<ClusterStatus>("/v1/status").await.unwrap();
     // ... and if they did, their certificate would not be trusted here, and the order certainly not be carried out.
     let ca = format!("ca = \"{}\"", daemon.home.ca_cert().display());
     let trusting = context(here.replace("ca = \"ca.pem\"", &ca), "trusting.toml");
     let refused = trusting.order::<Committed>(Method::POST, "/v1/arm", &reason()).await.unwrap_err();
-    assert_eq!(code(&refused), Some(Code::NotAuthenticated), "{refused:?}");
+    assert_eq!(code(&refused), Some(ErrorCode::NotAuthenticated), "{refused:?}");
     assert!(refused.to_string().contains("your client certificate belongs to another"), "{refused}");
     assert!(!daemon.store.read(|state| state.armed.armed));
     daemon.end().await;
@@ -98,9 +98,9 @@ async fn silent_strangers_do_not_hold_the_places_of_others() {
     let daemon = Daemon::start(home).await;
     daemon.leads().await;
     let address = daemon.config.member.api_addr.clone();
-    let strangers: Vec<_> = (0..5).map(|_| std::net::TcpStream::connect(&address).unwrap()).collect();
-    assert_eq!(daemon.client().get::<Status>("/v1/status").await.unwrap().cluster, "test");
-    drop(strangers);
+    let unauthenticated: Vec<_> = (0..5).map(|_| std::net::TcpStream::connect(&address).unwrap()).collect();
+    assert_eq!(daemon.client().get::<ClusterStatus>("/v1/status").await.unwrap().cluster, "test");
+    drop(unauthenticated);
     daemon.end().await;
 }
 
@@ -153,7 +153,7 @@ async fn an_order_is_found_by_its_index_at_once() {
         (&"under_way".into(), &"because".into())
     );
     let refused = client.get::<serde_json::Value>("/v1/orders/4711").await.unwrap_err();
-    assert_eq!(code(&refused), Some(Code::NotThere));
+    assert_eq!(code(&refused), Some(ErrorCode::NotThere));
     daemon.end().await;
 }
 
@@ -167,7 +167,7 @@ async fn bad_requests_name_the_key_and_change_nothing() {
     };
     let body = serde_json::json!({ "raeson": "x" });
     let refused = problem(client.order::<Committed>(Method::POST, "/v1/arm", &body).await.unwrap_err());
-    assert_eq!(refused.code, Code::BadRequest);
+    assert_eq!(refused.code, ErrorCode::BadRequest);
     assert!(refused.error.contains("`raeson`") && refused.hint.contains("`reason`"), "{refused:?}");
 
     let twice = format!("{NODE}{NODE}");
@@ -176,23 +176,23 @@ async fn bad_requests_name_the_key_and_change_nothing() {
     assert!(daemon.store.read(|state| state.nodes.is_empty()));
 
     let refused = client.order::<Committed>(Method::POST, "/v1/nodes/n9/fence", &reason()).await.unwrap_err();
-    assert_eq!(problem(refused).code, Code::Rejected);
+    assert_eq!(problem(refused).code, ErrorCode::Rejected);
     let refused =
         client.order::<Committed>(Method::POST, "/v1/nodes/N%209/fence", &reason()).await.unwrap_err();
-    assert_eq!(problem(refused).code, Code::BadRequest);
+    assert_eq!(problem(refused).code, ErrorCode::BadRequest);
     let refused = client.get::<serde_json::Value>("/v1/nodes/n9").await.unwrap_err();
-    assert_eq!(problem(refused).code, Code::NotThere);
+    assert_eq!(problem(refused).code, ErrorCode::NotThere);
     let refused = client.get::<serde_json::Value>("/v1/events?sinse=1").await.unwrap_err();
     assert!(problem(refused).error.contains("sinse"));
-    let large = Reason { reason: "x".repeat(daemon.config.api.body_bytes_max) };
+    let large = ReasonRequest { reason: "x".repeat(daemon.config.api.body_bytes_max) };
     let refused = client.order::<Committed>(Method::POST, "/v1/arm", &large).await.unwrap_err();
-    assert_eq!(problem(refused).code, Code::TooLarge);
+    assert_eq!(problem(refused).code, ErrorCode::TooLarge);
     let large = serde_json::json!({ "x".repeat(1 << 20): 1 });
-    for (path, code) in [("/v1/arm", Code::TooLarge), ("/v1/apply", Code::BadRequest)] {
+    for (path, code) in [("/v1/arm", ErrorCode::TooLarge), ("/v1/apply", ErrorCode::BadRequest)] {
         let refused = problem(client.order::<Committed>(Method::POST, path, &large).await.unwrap_err());
         assert!(refused.code == code && refused.error.len() < 2000, "{refused:?}");
     }
-    let refused = client.get::<Events>(&format!("/v1/events?q={}", "a+".repeat(200))).await.unwrap_err();
+    let refused = client.get::<EventList>(&format!("/v1/events?q={}", "a+".repeat(200))).await.unwrap_err();
     assert!(problem(refused).error.contains("q is too long"));
     daemon.end().await;
 }
@@ -202,7 +202,8 @@ async fn a_second_member_joins_and_sends_what_is_the_leaders_to_the_leader() {
     let (dir, one) = one_member().await;
     let bundle = dir.path().join("m2.bundle");
     let addrs = addresses();
-    let new = NewMember { id: MemberId(2), member_addr: addrs.member.clone(), api_addr: addrs.api.clone() };
+    let new =
+        AddMemberRequest { id: MemberId(2), member_addr: addrs.member.clone(), api_addr: addrs.api.clone() };
     init::invite(&one.home, MemberId(2), addrs, &bundle, jiff::Timestamp::now()).unwrap();
     let home = Home::new(dir.path().join("m2"));
     init::join(&home, &bundle).unwrap();
@@ -220,12 +221,12 @@ async fn a_second_member_joins_and_sends_what_is_the_leaders_to_the_leader() {
         .unwrap();
     let by_two = Client::open(&path, PATIENCE).unwrap();
     until("member 2 sees the leader", || two.store.leader().is_some()).await;
-    let members = by_two.get::<Members>("/v1/members").await.unwrap();
+    let members = by_two.get::<MemberList>("/v1/members").await.unwrap();
     assert_eq!((members.answered_by, members.members.len()), (MemberId(2), 2));
-    assert_eq!(by_two.get::<Status>("/v1/status").await.unwrap().answered_by, MemberId(1));
+    assert_eq!(by_two.get::<ClusterStatus>("/v1/status").await.unwrap().answered_by, MemberId(1));
     by_two.order::<Committed>(Method::POST, "/v1/arm", &reason()).await.unwrap();
     assert!(one.store.read(|state| state.armed.armed));
-    let local = by_two.get::<Status>("/v1/status?local=true").await.unwrap();
+    let local = by_two.get::<ClusterStatus>("/v1/status?local=true").await.unwrap();
     assert_eq!((local.answered_by, local.local), (MemberId(2), true));
 
     // Without the leader two members have no quorum: nothing is changed, and it is said.
@@ -233,11 +234,11 @@ async fn a_second_member_joins_and_sends_what_is_the_leaders_to_the_leader() {
     let hasty = Client::open(&path, Duration::from_secs(3)).unwrap();
     until("member 2 has noticed", || two.store.leader().is_none()).await;
     let refused = hasty.order::<Committed>(Method::POST, "/v1/disarm", &reason()).await.unwrap_err();
-    assert_eq!(code(&refused), Some(Code::NoQuorum), "{refused:?}");
+    assert_eq!(code(&refused), Some(ErrorCode::NoQuorum), "{refused:?}");
     assert!(two.store.read(|state| state.armed.armed));
-    assert!(hasty.get::<Status>("/v1/status?local=true").await.unwrap().local);
+    assert!(hasty.get::<ClusterStatus>("/v1/status?local=true").await.unwrap().local);
     two.end().await;
-    let gone = hasty.get::<Status>("/v1/status").await.unwrap_err();
+    let gone = hasty.get::<ClusterStatus>("/v1/status").await.unwrap_err();
     assert!(matches!(gone, ClientError::Unreachable(_)), "{gone:?}");
 }
 
@@ -254,7 +255,7 @@ async fn events_are_followed_without_a_gap() {
         seen.push_str(std::str::from_utf8(&chunk).unwrap());
     }
     assert!(seen.find(" armed the cluster").unwrap() < seen.find("disarmed the cluster").unwrap(), "{seen}");
-    let events = client.get::<Events>("/v1/events?limit=1").await.unwrap().events;
+    let events = client.get::<EventList>("/v1/events?limit=1").await.unwrap().events;
     assert!(events[0].text.contains("disarmed"), "{events:?}");
     drop(stream);
     daemon.end().await;
@@ -291,13 +292,13 @@ async fn a_member_gives_what_it_observed() {
     let bytes = answer.bytes().await.unwrap();
     let mut rest = &bytes[..];
     let mut read = 0;
-    while let Some(record) = Record::decode(&mut rest).unwrap() {
+    while let Some(record) = FlightEntry::decode(&mut rest).unwrap() {
         assert!(record.at.0 > since);
         read += 1;
     }
     assert_eq!(read, 4);
     let refused = daemon.client().stream_from(api, "/v1/flight?until=3").await.unwrap_err();
-    assert_eq!(code(&refused), Some(Code::BadRequest));
+    assert_eq!(code(&refused), Some(ErrorCode::BadRequest));
     daemon.end().await;
 }
 
@@ -311,12 +312,12 @@ async fn idle_strangers_make_room_for_an_operator() {
     let config = std::fs::read_to_string(home.config()).unwrap();
     std::fs::write(home.config(), config + "[api]\nconnections_max = 4\nheader_time_max = \"1h\"\n").unwrap();
     let daemon = Daemon::start(home).await;
-    let mut strangers = vec![];
+    let mut unauthenticated = vec![];
     for _ in 0..4 {
-        strangers.push(tokio::net::TcpStream::connect(&daemon.config.member.api_addr).await.unwrap());
+        unauthenticated.push(tokio::net::TcpStream::connect(&daemon.config.member.api_addr).await.unwrap());
     }
     daemon.client().get::<serde_json::Value>("/v1/members").await.unwrap();
-    assert_eq!(strangers[0].read(&mut [0]).await.unwrap(), 0);
-    drop(strangers);
+    assert_eq!(unauthenticated[0].read(&mut [0]).await.unwrap(), 0);
+    drop(unauthenticated);
     daemon.end().await;
 }

@@ -1,14 +1,14 @@
 //! What a node is told when it starts: by the service, and by our own look at it.
 
 use crate::daemon::*;
-use fencing::contract::Lease;
+use fencing::contract::CountingPermit;
 use policies::{
-    Action, Boot, BootRole, Check, Documents, Effect, Epoch, Finding, LogIndex, MemberId, Outcome, PlanId,
-    ProviderKind, Refusal, Seen,
+    Action, Boot, BootRole, Check, Confirmation, Documents, Effect, Epoch, Finding, LogIndex, MemberId,
+    Outcome, PlanId, ProviderKind, Refusal,
 };
-use provisioning::{Backend, Provider, Us, Wish, carry_out, check};
+use provisioning::{Backend, ClusterContext, DesiredState, Provider, carry_out, check};
 use reqwest::Method;
-use supervisor::api::Applying;
+use supervisor::api::ApplyRequest;
 use supervisor::config::Home;
 use supervisor::init;
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ pub(crate) fn documents(urls: &str, image: &str) -> Documents {
 const LINUX: &str = "[provider.images.own.linux]\nkernel = \"http://h/vmlinuz\"\nargs = \"ha.epoch={epoch} root={instance}\"\n";
 
 pub(crate) async fn apply(daemon: &Daemon, documents: Documents) {
-    let applying = Applying { documents };
+    let applying = ApplyRequest { documents };
     daemon.client().order::<serde_json::Value>(Method::POST, "/v1/apply", &applying).await.unwrap();
 }
 
@@ -92,7 +92,7 @@ async fn a_member_that_does_not_lead_says_so_and_gives_the_first_script_only() {
     let dir = tempfile::tempdir().unwrap();
     let home = Home::new(dir.path().join("m1"));
     init::init(&home, MemberId(1), "test", addresses(), jiff::Timestamp::now()).unwrap();
-    std::fs::remove_file(home.founding()).unwrap();
+    std::fs::remove_file(home.bootstrap_marker()).unwrap();
     let daemon = Daemon::start(home).await;
     for path in ["/boot", "/boot/node/n1", "/boot/mac/52:54:00:00:00:01/ipxe"] {
         assert_eq!(ask(&daemon, path).await.0, 503, "{path}");
@@ -144,7 +144,7 @@ fn backend(urls: &[String]) -> Backend {
     else {
         panic!("no boot provider")
     };
-    Backend::from_config(&ProviderKind::Boot { urls, images }, b"", Us::nobody()).unwrap()
+    Backend::from_config(&ProviderKind::Boot { urls, images }, b"", ClusterContext::placeholder()).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,13 +155,17 @@ async fn our_own_look_sees_what_the_node_will_be_told() {
     let nobody = "http://127.0.0.1:1".to_owned();
     let soon = || Instant::now() + PATIENCE;
     let run = async |urls: &[String], epoch| {
-        carry_out(&backend(urls), &set_boot(epoch), None, &Lease::endless(), soon()).await
+        carry_out(&backend(urls), &set_boot(epoch), None, &CountingPermit::endless(), soon()).await
     };
 
     let both = [nobody.clone(), own.clone()];
     let done = run(&both, 1).await;
     let read_back = "boots web in e1 from own".to_owned();
-    assert_eq!(done, Outcome::Done(Seen::ReadBack(read_back)), "a member that is away is passed over");
+    assert_eq!(
+        done,
+        Outcome::Done(Confirmation::ReadBack(read_back)),
+        "a member that is away is passed over"
+    );
     let refused = run(&both, 2).await;
     assert!(matches!(&refused, Outcome::Refused(Refusal::DeviceRefused(_))), "{refused:?}");
     let refused = run(std::slice::from_ref(&nobody), 1).await;
@@ -176,9 +180,9 @@ async fn our_own_look_sees_what_the_node_will_be_told() {
     };
     assert_eq!(find(&both, "own").await, Finding::Fine);
     assert!(matches!(find(&both, "other").await, Finding::Absent(why) if why.contains("other")));
-    assert!(matches!(find(std::slice::from_ref(&nobody), "own").await, Finding::CannotTell(_)));
+    assert!(matches!(find(std::slice::from_ref(&nobody), "own").await, Finding::Inconclusive(_)));
 
-    let volume = Wish::Revoked { volume: "v".parse().unwrap(), holder: "i".to_owned() };
+    let volume = DesiredState::Revoked { volume: "v".parse().unwrap(), holder: "i".to_owned() };
     assert!(backend(&both).look(&volume, soon()).await.is_err(), "it keeps no volumes");
     daemon.end().await;
 }

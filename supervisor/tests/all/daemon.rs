@@ -2,9 +2,9 @@
 
 #![allow(dead_code, reason = "each test uses its own part")]
 
-use policies::flight::{Duty, Fact, Record, Sign, Standing};
+use policies::flight::{Fact, FlightEntry, NodeFact, NodeProfile, NodeRole};
 use policies::{BootId, Engine, Epoch, Input, MemberId, Millis, Refusal, View, Wall};
-use raft_store::{Flight, Member, Store, StoreEvent, Tape};
+use raft_store::{FlightReader, FlightWriter, Member, Store, StoreEvent};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use supervisor::init::{self, Addresses};
 use supervisor::metrics::Metrics;
 use supervisor::outside::Devices;
 use supervisor::renewal::Certificates;
-use supervisor::runtime::Question;
+use supervisor::runtime::RuntimeQuery;
 use supervisor::seal::Seal;
 use supervisor::tenants::Tenants;
 use supervisor::{clock, tls};
@@ -39,8 +39,8 @@ pub(crate) struct Daemon {
     stop: watch::Sender<bool>,
     serving: tokio::task::JoinHandle<()>,
     booting: tokio::task::JoinHandle<()>,
-    pub(crate) flight: Flight,
-    pub(crate) tape: Tape,
+    pub(crate) flight: FlightReader,
+    pub(crate) tape: FlightWriter,
     _view: watch::Sender<Arc<View>>,
     _events: mpsc::UnboundedReceiver<StoreEvent>,
 }
@@ -65,23 +65,23 @@ impl Daemon {
             me: config.me(),
             cluster: config.cluster.id.clone(),
             listen: config.member.member_socket().unwrap(),
-            tls: raft_store::Tls {
+            tls: raft_store::MemberTls {
                 server: credentials.member_server().unwrap(),
                 client: credentials.member_client().unwrap(),
             },
             timing: raft_store::Timing::default(),
-            snapshots: raft_store::Snapshots::default(),
+            snapshots: raft_store::SnapshotConfig::default(),
             history_keep: Millis(86_400_000),
         })
         .await
         .unwrap();
-        if home.founding().exists() {
+        if home.bootstrap_marker().exists() {
             let (address, api) = (config.member.member_addr.clone(), config.member.api_addr.clone());
             store.bootstrap(&Member { id: config.me(), address, api, voter: true }).await.unwrap();
         }
         let first = View { member: config.me(), at: clock::wall(), ..View::default() };
         let (view_sender, view) = watch::channel(Arc::new(first));
-        let (ask, mut questions) = mpsc::channel::<Question>(1);
+        let (ask, mut questions) = mpsc::channel::<RuntimeQuery>(1);
         let asked = store.clone();
         let seal = Seal::load(&home.seal_key(), &config.cluster.id).unwrap();
         let outside = Arc::new(Devices::new(seal.clone(), home.dir().join("programs")));
@@ -92,27 +92,27 @@ impl Daemon {
                 let state = Box::new(asked.read(Clone::clone));
                 engine.handle(clock::now(), Input::Installed(state));
                 match question {
-                    Question::Brain(answer) => drop(answer.send(engine)),
-                    Question::Console(_, answer) => {
+                    RuntimeQuery::Engine(answer) => drop(answer.send(engine)),
+                    RuntimeQuery::Console(_, answer) => {
                         let console = fencing::Console::default();
                         console.opened(jiff::Timestamp::UNIX_EPOCH);
                         console.add(b"Kernel panic - not syncing\r\n");
                         drop(answer.send(Arc::new(console)));
                     }
-                    Question::Census(cloud, deadline, answer) => {
-                        let census = executor.census(engine.state().provider(&cloud), deadline);
+                    RuntimeQuery::CloudInventory(cloud, deadline, answer) => {
+                        let census = executor.cloud_inventory(engine.state().provider(&cloud), deadline);
                         drop(answer.send(census.await));
                     }
-                    Question::Login(at, holder, deadline, answer) => {
+                    RuntimeQuery::Login(at, holder, deadline, answer) => {
                         let storage = engine.state().provider(&at.provider);
                         drop(answer.send(executor.login(storage, at.volume, holder, deadline).await));
                     }
-                    Question::Restorable(at, backup, deadline, answer) => {
+                    RuntimeQuery::Restorable(at, backup, deadline, answer) => {
                         let storage = engine.state().provider(&at.provider);
                         drop(answer.send(executor.restorable(storage, at.volume, backup, deadline).await));
                     }
-                    Question::CheckFence(..) => {}
-                    Question::Power(node, _, answer) => {
+                    RuntimeQuery::CheckFence(..) => {}
+                    RuntimeQuery::Power(node, _, answer) => {
                         let levels = engine.state().nodes[&node].node.fencing.len();
                         let mute = || Err(Refusal::Unreachable("no BMC in this test".to_owned()));
                         drop(answer.send((0..levels).map(|_| mute()).collect()));
@@ -121,19 +121,19 @@ impl Daemon {
             }
         });
         let (stop, stopped) = watch::channel(false);
-        let (flight, tape) = Flight::open(home.flight(), Millis(86_400_000), 1 << 30);
+        let (flight, tape) = FlightReader::open(home.flight(), Millis(86_400_000), 1 << 30);
         let state = ApiState {
             store: store.clone(),
             flight: flight.clone(),
             view,
-            ask,
+            queries: ask,
             seal: seal.clone(),
             metrics: Metrics::new(&config.cluster.name, config.me()).unwrap(),
             tokens: Arc::new(Tokens::open(home.tokens()).unwrap()),
             certificates: Arc::new(Certificates::new(&home, config.me(), credentials.clone()).unwrap()),
             tenants: Arc::new(Tenants::new(Clouds::new(seal.clone()))),
             config: Arc::clone(&config),
-            kept: Arc::default(),
+            cache: Arc::default(),
         };
         let listen: SocketAddr = config.member.api_socket().unwrap();
         let listener = tokio::net::TcpListener::bind(listen).await.unwrap();
@@ -176,16 +176,16 @@ impl Daemon {
     pub(crate) async fn observed_a_gap(&self) {
         let now = clock::wall().0;
         let sign = |sign| Fact::Node("n1".parse().unwrap(), sign);
-        let duty = Duty::Protected("cautious".parse().unwrap());
-        let standing = Standing { duty, has_probe: false, has_agent: true, domains: [].into() };
+        let duty = NodeRole::Protected("cautious".parse().unwrap());
+        let standing = NodeProfile { role: duty, has_probe: false, has_agent: true, domains: [].into() };
         let facts = [
             (9000, Fact::Began { boot: BootId(1), lost: 0, domain: "room".into() }),
-            (8999, sign(Sign::Stands(standing))),
-            (8998, sign(Sign::Heard { epoch: Epoch(1) })),
-            (1000, sign(Sign::Gap { lasting: Millis(1500) })),
+            (8999, sign(NodeFact::Profile(standing))),
+            (8998, sign(NodeFact::Alive { epoch: Epoch(1) })),
+            (1000, sign(NodeFact::Gap { lasting: Millis(1500) })),
         ];
-        self.tape.keep(facts.map(|(ago, fact)| Record { at: Wall(now - ago), fact }).into());
-        until("it is kept", || self.tape.state().unwrap().kept.load(Ordering::Relaxed) == 4).await;
+        self.tape.append(facts.map(|(ago, fact)| FlightEntry { at: Wall(now - ago), fact }).into());
+        until("it is kept", || self.tape.state().unwrap().stored.load(Ordering::Relaxed) == 4).await;
     }
 
     pub(crate) async fn end(self) {

@@ -52,7 +52,7 @@ impl Machine {
         self.link(&format!("sys/class/block/{name}"), &format!("sys/block/{path}"));
     }
 
-    /// A RAID 1 if its name says so.
+    /// Adds a stacked device, which is a RAID 1 if its name says so.
     fn stack(&self, name: &str, below: &[&str]) {
         for member in below {
             self.link(&format!("sys/block/{name}/slaves/{member}"), &format!("sys/class/block/{member}"));
@@ -71,28 +71,28 @@ impl Machine {
     }
 
     /// The disks and the warnings, or the refusal.
-    fn said(&self, is_guarded: bool) -> String {
+    fn summary(&self, is_guarded: bool) -> String {
         let config = toml::from_str(&format!("initiator = 'x'\n{}", self.settings)).unwrap();
-        let ask = |words: &[&str]| {
-            self.output.iter().find(|(name, _)| *name == words[0]).map(|(_, it)| Ok((*it).to_owned()))
+        let run = |command: &[&str]| {
+            self.output.iter().find(|(name, _)| *name == command[0]).map(|(_, it)| Ok((*it).to_owned()))
         };
-        match (System { root: self.root.path(), ask: &ask, is_guarded }).survey(&config) {
+        match (SystemInspector { root: self.root.path(), run: &run, is_guarded }).select_disks(&config) {
             Ok(survey) => names(&survey.disks) + &survey.warnings.concat(),
-            Err(why) => format!("refused: {why}"),
+            Err(reason) => format!("refused: {reason}"),
         }
     }
 
     #[track_caller]
-    fn is_refused(&self, why: &str) {
-        let said = self.said(false);
-        assert!(said.starts_with("refused") && said.contains(why), "{said}");
+    fn is_refused(&self, reason: &str) {
+        let summary = self.summary(false);
+        assert!(summary.starts_with("refused") && summary.contains(reason), "{summary}");
     }
 }
 
 #[test]
 fn what_cannot_be_mirrored_is_refused_with_the_reason() {
-    assert_eq!(Machine::new().said(false), "/dev/sda");
-    for (file, content, why) in [
+    assert_eq!(Machine::new().summary(false), "/dev/sda");
+    for (file, content, reason) in [
         ("etc/crypttab", "data UUID=sda3 none tpm2-device=auto", "TPM"),
         ("etc/crypttab", "data /dev/sda3 /etc/key", "crypttab names"),
         ("etc/crypttab", "data UUID=sda3 /dev/disk/by-label/stick", "would lack"),
@@ -107,7 +107,7 @@ fn what_cannot_be_mirrored_is_refused_with_the_reason() {
     ] {
         let machine = Machine::new();
         machine.put(file, content);
-        machine.is_refused(why);
+        machine.is_refused(reason);
     }
 }
 
@@ -127,14 +127,14 @@ fn a_mount_on_another_disk_is_protected_or_expendable() {
     machine.mount(&[("sda2", "/"), ("sdb1", "/srv"), ("sdb1", "/var/bound"), ("0:22", "/tmp")]);
     machine.is_refused("add it to `protect` or `expendable`");
     machine.settings = "protect = ['/srv/']";
-    assert_eq!(machine.said(false), "/dev/sda and /dev/sdb");
+    assert_eq!(machine.summary(false), "/dev/sda and /dev/sdb");
     machine.put("sys/block/sdb/device/wwid", "sda");
     machine.is_refused("no WWID");
     machine.settings = "expendable = ['/srv']";
     machine.put("etc/fstab", "/dev/sdb1 /srv ext4 defaults");
     machine.is_refused("add `nofail`");
     machine.put("etc/fstab", "/dev/sdb1 /srv ext4 defaults,nofail");
-    assert_eq!(machine.said(false), "/dev/sda");
+    assert_eq!(machine.summary(false), "/dev/sda");
     machine.mount(&[("sda2", "/"), ("sdb2", "/data"), ("sdb2", "/srv/bound")]);
     machine.is_refused("\"/data\" lies on /dev/sdb");
 }
@@ -146,9 +146,9 @@ fn a_volume_group_is_mirrored_whole() {
     machine.mount(&[("dm-0", "/"), ("sda2", "/boot")]);
     machine.put("etc/fstab", "/dev/vg/root / xfs defaults\n/dev/disk/by-id/dm-uuid-LVM-x none swap");
     machine.output = vec![("pvs", "  vg /dev/sda3\n  other /dev/sdb1\n     /dev/sdb2\n")];
-    assert_eq!(machine.said(false), "/dev/sda");
+    assert_eq!(machine.summary(false), "/dev/sda");
     machine.output = vec![("pvs", "  vg /dev/sda3\n  vg /dev/sdb1\n")];
-    assert_eq!(machine.said(false), "/dev/sda and /dev/sdb");
+    assert_eq!(machine.summary(false), "/dev/sda and /dev/sdb");
 }
 
 #[test]
@@ -157,27 +157,27 @@ fn of_a_raid_1_the_member_beside_the_efi_partition_is_mirrored_while_it_is_in_sy
     machine.stack("md0", &["sda2", "sdb2"]);
     machine.mount(&[("md0", "/"), ("sdb1", "/boot/efi")]);
     machine.put("etc/fstab", "UUID=sda3 none swap sw");
-    assert!(machine.said(false).starts_with("/dev/sdba spare lacks the swap space"));
+    assert!(machine.summary(false).starts_with("/dev/sdba spare lacks the swap space"));
 
     machine.put("sys/block/dm-5/dm/name", "ha-disk2");
     machine.register("dm-5");
     machine.stack("md1", &["dm-5", "sdb2"]);
     machine.mount(&[("md1", "/")]);
     machine.put("etc/fstab", "");
-    assert_eq!(machine.said(true), "");
+    assert_eq!(machine.summary(true), "");
     machine.put("sys/block/md1/md/dev-dm-5/state", "faulty");
-    assert!(machine.said(true).starts_with("refused: the system needs /dev/sdb"));
+    assert!(machine.summary(true).starts_with("refused: the system needs /dev/sdb"));
 }
 
 #[test]
 fn the_luks_header_says_how_it_is_unlocked() {
     let mut machine = Machine::new();
     machine.put("etc/crypttab", "data UUID=sda3 none luks # not tpm2");
-    assert!(machine.said(false).contains("type the passphrase"));
+    assert!(machine.summary(false).contains("type the passphrase"));
     machine.output = vec![("cryptsetup", "Tokens:\n  0: systemd-tpm2\n")];
     machine.is_refused("TPM");
     machine.output.push(("clevis", "1: tang '{\"url\":\"http://tang.example\"}'"));
-    assert_eq!(machine.said(false), "/dev/sda");
+    assert_eq!(machine.summary(false), "/dev/sda");
 }
 
 #[test]
@@ -187,5 +187,5 @@ fn a_bios_boot_partition_in_the_gap_is_accepted_under_uefi() {
     machine.put("sys/block/sda/sda1/size", "2014");
     machine.is_refused("starts at sector 34");
     machine.put("sys/firmware/efi/systab", "");
-    assert_eq!(machine.said(false), "/dev/sda");
+    assert_eq!(machine.summary(false), "/dev/sda");
 }

@@ -1,11 +1,11 @@
-//! Asks PostgreSQL whether it accepts clients, by the answer to a startup message without a password, as `pg_isready` does. Unlike
-//! for that, a server that cannot read its own files fails.
+//! Checks whether PostgreSQL accepts clients by sending a startup message without a password, as `pg_isready` does. Unlike
+//! `pg_isready`, it fails for a server that cannot read its own files.
 //!
 //! <https://www.postgresql.org/docs/15/protocol-flow.html#PROTOCOL-FLOW-START-UP>; the codes are in appendix A of that manual.
 
 use std::io::{self, Read, Write};
 
-/// Its length, protocol 3.0, and the one parameter that is required.
+/// The startup message: length, protocol 3.0, and the one required parameter.
 const STARTUP: &[u8] = b"\0\0\0\x17\0\x03\0\0user\0postgres\0\0";
 const TERMINATE: &[u8] = b"X\0\0\0\x04";
 /// The SQLSTATE of a server that starts, replays its log, or shuts down.
@@ -23,7 +23,7 @@ pub(super) enum Ping {
     NotYet(String),
 }
 
-/// Reads each message whole: to close with unread data resets the connection, which the server logs.
+/// Reads each message completely: closing with unread data resets the connection, which the server logs.
 pub(super) fn ping(mut stream: impl Read + Write) -> io::Result<Ping> {
     stream.write_all(STARTUP)?;
     for _ in 0..MESSAGES_MAX {
@@ -77,10 +77,10 @@ mod tests {
         [&[kind][..], &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
     }
 
-    /// With what the server reads. That fails if a part of its answer was left unread.
-    fn answered(answer: &[u8]) -> (Result<Ping, String>, io::Result<Vec<u8>>) {
+    /// Also returns what the server reads, which fails if part of its response was left unread.
+    fn ping_with(response: &[u8]) -> (Result<Ping, String>, io::Result<Vec<u8>>) {
         let (client, mut server) = UnixStream::pair().unwrap();
-        server.write_all(answer).unwrap();
+        server.write_all(response).unwrap();
         server.shutdown(std::net::Shutdown::Write).unwrap();
         let (result, mut read) = (ping(client).map_err(|error| error.to_string()), vec![]);
         (result, server.read_to_end(&mut read).map(|_| read))
@@ -89,12 +89,12 @@ mod tests {
     #[test]
     fn a_server_that_accepts_clients_is_left_cleanly() {
         let trusted = [message(b'R', &[0; 4]), message(b'S', b"a\0b\0"), message(b'Z', b"I")].concat();
-        for (answer, last) in [
+        for (response, last) in [
             (message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"), &b""[..]),
             (message(b'E', b"SFATAL\0C53300\0Msorry, too many clients already\0\0"), b""),
             (trusted, TERMINATE),
         ] {
-            let (result, read) = answered(&answer);
+            let (result, read) = ping_with(&response);
             assert_eq!((result, read.unwrap()), (Ok(Ping::Accepts), [STARTUP, last].concat()));
         }
     }
@@ -102,19 +102,20 @@ mod tests {
     #[test]
     fn a_recovery_is_told_from_a_fault() {
         let recovery = message(b'E', b"SFATAL\0C57P03\0Min\x1brecovery\0\0");
-        assert_eq!(answered(&recovery).0, Ok(Ping::NotYet("in recovery".into())));
+        assert_eq!(ping_with(&recovery).0, Ok(Ping::NotYet("in recovery".into())));
         let fault = message(b'E', b"SFATAL\0C58030\0Mcannot read\0\0");
-        for answer in [[message(b'R', &[0; 4]), fault.clone()].concat(), fault] {
-            assert_eq!(answered(&answer).0, Err("cannot read".into()));
+        for response in [[message(b'R', &[0; 4]), fault.clone()].concat(), fault] {
+            assert_eq!(ping_with(&response).0, Err("cannot read".into()));
         }
     }
 
     #[test]
     fn the_answer_of_another_program_is_an_error() {
         let endless = message(b'N', b"").repeat(1000);
-        for answer in [&b"HTTP/1.1 400 Bad Request\r\n"[..], b"RFB 003.008\n", b"E\0\0\0\x04", b"", &endless]
+        for response in
+            [&b"HTTP/1.1 400 Bad Request\r\n"[..], b"RFB 003.008\n", b"E\0\0\0\x04", b"", &endless]
         {
-            assert!(answered(answer).0.is_err(), "{answer:?}");
+            assert!(ping_with(response).0.is_err(), "{response:?}");
         }
     }
 
@@ -122,7 +123,7 @@ mod tests {
         #[test]
         fn an_error_without_a_code_is_never_taken_for_an_answer(body in prop::collection::vec(any::<u8>(), 0..3000)) {
             let body = Vec::from_iter(body.into_iter().filter(|byte| *byte != b'C'));
-            prop_assert!(answered(&message(b'E', &body)).0.is_err());
+            prop_assert!(ping_with(&message(b'E', &body)).0.is_err());
         }
     }
 }

@@ -3,8 +3,8 @@ use super::*;
 const LIMITS: Supervision =
     Supervision { restarts_max: 2, restarts_within: Millis::secs(600), start_max: Millis::secs(3600) };
 
-/// Two units, whose starts end in `starts_as`.
-struct Node {
+/// A node with two units, which enter the state `starts_as` when started.
+struct FakeNode {
     lifecycle: Lifecycle,
     units: Vec<UnitState>,
     now: Millis,
@@ -19,10 +19,10 @@ fn down() -> Activity {
     Activity::Down("it is down".into())
 }
 
-impl Node {
-    fn new(has_check: bool) -> Node {
+impl FakeNode {
+    fn new(has_check: bool) -> FakeNode {
         let unit = |name: &str| UnitState { name: name.into(), activity: down(), invocation: String::new() };
-        Node {
+        FakeNode {
             lifecycle: Lifecycle::new(Millis(0)),
             units: vec![unit("a"), unit("b")],
             now: Millis(0),
@@ -34,10 +34,10 @@ impl Node {
         }
     }
 
-    fn running(has_check: bool) -> Node {
-        let mut node = Node::new(has_check);
+    fn running(has_check: bool) -> FakeNode {
+        let mut node = FakeNode::new(has_check);
         assert_eq!(node.run(1), "+a+b");
-        node.lifecycle.checked(Ok(()));
+        node.lifecycle.record_check(Ok(()));
         node.expect(1, "", "running");
         node
     }
@@ -46,17 +46,17 @@ impl Node {
         (self.units[at].activity, self.units[at].invocation) = (activity, self.now.to_string());
     }
 
-    /// The starts (+), stops (-) and probes of the mounts (m) in so many seconds.
+    /// Runs for this many seconds. Returns the starts (+), stops (-) and mount probes (m).
     fn run(&mut self, seconds: u64) -> String {
         let mut done = String::new();
         for _ in 0..seconds * 10 {
             self.now.0 += 100;
-            let Node { now, has_check, limits, may_start, .. } = *self;
-            let seen = Observation { now, units: &self.units, has_check, limits, may_start };
+            let FakeNode { now, has_check, limits, may_start, .. } = *self;
+            let seen = ServiceObservation { now, units: &self.units, has_check, limits, may_start };
             let (sign, at, activity) = match self.lifecycle.step(&seen) {
-                Some(Action::Start(at)) => ('+', at, self.starts_as.clone()),
-                Some(Action::Stop(at)) => ('-', at, self.stops_as.clone()),
-                Some(Action::ProbeMounts) => {
+                Some(UnitAction::Start(at)) => ('+', at, self.starts_as.clone()),
+                Some(UnitAction::Stop(at)) => ('-', at, self.stops_as.clone()),
+                Some(UnitAction::ProbeMounts) => {
                     done.push('m');
                     continue;
                 }
@@ -70,17 +70,17 @@ impl Node {
 
     #[track_caller]
     fn expect(&mut self, seconds: u64, actions: &str, state: &str) {
-        assert_eq!((self.run(seconds).as_str(), self.lifecycle.state().word()), (actions, state));
+        assert_eq!((self.run(seconds).as_str(), self.lifecycle.state().name()), (actions, state));
     }
 
     fn fail_check(&mut self, times: u32) {
-        (0..times).for_each(|_| self.lifecycle.checked(Err(CheckError::Failed("refused".into()))));
+        (0..times).for_each(|_| self.lifecycle.record_check(Err(CheckError::Failed("refused".into()))));
     }
 }
 
 #[test]
 fn a_slow_start_is_never_restarted() {
-    let mut node = Node { starts_as: Activity::Activating, ..Node::new(true) };
+    let mut node = FakeNode { starts_as: Activity::Activating, ..FakeNode::new(true) };
     node.expect(1000, "+a", "starting");
     node.starts_as = Activity::Active;
     node.set(0, Activity::Active);
@@ -88,13 +88,13 @@ fn a_slow_start_is_never_restarted() {
     node.fail_check(100);
     node.expect(2500, "", "starting");
     node.expect(200, "", "failed");
-    node.lifecycle.checked(Ok(()));
+    node.lifecycle.record_check(Ok(()));
     node.expect(1, "", "running");
 }
 
 #[test]
 fn a_failed_unit_is_restarted_with_those_after_it_until_the_budget_is_spent() {
-    let mut node = Node::running(false);
+    let mut node = FakeNode::running(false);
     for (at, actions, state) in [(0, "-bm+a+b", "running"), (1, "m+b", "running"), (1, "", "failed")] {
         node.set(at, down());
         node.expect(5, actions, state);
@@ -107,19 +107,19 @@ fn a_failed_unit_is_restarted_with_those_after_it_until_the_budget_is_spent() {
 
 #[test]
 fn a_running_service_that_says_it_is_recovering_is_not_restarted() {
-    let mut node = Node::running(true);
+    let mut node = FakeNode::running(true);
     node.fail_check(2);
     for _ in 0..100 {
-        node.lifecycle.checked(Err(CheckError::Starting("in recovery".into())));
+        node.lifecycle.record_check(Err(CheckError::Starting("in recovery".into())));
         node.expect(10, "", "starting");
     }
-    node.lifecycle.checked(Ok(()));
+    node.lifecycle.record_check(Ok(()));
     node.expect(1, "", "running");
 }
 
 #[test]
 fn a_slow_restart_names_what_it_waits_for_now() {
-    let mut node = Node::running(true);
+    let mut node = FakeNode::running(true);
     node.set(1, down());
     node.expect(2, "m+b", "starting");
     assert_eq!(node.lifecycle.state().trouble(), Some("it is down"));
@@ -130,7 +130,7 @@ fn a_slow_restart_names_what_it_waits_for_now() {
 
 #[test]
 fn old_restarts_expire() {
-    let mut node = Node::running(false);
+    let mut node = FakeNode::running(false);
     for _ in 0..5 {
         node.set(1, down());
         node.expect(400, "m+b", "running");
@@ -139,8 +139,8 @@ fn old_restarts_expire() {
 
 #[test]
 fn a_unit_that_cannot_start_ends_as_failed_however_slowly_it_fails() {
-    Node { starts_as: down(), ..Node::new(false) }.expect(60, "+am+am+a", "failed");
-    let mut node = Node { starts_as: Activity::Activating, ..Node::new(false) };
+    FakeNode { starts_as: down(), ..FakeNode::new(false) }.expect(60, "+am+am+a", "failed");
+    let mut node = FakeNode { starts_as: Activity::Activating, ..FakeNode::new(false) };
     for actions in ["+a", "m+a", "m+a"] {
         node.expect(700, actions, "starting");
         node.set(0, down());
@@ -150,9 +150,9 @@ fn a_unit_that_cannot_start_ends_as_failed_however_slowly_it_fails() {
 
 #[test]
 fn three_failed_checks_in_a_row_restart_all_units() {
-    let mut node = Node::running(true);
+    let mut node = FakeNode::running(true);
     node.fail_check(2);
-    node.lifecycle.checked(Ok(()));
+    node.lifecycle.record_check(Ok(()));
     node.fail_check(2);
     node.expect(5, "", "running");
     node.fail_check(1);
@@ -163,18 +163,18 @@ fn three_failed_checks_in_a_row_restart_all_units() {
 
 #[test]
 fn a_unit_that_does_not_stop_ends_as_failed() {
-    let mut node = Node::running(true);
+    let mut node = FakeNode::running(true);
     node.stops_as = Activity::Deactivating;
     node.fail_check(3);
     for (seconds, state) in [(3500, "restarting"), (200, "failed")] {
         assert!(!node.run(seconds).contains('+'));
-        assert_eq!(node.lifecycle.state().word(), state);
+        assert_eq!(node.lifecycle.state().name(), state);
     }
 }
 
 #[test]
 fn a_restart_by_somebody_else_is_a_new_start() {
-    let mut node = Node::running(true);
+    let mut node = FakeNode::running(true);
     node.set(0, Activity::Active);
     node.expect(1, "", "starting");
     node.fail_check(10);
@@ -183,7 +183,7 @@ fn a_restart_by_somebody_else_is_a_new_start() {
 
 #[test]
 fn maintenance_starts_once_and_then_only_observes() {
-    let mut node = Node { limits: None, ..Node::new(false) };
+    let mut node = FakeNode { limits: None, ..FakeNode::new(false) };
     node.expect(1, "+a+b", "running");
     node.set(0, down());
     node.expect(60, "", "failed");
@@ -193,5 +193,5 @@ fn maintenance_starts_once_and_then_only_observes() {
 
 #[test]
 fn nothing_is_started_without_an_order() {
-    Node { may_start: false, ..Node::new(false) }.expect(60, "", "starting");
+    FakeNode { may_start: false, ..FakeNode::new(false) }.expect(60, "", "starting");
 }

@@ -1,9 +1,9 @@
-//! Tells the neighbours where the addresses are now, and keeps telling them.
+//! Announces the addresses' new location to the neighbours, repeatedly.
 //!
 //! A switch port may forward only seconds after the link is up, and a router that misses the announcement keeps the old MAC
 //! address for hours.
 
-use super::{Placed, frames};
+use super::{PlacedAddress, frames};
 use nix::libc::{IFF_RUNNING, RTM_NEWLINK, RTMGRP_LINK};
 use nix::sys::socket::{self, AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType};
 use socket2::Socket;
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Announcements a second apart. Classic spanning tree blocks a port for up to 50 s.
+/// Number of initial announcements, sent a second apart. Classic spanning tree blocks a port for up to 50 s.
 const BURST: u32 = 60;
 const IN_BURST: Duration = Duration::from_secs(1);
 const AFTER_BURST: Duration = Duration::from_secs(60);
@@ -21,17 +21,17 @@ const AFTER_BURST: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(200);
 
 /// Announces until it is dropped.
-pub struct Announcer(Arc<Mutex<State>>);
+pub struct Announcer(Arc<Mutex<AnnouncerState>>);
 
 /// Frames are sent only under the lock, so an address that has left `entries` is announced no more.
-struct State {
+struct AnnouncerState {
     socket: Socket,
-    entries: Vec<Entry>,
+    entries: Vec<Announcement>,
 }
 
-struct Entry {
-    placed: Placed,
-    /// Since the burst began.
+struct Announcement {
+    placed: PlacedAddress,
+    /// Announcements sent since the burst began.
     sent: u32,
     due: Instant,
     failure: Option<String>,
@@ -43,19 +43,19 @@ impl Announcer {
         let events = Socket::from(socket::socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?);
         socket::bind(events.as_raw_fd(), &NetlinkAddr::new(0, RTMGRP_LINK.cast_unsigned()))?;
         events.set_read_timeout(Some(TICK))?;
-        let state = Arc::new(Mutex::new(State { socket: frames::socket(0)?, entries: Vec::new() }));
+        let state = Arc::new(Mutex::new(AnnouncerState { socket: frames::socket(0)?, entries: Vec::new() }));
         let shared = Arc::downgrade(&state);
         thread::Builder::new().name("announcer".to_owned()).spawn(move || repeat(&shared, &events))?;
         Ok(Announcer(state))
     }
 
-    /// From now on, announces these and no others. New ones have been announced once when it returns.
-    pub fn set(&self, all: Vec<Placed>) {
+    /// Replaces the set of announced addresses. New ones have been announced once when it returns.
+    pub fn set(&self, all: Vec<PlacedAddress>) {
         let mut state = lock(&self.0);
         state.entries.retain(|it| all.contains(&it.placed));
         for placed in all {
             if state.entries.iter().all(|it| it.placed != placed) {
-                state.entries.push(Entry { placed, sent: 0, due: Instant::now(), failure: None });
+                state.entries.push(Announcement { placed, sent: 0, due: Instant::now(), failure: None });
             }
         }
         state.send_due();
@@ -68,7 +68,7 @@ impl Announcer {
         state.send_due();
     }
 
-    /// A sentence for each address whose last announcement could not be sent.
+    /// An error message for each address whose last announcement could not be sent.
     pub fn failures(&self) -> Vec<String> {
         lock(&self.0).entries.iter().filter_map(|it| it.failure.clone()).collect()
     }
@@ -80,11 +80,11 @@ impl Drop for Announcer {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<AnnouncerState>) -> MutexGuard<'_, AnnouncerState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn repeat(shared: &Weak<Mutex<State>>, mut events: &Socket) {
+fn repeat(shared: &Weak<Mutex<AnnouncerState>>, mut events: &Socket) {
     loop {
         let mut message = [0; 32];
         let event = events.read(&mut message).map_err(|error| error.kind());
@@ -104,7 +104,8 @@ fn repeat(shared: &Weak<Mutex<State>>, mut events: &Socket) {
     }
 }
 
-/// The interface that has changed and has a carrier: `nlmsghdr` and `ifinfomsg` of rtnetlink(7). A bond's failover counts.
+/// The index of the interface that has changed and has a carrier, from `nlmsghdr` and `ifinfomsg` (rtnetlink(7)). A bond's failover
+/// counts as a change.
 fn running_link(message: &[u8; 32]) -> Option<u32> {
     let word = |at: usize| message.get(at..)?.first_chunk().copied().map(u32::from_ne_bytes);
     let is_link = u16::from_ne_bytes([message[4], message[5]]) == RTM_NEWLINK;
@@ -115,8 +116,8 @@ fn pause_after(sent: u32) -> Duration {
     if sent <= BURST { IN_BURST } else { AFTER_BURST }
 }
 
-impl State {
-    fn restart(&mut self, is_affected: impl Fn(&Placed) -> bool) {
+impl AnnouncerState {
+    fn restart(&mut self, is_affected: impl Fn(&PlacedAddress) -> bool) {
         for entry in self.entries.iter_mut().filter(|it| is_affected(&it.placed)) {
             (entry.sent, entry.due) = (0, Instant::now());
         }
@@ -135,7 +136,7 @@ impl State {
             };
             entry.sent = if sent.is_ok() { entry.sent.saturating_add(1) } else { 0 };
             entry.due = now + pause_after(entry.sent);
-            entry.failure = sent.err().map(|why| format!("cannot announce {ip}: {why}; check {name}"));
+            entry.failure = sent.err().map(|reason| format!("cannot announce {ip}: {reason}; check {name}"));
         }
     }
 }

@@ -22,7 +22,7 @@ const OVERRIDE: u8 = 0x20;
 /// Ethernet, IPv4, and the lengths of their addresses.
 const ARP_HEADER: [u8; 6] = [0, 1, 8, 0, 6, 4];
 
-/// The node's interfaces by name. `None`: not Ethernet, so it has no neighbours to ask or tell.
+/// The node's interfaces by name. `None` for a non-Ethernet interface, which needs no probes or announcements.
 pub(super) fn links() -> io::Result<BTreeMap<String, Option<LinkAddr>>> {
     let mut links = BTreeMap::new();
     for entry in nix::ifaddrs::getifaddrs()? {
@@ -43,7 +43,7 @@ pub(super) fn send(socket: &Socket, link: &LinkAddr, frame: impl FnOnce(Mac) -> 
     Ok(())
 }
 
-/// Asks who has `ip`, without changing any neighbour's cache.
+/// Builds a probe for `ip` that changes no neighbour's cache.
 pub(super) fn probe(mac: Mac, ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => arp_request(mac, Ipv4Addr::UNSPECIFIED, ip),
@@ -55,7 +55,7 @@ pub(super) fn probe(mac: Mac, ip: IpAddr) -> Vec<u8> {
     }
 }
 
-/// Tells all neighbours that `ip` is at `mac`.
+/// Builds a frame that announces to all neighbours that `ip` is at `mac`.
 pub(super) fn announcement(mac: Mac, ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => arp_request(mac, ip, ip),
@@ -91,7 +91,7 @@ fn checksum(bytes: &[u8]) -> u16 {
     })
 }
 
-/// The address that a frame's sender says it has, and the sender.
+/// The IP address that a frame's sender claims, and the sender's MAC address.
 pub(super) fn claim(frame: &[u8]) -> Option<(IpAddr, Mac)> {
     fn at<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
         frame.get(offset..)?.first_chunk().copied()

@@ -2,7 +2,7 @@
 //!
 //! The node's own routes stay as they are.
 
-use super::{Placed, ip};
+use super::{PlacedAddress, ip};
 use serde::Deserialize;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use vocabulary::{Address, Cidr};
@@ -10,7 +10,8 @@ use vocabulary::{Address, Cidr};
 /// Before the main table's rule (32766), and after most that an administrator adds.
 const PRIORITY: &str = "32000";
 
-/// Derived from the address, so nothing has to be remembered. From 2^30 up, far from the numbers that people choose.
+/// The routing table number. It is derived from the address, so it need not be stored, and is at least 2^30, far from manually chosen
+/// numbers.
 fn table(ip: IpAddr) -> String {
     let [a, b, c, d, ..] = *blake3::hash(ip.to_string().as_bytes()).as_bytes();
     (u32::from_be_bytes([a, b, c, d]) >> 2 | 1 << 30).to_string()
@@ -26,10 +27,10 @@ fn network(Cidr { ip, prefix }: Cidr) -> Cidr {
 
 fn has_rule(source: IpAddr) -> Result<bool, String> {
     #[derive(Deserialize)]
-    struct Rule {
+    struct RoutingRule {
         table: Option<String>,
     }
-    let rules = ip::show::<Rule>(&[ip::family(source), "rule", "show"])?;
+    let rules = ip::show::<RoutingRule>(&[ip::family(source), "rule", "show"])?;
     let table = Some(table(source));
     Ok(rules.iter().any(|it| it.table == table))
 }
@@ -39,8 +40,8 @@ fn change_rule(verb: &str, source: IpAddr) -> Result<(), String> {
     ip::change(&[ip::family(source), "rule", verb, "from", &from, "table", &table, "priority", PRIORITY])
 }
 
-/// True if something was missing.
-pub(super) fn ensure(Placed { address, interface }: &Placed) -> Result<bool, String> {
+/// Adds the routes and the rule. Returns whether anything was missing.
+pub(super) fn ensure(PlacedAddress { address, interface }: &PlacedAddress) -> Result<bool, String> {
     let Some(gateway) = address.gateway else { return Ok(false) };
     let (source, table) = (address.address.ip, table(address.address.ip));
     let mut routes = ip::routes(source, &["table", &table])?;
@@ -60,7 +61,7 @@ pub(super) fn ensure(Placed { address, interface }: &Placed) -> Result<bool, Str
     Ok(!has_routes || !has_rule)
 }
 
-pub(super) fn remove(Placed { address, .. }: &Placed) -> Result<(), String> {
+pub(super) fn remove(PlacedAddress { address, .. }: &PlacedAddress) -> Result<(), String> {
     if address.gateway.is_none() {
         return Ok(());
     }
@@ -75,6 +76,6 @@ pub(super) fn remove(Placed { address, .. }: &Placed) -> Result<(), String> {
 }
 
 pub(super) fn lacks(address: &Address) -> Option<String> {
-    let why = address.gateway.and_then(|_| has_rule(address.address.ip).err())?;
-    Some(format!("`gateway` needs a kernel with policy routing ({why})"))
+    let reason = address.gateway.and_then(|_| has_rule(address.address.ip).err())?;
+    Some(format!("`gateway` needs a kernel with policy routing ({reason})"))
 }

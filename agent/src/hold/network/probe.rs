@@ -1,7 +1,7 @@
-//! Asks whether another machine has an address. An answer is a veto; silence proves nothing.
+//! Probes whether another machine has an address. A reply blocks the take-over; no reply proves nothing.
 
 use super::frames::{self, ADVERTISEMENT, ARP, ICMPV6, IPV6, Mac};
-use super::{Placed, vlan};
+use super::{PlacedAddress, vlan};
 use nix::errno::Errno;
 use nix::libc::PACKET_OTHERHOST;
 use nix::sys::socket::{LinkAddr, recvfrom};
@@ -18,8 +18,8 @@ const ROUND: Duration = Duration::from_millis(20);
 const FRAMES_MAX: usize = 4096;
 
 /// `Err` if another machine answers for one of the addresses. Leaves the node as it was.
-pub fn probe(all: &[Placed]) -> Result<(), String> {
-    // Network cards drop the frames of a VLAN that has no interface, so tagging the probe would not do.
+pub fn probe(all: &[PlacedAddress]) -> Result<(), String> {
+    // Network cards drop the frames of a VLAN that has no interface, so tagging the probe is not enough.
     let mut made = Vec::new();
     let prepared = all.iter().try_for_each(|placed| {
         let (_, is_new) = vlan::ensure(placed)?;
@@ -28,7 +28,7 @@ pub fn probe(all: &[Placed]) -> Result<(), String> {
     });
     let verdict = prepared.and_then(|()| match find_duplicate(all) {
         Ok(None) => Ok(()),
-        Ok(Some((Placed { address, interface }, mac))) => {
+        Ok(Some((PlacedAddress { address, interface }, mac))) => {
             let (ip, mac) = (address.address.ip, mac.map(|byte| format!("{byte:02x}")).join(":"));
             Err(format!("{ip} is in use by {mac} on {interface}; remove it from that machine"))
         }
@@ -37,16 +37,16 @@ pub fn probe(all: &[Placed]) -> Result<(), String> {
     verdict.and(made.into_iter().try_for_each(vlan::remove_if_unused))
 }
 
-fn find_duplicate(all: &[Placed]) -> io::Result<Option<(&Placed, Mac)>> {
+fn find_duplicate(all: &[PlacedAddress]) -> io::Result<Option<(&PlacedAddress, Mac)>> {
     let links = frames::links()?;
-    let asked = Vec::from_iter(all.iter().filter_map(|it| Some((it, (*links.get(&it.interface)?)?))));
-    if asked.is_empty() {
+    let targets = Vec::from_iter(all.iter().filter_map(|it| Some((it, (*links.get(&it.interface)?)?))));
+    if targets.is_empty() {
         return Ok(None);
     }
     // Linux answers ARP for an address on each of its interfaces.
     let own = Vec::from_iter(links.values().flatten().filter_map(LinkAddr::addr));
     let sockets = [frames::socket(ARP)?, advertisements()?];
-    let found = ask(&sockets, &asked, &own);
+    let found = send_probes(&sockets, &targets, &own);
     // Closing a packet socket waits for the kernel, up to 30 ms.
     thread::Builder::new().spawn(move || drop(sockets))?;
     found
@@ -65,13 +65,13 @@ fn advertisements() -> io::Result<Socket> {
     Ok(socket)
 }
 
-fn ask<'a>(
+fn send_probes<'a>(
     sockets: &[Socket; 2],
-    asked: &[(&'a Placed, LinkAddr)],
+    targets: &[(&'a PlacedAddress, LinkAddr)],
     own: &[Mac],
-) -> io::Result<Option<(&'a Placed, Mac)>> {
+) -> io::Result<Option<(&'a PlacedAddress, Mac)>> {
     for _ in 0..ROUNDS {
-        for (placed, link) in asked {
+        for (placed, link) in targets {
             let ip = placed.address.address.ip;
             frames::send(&sockets[0], link, |mac| frames::probe(mac, ip))?;
         }
@@ -89,7 +89,7 @@ fn ask<'a>(
                 let Some((ip, mac)) = frames::claim(&frame).filter(|(_, mac)| !own.contains(mac)) else {
                     continue;
                 };
-                let mut on_link = asked.iter().filter(|(_, link)| Some(link.ifindex()) == index);
+                let mut on_link = targets.iter().filter(|(_, link)| Some(link.ifindex()) == index);
                 if let Some((placed, _)) = on_link.find(|(it, _)| it.address.address.ip == ip) {
                     return Ok(Some((placed, mac)));
                 }

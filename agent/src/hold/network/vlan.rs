@@ -1,7 +1,7 @@
-//! VLAN interfaces. One that the node has is used as it is; one that the holder makes goes with its last address.
+//! VLAN interfaces. An existing one is used as it is; one that the holder creates is deleted with its last address.
 
 use super::ip::{self, Interface};
-use super::{Placed, is_down, no_interface, set_sysctl};
+use super::{PlacedAddress, is_down, no_interface, set_sysctl};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -24,8 +24,8 @@ pub(super) fn name(link: &Interface, id: u16, all: &[Interface]) -> String {
     if is_free { usual } else { format!("ha{}.{id}", link.ifindex) }
 }
 
-/// The address's interface, which is up; and whether it had to be made or brought up.
-pub(super) fn ensure(placed: &Placed) -> Result<(Interface, bool), String> {
+/// Brings the address's interface up. Returns it, and whether it had to be created or brought up.
+pub(super) fn ensure(placed: &PlacedAddress) -> Result<(Interface, bool), String> {
     let name = placed.interface.as_str();
     match (ip::interface(name)?, placed.address.link.as_ref().zip(placed.address.vlan)) {
         (Some(found), Some((link, id))) if !found.is_vlan_of(link.as_str(), id) => {
@@ -48,7 +48,7 @@ pub(super) fn ensure(placed: &Placed) -> Result<(Interface, bool), String> {
     Ok((ip::interface(name)?.ok_or_else(|| no_interface(name))?, true))
 }
 
-pub(super) fn remove_if_unused(placed: &Placed) -> Result<(), String> {
+pub(super) fn remove_if_unused(placed: &PlacedAddress) -> Result<(), String> {
     if placed.address.vlan.is_none() {
         return Ok(());
     }

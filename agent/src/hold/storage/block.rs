@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use vocabulary::Wwid;
 
-/// A child that another thread is starting shares our own exclusive descriptor for a moment.
+/// How long a device must stay busy to count as claimed. A child that another thread is starting briefly shares our exclusive
+/// descriptor.
 const BUSY_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Disk {
+pub(super) struct BlockDevice {
     sysfs: PathBuf,
     pub(super) node: PathBuf,
 }
@@ -26,42 +27,46 @@ pub(super) fn file_name(path: &Path) -> &str {
 }
 
 /// Each path to the volume with this WWID.
-pub(super) fn paths(wwid: &Wwid) -> Vec<Disk> {
-    let all = entries("/sys/block").into_iter().map(|it| Disk::named(file_name(&it)));
+pub(super) fn paths(wwid: &Wwid) -> Vec<BlockDevice> {
+    let all = entries("/sys/block").into_iter().map(|it| BlockDevice::named(file_name(&it)));
     // The paths of NVMe's own multipath are hidden behind one device.
-    let found = Vec::from_iter(all.filter(|it| it.has_wwid(wwid) && !it.says("hidden", "1")));
+    let found = Vec::from_iter(all.filter(|it| it.has_wwid(wwid) && !it.has_attribute("hidden", "1")));
     let link = format!("/dev/disk/by-id/wwn-0x{}", wwid.canonical());
-    if found.is_empty() { Vec::from_iter(Disk::at(Path::new(&link))) } else { found }
+    if found.is_empty() { Vec::from_iter(BlockDevice::at(Path::new(&link))) } else { found }
 }
 
 /// A working path to the volume with this WWID.
-pub(super) fn find(wwid: &Wwid) -> Result<Disk, String> {
-    let works = |it: &Disk| it.is_running() && number(it.sysfs.join("size")).is_ok_and(|size| size > 0);
+pub(super) fn find(wwid: &Wwid) -> Result<BlockDevice, String> {
+    let works =
+        |it: &BlockDevice| it.is_running() && number(it.sysfs.join("size")).is_ok_and(|size| size > 0);
     paths(wwid).into_iter().find(works).ok_or_else(|| {
         format!("no working disk has WWID {wwid}; map the volume to this node and rescan its SCSI hosts")
     })
 }
 
-impl Disk {
-    pub(super) fn named(name: &str) -> Disk {
+impl BlockDevice {
+    pub(super) fn named(name: &str) -> BlockDevice {
         let sysfs = Path::new("/sys/block").join(name);
         let mapped = text(sysfs.join("dm/name")).ok().map(|name| Path::new("/dev/mapper").join(name));
-        Disk { sysfs, node: mapped.filter(|it| it.exists()).unwrap_or_else(|| Path::new("/dev").join(name)) }
+        BlockDevice {
+            sysfs,
+            node: mapped.filter(|it| it.exists()).unwrap_or_else(|| Path::new("/dev").join(name)),
+        }
     }
 
-    fn at(link: &Path) -> Option<Disk> {
+    fn at(link: &Path) -> Option<BlockDevice> {
         let node = link.canonicalize().ok()?;
         let id = node.metadata().ok().filter(|it| it.file_type().is_block_device())?.rdev();
-        Some(Disk { sysfs: format!("/sys/dev/block/{}:{}", major(id), minor(id)).into(), node })
+        Some(BlockDevice { sysfs: format!("/sys/dev/block/{}:{}", major(id), minor(id)).into(), node })
     }
 
-    fn says(&self, file: &str, value: &str) -> bool {
+    fn has_attribute(&self, file: &str, value: &str) -> bool {
         text(self.sysfs.join(file)).is_ok_and(|it| it == value)
     }
 
     /// False for a SCSI device that is blocked or offline.
     fn is_running(&self) -> bool {
-        !self.sysfs.join("device/scsi_disk").exists() || self.says("device/state", "running")
+        !self.sysfs.join("device/scsi_disk").exists() || self.has_attribute("device/state", "running")
     }
 
     fn wwid(&self) -> Option<String> {
@@ -94,18 +99,18 @@ impl Disk {
     }
 
     /// The device-mapper device on top of this one whose UUID begins with `prefix`.
-    fn holder(&self, prefix: &str) -> Option<Disk> {
+    fn holder(&self, prefix: &str) -> Option<BlockDevice> {
         let mut holders =
-            entries(self.sysfs.join("holders")).into_iter().map(|it| Disk::named(file_name(&it)));
+            entries(self.sysfs.join("holders")).into_iter().map(|it| BlockDevice::named(file_name(&it)));
         holders.find(|it| text(it.sysfs.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with(prefix)))
     }
 
     /// The multipath map that has claimed this path.
-    pub(super) fn map(&self) -> Option<Disk> {
+    pub(super) fn map(&self) -> Option<BlockDevice> {
         self.holder("mpath-")
     }
 
-    /// Of a multipath map.
+    /// The number of paths of a multipath map.
     pub(super) fn path_count(&self) -> usize {
         entries(self.sysfs.join("slaves")).len()
     }
@@ -120,16 +125,16 @@ impl Disk {
         properties.map_or(true, |it| it.lines().any(|line| line == "E:DM_MULTIPATH_DEVICE_PATH=1"))
     }
 
-    fn partition(&self, number: NonZeroU8) -> Option<Disk> {
+    fn partition(&self, number: NonZeroU8) -> Option<BlockDevice> {
         let is_it = |it: &PathBuf| text(it.join("partition")).is_ok_and(|it| it.parse() == Ok(number));
         let own = entries(&self.sysfs).into_iter().find(is_it);
-        let own = own.map(|sysfs| Disk { node: Path::new("/dev").join(file_name(&sysfs)), sysfs });
+        let own = own.map(|sysfs| BlockDevice { node: Path::new("/dev").join(file_name(&sysfs)), sysfs });
         // kpartx makes the partitions of a map.
         own.or_else(|| self.holder(&format!("part{number}-")))
     }
 
     /// The device to mount: this path or its multipath map, or a partition of that.
-    pub(super) fn usable(&self, partition: Option<NonZeroU8>) -> Result<Disk, String> {
+    pub(super) fn usable(&self, partition: Option<NonZeroU8>) -> Result<BlockDevice, String> {
         let whole = match self.map() {
             Some(map) => map,
             None if self.awaits_map() => {
@@ -140,8 +145,9 @@ impl Disk {
             }
             None => self.clone(),
         };
-        let cannot_open =
-            |it: &Disk, error| format!("cannot open {}: {error}; see `journalctl -k`", it.node.display());
+        let cannot_open = |it: &BlockDevice, error| {
+            format!("cannot open {}: {error}; see `journalctl -k`", it.node.display())
+        };
         // A new disk can be opened once the kernel has registered it.
         whole.open(0).map_err(|error| cannot_open(&whole, error))?;
         let Some(number) = partition else { return Ok(whole) };
@@ -172,7 +178,7 @@ impl Disk {
             match is_claimed(&device.node) {
                 Ok(false) => {}
                 Ok(true) => return Ok(true),
-                // The kernel looks at the claim first, so an offline disk that is mounted does not get here.
+                // The kernel checks the claim first, so an offline disk that is mounted does not get here.
                 Err(error) if matches!(error.raw_os_error(), Some(ENXIO | ENODEV)) => {}
                 Err(error) if error.raw_os_error() == Some(ENOENT) && !device.sysfs.exists() => {}
                 Err(error) => {

@@ -1,27 +1,27 @@
 //! Checks a file system before it is mounted, as a boot would. It never formats, and leaves real damage to a person.
 
-use super::{Source, block};
+use super::{MountSource, block};
 use crate::disk::text;
 use crate::hold::program::{self, LOCAL_MAX};
 use std::path::Path;
 use std::time::Duration;
 use vocabulary::{FileSystem, Mount};
 
-/// For a few reads from the volume. SCSI gives up on a command after 30 s.
+/// Timeout for a few reads from the volume. SCSI gives up on a command after 30 s.
 const READ_MAX: Duration = Duration::from_secs(60);
 /// `e2fsck -p` only replays the journal, unless the file system is marked as damaged; then it reads all of it.
 const CHECK_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Checked {
+pub struct CheckedFileSystem {
     /// The type to mount it with.
     pub file_system: String,
-    /// What works, but will hurt in a failover.
+    /// Settings that work, but will slow down a failover.
     pub warnings: Vec<String>,
 }
 
-/// Makes sure that `source` can be mounted as described. `Err` if it is mounted already.
-pub fn check(source: &Source, mount: &Mount) -> Result<Checked, String> {
+/// Checks that `source` can be mounted as configured. `Err` if it is mounted already.
+pub fn check(source: &MountSource, mount: &Mount) -> Result<CheckedFileSystem, String> {
     expect_fitting(mount, source.is_block)?;
     if !source.is_block {
         return Ok(nfs(mount));
@@ -43,7 +43,7 @@ pub fn check(source: &Source, mount: &Mount) -> Result<Checked, String> {
         if !matches!(output.code(), Some(0..=3)) {
             return Err(format!(
                 "volume {volume} fails its check; run `e2fsck {device}` ({})",
-                output.complaint()
+                output.error_message()
             ));
         }
         let header = program::run("dumpe2fs", ["-h", device], READ_MAX)?;
@@ -54,7 +54,7 @@ pub fn check(source: &Source, mount: &Mount) -> Result<Checked, String> {
             ));
         }
     }
-    Ok(Checked { file_system, warnings })
+    Ok(CheckedFileSystem { file_system, warnings })
 }
 
 fn is_nfs(kind: &FileSystem) -> bool {
@@ -74,7 +74,7 @@ fn expect_fitting(mount: &Mount, is_block: bool) -> Result<(), String> {
     }
 }
 
-fn nfs(mount: &Mount) -> Checked {
+fn nfs(mount: &Mount) -> CheckedFileSystem {
     let mut options = mount.options.iter().flat_map(|it| it.as_str().split(','));
     let has_local_locks = options.any(|it| ["nolock", "local_lock=all"].contains(&it));
     let warning = format!(
@@ -82,7 +82,7 @@ fn nfs(mount: &Mount) -> Checked {
         mount.volume
     );
     let file_system = mount.file_system.as_ref().map_or("nfs", FileSystem::as_str).to_owned();
-    Checked { file_system, warnings: Vec::from_iter((!has_local_locks).then_some(warning)) }
+    CheckedFileSystem { file_system, warnings: Vec::from_iter((!has_local_locks).then_some(warning)) }
 }
 
 fn identify(device: &str, Mount { volume, file_system, .. }: &Mount) -> Result<FileSystem, String> {
@@ -92,17 +92,17 @@ fn identify(device: &str, Mount { volume, file_system, .. }: &Mount) -> Result<F
     let is_blank = output.code() == Some(2) && output.stderr.is_empty();
     let tags = if is_blank { Ok(String::new()) } else { output.success() };
     let tags =
-        tags.map_err(|why| format!("cannot identify volume {volume}; see `wipefs {device}` ({why})"))?;
+        tags.map_err(|reason| format!("cannot identify volume {volume}; see `wipefs {device}` ({reason})"))?;
     let tag = |name| tags.lines().find_map(|it| it.strip_prefix(name));
     match (tag("TYPE="), file_system) {
         (None, _) if tag("PTTYPE=").is_some() => {
             Err(format!("volume {volume} has a partition table; give the mount a `partition`"))
         }
         (None, _) => Err(format!("volume {volume} ({device}) has no file system; make one with mkfs")),
-        (Some(found), Some(described)) if found != described.as_str() => Err(format!(
-            "volume {volume} has {found}, not {described}; correct the mount's `volume` or `type`"
+        (Some(found), Some(configured)) if found != configured.as_str() => Err(format!(
+            "volume {volume} has {found}, not {configured}; correct the mount's `volume` or `type`"
         )),
-        (Some(found), _) => found.parse().map_err(|why| format!("volume {volume}: {why}")),
+        (Some(found), _) => found.parse().map_err(|reason| format!("volume {volume}: {reason}")),
     }
 }
 
@@ -118,8 +118,8 @@ pub(super) fn lacks(mount: &Mount, is_block: bool) -> Vec<String> {
     );
     if let Some(kind) = kind {
         let is_loaded = text("/proc/filesystems").is_ok_and(|it| it.split_whitespace().any(|it| it == kind));
-        if !is_loaded && let Err(why) = program::run("modprobe", [format!("fs-{kind}")], LOCAL_MAX) {
-            lacks.push(format!("the kernel lacks {kind}; install its modules ({why})"));
+        if !is_loaded && let Err(reason) = program::run("modprobe", [format!("fs-{kind}")], LOCAL_MAX) {
+            lacks.push(format!("the kernel lacks {kind}; install its modules ({reason})"));
         }
     }
     lacks

@@ -1,13 +1,13 @@
 //! iSCSI sessions, by `iscsiadm` and the system's `iscsid`.
 //!
-//! A node record that discovery made is the administrator's, and keeps its settings. A static one is the holder's: it is made from
-//! `iscsid.conf` for each login, and deleted after the logout. Neither logs in at boot.
+//! A node record created by discovery belongs to the administrator, and keeps its settings. A static record belongs to the holder: it
+//! is created from `iscsid.conf` for each login, and deleted after the logout. Neither logs in at boot.
 
-use super::block::{Disk, file_name};
-use super::session::{LOGIN_MAX, Remote, Session};
+use super::block::{BlockDevice, file_name};
+use super::session::{LOGIN_MAX, RemoteVolume, StorageSession};
 use crate::disk::settings::is_word;
 use crate::disk::{entries, text};
-use crate::hold::program::{self, Output};
+use crate::hold::program::{self, ProcessOutput};
 use std::fs;
 use std::path::{Path, PathBuf};
 use vocabulary::Chap;
@@ -22,7 +22,7 @@ const RECORDS: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
 /// Stands for the CHAP secret on the command line, which every user can read.
 const PLACEHOLDER: &str = "ha-agent-placeholder";
 
-pub(super) fn session(remote: &Remote) -> Result<Option<Session>, String> {
+pub(super) fn session(remote: &RemoteVolume) -> Result<Option<StorageSession>, String> {
     for sysfs in entries("/sys/class/iscsi_session") {
         let connection = format!("/sys/class/iscsi_connection/connection{}:0", id(&sysfs));
         // Unlike `address`, these do not change when the target redirects the login.
@@ -35,9 +35,9 @@ pub(super) fn session(remote: &Remote) -> Result<Option<Session>, String> {
             let units = targets.filter(|it| file_name(it).starts_with("target")).flat_map(entries);
             let disk = |unit: PathBuf| {
                 let lun = file_name(&unit).rsplit_once(':')?.1.parse().ok()?;
-                Some((lun, Disk::named(file_name(&entries(unit.join("block")).pop()?))))
+                Some((lun, BlockDevice::named(file_name(&entries(unit.join("block")).pop()?))))
             };
-            return Ok(Some(Session { is_up, disks: units.filter_map(disk).collect(), sysfs }));
+            return Ok(Some(StorageSession { is_up, disks: units.filter_map(disk).collect(), sysfs }));
         }
     }
     Ok(None)
@@ -47,42 +47,46 @@ fn id(session: &Path) -> &str {
     file_name(session).trim_start_matches("session")
 }
 
-fn node(remote: &Remote, more: &[&str]) -> Result<Output, String> {
+fn node(remote: &RemoteVolume, more: &[&str]) -> Result<ProcessOutput, String> {
     let record = ["--mode", "node", "--targetname", remote.name, "--portal", &remote.portal.to_string()];
     program::output("iscsiadm", record.iter().chain(more), LOGIN_MAX)
 }
 
 #[derive(PartialEq)]
-enum Record {
+enum IscsiRecordKind {
     Absent,
     Static,
     Discovered,
 }
 
-fn record(remote: &Remote) -> Result<Record, String> {
+fn record(remote: &RemoteVolume) -> Result<IscsiRecordKind, String> {
     let output = node(remote, &[])?;
     if output.code() == Some(NOT_FOUND) {
-        return Ok(Record::Absent);
+        return Ok(IscsiRecordKind::Absent);
     }
     let is_discovered =
         |line: &str| line.strip_prefix("node.discovery_type = ").is_some_and(|it| it != "static");
-    Ok(if output.success()?.lines().any(is_discovered) { Record::Discovered } else { Record::Static })
+    Ok(if output.success()?.lines().any(is_discovered) {
+        IscsiRecordKind::Discovered
+    } else {
+        IscsiRecordKind::Static
+    })
 }
 
-pub(super) fn delete_record(remote: &Remote) -> Result<(), String> {
-    if program::missing("iscsiadm").is_none() && record(remote)? == Record::Static {
+pub(super) fn delete_record(remote: &RemoteVolume) -> Result<(), String> {
+    if program::missing("iscsiadm").is_none() && record(remote)? == IscsiRecordKind::Static {
         node(remote, &["--op", "delete"])?.success()?;
     }
     Ok(())
 }
 
-fn write_record(remote: &Remote, chap: Option<&Chap>) -> Result<(), String> {
+fn write_record(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<(), String> {
     let mut settings = vec![("node.startup", "manual"), ("node.conn[0].startup", "manual")];
     let record = record(remote)?;
-    if record == Record::Static {
+    if record == IscsiRecordKind::Static {
         node(remote, &["--op", "delete"])?.success()?;
     }
-    if record != Record::Discovered {
+    if record != IscsiRecordKind::Discovered {
         node(remote, &["--op", "new"])?.success()?;
     }
     // The holder tries again itself. iscsid would repeat a login for two minutes, also to a target that LIO does not have.
@@ -102,7 +106,7 @@ fn write_record(remote: &Remote, chap: Option<&Chap>) -> Result<(), String> {
     chap.map_or(Ok(()), |chap| write_secret(remote, &chap.secret))
 }
 
-fn write_secret(remote: &Remote, secret: &str) -> Result<(), String> {
+fn write_secret(remote: &RemoteVolume, secret: &str) -> Result<(), String> {
     let portals = RECORDS.iter().flat_map(|it| entries(Path::new(it).join(remote.name)));
     // A record is a file, or a directory with a file for each interface.
     let files = portals.flat_map(|it| if it.is_dir() { entries(it) } else { vec![it] });
@@ -125,10 +129,10 @@ fn load_modules() -> Result<(), String> {
     program::load_module("sd_mod", "/sys/class/scsi_disk")
 }
 
-pub(super) fn log_in(remote: &Remote, chap: Option<&Chap>) -> Result<(), String> {
-    let Remote { name, portal, .. } = remote;
+pub(super) fn log_in(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<(), String> {
+    let RemoteVolume { name, portal, .. } = remote;
     load_modules()?;
-    write_record(remote, chap).map_err(|why| format!("cannot prepare the login to {name}: {why}"))?;
+    write_record(remote, chap).map_err(|cause| format!("cannot prepare the login to {name}: {cause}"))?;
     let output = node(remote, &["--login"])?;
     match output.code() {
         Some(0 | SESSION_EXISTS) => Ok(()),
@@ -139,8 +143,8 @@ pub(super) fn log_in(remote: &Remote, chap: Option<&Chap>) -> Result<(), String>
         Some(_) | None => {
             // The first line only repeats the record.
             let reason = output.stderr.lines().find_map(|it| it.split_once("reported error ")).map(|it| it.1);
-            let why = reason.map_or_else(|| output.complaint(), str::to_owned);
-            Err(format!("cannot log in to {name} at {portal}: {why}; check the `url` and the storage"))
+            let cause = reason.map_or_else(|| output.error_message(), str::to_owned);
+            Err(format!("cannot log in to {name} at {portal}: {cause}; check the `url` and the storage"))
         }
     }
 }
@@ -151,18 +155,18 @@ fn initiator() -> Option<String> {
 }
 
 /// Finds a LUN that was mapped or has grown since the login.
-pub(super) fn rescan(session: &Session, lun: u32) -> Result<(), String> {
+pub(super) fn rescan(session: &StorageSession, lun: u32) -> Result<(), String> {
     match session.disks.get(&lun) {
         Some(disk) => disk.rescan(),
         None => on_session(session, "--rescan"),
     }
 }
 
-pub(super) fn log_out(session: &Session) -> Result<(), String> {
+pub(super) fn log_out(session: &StorageSession) -> Result<(), String> {
     on_session(session, "--logout")
 }
 
-fn on_session(session: &Session, action: &str) -> Result<(), String> {
+fn on_session(session: &StorageSession, action: &str) -> Result<(), String> {
     program::run("iscsiadm", ["--mode", "session", "--sid", id(&session.sysfs), action], LOGIN_MAX).map(drop)
 }
 

@@ -1,7 +1,7 @@
-//! NFS exports. The mount makes the connection, so there is only the server to find, and the last user to wait for.
+//! NFS exports. The mount itself connects, so this only checks that the server is reachable and waits for the last user to finish.
 
 use super::portal::Portal;
-use super::{Source, retry};
+use super::{MountSource, retry};
 use crate::disk::entries;
 use crate::hold::program;
 use std::collections::BTreeSet;
@@ -16,10 +16,10 @@ const VOLUMES: &str = "/proc/fs/nfsfs/volumes";
 /// The kernel may drop a file system a moment after its last mount.
 const LINGER_MAX: Duration = Duration::from_millis(200);
 
-pub(super) fn connect(portal: Portal, path: &str) -> Result<Source, String> {
+pub(super) fn connect(portal: Portal, path: &str) -> Result<MountSource, String> {
     // mount.nfs would try for two minutes.
     portal.reach()?;
-    Ok(Source { what: format!("{}:{path}", portal.bracketed()), is_block: false })
+    Ok(MountSource { what: format!("{}:{path}", portal.bracketed()), is_block: false })
 }
 
 /// `Err` while the export is mounted in any mount namespace, or may have open files after a lazy unmount.
@@ -27,13 +27,13 @@ pub(super) fn expect_unused(portal: Portal, path: &str) -> Result<(), String> {
     let export = format!("{}:{path}", portal.bracketed());
     retry(LINGER_MAX, || {
         let (devices, mounts) = (devices(portal)?, mounts());
-        // By name too: it may resolve to another address than it did for the mount.
+        // Also match by name, which may now resolve to a different address than at mount time.
         let from_server = |it: &&NfsMount| it.host == portal.bracketed() || devices.contains(&it.device);
         let mut ours = mounts.iter().filter(from_server).filter(|it| it.path.starts_with(path));
         if let Some(NfsMount { pid, .. }) = ours.next() {
             return Err(format!("{export} is still mounted for process {pid}; see `findmnt --task {pid}`"));
         }
-        // The kernel does not tell which export a file system without a mount is, so it may be ours.
+        // The kernel does not show which export an unmounted file system belongs to, so it may be ours.
         if devices.iter().any(|device| mounts.iter().all(|it| it.device != *device)) {
             return Err(format!(
                 "an export of {} is unmounted but still in use; stop the processes that have its files open",
@@ -67,7 +67,7 @@ struct NfsMount {
     pid: u32,
     device: String,
     host: String,
-    /// On the server.
+    /// The exported path on the server.
     path: PathBuf,
 }
 

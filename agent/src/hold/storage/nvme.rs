@@ -1,12 +1,12 @@
 //! NVMe/TCP controllers, by `nvme`.
 
-use super::block::{Disk, file_name};
-use super::session::{LOGIN_MAX, Remote, Session};
+use super::block::{BlockDevice, file_name};
+use super::session::{LOGIN_MAX, RemoteVolume, StorageSession};
 use crate::disk::{entries, text};
 use crate::hold::program;
 use std::path::PathBuf;
 
-pub(super) fn session(remote: &Remote) -> Result<Option<Session>, String> {
+pub(super) fn session(remote: &RemoteVolume) -> Result<Option<StorageSession>, String> {
     for sysfs in entries("/sys/class/nvme") {
         let read = |file| text(sysfs.join(file)).unwrap_or_default();
         let address = read("address");
@@ -14,10 +14,10 @@ pub(super) fn session(remote: &Remote) -> Result<Option<Session>, String> {
         if read("subsysnqn") == remote.name && remote.portal.is(part("traddr="), part("trsvcid="))? {
             let disk = |namespace: PathBuf| {
                 let number = text(namespace.join("nsid")).ok()?.parse().ok()?;
-                Some((number, Disk::named(&device_name(file_name(&namespace)))))
+                Some((number, BlockDevice::named(&device_name(file_name(&namespace)))))
             };
             let disks = entries(&sysfs).into_iter().filter_map(disk).collect();
-            return Ok(Some(Session { is_up: read("state") == "live", disks, sysfs }));
+            return Ok(Some(StorageSession { is_up: read("state") == "live", disks, sysfs }));
         }
     }
     Ok(None)
@@ -33,19 +33,19 @@ fn load_module() -> Result<(), String> {
     program::load_module("nvme_tcp", "/sys/module/nvme_tcp")
 }
 
-pub(super) fn log_in(Remote { portal, name, .. }: &Remote) -> Result<(), String> {
+pub(super) fn log_in(RemoteVolume { portal, name, .. }: &RemoteVolume) -> Result<(), String> {
     load_module()?;
     // The kernel takes no host name, and would wait two minutes for an address that does not answer.
     let (ip, port) = (portal.reach()?.ip().to_string(), portal.port.to_string());
     let args = ["connect", "--transport", "tcp", "--traddr", &ip, "--trsvcid", &port, "--nqn", name];
-    program::run("nvme", args, LOGIN_MAX).map(drop).map_err(|why| {
+    program::run("nvme", args, LOGIN_MAX).map(drop).map_err(|reason| {
         format!(
-            "cannot connect to {name}; check the `url`, and allow /etc/nvme/hostnqn on the storage ({why})"
+            "cannot connect to {name}; check the `url`, and allow /etc/nvme/hostnqn on the storage ({reason})"
         )
     })
 }
 
-pub(super) fn log_out(session: &Session) -> Result<(), String> {
+pub(super) fn log_out(session: &StorageSession) -> Result<(), String> {
     program::run("nvme", ["disconnect", "--device", file_name(&session.sysfs)], LOGIN_MAX).map(drop)
 }
 

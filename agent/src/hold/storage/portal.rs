@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// Allows for one lost SYN, which is repeated after a second.
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// Addresses of one name that are tried.
+/// Maximum number of addresses tried for one host name.
 const ADDRESSES_MAX: usize = 4;
 
 #[derive(Clone, Copy)]
@@ -23,17 +23,17 @@ impl Portal<'_> {
 
     /// The first of its addresses that accepts a connection.
     pub(super) fn reach(self) -> Result<SocketAddr, String> {
-        let mut why = "it has no address".to_owned();
+        let mut reason = "it has no address".to_owned();
         for address in self.resolve()?.into_iter().take(ADDRESSES_MAX) {
             match TcpStream::connect_timeout(&address, CONNECT_MAX) {
                 Ok(_) => return Ok(address),
-                Err(error) => why = error.to_string(),
+                Err(error) => reason = error.to_string(),
             }
         }
-        Err(format!("cannot reach {self}: {why}; check the storage and the network to it"))
+        Err(format!("cannot reach {self}: {reason}; check the storage and the network to it"))
     }
 
-    /// True if the kernel means this portal by `host` and `port`.
+    /// Whether `host` and `port`, as the kernel reports them, refer to this portal.
     pub(super) fn is(self, host: &str, port: &str) -> Result<bool, String> {
         if port.parse() != Ok(self.port) {
             return Ok(false);
@@ -44,7 +44,7 @@ impl Portal<'_> {
         }
     }
 
-    /// The host, as it is written before a colon.
+    /// The host, in brackets if it is an IPv6 address.
     pub(super) fn bracketed(self) -> String {
         if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.to_owned() }
     }

@@ -1,6 +1,6 @@
 //! What iSCSI and NVMe/TCP have in common: one session with a target carries all of its volumes.
 
-use super::block::Disk;
+use super::block::BlockDevice;
 use super::portal::Portal;
 use super::{iscsi, nvme, wait_for};
 use crate::hold::program;
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use vocabulary::Chap;
 
-/// For a login or logout. open-iscsi gives up on either after 15 or 30 s, and its reason is better than ours.
+/// Timeout for a login or logout. open-iscsi gives up after 15 or 30 s, with a more useful error than ours.
 pub(super) const LOGIN_MAX: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy)]
@@ -21,7 +21,7 @@ pub(super) enum Transport {
 }
 
 /// A LUN of an iSCSI target, or a namespace of an NVMe subsystem.
-pub(super) struct Remote<'a> {
+pub(super) struct RemoteVolume<'a> {
     pub(super) transport: Transport,
     pub(super) portal: Portal<'a>,
     pub(super) name: &'a str,
@@ -29,14 +29,14 @@ pub(super) struct Remote<'a> {
 }
 
 /// An iSCSI session or an NVMe controller.
-pub(super) struct Session {
+pub(super) struct StorageSession {
     pub(super) sysfs: PathBuf,
     /// False while the kernel tries to connect again.
     pub(super) is_up: bool,
-    pub(super) disks: BTreeMap<u32, Disk>,
+    pub(super) disks: BTreeMap<u32, BlockDevice>,
 }
 
-impl Remote<'_> {
+impl RemoteVolume<'_> {
     /// Runs `work` while no other thread logs in to this target or out of it.
     pub(super) fn locked<T>(&self, work: impl FnOnce() -> T) -> T {
         static LOCKS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
@@ -48,7 +48,7 @@ impl Remote<'_> {
         work()
     }
 
-    pub(super) fn session(&self) -> Result<Option<Session>, String> {
+    pub(super) fn session(&self) -> Result<Option<StorageSession>, String> {
         match self.transport {
             Transport::Iscsi => iscsi::session(self),
             Transport::NvmeTcp => nvme::session(self),
@@ -56,12 +56,12 @@ impl Remote<'_> {
     }
 
     /// Logs in if there is no session, and waits for the disk.
-    pub(super) fn connect(&self, chap: Option<&Chap>) -> Result<Disk, String> {
-        let Remote { transport, portal, name, number } = self;
+    pub(super) fn connect(&self, chap: Option<&Chap>) -> Result<BlockDevice, String> {
+        let RemoteVolume { transport, portal, name, number } = self;
         match (self.session()?, transport) {
             (None, Transport::Iscsi) => iscsi::log_in(self, chap)?,
             (None, Transport::NvmeTcp) => nvme::log_in(self)?,
-            (Some(Session { is_up: false, .. }), _) => {}
+            (Some(StorageSession { is_up: false, .. }), _) => {}
             (Some(session), Transport::Iscsi) => iscsi::rescan(&session, *number)?,
             // The controller reports its own changes.
             (Some(_), Transport::NvmeTcp) => {}
@@ -101,10 +101,10 @@ impl Remote<'_> {
         }
     }
 
-    fn log_out(&self, session: &Session) -> Result<(), String> {
+    fn log_out(&self, session: &StorageSession) -> Result<(), String> {
         let log_out = || {
             // A map that has lost its last path may queue requests for ever.
-            for map in session.disks.values().filter_map(Disk::map).filter(|it| it.path_count() == 1) {
+            for map in session.disks.values().filter_map(BlockDevice::map).filter(|it| it.path_count() == 1) {
                 let flush = ["-f".as_ref(), map.node.as_os_str()];
                 wait_for(|| program::run("multipath", flush, LOGIN_MAX))?;
             }
@@ -114,7 +114,8 @@ impl Remote<'_> {
             }
             wait_for(|| self.session()?.map_or(Ok(()), |_| Err("the session is still there".to_owned())))
         };
-        log_out()
-            .map_err(|why: String| format!("cannot log out of {}: {why}; see `journalctl -k`", self.name))
+        log_out().map_err(|reason: String| {
+            format!("cannot log out of {}: {reason}; see `journalctl -k`", self.name)
+        })
     }
 }

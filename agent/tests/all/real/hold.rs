@@ -10,8 +10,8 @@ use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use vocabulary::{
-    Assignment, Epoch, Handover, HolderAnswer, HolderOrder, HolderStatus, Holding, LogIndex, Milestone,
-    Millis, Service, ServiceMount, Supervision, VolumeSource,
+    Epoch, Handover, HolderOrder, HolderResponse, HolderStatus, Holding, LogIndex, Milestone, Millis,
+    Service, ServiceAssignment, ServiceMount, Supervision, VolumeSource,
 };
 
 const LIMITS: Supervision =
@@ -160,7 +160,11 @@ fn with_units(units: &[&str]) -> Service {
 }
 
 fn hold_with(epoch: u64, service: &Service, supervision: Option<Supervision>) -> HolderOrder {
-    HolderOrder::Hold(Box::new(Assignment { epoch: Epoch(epoch), service: service.clone(), supervision }))
+    HolderOrder::Hold(Box::new(ServiceAssignment {
+        epoch: Epoch(epoch),
+        service: service.clone(),
+        supervision,
+    }))
 }
 
 fn hold(epoch: u64, service: &Service) -> HolderOrder {
@@ -244,7 +248,7 @@ fn a_restarted_holder_adopts_the_service_and_repairs_it_without_a_leader() {
     let count = rig.leader.report_count();
     rig.start_holder();
     let first = rig.leader.statuses_since(count).remove(0).holding.unwrap();
-    assert_ne!(first.state.word(), "running");
+    assert_ne!(first.state.name(), "running");
     rig.state("running");
     assert_eq!((rig.starts().as_str(), node.on_root_disk("/srv/db").as_str()), ("2", ""));
 }
@@ -464,7 +468,7 @@ fn a_late_order_of_an_old_leader_is_ignored() {
     rig.leader.order(release());
     rig.expect_released();
     let count = rig.leader.report_count();
-    late.answer(Some(&HolderAnswer { index: LogIndex(0), tag: "old".into(), order: Some(hold(1, &db())) }));
+    late.answer(Some(&HolderResponse { index: LogIndex(0), tag: "old".into(), order: Some(hold(1, &db())) }));
     assert!(rig.leader.statuses_since(count).iter().all(|it| it.released.is_some()));
     rig.expect_nothing();
 }
@@ -574,7 +578,7 @@ fn a_shutdown_stops_the_units_before_the_unmount_and_is_no_failure() {
         rig.leader
             .statuses_since(count)
             .iter()
-            .all(|it| it.holding.as_ref().unwrap().state.word() == "running")
+            .all(|it| it.holding.as_ref().unwrap().state.name() == "running")
     );
     assert_eq!(node.run("cat /run/stopped-on"), "/srv/db");
     assert!(!node.succeeds(IS_MOUNTED));

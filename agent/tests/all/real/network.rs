@@ -1,7 +1,7 @@
 //! The holder's addresses against the real kernel: two nodes and a client on a bridge, each in a network namespace.
 
 use super::isolation::{DEADLINE, assert_fails, assert_one, isolated, sh, skip, wait_until};
-use ha_agent::hold::network::{Announcer, Placed, ensure, lacks, locate, probe, remove};
+use ha_agent::hold::network::{Announcer, PlacedAddress, ensure, lacks, locate, probe, remove};
 use nix::sched::{CloneFlags, setns, unshare};
 use socket2::{Domain, Socket, Type};
 use std::fs::File;
@@ -55,21 +55,21 @@ impl Machine {
         self.run(|| sh(script))
     }
 
-    fn locate(&self, cidr: &str, more: &str) -> Placed {
+    fn locate(&self, cidr: &str, more: &str) -> PlacedAddress {
         self.run(|| locate(&address(cidr, more))).unwrap()
     }
 
-    fn take(&self, cidr: &str, more: &str) -> Placed {
+    fn take(&self, cidr: &str, more: &str) -> PlacedAddress {
         let placed = self.locate(cidr, more);
         assert_eq!(self.run(|| [ensure(&placed), ensure(&placed)]), [Ok(true), Ok(false)]);
         placed
     }
 
-    fn give_up(&self, placed: &Placed) {
+    fn give_up(&self, placed: &PlacedAddress) {
         assert_eq!(self.run(|| [remove(placed), remove(placed)]), [Ok(()), Ok(())]);
     }
 
-    fn announce(&self, placed: &[Placed]) -> Announcer {
+    fn announce(&self, placed: &[PlacedAddress]) -> Announcer {
         self.run(|| {
             let announcer = Announcer::start().unwrap();
             announcer.set(placed.to_vec());
@@ -84,7 +84,7 @@ impl Machine {
     }
 
     /// True if its ARP or neighbour cache has `mac` for the address.
-    fn believes(&self, placed: &Placed, mac: &str) -> bool {
+    fn believes(&self, placed: &PlacedAddress, mac: &str) -> bool {
         self.sh(&format!("ip neighbour show {}", ip(placed))).contains(mac)
     }
 
@@ -98,7 +98,7 @@ fn address(cidr: &str, more: &str) -> Address {
     toml::from_str(&format!("address = '{cidr}'\n{more}")).unwrap()
 }
 
-fn ip(placed: &Placed) -> IpAddr {
+fn ip(placed: &PlacedAddress) -> IpAddr {
     placed.address.address.ip
 }
 

@@ -1,6 +1,6 @@
 //! The real process: what it sends over the loopback, how it ends, and what it says about a bad configuration.
 
-use ha_agent::answer::{self, Answer};
+use ha_agent::answer::{self, HeartbeatReply};
 use ha_agent::hardware::Hardware;
 use ha_agent::inventory;
 use ha_agent::key::Key;
@@ -13,7 +13,7 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant, SystemTime};
-use vocabulary::{Epoch, LastGasp, MemberId, Millis};
+use vocabulary::{DownReport, Epoch, MemberId, Millis};
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -126,11 +126,11 @@ write_probe = {{ file = {:?}, mode = "age-of-file" }}
     }
 }
 
-fn gasps(beats: &[Beat]) -> Vec<(u8, Option<LastGasp>)> {
+fn gasps(beats: &[Beat]) -> Vec<(u8, Option<DownReport>)> {
     beats
         .iter()
-        .filter(|beat| beat.said.last_gasp.is_some())
-        .map(|beat| (beat.path, beat.said.last_gasp))
+        .filter(|beat| beat.heartbeat.down_report.is_some())
+        .map(|beat| (beat.path, beat.heartbeat.down_report))
         .collect()
 }
 
@@ -141,8 +141,11 @@ fn heartbeats_take_every_path_that_works_with_one_sequence() {
     rig.run();
     let first = rig.next(0);
     assert_eq!(first.node, NodeTag::of("n1"));
-    assert_eq!(first.said.boot, boot_id_of("first life"));
-    assert_eq!((first.said.epoch, first.said.write_age, first.said.last_gasp), (Epoch(7), None, None));
+    assert_eq!(first.heartbeat.boot, boot_id_of("first life"));
+    assert_eq!(
+        (first.heartbeat.epoch, first.heartbeat.write_age, first.heartbeat.down_report),
+        (Epoch(7), None, None)
+    );
     let copy = rig.next(0);
     assert_eq!((first.path, copy.path), (1, 2), "the path that cannot be bound is left out");
     assert_eq!(copy.sequence, first.sequence);
@@ -160,15 +163,15 @@ fn heartbeats_take_every_path_that_works_with_one_sequence() {
 fn a_new_epoch_and_a_disk_write_are_told_without_a_restart() {
     let mut rig = Rig::new();
     rig.run();
-    assert_eq!(rig.next(0).said.epoch, Epoch(0));
+    assert_eq!(rig.next(0).heartbeat.epoch, Epoch(0));
     fs::write(rig.file("epoch"), "8").unwrap();
-    rig.next_where("epoch 8", |beat| beat.said.epoch == Epoch(8));
+    rig.next_where("epoch 8", |beat| beat.heartbeat.epoch == Epoch(8));
     let written = fs::File::create(rig.file("written")).unwrap();
     written.set_modified(SystemTime::now() - Duration::from_secs(100)).unwrap();
-    let age = |beat: &Beat| beat.said.write_age.unwrap_or(Millis(0));
+    let age = |beat: &Beat| beat.heartbeat.write_age.unwrap_or(Millis(0));
     rig.next_where("a write 100 s ago", |beat| (Millis(100_000)..Millis(200_000)).contains(&age(beat)));
     written.set_modified(SystemTime::now()).unwrap();
-    rig.next_where("a new write", |beat| beat.said.write_age.is_some_and(|age| age < Millis(50_000)));
+    rig.next_where("a new write", |beat| beat.heartbeat.write_age.is_some_and(|age| age < Millis(50_000)));
 }
 
 #[test]
@@ -180,9 +183,9 @@ fn an_orderly_end_is_told_three_times_on_each_path() {
         let output = rig.end(signal);
         assert!(output.status.success(), "{output:?}");
         let beats = rig.rest(0);
-        let shutdown = Some(LastGasp::Shutdown);
+        let shutdown = Some(DownReport::Shutdown);
         assert_eq!(gasps(&beats), [(1, shutdown), (2, shutdown)].repeat(3));
-        assert!(beats.last().unwrap().said.last_gasp.is_some(), "nothing comes after the farewell");
+        assert!(beats.last().unwrap().heartbeat.down_report.is_some(), "nothing comes after the farewell");
     }
 }
 
@@ -198,7 +201,7 @@ fn an_agent_that_is_only_restarted_says_no_farewell_and_its_sequence_goes_on() {
     rig.run();
     let after = rig.next(0);
     assert!(after.sequence > before.last().unwrap().sequence);
-    assert_eq!(after.said.boot, before.last().unwrap().said.boot);
+    assert_eq!(after.heartbeat.boot, before.last().unwrap().heartbeat.boot);
 }
 
 #[test]
@@ -210,7 +213,7 @@ fn a_crash_kernel_can_tell_of_the_panic() {
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
-    let panic = Some(LastGasp::Panic);
+    let panic = Some(DownReport::Panic);
     assert_eq!(gasps(&rig.rest(0)), [(1, panic), (2, panic)].repeat(3));
 }
 
@@ -222,15 +225,15 @@ fn the_hardware_is_told_after_a_heartbeat() {
     rig.start(&file);
     let first = rig.next(1);
     let mut buffer = [0; 1500];
-    let told = loop {
+    let received = loop {
         let length = rig.members[1].recv(&mut buffer).expect("no inventory before the deadline");
         if inventory::is_inventory(&buffer[..length]) {
             break inventory::verify(&buffer[..length], &key()).unwrap();
         }
     };
-    assert_eq!((told.node, told.boot), (first.node, first.said.boot));
-    assert!(told.sequence > first.sequence);
-    assert_eq!(told.found, Hardware::look(Path::new("/"), std::env::consts::ARCH).capabilities);
+    assert_eq!((received.node, received.boot), (first.node, first.heartbeat.boot));
+    assert!(received.sequence > first.sequence);
+    assert_eq!(received.found, Hardware::scan(Path::new("/"), std::env::consts::ARCH).capabilities);
 }
 
 #[test]
@@ -252,8 +255,8 @@ fn a_watchdog_is_armed_once_a_majority_has_answered() {
             assert!(began.elapsed() < DEADLINE, "no heartbeat asks before the deadline");
             let (length, from) = socket.recv_from(&mut buffer).expect("no heartbeat before the deadline");
             let beat = verify(&buffer[..length], &key()).unwrap();
-            if beat.asks {
-                let answer = answer::encode(&Answer::to(&beat, MemberId(member)), &key());
+            if beat.wants_reply {
+                let answer = answer::encode(&HeartbeatReply::to(&beat, MemberId(member)), &key());
                 socket.send_to(&answer, from).unwrap();
                 break;
             }

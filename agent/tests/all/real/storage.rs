@@ -3,7 +3,7 @@
 mod live;
 
 use super::isolation::{assert_fails, assert_one, isolated, sh};
-use ha_agent::hold::storage::{Source, Target, check, connect, disconnect, lacks};
+use ha_agent::hold::storage::{MountSource, StorageTarget, check, connect, disconnect, lacks};
 use std::fs::{self, File};
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
@@ -11,8 +11,8 @@ use vocabulary::Mount;
 
 const WWID: &str = "6001405aabbccddeeff0011223344556";
 
-fn target(volume: &str) -> Target {
-    Target { volume: toml::from_str(volume).unwrap(), chap: None, partition: None }
+fn target(volume: &str) -> StorageTarget {
+    StorageTarget { volume: toml::from_str(volume).unwrap(), chap: None, partition: None }
 }
 
 fn mount(more: &str) -> Mount {
@@ -27,7 +27,7 @@ impl Loop {
     }
 
     /// As udev would for a disk with [`WWID`].
-    fn publish(&self) -> (Target, Source) {
+    fn publish(&self) -> (StorageTarget, MountSource) {
         sh(&format!("ln -sf {} /dev/disk/by-id/wwn-0x{WWID}", self.0));
         let target = target(&format!("wwid = 'naa.{WWID}'"));
         let source = connect(&target).unwrap();
@@ -75,7 +75,7 @@ fn with_image(test: impl FnOnce() + Send) {
 }
 
 /// The spare has had the device open since before the old node's last writes. Returns how many of 20 synced files it finds.
-fn files_after_crash(prepare: impl FnOnce(&Source)) -> usize {
+fn files_after_crash(prepare: impl FnOnce(&MountSource)) -> usize {
     sh("mkfs.ext4 -qF -b 4096 image");
     let (old, new) = (Loop::attach(), Loop::attach());
     let (_, source) = new.publish();
@@ -197,7 +197,7 @@ fn a_spare_names_the_disk_or_portal_that_it_cannot_reach() {
 fn a_saved_target_has_no_secret() {
     let chap = Some(vocabulary::Chap { user: "node".to_owned(), secret: "s3cret".to_owned() });
     let plain = target("url = 'iscsi://nas/iqn.a/0'");
-    let saved = serde_json::to_string(&Target { chap, ..plain.clone() }).unwrap();
-    assert_eq!(serde_json::from_str::<Target>(&saved).unwrap(), plain);
+    let saved = serde_json::to_string(&StorageTarget { chap, ..plain.clone() }).unwrap();
+    assert_eq!(serde_json::from_str::<StorageTarget>(&saved).unwrap(), plain);
     assert!(!saved.contains("s3cret"));
 }

@@ -3,7 +3,7 @@
 #![expect(clippy::print_stdout, reason = "it is a command-line program")]
 
 use clap::Parser;
-use operator::{Pairs, Totals, play};
+use operator::{OrderPairs, Totals, play};
 use std::io::Write;
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
@@ -74,7 +74,11 @@ fn run(seeds: RangeInclusive<u64>, all_pairs: bool) -> bool {
         u128::from(orders) * 1000 / millis
     );
     println!("{failovers} failovers; tried in copies: {promises} promises, {advices} next steps");
-    println!("{} of {} ordered pairs of kinds met on one instance", Pairs::ALL - missing.len(), Pairs::ALL);
+    println!(
+        "{} of {} ordered pairs of kinds met on one instance",
+        OrderPairs::ALL - missing.len(),
+        OrderPairs::ALL
+    );
     let accepted = Vec::from_iter(pairs.accepted().map(|(kind, count)| format!("{kind:?} {count}")));
     println!("accepted: {}", accepted.join(", "));
     if all_pairs && !missing.is_empty() {

@@ -1,7 +1,7 @@
 //! Each next step that the list of problems advises is accepted, and stops no healthy service unannounced.
 
 use crate::world::{MINUTE, World};
-use policies::problems::{Members, problems};
+use policies::problems::{MemberFacts, problems};
 use policies::*;
 
 /// Long enough for a shutdown that waits for an older command.
@@ -12,7 +12,7 @@ pub(crate) fn check(world: &mut World) -> u64 {
     let mut before = world.copy(|| "the next steps of `hactl status`".to_owned());
     before.await_log();
     let view = before.view();
-    let all = problems(&before.state, &view, &Coverage::of(&before.state, &view), &Members::default());
+    let all = problems(&before.state, &view, &Coverage::of(&before.state, &view), &MemberFacts::default());
     let mut tried = 0;
     for (problem, advice) in all.iter().filter_map(|it| Some((it, it.next.as_ref()?))) {
         let Some(command) = advice.command(&before.state) else { continue };

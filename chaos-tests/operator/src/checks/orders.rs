@@ -1,17 +1,17 @@
 //! Each accepted order ends as done or with a reason, and what `--wait` reports of it is true.
 
 use crate::world::{MINUTE, World};
-use crate::{Kind, Pairs};
+use crate::{Kind, OrderPairs};
 use policies::*;
 
 #[derive(Clone, Default)]
-pub(crate) struct Orders {
-    open: Vec<Open>,
-    pub(crate) pairs: Option<Pairs>,
+pub(crate) struct OrdersChecker {
+    open: Vec<OpenOrder>,
+    pub(crate) pairs: Option<OrderPairs>,
 }
 
 #[derive(Clone)]
-struct Open {
+struct OpenOrder {
     tracker: OrderTracker,
     command: Command,
     /// Of its instance, when it was accepted.
@@ -20,7 +20,7 @@ struct Open {
     at: u64,
 }
 
-impl Orders {
+impl OrdersChecker {
     /// An older state does not have them.
     pub(crate) fn forget(&mut self) {
         self.open.clear();
@@ -50,7 +50,7 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
         for same in open.iter_mut().filter(|it| it.tracker.request() == tracker.request()) {
             same.at = world.now;
         }
-        open.push(Open { tracker, command: proposal.command.unforced().clone(), epoch, at: world.now });
+        open.push(OpenOrder { tracker, command: proposal.command.unforced().clone(), epoch, at: world.now });
     }
     open.retain(|order| {
         let (status, index) = (order.tracker.status(&world.state), order.tracker.index());
@@ -66,7 +66,7 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
 }
 
 /// Why the order is not done in the world.
-fn untrue(world: &World, Open { tracker, command, epoch, .. }: &Open) -> Option<String> {
+fn untrue(world: &World, OpenOrder { tracker, command, epoch, .. }: &OpenOrder) -> Option<String> {
     let record = world.state.instances.get(tracker.instance()?)?;
     let (name, home) = (&record.instance.name, &record.node);
     let is_moved = Some(record.epoch) > *epoch;
@@ -94,7 +94,7 @@ fn untrue(world: &World, Open { tracker, command, epoch, .. }: &Open) -> Option<
 
 /// An order that would cut power expires.
 pub(crate) fn after_tick(world: &mut World) {
-    let is_overdue = |order: &&Open| {
+    let is_overdue = |order: &&OpenOrder| {
         matches!(
             order.tracker.request(),
             Some(Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Fence(_))

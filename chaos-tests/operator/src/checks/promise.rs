@@ -1,4 +1,4 @@
-//! What the coverage counts as able to fail over does so in its time, when its node is killed then.
+//! An instance that coverage counts as able to fail over does so in time if its node is killed at that moment.
 
 use crate::site::{NODES, number_of};
 use crate::world::{MINUTE, System, World};
@@ -77,13 +77,13 @@ fn has_news(world: &World, view: &View) -> bool {
         |plan: &Plan| plan.phase <= Phase::Fencing && plan.intents.iter().all(|it| it.trouble().is_none());
     let has_changed = |record: &NodeRecord| {
         let (machine, seen) = (world.machine(&record.node.name), view.nodes.get(&record.node.name));
-        let is_heard = seen.is_some_and(|it| it.heard().is_some());
+        let is_heard = seen.is_some_and(|it| it.heartbeat_epoch().is_some());
         let is_judged_alive = record.verdict == Verdict::Healthy && world.now < machine.since + MINUTE;
         let power = machine.bmc_fault(&record.node).is_none().then(|| machine.power());
         (is_heard || is_judged_alive) && machine.system != System::Up
-            || seen.is_none_or(|it| it.sights.is_empty())
+            || seen.is_none_or(|it| it.observations.is_empty())
             || seen.and_then(|it| it.power).is_none_or(|(read, _)| read != power)
-            || record.errands.iter().any(|it| it.intent.end.is_none())
+            || record.operations.iter().any(|it| it.intent.end.is_none())
     };
     world.state.running().any(is_untried) || world.state.nodes.values().any(has_changed)
 }

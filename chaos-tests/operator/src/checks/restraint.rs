@@ -75,7 +75,8 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
             step: Step::Resolve { token, outcome: Outcome::Refused(Refusal::LeaseEnded) },
             ..
         } => {
-            let operation = state.operation(*token).filter(|it| matches!(it.owner, Owner::Failover(_)));
+            let operation =
+                state.operation(*token).filter(|it| matches!(it.owner, OperationOwner::Failover(_)));
             let is_early = |it: &Intent| world.wall().since(it.at) < Millis::secs(5);
             let unsent = operation
                 .map(|it| it.intent)

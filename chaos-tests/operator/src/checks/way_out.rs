@@ -1,7 +1,7 @@
 //! From every state, documented orders end each failover, and once all is repaired they bring every instance back.
 
 use crate::draw::reason;
-use crate::site::{NODES, Site, number_of};
+use crate::site::{NODES, SiteKind, number_of};
 use crate::world::{MINUTE, System, World};
 use policies::*;
 
@@ -51,7 +51,7 @@ fn correct_passwords(world: &mut World) {
             continue;
         };
         let nodes = vec![Node { fencing: node.fencing, ..Node::clone(&known.node) }];
-        world.must("admin", Command::Describe(Box::new(Documents { nodes, ..Documents::default() })));
+        world.must("admin", Command::ApplyInventory(Box::new(Documents { nodes, ..Documents::default() })));
     }
 }
 
@@ -74,7 +74,7 @@ fn bring_back(world: &mut World) {
     let Documents { providers, policies, .. } = world.inventory.documents.clone();
     world.must(
         "admin",
-        Command::Describe(Box::new(Documents { providers, policies, ..Documents::default() })),
+        Command::ApplyInventory(Box::new(Documents { providers, policies, ..Documents::default() })),
     );
     let is_back = |world: &World| {
         let serves = |it: &InstanceRecord| world.machine(&it.node).serves(&it.instance.name, world.site);
@@ -107,22 +107,25 @@ fn bring_back(world: &mut World) {
 fn free_node(world: &mut World, number: usize) {
     let Some(record) = world.record_of(number).cloned() else {
         let nodes = Vec::from_iter(world.inventory.documents.nodes.get(number).cloned());
-        return world.must("admin", Command::Describe(Box::new(Documents { nodes, ..Documents::default() })));
+        return world
+            .must("admin", Command::ApplyInventory(Box::new(Documents { nodes, ..Documents::default() })));
     };
     let (node, machine) = (record.node.name.clone(), world.machine(&record.node.name));
     let (system, waits_hot) =
         (machine.system, machine.heartbeat().is_some_and(|(_, it)| it == Epoch::STANDBY));
-    let is_usable = system == System::Up && (waits_hot || world.site == Site::Held);
+    let is_usable = system == System::Up && (waits_hot || world.site == SiteKind::Held);
     if record.maintenance.is_some() {
         world.must("admin", Command::Maintain { node: node.clone(), reason: None, until: None });
     }
     if record.cordoned {
         world.must("admin", Command::Cordon { node: node.clone(), on: false });
     }
-    let by_hand = |hand| Command::ByHand { node: node.clone(), hand, reason: reason() };
+    let manual_power = |action| Command::ManualPower { node: node.clone(), action, reason: reason() };
     match (&record.state, system) {
         (NodeState::Quarantined { .. }, _) => attempt(world, Command::Release { node, reason: reason() }),
-        (NodeState::Spare, System::Off) if world.site == Site::Held => attempt(world, by_hand(Hand::PowerOn)),
+        (NodeState::Spare, System::Off) if world.site == SiteKind::Held => {
+            attempt(world, manual_power(PowerAction::PowerOn));
+        }
         // No holder will release what it has.
         (_, System::Off | System::Hung) if record.leftovers.is_some() => {
             attempt(world, Command::Fence { node, reason: reason() });
@@ -132,7 +135,7 @@ fn free_node(world: &mut World, number: usize) {
             attempt(world, Command::Fence { node, reason: reason() });
         }
         (NodeState::Spare, System::Up | System::Hung) if !is_usable => {
-            attempt(world, by_hand(Hand::PowerOff));
+            attempt(world, manual_power(PowerAction::PowerOff));
         }
         _ => {}
     }

@@ -1,11 +1,11 @@
-//! What the operator does at the machines, because an order states it as a fact or the documentation demands it.
+//! Manual actions of the operator on the machines, which an order asserts or the documentation requires.
 //!
 //! Everything here excuses the cluster from something, so each case names its reason.
 
 use super::{System, World};
 use crate::Kind;
 use crate::draw::{aim, reason};
-use crate::site::{NODES, Site, number_of, vlan_of};
+use crate::site::{NODES, SiteKind, number_of, vlan_of};
 use policies::*;
 
 impl World {
@@ -85,7 +85,7 @@ impl World {
     fn has_deleted_instance(&self, node: &NodeId) -> bool {
         let is_free = |it: &NodeRecord| matches!(it.state, NodeState::Spare | NodeState::Cleaning { .. });
         let machine = self.machine(node);
-        self.site != Site::Held
+        self.site != SiteKind::Held
             && self.state.nodes.get(node).is_some_and(is_free)
             && (machine.runs().is_some() || machine.boots.is_some())
     }
@@ -104,7 +104,7 @@ impl World {
     /// Holders see to it themselves.
     fn install_described(&mut self, name: &InstanceId) {
         self.misplaced.remove(name);
-        if self.site != Site::Held {
+        if self.site != SiteKind::Held {
             self.install(name);
         }
     }
@@ -119,7 +119,7 @@ impl World {
                 self.wipe(number);
             }
         }
-        let Some((record, number)) = record.zip(home).filter(|_| self.site != Site::Held) else { return };
+        let Some((record, number)) = record.zip(home).filter(|_| self.site != SiteKind::Held) else { return };
         let (attaches, machine) = (self.site.attaches(), self.machine_mut(number));
         machine.boots = Some((name.clone(), record.epoch));
         if matches!(machine.system, System::Up | System::Hung) {

@@ -1,9 +1,9 @@
-//! BMCs, storage and switch: what they do on a command, and what they answer.
+//! BMCs, storage and switch: the effect of each command, and its response.
 
 use super::{Event, SECOND, System, World};
 use crate::checks;
-use crate::site::{SCRATCH, Site, number_of};
-use policies::watch::Change;
+use crate::site::{SCRATCH, SiteKind, number_of};
+use policies::watch::WatchChange;
 use policies::*;
 
 const BOOT: u64 = 40 * SECOND;
@@ -71,8 +71,8 @@ impl World {
 
     pub(super) fn end_shutdown(&mut self, effect: &Effect, limit: Millis) {
         let outcome = match self.machine(effect.action.node()).system {
-            System::Off => Outcome::Done(Seen::OffTwice { already: false, took: Millis(SHUTDOWN) }),
-            _ => Outcome::Unknown(Doubt::NotSeen { waited: limit, last: "on".to_owned() }),
+            System::Off => Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(SHUTDOWN) }),
+            _ => Outcome::Unknown(UnknownReason::NotSeen { waited: limit, last: "on".to_owned() }),
         };
         self.feed(Input::Ended { token: effect.token, outcome });
     }
@@ -81,32 +81,33 @@ impl World {
         let machine = self.machine_mut(number);
         if (machine.system, machine.starts) == (System::Up, start) {
             if let Some(node) = self.record_of(number).map(|it| it.node.name.clone()) {
-                self.feed(Input::Changed { node, change: Change::LastGasp(LastGasp::Shutdown) });
+                self.feed(Input::Changed { node, change: WatchChange::DownReport(DownReport::Shutdown) });
             }
             self.set_system(number, System::Off);
         }
     }
 
     /// `by_hand`: a person does it, and makes sure.
-    pub(super) fn carry_out(&mut self, action: &Action, by_hand: bool) -> Seen {
-        let (number, is_unprovable) = (number_of(action.node()), self.site == Site::Unprovable && !by_hand);
+    pub(super) fn carry_out(&mut self, action: &Action, is_manual: bool) -> Confirmation {
+        let (number, is_unprovable) =
+            (number_of(action.node()), self.site == SiteKind::Unprovable && !is_manual);
         let machine = self.machine_mut(number);
         let was_off = machine.system == System::Off;
         match action {
             Action::PowerOff { .. } => {
                 self.set_system(number, System::Off);
-                return Seen::OffTwice { already: was_off, took: Millis(0) };
+                return Confirmation::OffTwice { already: was_off, took: Millis(0) };
             }
             Action::PowerOn { .. } => {
                 self.power_on(number);
-                return Seen::On;
+                return Confirmation::On;
             }
             Action::Interrupt { .. } => {
                 self.hang(number);
-                return Seen::Accepted;
+                return Confirmation::Accepted;
             }
-            Action::Diagnose { .. } => return Seen::Diagnosed([].into()),
-            Action::Revoke { .. } if is_unprovable => return Seen::Asked(NO_PROOF.to_owned()),
+            Action::Diagnose { .. } => return Confirmation::Diagnosed([].into()),
+            Action::Revoke { .. } if is_unprovable => return Confirmation::Asked(NO_PROOF.to_owned()),
             Action::Revoke { volume, .. } => drop(machine.volumes.remove(volume)),
             Action::Attach { volume, .. } => drop(machine.volumes.insert(volume.clone())),
             Action::ClosePort { .. } => machine.vlan = None,
@@ -123,7 +124,7 @@ impl World {
             | Action::StartService { .. } => unreachable!("no device of a site does `{action}` at once"),
         }
         checks::writers::check(self);
-        Seen::ReadBack("done".to_owned())
+        Confirmation::ReadBack("done".to_owned())
     }
 
     pub(crate) fn power_on(&mut self, number: usize) {
@@ -173,8 +174,8 @@ impl World {
 
     pub(super) fn answer(&self, question: Output) -> Input {
         match question {
-            Output::Ask(Ask { node, .. }) => {
-                Input::Asked { answers: Ok(self.machine(&node).system == System::Up), node }
+            Output::Probe(ProbeRequest { node, .. }) => {
+                Input::ProbeDone { answers: Ok(self.machine(&node).system == System::Up), node }
             }
             Output::ReadPower(FenceLevel { node, .. }) => {
                 let machine = self.machine(&node.name);
@@ -199,12 +200,12 @@ impl World {
                     Check::Volume(it) if self.lost_scratch && it.volume.as_str() == SCRATCH => {
                         Finding::Absent(format!("there is no volume {SCRATCH}"))
                     }
-                    Check::Volume(_) if self.site == Site::Unprovable => {
+                    Check::Volume(_) if self.site == SiteKind::Unprovable => {
                         Finding::Unprovable(NO_PROOF.to_owned())
                     }
                     _ => Finding::Fine,
                 };
-                Input::Checked { check, finding }
+                Input::ProviderChecked { check, finding }
             }
             other => unreachable!("no site has other members, HTTP probes or outlets: {other:?}"),
         }

@@ -124,6 +124,6 @@ impl World {
         self.restart();
         let leader = self.state.leadership.map(|it| it.epoch).unwrap_or_default();
         self.must("admin", Command::Lead { leader, step: Step::Raise { level: Level::NEWEST } });
-        self.must("admin", Command::Distrust { reason: "restored".to_owned() });
+        self.must("admin", Command::MarkUnverified { reason: "restored".to_owned() });
     }
 }

@@ -1,6 +1,6 @@
 //! One server as it really is. It knows nothing of the cluster's state.
 
-use crate::site::{Site, vlan_of};
+use crate::site::{SiteKind, vlan_of};
 use policies::*;
 use std::collections::BTreeSet;
 
@@ -78,7 +78,7 @@ impl Machine {
     }
 
     /// What a client sees.
-    pub(crate) fn serves(&self, name: &InstanceId, site: Site) -> bool {
+    pub(crate) fn serves(&self, name: &InstanceId, site: SiteKind) -> bool {
         self.system == System::Up
             && self.runs() == Some(name)
             && self.holder.holding.as_ref().is_none_or(|it| it.state == ServiceState::Running)
@@ -114,10 +114,13 @@ impl Machine {
             HolderOrder::Release { handover, prepare } => HolderStatus {
                 holding: None,
                 released: handover.map(|it| it.token),
-                prepared: prepare.into_iter().map(|it| (it.instance, Prepared { lacks: vec![] })).collect(),
+                prepared: prepare
+                    .into_iter()
+                    .map(|it| (it.instance, SpareReadiness { lacks: vec![] }))
+                    .collect(),
             },
             HolderOrder::Hold(assignment) => {
-                let Assignment { epoch, service, .. } = *assignment;
+                let ServiceAssignment { epoch, service, .. } = *assignment;
                 let is_begun = |it: &Holding| (&it.instance, it.epoch) == (&service.instance, epoch);
                 let (reached, state) = match self.holder.holding.as_ref().is_some_and(is_begun) {
                     true => (Milestone::CheckPassed, ServiceState::Running),

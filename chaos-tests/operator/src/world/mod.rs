@@ -1,4 +1,4 @@
-//! One member's engine among machines and devices, on a virtual clock. A copy of it is a world of its own.
+//! One member's engine with machines and devices, on a virtual clock. A clone is fully independent.
 //!
 //! Raft, the network and drivers are left out, which makes it fast; the simulator has those.
 
@@ -11,8 +11,8 @@ mod watch;
 pub(crate) use machine::{Machine, System};
 
 use crate::checks::{self, Violation};
-use crate::site::{HOT_SPARE, NODES, Site, number_of};
-use crate::{Dice, Inventory, name};
+use crate::site::{HOT_SPARE, NODES, SiteKind, number_of};
+use crate::{Dice, SiteInventory, name};
 use policies::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -49,8 +49,8 @@ enum Event {
 
 #[derive(Clone)]
 pub(crate) struct World {
-    pub(crate) site: Site,
-    pub(crate) inventory: Rc<Inventory>,
+    pub(crate) site: SiteKind,
+    pub(crate) inventory: Rc<SiteInventory>,
     pub(crate) dice: Dice,
     pub(crate) now: u64,
     /// The store's.
@@ -64,7 +64,7 @@ pub(crate) struct World {
     pub(crate) restored: BTreeMap<VolumeId, SnapshotName>,
     /// In how many of 1,000 cases the lease ends just before a command is sent.
     pub(crate) lease_losses: u64,
-    pub(crate) orders: checks::orders::Orders,
+    pub(crate) orders: checks::orders::OrdersChecker,
     /// The first.
     pub(crate) violation: Option<Violation>,
     /// What has happened, if somebody wants to read it.
@@ -76,7 +76,7 @@ pub(crate) struct World {
     /// What the member's release supports.
     release: Level,
     boots: u64,
-    watched: BTreeMap<NodeId, watch::Watched>,
+    watched: BTreeMap<NodeId, watch::WatchModel>,
     queue: BTreeMap<(u64, u64), Event>,
     queued: u64,
     commit_delay: u64,
@@ -91,12 +91,13 @@ impl World {
     /// An armed cluster whose instances run.
     pub(crate) fn new(seed: u64, logs: bool) -> World {
         let mut dice = Dice::of(seed, "world");
-        let site = *dice.one_of(&Site::ALL);
-        let is_old = site != Site::Held && dice.chance(200);
+        let site = *dice.one_of(&SiteKind::ALL);
+        let is_old = site != SiteKind::Held && dice.chance(200);
         // Level 1 has no word for a revoke that proves nothing.
-        let oldest = if site == Site::Unprovable || dice.chance(500) { Level::PROOFS } else { Level::FIRST };
+        let oldest =
+            if site == SiteKind::Unprovable || dice.chance(500) { Level::PROOFS } else { Level::FIRST };
         let release = if is_old { oldest } else { Level::NEWEST };
-        let machine = |number| Machine::new(number == HOT_SPARE && site != Site::Held);
+        let machine = |number| Machine::new(number == HOT_SPARE && site != SiteKind::Held);
         let mut world = World {
             site,
             inventory: Rc::new(site.inventory(&mut dice)),
@@ -108,7 +109,7 @@ impl World {
             lost_scratch: false,
             restored: BTreeMap::new(),
             lease_losses: *dice.one_of(&[0, 20, 100]),
-            orders: checks::orders::Orders::default(),
+            orders: checks::orders::OrdersChecker::default(),
             violation: None,
             log: logs.then(Vec::new),
             misplaced: BTreeSet::new(),
@@ -128,8 +129,8 @@ impl World {
         };
         world.note(|| format!("site {site:?} at level {release}"));
         world.restart();
-        world.must("admin", Command::Describe(Box::new(world.inventory.documents.clone())));
-        for number in (0..NODES).filter(|it| *it < 3 || *it == HOT_SPARE || site == Site::Held) {
+        world.must("admin", Command::ApplyInventory(Box::new(world.inventory.documents.clone())));
+        for number in (0..NODES).filter(|it| *it < 3 || *it == HOT_SPARE || site == SiteKind::Held) {
             world.power_on(number);
         }
         world.must("admin", Command::Arm { reason: "ready".to_owned() });
@@ -313,7 +314,7 @@ impl World {
                 // A refusal is an answer like any other: the checkers have seen it.
                 let (Ok(()) | Err(_)) = self.commit(&by, command);
                 if let Some(ticket) = ticket {
-                    self.observe(Input::Answered { ticket, index: Some(self.state.applied) });
+                    self.observe(Input::ProposalDone { ticket, index: Some(self.state.applied) });
                 }
             }
             Event::Elected => {

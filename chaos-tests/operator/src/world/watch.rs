@@ -1,19 +1,19 @@
-//! What agents tell the member. Heartbeats are not played one by one: the engine gets the changes that its watch table would find.
+//! Agent input to the member. Heartbeats are not simulated individually: the engine gets the changes that its watch table would detect.
 
 use super::{Event, System, World};
 use crate::checks;
-use crate::site::{NODES, Site};
-use policies::watch::{Change, Limits};
+use crate::site::{NODES, SiteKind};
+use policies::watch::{WatchChange, WatchLimits};
 use policies::*;
 
 #[derive(Clone, Debug)]
-pub(super) struct Watched {
+pub(super) struct WatchModel {
     suspect_after: u64,
-    last: Last,
+    last: HeartbeatState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Last {
+enum HeartbeatState {
     Heard(BootId, Epoch),
     /// It is reported once `suspect_after` has passed.
     Quiet {
@@ -24,10 +24,10 @@ enum Last {
 }
 
 impl World {
-    pub(super) fn watch(&mut self, node: NodeId, limits: Limits) {
+    pub(super) fn watch(&mut self, node: NodeId, limits: WatchLimits) {
         let (suspect_after, last) =
-            (limits.suspect_after.0, Last::Quiet { since: self.now, was_heard: false });
-        self.watched.entry(node.clone()).or_insert(Watched { suspect_after, last }).suspect_after =
+            (limits.suspect_after.0, HeartbeatState::Quiet { since: self.now, was_heard: false });
+        self.watched.entry(node.clone()).or_insert(WatchModel { suspect_after, last }).suspect_after =
             suspect_after;
         self.after(HEARTBEAT_INTERVAL.0, Event::Listen(node));
     }
@@ -40,21 +40,25 @@ impl World {
 
     pub(super) fn listen(&mut self, node: &NodeId) {
         let (now, heartbeat) = (self.now, self.machine(node).heartbeat());
-        let Some(Watched { suspect_after, last }) = self.watched.get_mut(node) else { return };
-        if heartbeat.is_none() && matches!(last, Last::Heard(..)) {
-            *last = Last::Quiet { since: now, was_heard: true };
+        let Some(WatchModel { suspect_after, last }) = self.watched.get_mut(node) else { return };
+        if heartbeat.is_none() && matches!(last, HeartbeatState::Heard(..)) {
+            *last = HeartbeatState::Quiet { since: now, was_heard: true };
         }
         let (next, change) = match (heartbeat, *last) {
-            (Some((boot, epoch)), _) => (Last::Heard(boot, epoch), Change::Heard { boot, epoch }),
-            (None, Last::Quiet { since, .. }) if now < since + *suspect_after => {
+            (Some((boot, epoch)), _) => {
+                (HeartbeatState::Heard(boot, epoch), WatchChange::Alive { boot, epoch })
+            }
+            (None, HeartbeatState::Quiet { since, .. }) if now < since + *suspect_after => {
                 let left = since + *suspect_after - now;
                 return self.after(left, Event::Listen(node.clone()));
             }
-            (None, Last::Quiet { since, was_heard: true }) => {
-                (Last::Silent, Change::Silent { since: Mono(since) })
+            (None, HeartbeatState::Quiet { since, was_heard: true }) => {
+                (HeartbeatState::Silent, WatchChange::Silent { since: Mono(since) })
             }
-            (None, Last::Quiet { since, .. }) => (Last::Silent, Change::NeverHeard { since: Mono(since) }),
-            (None, Last::Heard(..) | Last::Silent) => return,
+            (None, HeartbeatState::Quiet { since, .. }) => {
+                (HeartbeatState::Silent, WatchChange::NeverSeen { since: Mono(since) })
+            }
+            (None, HeartbeatState::Heard(..) | HeartbeatState::Silent) => return,
         };
         if std::mem::replace(last, next) != next {
             self.last_change = now;
@@ -63,14 +67,14 @@ impl World {
     }
 
     pub(super) fn wake_holders(&mut self) {
-        if self.site == Site::Held && !std::mem::replace(&mut self.holders_poll, true) {
+        if self.site == SiteKind::Held && !std::mem::replace(&mut self.holders_poll, true) {
             self.after(50, Event::HoldersPoll);
         }
     }
 
     /// Each holder takes one step. It reports if `is_due`, or if the leader needs that; true if one has.
     pub(super) fn poll_holders(&mut self, is_due: bool) -> bool {
-        let Some(leader) = self.engine.leads().filter(|_| self.site == Site::Held) else { return false };
+        let Some(leader) = self.engine.leads().filter(|_| self.site == SiteKind::Held) else { return false };
         let mut has_reported = false;
         for number in 0..NODES {
             let is_up = |it: &&NodeRecord| self.machine(&it.node.name).system == System::Up;

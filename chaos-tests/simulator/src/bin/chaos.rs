@@ -1,4 +1,4 @@
-//! `cargo chaos`: plays the whole product in simulated worlds, finds what breaks, and tells the story of it.
+//! `cargo chaos`: runs the whole product in simulations, finds violations, and explains them.
 //!
 //! Why it exists: anyone can check in two minutes that it never lets two machines write to one volume, and can play a
 //! failing seed again, cut down to the few troubles that matter.
@@ -10,7 +10,7 @@ use checkers::{INTERESTING, INTERESTING_INSIDE, INTERESTING_WITH_COPIES};
 use clap::{Args, Parser, Subcommand};
 use policies::Millis;
 use simulator::planted::{self, Program};
-use simulator::sim::campaign::{Run, Verdict, play_all, shrink};
+use simulator::sim::campaign::{RunResult, RunSpec, play_all, shrink};
 use simulator::sim::script::{Mode, Script};
 use simulator::sim::story;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ enum Verb {
     #[command(after_help = "Example: cargo chaos replay 42 --trace | less")]
     Replay {
         #[command(flatten)]
-        what: What,
+        what: RunArgs,
         /// Print everything that happened.
         #[arg(long)]
         trace: bool,
@@ -70,13 +70,13 @@ enum Verb {
     #[command(after_help = "Example: cargo chaos shrink 42")]
     Shrink {
         #[command(flatten)]
-        what: What,
+        what: RunArgs,
     },
     /// Tell the story of a seed in the words of the text scenarios.
     #[command(after_help = "Example: cargo chaos explain 42 --only 3,7")]
     Explain {
         #[command(flatten)]
-        what: What,
+        what: RunArgs,
     },
     /// Break a copy of the product in known ways, one at a time; each must be found.
     #[command(after_help = "Example: cargo chaos planted spare-not-reserved")]
@@ -94,12 +94,12 @@ enum Verb {
     #[command(hide = true)]
     One {
         #[command(flatten)]
-        what: What,
+        what: RunArgs,
     },
 }
 
 #[derive(Args)]
-struct What {
+struct RunArgs {
     /// The seed.
     seed: u64,
     /// How to judge.
@@ -113,9 +113,9 @@ struct What {
     until: Option<Millis>,
 }
 
-impl From<What> for Run {
-    fn from(What { seed, mode, only, until }: What) -> Run {
-        Run { seed, mode, only, until: until.map(|until| until.0) }
+impl From<RunArgs> for RunSpec {
+    fn from(RunArgs { seed, mode, only, until }: RunArgs) -> RunSpec {
+        RunSpec { seed, mode, only, until: until.map(|until| until.0) }
     }
 }
 
@@ -130,7 +130,7 @@ fn range(text: &str) -> Result<(u64, u64), String> {
 fn main() -> Result<ExitCode> {
     match Cli::parse().verb {
         Verb::One { what } => {
-            println!("{}", serde_json::to_string(&Run::from(what).here_for_another())?);
+            println!("{}", serde_json::to_string(&RunSpec::from(what).here_for_another())?);
             Ok(ExitCode::SUCCESS)
         }
         Verb::Run { seeds, mode, minutes, jobs, first } => {
@@ -154,7 +154,7 @@ fn main() -> Result<ExitCode> {
         }
         Verb::Explain { what } => {
             let run = what.into();
-            print!("{}", story::tell(&run));
+            print!("{}", story::explain(&run));
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -185,7 +185,7 @@ fn kept_seeds(mode: Mode) -> Result<Vec<u64>> {
 }
 
 #[derive(Default)]
-struct Tally {
+struct CampaignSummary {
     played: u64,
     length: u64,
     facts: u64,
@@ -193,8 +193,8 @@ struct Tally {
     sometimes: BTreeMap<String, u64>,
 }
 
-impl Tally {
-    fn add(&mut self, run: &Run, verdict: std::io::Result<Verdict>) {
+impl CampaignSummary {
+    fn add(&mut self, run: &RunSpec, verdict: std::io::Result<RunResult>) {
         self.played += 1;
         match verdict {
             Err(error) => drop(self.failed.insert(run.seed, error.to_string())),
@@ -222,50 +222,60 @@ fn run(
 ) -> Result<ExitCode> {
     let began = Instant::now();
     let end = minutes.map(|minutes| began + Duration::from_secs(60 * minutes));
-    let tally = Mutex::new(Tally::default());
+    let campaign_summary = Mutex::new(CampaignSummary::default());
     let kept = kept_seeds(mode)?;
     let mut seeds: Vec<u64> =
         kept.iter().copied().chain((first..=last).filter(|s| !kept.contains(s))).collect();
     let mut next = last + 1;
     loop {
-        let runs: Vec<Run> = seeds.iter().map(|seed| Run::whole(*seed, mode)).collect();
+        let runs: Vec<RunSpec> = seeds.iter().map(|seed| RunSpec::whole(*seed, mode)).collect();
         play_all(&runs, jobs, |run, verdict| {
-            let Ok(mut tally) = tally.lock() else { return false };
-            let before = tally.failed.len();
-            tally.add(run, verdict);
-            if let Some(why) = tally.failed.get(&run.seed).filter(|_| tally.failed.len() > before) {
+            let Ok(mut campaign_summary) = campaign_summary.lock() else { return false };
+            let before = campaign_summary.failed.len();
+            campaign_summary.add(run, verdict);
+            if let Some(why) =
+                campaign_summary.failed.get(&run.seed).filter(|_| campaign_summary.failed.len() > before)
+            {
                 println!("seed {} FAILED  {why}", run.seed);
             }
-            progress(&tally, began);
-            (tally.failed.is_empty() || !stop_at_first) && end.is_none_or(|end| Instant::now() < end)
+            progress(&campaign_summary, began);
+            (campaign_summary.failed.is_empty() || !stop_at_first)
+                && end.is_none_or(|end| Instant::now() < end)
         });
-        let failed = tally.lock().map_or(true, |tally| stop_at_first && !tally.failed.is_empty());
+        let failed = campaign_summary
+            .lock()
+            .map_or(true, |campaign_summary| stop_at_first && !campaign_summary.failed.is_empty());
         if failed || end.is_none_or(|end| Instant::now() >= end) {
             break;
         }
         seeds = (next..next + 1000).collect();
         next += 1000;
     }
-    let tally = tally.into_inner().map_err(|_| anyhow::anyhow!("a thread panicked"))?;
-    summary(&tally, mode, began)
+    let campaign_summary = campaign_summary.into_inner().map_err(|_| anyhow::anyhow!("a thread panicked"))?;
+    summary(&campaign_summary, mode, began)
 }
 
-fn progress(tally: &Tally, began: Instant) {
-    if std::io::stderr().is_terminal() && tally.played.is_multiple_of(20) {
-        eprint!("\r{} seeds, {} failed, {:.0?} ", tally.played, tally.failed.len(), began.elapsed());
+fn progress(campaign_summary: &CampaignSummary, began: Instant) {
+    if std::io::stderr().is_terminal() && campaign_summary.played.is_multiple_of(20) {
+        eprint!(
+            "\r{} seeds, {} failed, {:.0?} ",
+            campaign_summary.played,
+            campaign_summary.failed.len(),
+            began.elapsed()
+        );
     }
 }
 
-fn summary(tally: &Tally, mode: Mode, began: Instant) -> Result<ExitCode> {
+fn summary(campaign_summary: &CampaignSummary, mode: Mode, began: Instant) -> Result<ExitCode> {
     println!(
         "{mode}: {} seeds, {:.1} simulated hours, {} facts judged, {} failed, in {:.1} s",
-        tally.played,
-        tally.length as f64 / 3.6e6,
-        tally.facts,
-        tally.failed.len(),
+        campaign_summary.played,
+        campaign_summary.length as f64 / 3.6e6,
+        campaign_summary.facts,
+        campaign_summary.failed.len(),
         began.elapsed().as_secs_f64()
     );
-    for (what, times) in &tally.sometimes {
+    for (what, times) in &campaign_summary.sometimes {
         println!("{times:>9}  {what}");
     }
     let wanted: &[&str] = match mode {
@@ -277,23 +287,23 @@ fn summary(tally: &Tally, mode: Mode, began: Instant) -> Result<ExitCode> {
         Mode::Services => &checkers::INTERESTING_WITH_SERVICES,
         Mode::Orders => &checkers::INTERESTING_WITH_ORDERS,
     };
-    let mut missed = wanted.iter().filter(|what| !tally.sometimes.contains_key(**what)).peekable();
-    if usize::try_from(tally.played)? >= ENOUGH && missed.peek().is_some() {
+    let mut missed = wanted.iter().filter(|what| !campaign_summary.sometimes.contains_key(**what)).peekable();
+    if usize::try_from(campaign_summary.played)? >= ENOUGH && missed.peek().is_some() {
         for what in missed {
             println!("        0  {what}");
         }
         bail!("interesting things were never reached: these worlds are too kind");
     }
-    for seed in tally.failed.keys().take(3) {
+    for seed in campaign_summary.failed.keys().take(3) {
         println!("look at it:  cargo chaos shrink {seed} --mode={mode}");
     }
-    if !tally.failed.is_empty() {
+    if !campaign_summary.failed.is_empty() {
         println!("keep them:   a line in {} each", kept().display());
     }
-    Ok(if tally.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if campaign_summary.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn replay(run: &Run, trace: bool) -> Result<ExitCode> {
+fn replay(run: &RunSpec, trace: bool) -> Result<ExitCode> {
     let script = Script::draw(run.seed, run.mode);
     ensure!(
         run.only.iter().flatten().all(|number| *number < script.faults.len()),

@@ -1,23 +1,23 @@
-//! Troubles that show their worth only together: a few at related times, aimed at one weakness.
+//! Fault combinations: a few faults at related times that together target one weakness.
 //!
 //! Why it exists: some mistakes need three things to go wrong within seconds, and chance alone brings them together once
 //! in thousands of seeds. Each ambush here stands for a planted bug that was found too seldom, or not at all, without it.
 //! What it never does: more than a swarm could do; it only makes it likely.
 
-use super::array::Manner;
-use super::fault::{Blow, Fault, Moment, Order};
-use super::machine::Mood;
+use super::array::ProviderFaultMode;
+use super::fault::{Fault, OperatorAction, TrapAction, TrapTrigger};
+use super::machine::BmcFaultMode;
 use super::script::{BEGIN, END, Script, down, member, node, node_names, two_members};
 use operator::Dice;
 
 /// The boot service among the providers' devices.
 const BOOT: usize = 2;
 
-/// Draws one; the time is when it begins, in ms.
-type Ambush = fn(&mut Dice, &Script, u64) -> Vec<(u64, Fault)>;
+/// Generates one combination that begins at the given time, in ms.
+type FaultCombination = fn(&mut Dice, &Script, u64) -> Vec<(u64, Fault)>;
 
 /// Those that are in it more often find what is else found seldom.
-const AMBUSHES: [Ambush; 13] = [
+const AMBUSHES: [FaultCombination; 13] = [
     struck_in_the_act,
     struck_in_the_act,
     struck_in_the_act,
@@ -49,41 +49,46 @@ pub fn lay(dice: &mut Dice, script: &Script) -> Vec<(u64, Fault)> {
 
 /// A member is struck between asking a device and acting, or right after.
 fn struck_in_the_act(dice: &mut Dice, _: &Script, at: u64) -> Vec<(u64, Fault)> {
-    let moment = *dice.one_of(&[Moment::Asked, Moment::Sent]);
-    let blow = *dice.one_of(&[Blow::Pause, Blow::Kill]);
+    let moment = *dice.one_of(&[TrapTrigger::Asked, TrapTrigger::Sent]);
+    let blow = *dice.one_of(&[TrapAction::Pause, TrapAction::Kill]);
     vec![(at, Fault::Trap { moment, skips: dice.between(0, 5), blow, length: dice.between(500, 3_000) })]
 }
 
 /// The leader is cut off while it waits for a device whose answer comes when another leads: its lease must be over.
 fn cut_off_while_asking(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
     let length = dice.between(1_500, 4_000);
-    let trap = Fault::Trap { moment: Moment::Asked, skips: dice.between(0, 3), blow: Blow::CutOff, length };
-    let order = Order::Evacuate(dice.between(0, script.instances - 1));
+    let trap = Fault::Trap {
+        moment: TrapTrigger::Asked,
+        skips: dice.between(0, 3),
+        blow: TrapAction::CutOff,
+        length,
+    };
+    let order = OperatorAction::Evacuate(dice.between(0, script.instances - 1));
     vec![(at, trap), (at + dice.between(1, 500), Fault::Order(order))]
 }
 
 /// A device refuses, is slow or late, commands are doubled; the leader may die; and what it wanted is contradicted at once.
 fn contradicted(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
     let device = usize::from(dice.byte() % 3);
-    let (manner, length) = match dice.between(0, 2) {
-        0 => (Manner::Late, dice.between(500, 3_000)),
-        1 => (Manner::Slow(1_500), dice.between(500, 3_000)),
+    let (fault_mode, length) = match dice.between(0, 2) {
+        0 => (ProviderFaultMode::Late, dice.between(500, 3_000)),
+        1 => (ProviderFaultMode::Slow(1_500), dice.between(500, 3_000)),
         // So long that the spare is given up.
-        _ => (Manner::Refuses, dice.between(7_000, 12_000)),
+        _ => (ProviderFaultMode::Refuses, dice.between(7_000, 12_000)),
     };
     let echo = Fault::Echo { in_thousand: dice.between(300, 900), length: 12_000 };
-    let evacuate = Order::Evacuate(dice.between(0, script.instances - 1));
-    let chase = Order::Chase { length: dice.between(5_000, 15_000) };
+    let evacuate = OperatorAction::Evacuate(dice.between(0, script.instances - 1));
+    let chase = OperatorAction::Chase { length: dice.between(5_000, 15_000) };
     let mut faults = vec![
         (at, echo),
         (at, Fault::Order(evacuate)),
         (at, Fault::Order(chase)),
-        (at + dice.between(0, 300), Fault::Provider { device, manner, length }),
+        (at + dice.between(0, 300), Fault::Provider { device, fault_mode, length }),
     ];
     if dice.chance(300) {
-        let blow = *dice.one_of(&[Blow::CutOff, Blow::Kill]);
+        let blow = *dice.one_of(&[TrapAction::CutOff, TrapAction::Kill]);
         let skips = dice.between(0, 7);
-        faults.push((at, Fault::Trap { moment: Moment::Sent, skips, blow, length: 2_000 }));
+        faults.push((at, Fault::Trap { moment: TrapTrigger::Sent, skips, blow, length: 2_000 }));
     }
     faults
 }
@@ -92,7 +97,7 @@ fn contradicted(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> 
 fn echoes(dice: &mut Dice, _: &Script, at: u64) -> Vec<(u64, Fault)> {
     let length = dice.between(2_000, 20_000);
     let echo = Fault::Echo { in_thousand: dice.between(100, 800), length };
-    let hurry = Fault::Order(Order::Hurry { length });
+    let hurry = Fault::Order(OperatorAction::Hurry { length });
     vec![(at, echo), (at + dice.between(0, 1_000), hurry)]
 }
 
@@ -120,23 +125,29 @@ fn late_opinion(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> 
 fn spares_refuse(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
     let length = dice.between(9_000, 15_000);
     let echo = Fault::Echo { in_thousand: dice.between(500, 1_000), length: 20_000 };
-    let evacuate = Order::Evacuate(dice.between(0, script.instances - 1));
-    let mut faults =
-        vec![(at, echo), (at, Fault::Order(evacuate)), (at, Fault::Order(Order::Hurry { length: 20_000 }))];
+    let evacuate = OperatorAction::Evacuate(dice.between(0, script.instances - 1));
+    let mut faults = vec![
+        (at, echo),
+        (at, Fault::Order(evacuate)),
+        (at, Fault::Order(OperatorAction::Hurry { length: 20_000 })),
+    ];
     let names = node_names(script.instances, script.spares);
     let spares = names.into_iter().skip(usize::try_from(script.instances).unwrap_or(0));
-    faults.extend(spares.map(|node| (at, Fault::Bmc { node, mood: Mood::Refuses, length })));
+    faults.extend(spares.map(|node| (at, Fault::Bmc { node, fault_mode: BmcFaultMode::Refuses, length })));
     faults
 }
 
 /// The boot service is away, then slow: a spare is given up while the last command for it still waits for an answer.
 fn given_up_while_asking(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
     let away = dice.between(4_000, 9_000);
-    let evacuate = Order::Evacuate(dice.between(0, script.instances - 1));
+    let evacuate = OperatorAction::Evacuate(dice.between(0, script.instances - 1));
     vec![
         (at, Fault::Order(evacuate)),
-        (at, Fault::Provider { device: BOOT, manner: Manner::Away, length: away }),
-        (at + away + 1, Fault::Provider { device: BOOT, manner: Manner::Slow(3_000), length: 4_000 }),
+        (at, Fault::Provider { device: BOOT, fault_mode: ProviderFaultMode::Away, length: away }),
+        (
+            at + away + 1,
+            Fault::Provider { device: BOOT, fault_mode: ProviderFaultMode::Slow(3_000), length: 4_000 },
+        ),
     ]
 }
 

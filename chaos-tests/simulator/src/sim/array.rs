@@ -4,8 +4,8 @@
 //! What it never does: take a right away without being told, or know which machine is the rightful one.
 
 use super::scene::IMAGE;
-use super::world::Inner;
-use checkers::{Deed, Fact};
+use super::world::WorldState;
+use checkers::{DeviceCommand, Fact};
 use policies::{
     Check, Epoch, Finding, Instance, InstanceId, LogIndex, NodeId, SnapshotName, Volume, VolumeId,
 };
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How a provider behaves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Manner {
+pub enum ProviderFaultMode {
     #[default]
     Well,
     /// Takes up to this many ms for an answer.
@@ -49,8 +49,8 @@ pub struct Array {
     pub proves_no_revoke: bool,
     /// Refuses older tokens.
     pub compares_tokens: bool,
-    /// How it behaves: storage, switch, boot service.
-    pub manners: [Manner; 3],
+    /// The fault modes of storage, switch and boot service.
+    pub fault_modes: [ProviderFaultMode; 3],
 }
 
 impl Array {
@@ -113,32 +113,35 @@ impl Array {
         self.sessions.get(volume).is_some_and(|nodes| nodes.contains(node))
     }
 
-    /// Whether the deed's wish holds.
-    pub fn holds(&self, deed: &Deed) -> bool {
+    /// Whether the device is in the state that the command asks for.
+    pub fn holds(&self, command: &DeviceCommand) -> bool {
         let has = |of: &BTreeMap<VolumeId, BTreeSet<NodeId>>, volume, node| {
             of.get(volume).is_some_and(|nodes: &BTreeSet<NodeId>| nodes.contains(node))
         };
-        match deed {
-            Deed::Revoke { node, volume } => {
+        match command {
+            DeviceCommand::Revoke { node, volume } => {
                 !has(&self.rights, volume, node) && !has(&self.sessions, volume, node)
             }
-            Deed::Snapshot { volume, name } => self.snapshots.contains(&(volume.clone(), *name)),
-            Deed::Restore { volume, name } => self.restored.get(volume) == Some(name),
-            Deed::Attach { node, volume } | Deed::Make { volume, holder: node } => {
+            DeviceCommand::Snapshot { volume, name } => self.snapshots.contains(&(volume.clone(), *name)),
+            DeviceCommand::Restore { volume, name } => self.restored.get(volume) == Some(name),
+            DeviceCommand::Attach { node, volume } | DeviceCommand::Make { volume, holder: node } => {
                 self.rights.get(volume).is_some_and(|nodes| nodes.len() == 1 && nodes.contains(node))
             }
-            Deed::Close { node } => self.ports.get(node).is_none_or(Option::is_none),
-            Deed::Open { node, vlan } => self.ports.get(node) == Some(&Some(*vlan)),
-            Deed::Boot { node, instance, epoch } => self.roles.get(instance) == Some(&(node.clone(), *epoch)),
-            Deed::PowerOff { .. } | Deed::ShutDown { .. } | Deed::Interrupt { .. } | Deed::PowerOn { .. } => {
-                false
+            DeviceCommand::Close { node } => self.ports.get(node).is_none_or(Option::is_none),
+            DeviceCommand::Open { node, vlan } => self.ports.get(node) == Some(&Some(*vlan)),
+            DeviceCommand::Boot { node, instance, epoch } => {
+                self.roles.get(instance) == Some(&(node.clone(), *epoch))
             }
+            DeviceCommand::PowerOff { .. }
+            | DeviceCommand::ShutDown { .. }
+            | DeviceCommand::Interrupt { .. }
+            | DeviceCommand::PowerOn { .. } => false,
         }
     }
 
     /// Takes note of the token; false if the object has seen a newer one and the device compares them.
-    fn is_fresh(&mut self, deed: &Deed, token: LogIndex) -> bool {
-        let newest = self.newest.entry(deed.object()).or_default();
+    fn is_fresh(&mut self, command: &DeviceCommand, token: LogIndex) -> bool {
+        let newest = self.newest.entry(command.object()).or_default();
         let fresh = token >= *newest;
         *newest = (*newest).max(token);
         fresh || !self.compares_tokens
@@ -146,27 +149,30 @@ impl Array {
 
     /// The other node that has the volume, for a device that refuses a second one; or whoever has it, if its state is to be
     /// kept.
-    pub fn holder(&self, deed: &Deed) -> Option<NodeId> {
-        match deed {
-            Deed::Attach { node, volume } | Deed::Make { volume, holder: node } => {
+    pub fn holder(&self, command: &DeviceCommand) -> Option<NodeId> {
+        match command {
+            DeviceCommand::Attach { node, volume } | DeviceCommand::Make { volume, holder: node } => {
                 let other = |nodes: &BTreeSet<NodeId>| nodes.iter().find(|other| *other != node).cloned();
                 self.rights.get(volume).and_then(other).filter(|_| self.is_exclusive)
             }
-            Deed::Snapshot { volume, name: SnapshotName::Failover(_) } | Deed::Restore { volume, .. } => {
-                self.rights.get(volume)?.first().cloned()
-            }
-            Deed::Snapshot { name: SnapshotName::Backup(_), .. } => None,
-            Deed::Revoke { .. } | Deed::Close { .. } | Deed::Open { .. } | Deed::Boot { .. } => None,
-            Deed::PowerOff { .. } | Deed::ShutDown { .. } | Deed::Interrupt { .. } | Deed::PowerOn { .. } => {
-                None
-            }
+            DeviceCommand::Snapshot { volume, name: SnapshotName::Failover(_) }
+            | DeviceCommand::Restore { volume, .. } => self.rights.get(volume)?.first().cloned(),
+            DeviceCommand::Snapshot { name: SnapshotName::Backup(_), .. } => None,
+            DeviceCommand::Revoke { .. }
+            | DeviceCommand::Close { .. }
+            | DeviceCommand::Open { .. }
+            | DeviceCommand::Boot { .. } => None,
+            DeviceCommand::PowerOff { .. }
+            | DeviceCommand::ShutDown { .. }
+            | DeviceCommand::Interrupt { .. }
+            | DeviceCommand::PowerOn { .. } => None,
         }
     }
 }
 
-/// Why a device did not do it.
+/// Why a device rejected a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum No {
+pub enum DeviceRejection {
     /// It has seen a newer command.
     Old { newest: LogIndex },
     /// Somebody else has it.
@@ -175,29 +181,29 @@ pub enum No {
     Just,
 }
 
-impl Inner {
+impl WorldState {
     /// A provider's command arrives and takes effect, if the device lets it.
-    pub fn change(&mut self, deed: &Deed, token: LogIndex) -> Result<(), No> {
-        if !self.array.is_fresh(deed, token) {
-            let newest = self.array.newest.get(&deed.object()).copied().unwrap_or_default();
-            return Err(No::Old { newest });
+    pub fn change(&mut self, command: &DeviceCommand, token: LogIndex) -> Result<(), DeviceRejection> {
+        if !self.array.is_fresh(command, token) {
+            let newest = self.array.newest.get(&command.object()).copied().unwrap_or_default();
+            return Err(DeviceRejection::Old { newest });
         }
-        if let Some(holder) = self.array.holder(deed) {
-            return Err(No::Held(holder));
+        if let Some(holder) = self.array.holder(command) {
+            return Err(DeviceRejection::Held(holder));
         }
-        self.fact(Fact::Struck { deed: deed.clone() });
-        self.take_effect(deed);
+        self.fact(Fact::Struck { command: command.clone() });
+        self.take_effect(command);
         Ok(())
     }
 
-    pub(super) fn take_effect(&mut self, deed: &Deed) {
-        match deed {
-            Deed::Revoke { node, volume } if self.array.proves_no_revoke => {
+    pub(super) fn take_effect(&mut self, command: &DeviceCommand) {
+        match command {
+            DeviceCommand::Revoke { node, volume } if self.array.proves_no_revoke => {
                 if self.array.rights.entry(volume.clone()).or_default().remove(node) {
                     self.array.stale.insert((volume.clone(), node.clone()));
                 }
             }
-            Deed::Revoke { node, volume } => {
+            DeviceCommand::Revoke { node, volume } => {
                 self.array.rights.entry(volume.clone()).or_default().remove(node);
                 // The session is dropped in a second step, as `tgtadm --op delete --mode conn` is one.
                 let (node, volume, pause) = (node.clone(), volume.clone(), self.dice.between(0, 20_000));
@@ -209,31 +215,33 @@ impl Inner {
                     }
                 });
             }
-            Deed::Snapshot { volume, name } => {
+            DeviceCommand::Snapshot { volume, name } => {
                 self.array.snapshots.insert((volume.clone(), *name));
                 self.disks.keep(volume, *name);
             }
-            Deed::Restore { volume, name } => {
+            DeviceCommand::Restore { volume, name } => {
                 self.array.restored.insert(volume.clone(), *name);
                 self.disks.restore(volume, *name);
             }
-            Deed::Attach { node, volume } | Deed::Make { volume, holder: node } => {
+            DeviceCommand::Attach { node, volume } | DeviceCommand::Make { volume, holder: node } => {
                 self.array.restored.remove(volume);
                 self.array.rights.entry(volume.clone()).or_default().insert(node.clone());
                 self.use_what_it_may(node);
             }
-            Deed::Close { node } => self.set_port(node, None),
-            Deed::Open { node, vlan } => self.set_port(node, Some(*vlan)),
-            Deed::Boot { node, instance, epoch } => {
+            DeviceCommand::Close { node } => self.set_port(node, None),
+            DeviceCommand::Open { node, vlan } => self.set_port(node, Some(*vlan)),
+            DeviceCommand::Boot { node, instance, epoch } => {
                 self.array.roles.insert(instance.clone(), (node.clone(), *epoch));
             }
-            Deed::PowerOff { .. } | Deed::ShutDown { .. } | Deed::Interrupt { .. } | Deed::PowerOn { .. } => {
-            }
+            DeviceCommand::PowerOff { .. }
+            | DeviceCommand::ShutDown { .. }
+            | DeviceCommand::Interrupt { .. }
+            | DeviceCommand::PowerOn { .. } => {}
         }
     }
 
     /// An operator removes the node's access at the storage.
-    pub(super) fn revoke_by_hand(&mut self, node: &NodeId, volume: &VolumeId) {
+    pub(super) fn revoke_manually(&mut self, node: &NodeId, volume: &VolumeId) {
         self.array.rights.entry(volume.clone()).or_default().remove(node);
         self.array.stale.remove(&(volume.clone(), node.clone()));
         self.session(volume, node, false);
@@ -243,7 +251,7 @@ impl Inner {
     pub(super) fn strip(&mut self, node: &NodeId) {
         self.lose_power(node);
         for volume in Vec::from_iter(self.array.rights.keys().cloned()) {
-            self.revoke_by_hand(node, &volume);
+            self.revoke_manually(node, &volume);
         }
         self.set_port(node, None);
         self.array.roles.retain(|_, (whom, _)| whom != node);

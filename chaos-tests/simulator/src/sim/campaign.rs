@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own, and what to do with one that fails.
+//! Runs many seeds, each in its own process, and handles those that fail.
 //!
 //! Why it exists: a process for each seed makes the history of a seed depend on nothing but the seed (tokio counts its
 //! runtimes process by process, and mixes that number into its dice), and a crash of one takes no other along.
@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// A seed lives for a second and allocates all the time: large pages, and no tidying of freed memory.
 const MALLOC: &str = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=33554432:glibc.malloc.tcache_count=2000";
 
-/// What is to be played: the seed, and which part of its script.
+/// The seed to run, and which part of its script.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Run {
+pub struct RunSpec {
     pub seed: u64,
     pub mode: Mode,
     /// The faults that happen, by number; `None`: all.
@@ -29,9 +29,9 @@ pub struct Run {
     pub until: Option<u64>,
 }
 
-/// What came of it, as one process tells the other.
+/// The result of a run, as passed between processes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct RunResult {
     pub seed: u64,
     /// The digest of the whole history, in hexadecimal.
     pub digest: String,
@@ -44,13 +44,13 @@ pub struct Verdict {
     pub facts: u64,
 }
 
-impl Verdict {
+impl RunResult {
     fn of(seed: u64, report: Report) -> Self {
-        let tell = |violation: Violation| (violation.at, violation.checker.to_owned(), violation.what);
-        Verdict {
+        let to_tuple = |violation: Violation| (violation.at, violation.checker.to_owned(), violation.what);
+        RunResult {
             seed,
             digest: format!("{:016x}", report.digest),
-            violations: report.violations.into_iter().map(tell).collect(),
+            violations: report.violations.into_iter().map(to_tuple).collect(),
             sometimes: report.sometimes.into_iter().map(|(what, times)| (what.to_owned(), times)).collect(),
             length: report.length,
             facts: report.facts,
@@ -63,23 +63,23 @@ impl Verdict {
     }
 }
 
-/// The program whose `one` plays a seed.
+/// The program whose `one` subcommand runs a seed.
 #[derive(Clone, Debug)]
-pub struct Player {
+pub struct SeedRunner {
     pub program: PathBuf,
     /// What it finds in its environment, besides what this process has in its own.
     pub environment: Vec<(String, String)>,
 }
 
-impl Player {
-    pub fn this() -> io::Result<Player> {
-        Ok(Player { program: std::env::current_exe()?, environment: vec![] })
+impl SeedRunner {
+    pub fn this() -> io::Result<SeedRunner> {
+        Ok(SeedRunner { program: std::env::current_exe()?, environment: vec![] })
     }
 }
 
-impl Run {
-    pub fn whole(seed: u64, mode: Mode) -> Run {
-        Run { seed, mode, only: None, until: None }
+impl RunSpec {
+    pub fn whole(seed: u64, mode: Mode) -> RunSpec {
+        RunSpec { seed, mode, only: None, until: None }
     }
 
     /// The words that make this program play it.
@@ -99,23 +99,23 @@ impl Run {
     }
 
     /// Plays it here, for the process that asked.
-    pub fn here_for_another(&self) -> Verdict {
-        Verdict::of(self.seed, self.here(false))
+    pub fn here_for_another(&self) -> RunResult {
+        RunResult::of(self.seed, self.here(false))
     }
 
     /// Plays it in another process of this program.
     ///
     /// # Errors
     /// The process could not be started, or it died: what it said.
-    pub fn elsewhere(&self) -> io::Result<Verdict> {
-        self.played_by(&Player::this()?)
+    pub fn elsewhere(&self) -> io::Result<RunResult> {
+        self.played_by(&SeedRunner::this()?)
     }
 
     /// Plays it in a process of that program.
     ///
     /// # Errors
     /// The process could not be started, or it died: what it said.
-    pub fn played_by(&self, player: &Player) -> io::Result<Verdict> {
+    pub fn played_by(&self, player: &SeedRunner) -> io::Result<RunResult> {
         let mut child = Command::new(&player.program);
         child.arg("one").args(self.words()).stdin(Stdio::null());
         child.env("GLIBC_TUNABLES", MALLOC);
@@ -134,8 +134,12 @@ impl Run {
 }
 
 /// Plays all of them, `jobs` at a time, and tells each as it ends; stops early if `tell` says so.
-pub fn play_all(runs: &[Run], jobs: usize, tell: impl Fn(&Run, io::Result<Verdict>) -> bool + Sync) {
-    play_each(runs, jobs, Run::elsewhere, tell);
+pub fn play_all(
+    runs: &[RunSpec],
+    jobs: usize,
+    on_result: impl Fn(&RunSpec, io::Result<RunResult>) -> bool + Sync,
+) {
+    play_each(runs, jobs, RunSpec::elsewhere, on_result);
 }
 
 /// The same, each played as `play` says.
@@ -143,15 +147,15 @@ pub fn play_each<R: Sync, V>(
     runs: &[R],
     jobs: usize,
     play: impl Fn(&R) -> V + Sync,
-    tell: impl Fn(&R, V) -> bool + Sync,
+    on_result: impl Fn(&R, V) -> bool + Sync,
 ) {
     let next = AtomicUsize::new(0);
-    let telling = Mutex::new(());
+    let result_lock = Mutex::new(());
     let work = || {
         while let Some(run) = runs.get(next.fetch_add(1, Ordering::SeqCst)) {
             let verdict = play(run);
-            let _one_at_a_time = telling.lock();
-            if !tell(run, verdict) {
+            let _one_at_a_time = result_lock.lock();
+            if !on_result(run, verdict) {
                 next.store(runs.len(), Ordering::SeqCst);
             }
         }
@@ -168,7 +172,7 @@ pub fn play_each<R: Sync, V>(
 ///
 /// # Errors
 /// A process could not be started, or the run does not fail.
-pub fn shrink(run: &Run, jobs: usize, progress: impl Fn(&Run)) -> io::Result<Run> {
+pub fn shrink(run: &RunSpec, jobs: usize, progress: impl Fn(&RunSpec)) -> io::Result<RunSpec> {
     let verdict = run.elsewhere()?;
     let Some((at, broken, _)) = verdict.violations.first().cloned() else {
         return Err(io::Error::other("nothing is broken in this run"));
@@ -180,9 +184,9 @@ pub fn shrink(run: &Run, jobs: usize, progress: impl Fn(&Run)) -> io::Result<Run
         None => (0..faults.len()).filter(before).collect(),
     };
     let until = (run.mode == Mode::Safety).then_some(at / 1000 + 1);
-    let mut best = Run { only: Some(all), until, ..run.clone() };
+    let mut best = RunSpec { only: Some(all), until, ..run.clone() };
     if best.elsewhere()?.broken() != Some(&broken) {
-        best = Run { only: Some((0..faults.len()).collect()), until: None, ..run.clone() };
+        best = RunSpec { only: Some((0..faults.len()).collect()), until: None, ..run.clone() };
     }
     let mut parts = 2;
     loop {
@@ -194,8 +198,8 @@ pub fn shrink(run: &Run, jobs: usize, progress: impl Fn(&Run)) -> io::Result<Run
             only.iter().enumerate().filter(keeps).map(|(_, number)| *number).collect()
         };
         let tries =
-            (0..only.len().div_ceil(size)).map(|part| Run { only: Some(without(part)), ..best.clone() });
-        let tries: Vec<Run> = tries.collect();
+            (0..only.len().div_ceil(size)).map(|part| RunSpec { only: Some(without(part)), ..best.clone() });
+        let tries: Vec<RunSpec> = tries.collect();
         let found = Mutex::new(None);
         play_all(&tries, jobs, |tried, verdict| {
             let same = verdict.is_ok_and(|verdict| verdict.broken() == Some(&broken));

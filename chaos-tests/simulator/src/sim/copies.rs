@@ -1,11 +1,11 @@
-//! Snapshots of members' disks that are put back or started as clones, and what the checker `forgotten` must know of them.
+//! Snapshots of members' disks that are restored or started as clones, and the facts about them that the checker `forgotten` needs.
 
-use super::disk::Platter;
-use super::world::{Death, Inner, World};
-use checkers::{Fact, Warning};
+use super::disk::DiskImage;
+use super::world::{ExitCause, World, WorldState};
+use checkers::{CopyWarning, Fact};
 use operator::Dice;
 use policies::MemberId;
-use raft_store::{Concern, Store};
+use raft_store::{MemberIssue, Store};
 use std::collections::BTreeMap;
 
 /// A clone's process has its member's number and this much more.
@@ -13,7 +13,7 @@ const CLONE: u64 = 100;
 /// Between two looks at who is in touch, in µs: shorter than any cut or pause.
 const LOOK_EVERY: u64 = 100_000;
 
-impl Inner {
+impl WorldState {
     /// The member that a process says it is.
     pub(super) fn member_of(&self, host: MemberId) -> MemberId {
         self.processes.get(&host).and_then(|process| process.clone_of).unwrap_or(host)
@@ -38,7 +38,7 @@ impl Inner {
     pub(super) fn roll_back(&mut self, member: MemberId, as_file: bool, down: u64) {
         let Some(snapshot) = self.process(member).snapshot.take() else { return };
         self.process(member).down = down;
-        self.doom(member, Some(Death::Power));
+        self.doom(member, Some(ExitCause::Power));
         self.put_back(snapshot, member, member, as_file);
     }
 
@@ -53,7 +53,7 @@ impl Inner {
         self.put_back(snapshot, member, host, as_file);
     }
 
-    fn put_back(&mut self, mut snapshot: Platter, member: MemberId, host: MemberId, as_file: bool) {
+    fn put_back(&mut self, mut snapshot: DiskImage, member: MemberId, host: MemberId, as_file: bool) {
         if as_file {
             snapshot.born = Some(self.now);
         }
@@ -91,25 +91,25 @@ pub(super) fn steps_down(why: &str) -> bool {
     why.contains("data is an old copy") || why.contains("has confirmed changes that the leader has lost")
 }
 
-/// Tells the checkers what `hactl status` would show.
-pub(super) async fn tell_warnings(world: World, store: Store) {
-    let (mut news, mut told) = (store.news(), vec![]);
+/// Reports to the checkers what `hactl status` would show.
+pub(super) async fn report_warnings(world: World, store: Store) {
+    let (mut news, mut reported) = (store.status_changes(), vec![]);
     while news.changed().await.is_ok() {
         let warning = |(member, concern)| match concern {
-            Concern::OldCopy => Some((member, Warning::OldCopy)),
-            Concern::Clone { .. } => Some((member, Warning::Clone)),
-            Concern::Diverged => Some((member, Warning::Loss)),
-            Concern::FoundLate
-            | Concern::Removed
-            | Concern::Clock { .. }
-            | Concern::DiskHangs
-            | Concern::NoIncoming { .. }
-            | Concern::NoOutgoing { .. } => None,
+            MemberIssue::OldCopy => Some((member, CopyWarning::OldCopy)),
+            MemberIssue::Clone { .. } => Some((member, CopyWarning::Clone)),
+            MemberIssue::Diverged => Some((member, CopyWarning::Loss)),
+            MemberIssue::FoundLate
+            | MemberIssue::Removed
+            | MemberIssue::Clock { .. }
+            | MemberIssue::DiskHangs
+            | MemberIssue::NoIncoming { .. }
+            | MemberIssue::NoOutgoing { .. } => None,
         };
-        let warnings = Vec::from_iter(store.concerns().into_iter().filter_map(warning));
-        for (member, of) in warnings.iter().copied().filter(|warning| !told.contains(warning)) {
+        let warnings = Vec::from_iter(store.issues().into_iter().filter_map(warning));
+        for (member, of) in warnings.iter().copied().filter(|warning| !reported.contains(warning)) {
             world.with(|inner| inner.fact(Fact::Warned { member, of }));
         }
-        told = warnings;
+        reported = warnings;
     }
 }

@@ -1,4 +1,4 @@
-//! The disk of a member: what was written is safe only once it was synced, and sometimes not even written.
+//! A member's simulated disk: writes are durable only after a sync, and some writes fail.
 //!
 //! Why it exists: the storage engine must be tried byte by byte on a disk that tears, loses, fails and lies.
 //! What it never does: know what is stored.
@@ -7,7 +7,7 @@ use super::half_broken::Breakage;
 use super::small::FOR_EVER;
 use super::world::World;
 use policies::MemberId;
-use raft_store::ground::Medium;
+use raft_store::ground::BlockStore;
 use std::io;
 use std::time::Duration;
 
@@ -19,15 +19,15 @@ const SECTOR: usize = 512;
 /// (docs/TESTING.md; safety seed 15948 broke it).
 const HEAD: u64 = 320;
 
-/// The bytes, as they are on the platter and as the operating system believes them to be.
+/// The durable bytes, and the bytes in the operating system's cache.
 #[derive(Clone, Debug, Default)]
-pub struct Platter {
+pub struct DiskImage {
     /// What a process reads.
     cached: Vec<u8>,
     /// What survives.
     durable: Vec<u8>,
     /// Writes since the last sync, in order.
-    unsynced: Vec<Change>,
+    unsynced: Vec<UnsyncedChange>,
     /// Every operation fails from now on.
     pub failing: Option<io::ErrorKind>,
     /// A sync reports success and does nothing.
@@ -40,16 +40,16 @@ pub struct Platter {
 }
 
 #[derive(Clone, Debug)]
-enum Change {
+enum UnsyncedChange {
     Write { offset: usize, data: Vec<u8> },
     Length(usize),
 }
 
-impl Change {
+impl UnsyncedChange {
     fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
-            Change::Length(length) => bytes.resize(*length, 0),
-            Change::Write { offset, data } => {
+            UnsyncedChange::Length(length) => bytes.resize(*length, 0),
+            UnsyncedChange::Write { offset, data } => {
                 let end = offset + data.len();
                 if bytes.len() < end {
                     bytes.resize(end, 0);
@@ -60,12 +60,12 @@ impl Change {
     }
 
     /// Only some of its sectors arrive.
-    fn torn(&self, keep: impl Fn(usize) -> bool) -> Vec<Change> {
+    fn torn(&self, keep: impl Fn(usize) -> bool) -> Vec<UnsyncedChange> {
         match self {
-            Change::Length(_) => vec![self.clone()],
-            Change::Write { offset, data } => {
+            UnsyncedChange::Length(_) => vec![self.clone()],
+            UnsyncedChange::Write { offset, data } => {
                 let sectors = data.chunks(SECTOR).enumerate().filter(|(sector, _)| keep(*sector));
-                let write = |(sector, data): (usize, &[u8])| Change::Write {
+                let write = |(sector, data): (usize, &[u8])| UnsyncedChange::Write {
                     offset: offset + sector * SECTOR,
                     data: data.to_vec(),
                 };
@@ -75,7 +75,7 @@ impl Change {
     }
 }
 
-impl Platter {
+impl DiskImage {
     /// The power goes (a process that is killed loses nothing: the page cache outlives it): each write since the last
     /// sync arrived whole, in part, or not at all.
     pub fn lose_power(&mut self, dice: &mut operator::Dice) {
@@ -108,7 +108,7 @@ impl Platter {
         self.failing.map_or(Ok(()), |kind| Err(io::Error::new(kind, "the simulated disk fails")))
     }
 
-    fn change(&mut self, change: Change) -> io::Result<()> {
+    fn change(&mut self, change: UnsyncedChange) -> io::Result<()> {
         self.working()?;
         change.apply(&mut self.cached);
         self.unsynced.push(change);
@@ -116,17 +116,17 @@ impl Platter {
     }
 }
 
-/// The disk as one life of a member sees it.
+/// The disk as one incarnation of a member sees it.
 #[derive(Debug)]
-pub struct Disk {
+pub struct SimDisk {
     pub world: World,
     pub member: MemberId,
     pub life: u64,
 }
 
-impl Disk {
+impl SimDisk {
     /// Does something to the platter, unless this life is over: then nothing reaches it any more.
-    fn with<T>(&self, doing: impl FnOnce(&mut Platter) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(&self, doing: impl FnOnce(&mut DiskImage) -> io::Result<T>) -> io::Result<T> {
         self.world.with(|world| {
             let process = world.process(self.member);
             if !process.is(self.life) {
@@ -137,7 +137,7 @@ impl Disk {
     }
 }
 
-impl Medium for Disk {
+impl BlockStore for SimDisk {
     fn len(&self) -> io::Result<u64> {
         self.with(|platter| Ok(platter.cached.len() as u64))
     }
@@ -153,12 +153,12 @@ impl Medium for Disk {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        self.with(|platter| platter.change(Change::Write { offset, data: data.to_vec() }))
+        self.with(|platter| platter.change(UnsyncedChange::Write { offset, data: data.to_vec() }))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let length = usize::try_from(len).map_err(io::Error::other)?;
-        self.with(|platter| platter.change(Change::Length(length)))
+        self.with(|platter| platter.change(UnsyncedChange::Length(length)))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -176,11 +176,11 @@ impl Medium for Disk {
         Ok(())
     }
 
-    fn born(&self) -> Option<u64> {
+    fn created_at(&self) -> Option<u64> {
         self.world.with(|world| world.process(self.member).platter.born)
     }
 
-    fn pace(&self) -> Duration {
+    fn latency(&self) -> Duration {
         let pace = self.world.with(|world| {
             if world.has(self.member, Breakage::DiskHangs) {
                 return FOR_EVER;

@@ -1,12 +1,12 @@
-//! What goes wrong, and what people do. Values only; drawn before anything happens.
+//! Faults and operator actions, as plain values that are generated before the run starts.
 //!
 //! Why it exists: a list of troubles can be printed, cut down to the few that matter, and played again.
 //! What it never does: happen; that is `trouble.rs`.
 
-use super::array::Manner;
+use super::array::ProviderFaultMode;
 use super::half_broken::Breakage;
-use super::machine::Mood;
-use super::world::Death;
+use super::machine::BmcFaultMode;
+use super::world::ExitCause;
 use policies::{MemberId, Millis, NodeId};
 use std::fmt;
 
@@ -14,15 +14,15 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A member's life ends; the next begins later.
-    Die { member: MemberId, death: Death, down: u64 },
+    Die { member: MemberId, death: ExitCause, down: u64 },
     /// It ends right after this many more syncs to disk.
-    DieAfterSyncs { member: MemberId, syncs: u64, death: Death, down: u64 },
+    DieAfterSyncs { member: MemberId, syncs: u64, death: ExitCause, down: u64 },
     /// It ends right after this many more commands to devices.
-    DieAfterSends { member: MemberId, sends: u64, death: Death, down: u64 },
+    DieAfterSends { member: MemberId, sends: u64, death: ExitCause, down: u64 },
     /// A member runs no instruction (SIGSTOP).
     Pause { member: MemberId, length: u64 },
     /// The member that is the next but so many to come to this moment is struck in it.
-    Trap { moment: Moment, skips: u64, blow: Blow, length: u64 },
+    Trap { moment: TrapTrigger, skips: u64, blow: TrapAction, length: u64 },
     /// Of 1,000 commands to devices so many are carried out a second time, as late as possible.
     Echo { in_thousand: u64, length: u64 },
     /// A member's machine sleeps: only CLOCK_BOOTTIME goes on.
@@ -70,22 +70,22 @@ pub enum Fault {
     Deaf { node: NodeId, member: MemberId, length: u64 },
     /// Nothing passes between one member and all nodes.
     DeafToAll { member: MemberId, length: u64 },
-    /// A BMC behaves so.
-    Bmc { node: NodeId, mood: Mood, length: u64 },
+    /// Sets the fault mode of a BMC.
+    Bmc { node: NodeId, fault_mode: BmcFaultMode, length: u64 },
     /// A node switches itself on, or somebody does.
     SelfBoot { node: NodeId },
     /// Every fenced node that is off switches itself on.
     FencedBoot,
     /// A node does not boot any more when it is switched on.
     WontBoot { node: NodeId, length: u64 },
-    /// Storage (0), switch (1) or boot service (2) behaves so.
-    Provider { device: usize, manner: Manner, length: u64 },
+    /// Sets the fault mode of storage (0), switch (1) or boot service (2).
+    Provider { device: usize, fault_mode: ProviderFaultMode, length: u64 },
     /// The copy of a node's disk does not answer it.
     Stall { node: NodeId, length: u64 },
     /// The node's local disk drops out of its mirror, and returns at the next start.
     DiskDropsOut { node: NodeId },
     /// An operator does something.
-    Order(Order),
+    Order(OperatorAction),
     /// Only where instances are held.
     Service(ServiceFault),
 }
@@ -93,7 +93,7 @@ pub enum Fault {
 /// Instances are named by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServiceFault {
-    Node(Role, NodeFault),
+    Node(NodeSelector, NodeFault),
     /// An instance's units fail on its present node, or on all.
     Fails {
         instance: u64,
@@ -103,7 +103,7 @@ pub enum ServiceFault {
     /// `hactl instance move`.
     Move {
         instance: u64,
-        to: Option<Role>,
+        to: Option<NodeSelector>,
     },
     /// An operator deletes an instance and describes it on another node.
     Redescribe,
@@ -124,7 +124,7 @@ pub enum ServiceFault {
 
 /// A node, chosen when the fault happens, because instances move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum NodeSelector {
     /// That of the instance with this number.
     Home(u64),
     /// The spare of a running failover, or else a free one.
@@ -141,7 +141,7 @@ pub enum NodeFault {
     PowerLoss,
     Nic(u64),
     AgentDies(u64),
-    Bmc(Mood, u64),
+    Bmc(BmcFaultMode, u64),
     Maintain(u64),
     Fence,
     Drain,
@@ -159,18 +159,18 @@ pub enum NodeFault {
     SlowStart(u64),
 }
 
-/// A moment in which a trouble shows most.
+/// A moment at which a fault is most likely to expose a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum TrapTrigger {
     /// A provider was asked, and its answer will be acted on.
     Asked,
     /// A command to a device has left.
     Sent,
 }
 
-/// What strikes a member.
+/// What a trap does to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blow {
+pub enum TrapAction {
     /// It runs no instruction.
     Pause,
     /// Nothing passes between it and the others, and the device answers it late.
@@ -181,7 +181,7 @@ pub enum Blow {
 
 /// What operators do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum OperatorAction {
     /// Move an instance, by its number.
     Evacuate(u64),
     /// Move what a node carries politely.

@@ -1,14 +1,14 @@
-//! Local disks, their copies, and the guards between them. The guards' rules and the leader's answers are the product's own.
+//! Local disks, their copies, and the guards between them. The guards' rules and the leader's responses are the product's code.
 //!
 //! Data is the number of the last write; `None` is a disk or volume that is half copied.
 
-use super::machine::Life;
-use super::member::Call;
-use super::world::Inner;
+use super::machine::SystemState;
+use super::member::ClientCall;
+use super::world::WorldState;
 use checkers::Fact;
-use ha_agent::disk::rules::{self, Content, Freshness, Label, Move, Start};
+use ha_agent::disk::rules::{self, DiskContent, DiskLabel, Freshness, MirrorAction, StartMode};
 use policies::{
-    Bytes, DiskAnswer, DiskOrders, DiskReport, Epoch, MemberId, Mirror, NodeId, SnapshotName, VolumeId,
+    Bytes, DiskOrders, DiskReport, DiskResponse, Epoch, MemberId, Mirror, NodeId, SnapshotName, VolumeId,
 };
 use std::collections::BTreeMap;
 
@@ -24,22 +24,23 @@ const COPYING_MAX: u64 = 2_500_000;
 pub(super) type Data = Option<u64>;
 
 #[derive(Debug, Default)]
-pub struct Disks {
+pub struct SimDisks {
     volumes: BTreeMap<VolumeId, Data>,
     snapshots: BTreeMap<(VolumeId, SnapshotName), Data>,
-    local: BTreeMap<NodeId, (Label, Data)>,
+    local: BTreeMap<NodeId, (DiskLabel, Data)>,
     /// What a disk that has dropped out still holds, until it is in sync again. `local` has what its system sees.
     stale: BTreeMap<NodeId, Data>,
-    guards: BTreeMap<NodeId, Guard>,
+    guards: BTreeMap<NodeId, SimGuard>,
     /// Until when the storage does not answer a node.
     pub(super) stalled: BTreeMap<NodeId, u64>,
 }
 
-impl Disks {
+impl SimDisks {
     /// The kernel drops a half only if the other is complete.
     pub(super) fn drop_out(&mut self, node: &NodeId, now: u64) {
         if let Some(guard) = self.guards.get_mut(node).filter(|it| it.in_sync_at.is_some_and(|at| now >= at))
-            && let Some((_, data)) = self.local.get(node).filter(|(it, _)| it.content == Content::Mirrored)
+            && let Some((_, data)) =
+                self.local.get(node).filter(|(it, _)| it.content == DiskContent::Mirrored)
         {
             self.stale.entry(node.clone()).or_insert(*data);
             guard.in_sync_at = Some(u64::MAX);
@@ -58,7 +59,7 @@ impl Disks {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Guard {
+struct SimGuard {
     /// The start of its machine.
     life: u64,
     orders: Option<DiskOrders>,
@@ -71,11 +72,12 @@ struct Guard {
     is_waiting: bool,
 }
 
-impl Inner {
+impl WorldState {
     /// `is_enabled`: it has an instance on its own disk.
     pub(super) fn guard_for_ever(&mut self, node: NodeId, is_enabled: bool) {
         if is_enabled {
-            let label = Label { node: node.clone(), placed: None, content: Content::Own, is_detached: true };
+            let label =
+                DiskLabel { node: node.clone(), placed: None, content: DiskContent::Own, is_detached: true };
             self.disks.local.insert(node.clone(), (label, Some(0)));
         }
         let pause = self.dice.between(TICK / 2, TICK * 3 / 2);
@@ -90,16 +92,17 @@ impl Inner {
         if !machine.kernel_answers() || machine.epoch == Epoch::STANDBY {
             return;
         }
-        let (life, runs, is_spare) = (machine.starts, machine.life == Life::Works, machine.epoch.0 > 1);
+        let (life, runs, is_spare) =
+            (machine.starts, machine.life == SystemState::Works, machine.epoch.0 > 1);
         let known = self.disks.guards.remove(node).filter(|guard| guard.life == life);
-        let mut guard = known.unwrap_or(Guard { life, ..Guard::default() });
+        let mut guard = known.unwrap_or(SimGuard { life, ..SimGuard::default() });
         let mirror = match guard.orders.clone() {
             None => None,
             Some(orders) if guard.is_mounted => Some(self.serve(node, &mut guard, &orders, runs)),
             Some(orders) => self.assemble(node, &mut guard, &orders, is_spare),
         };
         let obeyed = |orders: &DiskOrders, mirror| {
-            rules::next_move(orders.stage, mirror).is_none() || !guard.is_mounted
+            rules::next_action(orders.stage, mirror).is_none() || !guard.is_mounted
         };
         let report = guard.orders.as_ref().zip(mirror).filter(|(orders, mirror)| obeyed(orders, *mirror));
         let report = report.map(|(DiskOrders { epoch, version, .. }, mirror)| DiskReport {
@@ -118,7 +121,9 @@ impl Inner {
             let member = MemberId(guard.member % self.processes.len() as u64 + 1);
             let (asker, asked, delay) = (node.clone(), self.now, self.lag());
             if !self.is_node_cut(node, member) {
-                self.after(delay, move |inner| inner.call(member, Call::Disk { node: asker, asked, report }));
+                self.after(delay, move |inner| {
+                    inner.call(member, ClientCall::Disk { node: asker, asked, report });
+                });
             }
         }
         self.disks.guards.insert(node.clone(), guard);
@@ -130,7 +135,7 @@ impl Inner {
     }
 
     /// `answer`: `None` from a member that does not lead.
-    pub(super) fn tell_guard(&mut self, node: NodeId, asked: u64, answer: Option<DiskAnswer>) {
+    pub(super) fn reply_to_guard(&mut self, node: NodeId, asked: u64, answer: Option<DiskResponse>) {
         let delay = self.lag();
         self.after(delay, move |inner| {
             let Some(guard) = inner.disks.guards.get_mut(&node).filter(|it| it.asked.0 == asked) else {
@@ -138,12 +143,12 @@ impl Inner {
             };
             guard.is_waiting = false;
             match answer {
-                Some(DiskAnswer::Runs(orders)) => {
+                Some(DiskResponse::Runs(orders)) => {
                     if !guard.is_mounted || guard.orders.as_ref().is_some_and(|it| it.epoch == orders.epoch) {
                         guard.orders = Some(orders);
                     }
                 }
-                Some(DiskAnswer::Waits(_) | DiskAnswer::Halts(_) | DiskAnswer::Offers(_)) => {
+                Some(DiskResponse::Waits(_) | DiskResponse::Halts(_) | DiskResponse::Offers(_)) => {
                     guard.orders.take_if(|_| !guard.is_mounted);
                 }
                 None => (guard.member, guard.asked.1) = (guard.member + 1, None),
@@ -161,7 +166,7 @@ impl Inner {
     fn assemble(
         &mut self,
         node: &NodeId,
-        guard: &mut Guard,
+        guard: &mut SimGuard,
         orders: &DiskOrders,
         is_spare: bool,
     ) -> Option<Mirror> {
@@ -174,25 +179,25 @@ impl Inner {
             (Some(_), None) => Freshness::Current,
         };
         let (content, number) = match (rules::start(orders, label.as_ref(), freshness, is_spare), copy) {
-            (Start::Refuse(_) | Start::AwaitVolume, _) | (Start::Fill, None) => return None,
-            (Start::Report(mirror), _) => return Some(mirror),
-            (Start::Mirrored, None) => return Some(Mirror::Stalled),
-            (Start::Alone(content), _) => (content, self.disks.stale.remove(node).or(local).flatten()),
-            (Start::Mirrored, Some(copy)) if stale.is_some() => {
+            (StartMode::Refuse(_) | StartMode::AwaitVolume, _) | (StartMode::Fill, None) => return None,
+            (StartMode::Report(mirror), _) => return Some(mirror),
+            (StartMode::Mirrored, None) => return Some(Mirror::Stalled),
+            (StartMode::Alone(content), _) => (content, self.disks.stale.remove(node).or(local).flatten()),
+            (StartMode::Mirrored, Some(copy)) if stale.is_some() => {
                 guard.in_sync_at = Some(self.now + self.dice.between(0, COPYING_MAX));
-                (Content::Mirrored, copy)
+                (DiskContent::Mirrored, copy)
             }
-            (Start::Mirrored, Some(_)) => {
+            (StartMode::Mirrored, Some(_)) => {
                 guard.in_sync_at = Some(self.now);
-                (Content::Mirrored, local.flatten())
+                (DiskContent::Mirrored, local.flatten())
             }
-            (Start::Fill, Some(copy)) => {
+            (StartMode::Fill, Some(copy)) => {
                 guard.in_sync_at = Some(self.now + self.dice.between(0, COPYING_MAX));
-                (Content::Filling, copy)
+                (DiskContent::Filling, copy)
             }
         };
         let (instance, epoch) = (orders.instance.clone(), orders.epoch);
-        let label = Label {
+        let label = DiskLabel {
             node: node.clone(),
             placed: Some((instance.clone(), epoch)),
             content,
@@ -205,15 +210,15 @@ impl Inner {
     }
 
     /// One write, and one look of the guard if it `runs`.
-    fn serve(&mut self, node: &NodeId, guard: &mut Guard, orders: &DiskOrders, runs: bool) -> Mirror {
+    fn serve(&mut self, node: &NodeId, guard: &mut SimGuard, orders: &DiskOrders, runs: bool) -> Mirror {
         let (reached, now) = (self.reach(node, orders), self.now);
         let Some((label, data)) = self.disks.local.get_mut(node) else { return Mirror::Detached };
         let is_in_sync = guard.in_sync_at.is_some_and(|at| now >= at) && reached.is_some();
         if is_in_sync && runs {
-            label.content = Content::Mirrored;
+            label.content = DiskContent::Mirrored;
             self.disks.stale.remove(node);
         }
-        let is_filling = label.content == Content::Filling || self.disks.stale.contains_key(node);
+        let is_filling = label.content == DiskContent::Filling || self.disks.stale.contains_key(node);
         let mirror = match (guard.in_sync_at, &reached) {
             (None, None) => Mirror::Detached,
             (None, Some(_)) => Mirror::Ready,
@@ -237,9 +242,9 @@ impl Inner {
                 is_alone,
             });
         }
-        match rules::next_move(orders.stage, mirror).filter(|_| runs) {
-            Some(Move::Attach) => guard.in_sync_at = Some(now + self.dice.between(0, COPYING_MAX)),
-            Some(Move::Detach) => guard.in_sync_at = None,
+        match rules::next_action(orders.stage, mirror).filter(|_| runs) {
+            Some(MirrorAction::Attach) => guard.in_sync_at = Some(now + self.dice.between(0, COPYING_MAX)),
+            Some(MirrorAction::Detach) => guard.in_sync_at = None,
             None => {}
         }
         if let Some((label, _)) = self.disks.local.get_mut(node) {

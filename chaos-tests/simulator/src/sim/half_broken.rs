@@ -3,7 +3,7 @@
 use super::fault::Fault;
 use super::script::{Mode, Script, node_names};
 use super::small::{FOR_EVER, rack};
-use super::world::Inner;
+use super::world::WorldState;
 use operator::Dice;
 use policies::{MemberId, Millis};
 
@@ -46,9 +46,9 @@ pub(super) fn script(seed: u64) -> Script {
     script
 }
 
-impl Inner {
+impl WorldState {
     pub(super) fn break_leader(&mut self, breakage: Breakage) {
-        let Some(member) = self.court.scene.state.leadership.map(|it| it.member) else { return };
+        let Some(member) = self.checkers.scene.state.leadership.map(|it| it.member) else { return };
         self.net.half_broken = Some((member, breakage));
         if breakage == Breakage::NoNodes {
             self.happen(&Fault::DeafToAll { member, length: FOR_EVER });

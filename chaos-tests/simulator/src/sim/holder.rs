@@ -2,14 +2,14 @@
 //!
 //! It follows the protocol of `vocabulary::holder`, and shares no code with the agent. `holder_link.rs` fetches its orders.
 
-use super::holder_link::Link;
-use super::machine::Life;
+use super::holder_link::HolderLink;
+use super::machine::SystemState;
 use super::services::vlan_of;
-use super::world::Inner;
-use checkers::{Fact, Part};
+use super::world::WorldState;
+use checkers::{Fact, HeldResource};
 use policies::{
-    Assignment, BootId, Epoch, HolderOrder, HolderStatus, Holding, InstanceId, Milestone, NodeId, Owners,
-    Prepared, ServiceMount, ServiceState, VolumeSource,
+    BootId, Epoch, HolderOrder, HolderStatus, Holding, InstanceId, Milestone, NodeId, Owners,
+    ServiceAssignment, ServiceMount, ServiceState, SpareReadiness, VolumeSource,
 };
 use std::collections::BTreeMap;
 
@@ -29,17 +29,17 @@ pub struct Holders {
 pub(super) struct Holder {
     pub(super) boot: BootId,
     /// Survives a restart of the holder, but not a reboot.
-    pub(super) record: Option<Record>,
+    pub(super) record: Option<SimHolderRecord>,
     pub(super) sequence: u64,
     /// Lost with the process.
-    pub(super) link: Link,
-    pub(super) faults: Faults,
+    pub(super) link: HolderLink,
+    pub(super) faults: HolderFaults,
     next_step: u64,
 }
 
-/// Until when each lasts, in µs.
+/// When each fault ends, in µs.
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+pub(super) struct HolderFaults {
     /// It is paused, or dead.
     pub(super) stopped: u64,
     pub(super) cannot_mount: u64,
@@ -52,8 +52,8 @@ pub(super) struct Faults {
 }
 
 #[derive(Debug)]
-pub(super) struct Record {
-    assignment: Assignment,
+pub(super) struct SimHolderRecord {
+    assignment: ServiceAssignment,
     pub(super) holding: Holding,
     restarts: u32,
 }
@@ -66,8 +66,8 @@ impl Holder {
     }
 }
 
-impl Record {
-    fn new(assignment: &Assignment) -> Record {
+impl SimHolderRecord {
+    fn new(assignment: &ServiceAssignment) -> SimHolderRecord {
         let holding = Holding {
             instance: assignment.service.instance.clone(),
             epoch: assignment.epoch,
@@ -78,11 +78,11 @@ impl Record {
             owners: Owners::default(),
             warnings: vec![],
         };
-        Record { assignment: assignment.clone(), holding, restarts: 0 }
+        SimHolderRecord { assignment: assignment.clone(), holding, restarts: 0 }
     }
 
     /// False if it must be released first.
-    fn can_follow(&self, assignment: &Assignment) -> bool {
+    fn can_follow(&self, assignment: &ServiceAssignment) -> bool {
         (&self.holding.instance, self.holding.epoch) == (&assignment.service.instance, assignment.epoch)
             && !self.is_releasing()
     }
@@ -91,8 +91,8 @@ impl Record {
         matches!(self.holding.state, ServiceState::Stopping { .. })
     }
 
-    fn units(&self) -> Part {
-        Part::Units(self.holding.instance.clone(), self.holding.epoch)
+    fn units(&self) -> HeldResource {
+        HeldResource::Units(self.holding.instance.clone(), self.holding.epoch)
     }
 
     fn reach(&mut self, milestone: Milestone) {
@@ -100,7 +100,7 @@ impl Record {
     }
 
     /// Lists the parts that it is about to take. True if any is new.
-    fn claim(&mut self, assignment: &Assignment) -> bool {
+    fn claim(&mut self, assignment: &ServiceAssignment) -> bool {
         let (before, service) = (self.holding.clone(), &assignment.service);
         self.holding.volumes.extend(service.mounts.iter().map(ServiceMount::volume));
         self.holding.addresses.extend(service.addresses.iter().map(|it| it.address.ip));
@@ -109,11 +109,11 @@ impl Record {
     }
 }
 
-pub(super) fn address_part(ip: core::net::IpAddr) -> Part {
-    Part::Address { ip, vlan: vlan_of(ip) }
+pub(super) fn address_part(ip: core::net::IpAddr) -> HeldResource {
+    HeldResource::Address { ip, vlan: vlan_of(ip) }
 }
 
-impl Inner {
+impl WorldState {
     pub(super) fn holder(&mut self, node: &NodeId) -> &mut Holder {
         self.holders.nodes.entry(node.clone()).or_default()
     }
@@ -128,7 +128,7 @@ impl Inner {
     fn run_holder(&mut self, node: &NodeId) {
         let now = self.now;
         let machine = self.machine(node);
-        if machine.life == Life::Works {
+        if machine.life == SystemState::Works {
             // The node's own system writes, whatever the service does.
             machine.last_write = now;
         }
@@ -159,7 +159,7 @@ impl Inner {
         } else if let Some(HolderOrder::Hold(assignment)) = order.as_deref()
             && holder.link.is_confirmed(self.now)
         {
-            let record = holder.record.get_or_insert_with(|| Record::new(assignment));
+            let record = holder.record.get_or_insert_with(|| SimHolderRecord::new(assignment));
             if !record.claim(assignment) {
                 self.take_step(node, record, &holder.faults);
             }
@@ -169,7 +169,8 @@ impl Inner {
         if let (None, Some(HolderOrder::Release { handover, prepare })) = (&status.holding, order.as_deref())
         {
             status.released = handover.as_ref().map(|it| it.token);
-            status.prepared = prepare.iter().map(|it| (it.instance.clone(), Prepared::default())).collect();
+            status.prepared =
+                prepare.iter().map(|it| (it.instance.clone(), SpareReadiness::default())).collect();
         }
         if let Some(token) = status.released
             && holder.link.status.as_ref().is_none_or(|old| old.released != Some(token))
@@ -180,8 +181,8 @@ impl Inner {
     }
 
     /// True if that changes anything.
-    fn set_part(&mut self, node: &NodeId, part: Part, has: bool) -> bool {
-        let changes = self.court.scene.truth.has(node, part.clone()) != has;
+    fn set_part(&mut self, node: &NodeId, part: HeldResource, has: bool) -> bool {
+        let changes = self.checkers.scene.truth.has(node, part.clone()) != has;
         if changes {
             self.fact(Fact::Has { node: node.clone(), part, has });
         }
@@ -189,7 +190,7 @@ impl Inner {
     }
 
     /// Units, then addresses, then mounts. True once nothing is left.
-    fn release_step(&mut self, node: &NodeId, record: &mut Record, faults: &Faults) -> bool {
+    fn release_step(&mut self, node: &NodeId, record: &mut SimHolderRecord, faults: &HolderFaults) -> bool {
         if !record.is_releasing() {
             record.holding.state = ServiceState::Stopping { trouble: None };
             return false;
@@ -202,8 +203,8 @@ impl Inner {
             return false;
         }
         let Some(volume) = record.holding.volumes.last() else { return true };
-        let mount = Part::Mount(volume.volume.clone());
-        if self.now < faults.cannot_unmount && self.court.scene.truth.has(node, mount.clone()) {
+        let mount = HeldResource::Mount(volume.volume.clone());
+        if self.now < faults.cannot_unmount && self.checkers.scene.truth.has(node, mount.clone()) {
             record.holding.state = ServiceState::Stopping { trouble: Some("target is busy".to_owned()) };
         } else {
             self.set_part(node, mount, false);
@@ -213,7 +214,7 @@ impl Inner {
     }
 
     /// Addresses that the instance has lost, then mounts, addresses and units.
-    fn take_step(&mut self, node: &NodeId, record: &mut Record, faults: &Faults) {
+    fn take_step(&mut self, node: &NodeId, record: &mut SimHolderRecord, faults: &HolderFaults) {
         let service = record.assignment.service.clone();
         let wanted = Vec::from_iter(service.addresses.iter().map(|it| it.address.ip));
         if let Some(ip) = record.holding.addresses.iter().copied().find(|ip| !wanted.contains(ip)) {
@@ -222,8 +223,8 @@ impl Inner {
             return;
         }
         for ServiceMount { mount, source, .. } in &service.mounts {
-            let part = Part::Mount(mount.volume.clone());
-            if self.court.scene.truth.has(node, part.clone()) {
+            let part = HeldResource::Mount(mount.volume.clone());
+            if self.checkers.scene.truth.has(node, part.clone()) {
                 continue;
             }
             let is_refused =
@@ -241,7 +242,7 @@ impl Inner {
     }
 
     /// Starts the units, and restarts them as often as it may. A service that was given up runs again once it is repaired.
-    fn supervise(&mut self, node: &NodeId, record: &mut Record, faults: &Faults) {
+    fn supervise(&mut self, node: &NodeId, record: &mut SimHolderRecord, faults: &HolderFaults) {
         let instance = record.holding.instance.clone();
         let is_broken =
             self.holders.broken.get(&instance).is_some_and(|(on, until)| {

@@ -1,10 +1,10 @@
-//! The polls between a model holder and the members: which are open, which answer counts, and what the network does to them.
+//! Polls between a model holder and the members: open requests, which response counts, and network faults.
 
 use super::holder::Holder;
-use super::member::Call;
-use super::world::Inner;
+use super::member::ClientCall;
+use super::world::WorldState;
 use policies::{
-    HOLDER_POLL, HolderAnswer, HolderOrder, HolderReport, HolderStatus, LogIndex, MemberId, NodeId,
+    HOLDER_POLL, HolderOrder, HolderReport, HolderResponse, HolderStatus, LogIndex, MemberId, NodeId,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const PAUSE: u64 = 400_000;
 const CONFIRMED_FOR: u64 = 10_000_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Link {
+pub(super) struct HolderLink {
     /// Counts the holder's processes.
     life: u64,
     pub(super) order: Option<Arc<HolderOrder>>,
@@ -33,12 +33,12 @@ pub(super) struct Link {
     /// The sequence of the long poll at each member, and when the next is due.
     polls: BTreeMap<MemberId, (u64, u64)>,
     /// Answers in its sockets; `None` from a member that does not lead.
-    unread: Vec<(Poll, Option<HolderAnswer>)>,
+    unread: Vec<(SentPoll, Option<HolderResponse>)>,
 }
 
 /// A request, as it was sent.
 #[derive(Clone, Debug)]
-pub struct Poll {
+pub struct SentPoll {
     pub(super) node: NodeId,
     pub(super) report: HolderReport,
     pub(super) known: Option<String>,
@@ -48,10 +48,10 @@ pub struct Poll {
     sent: u64,
 }
 
-impl Link {
+impl HolderLink {
     /// The process ends.
     pub(super) fn reset(&mut self) {
-        *self = Link { life: self.life + 1, ..Link::default() };
+        *self = HolderLink { life: self.life + 1, ..HolderLink::default() };
     }
 
     pub(super) fn is_confirmed(&self, now: u64) -> bool {
@@ -59,7 +59,7 @@ impl Link {
     }
 }
 
-impl Inner {
+impl WorldState {
     /// Keeps a long poll open at every member, and sends each new status at once.
     pub(super) fn send_polls(&mut self, node: &NodeId, holder: &mut Holder) {
         let link = &mut holder.link;
@@ -78,7 +78,7 @@ impl Inner {
             if is_due {
                 link.polls.insert(member, (sequence, self.now + ANSWER_MAX));
             }
-            let poll = Poll {
+            let poll = SentPoll {
                 node: node.clone(),
                 report: HolderReport { boot, sequence, seen: link.seen, status: status.clone() },
                 known: link.tag.clone().filter(|_| is_due),
@@ -94,12 +94,12 @@ impl Inner {
             }
             for delay in self.delays(&poll, holder.faults.requests_lost, holder.faults.erratic) {
                 let poll = Box::new(poll.clone());
-                self.after(delay, move |inner| inner.call(member, Call::Hold(poll)));
+                self.after(delay, move |inner| inner.call(member, ClientCall::Hold(poll)));
             }
         }
     }
 
-    pub(super) fn answer_holder(&mut self, poll: &Poll, answer: Option<&HolderAnswer>) {
+    pub(super) fn answer_holder(&mut self, poll: &SentPoll, answer: Option<&HolderResponse>) {
         let faults = &self.holder(&poll.node).faults;
         let (lost, erratic) = (faults.answers_lost, faults.erratic);
         for delay in self.delays(poll, lost, erratic) {
@@ -114,7 +114,7 @@ impl Inner {
     }
 
     /// After how many µs each copy of a message arrives.
-    fn delays(&mut self, poll: &Poll, lost_until: u64, erratic_until: u64) -> Vec<u64> {
+    fn delays(&mut self, poll: &SentPoll, lost_until: u64, erratic_until: u64) -> Vec<u64> {
         if self.now < lost_until || self.is_node_cut(&poll.node, poll.member) {
             return vec![];
         }
@@ -134,9 +134,9 @@ impl Inner {
             {
                 *due = self.now + if answer.is_some() { 0 } else { PAUSE };
             }
-            let Some(HolderAnswer { index, tag, order }) = answer else { continue };
+            let Some(HolderResponse { index, tag, order }) = answer else { continue };
             if index < link.seen && poll.sent <= link.seen_at {
-                self.court.scene.sometimes("a holder ignores an overtaken answer");
+                self.checkers.scene.sometimes("a holder ignores an overtaken answer");
                 continue;
             }
             if link.tag.as_ref() != Some(&tag) {

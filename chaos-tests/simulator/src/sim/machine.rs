@@ -1,15 +1,15 @@
-//! A node: power, operating system, agent and BMC. Obeys what reaches it; knows nothing of plans.
+//! A simulated node: power, operating system, agent and BMC. Executes the commands that reach it, and has no access to plans.
 //!
 //! Why it exists: nodes hang, panic, come back by themselves, and their BMCs are slow, dead, or lie.
 //! What it never does: stop using what it was given before it is really cut off.
 
-use super::world::Inner;
-use checkers::{Deed, Fact};
+use super::world::WorldState;
+use checkers::{DeviceCommand, Fact};
 use ha_agent::key::Key;
 use ha_agent::wire::{Beat, NodeTag, encode};
 use operator::Dice;
 use policies::{
-    BootId, BootRole, Epoch, FenceDevice, Heartbeat, LastGasp, MemberId, Millis, Node, NodeId, Sealed,
+    BootId, BootRole, DownReport, Epoch, FenceDevice, Heartbeat, MemberId, Millis, Node, NodeId, Sealed,
 };
 
 /// Between two heartbeats.
@@ -21,7 +21,7 @@ const DEAF_TO_THE_BUTTON: u64 = 100;
 
 /// What runs on a node that has power.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum SystemState {
     /// Nothing yet.
     Boots,
     /// Everything.
@@ -33,7 +33,7 @@ pub enum Life {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mood {
+pub enum BmcFaultMode {
     Honest,
     /// Takes this many ms for an answer.
     Slow(u64),
@@ -52,9 +52,9 @@ pub struct Machine {
     pub name: NodeId,
     pub(super) key: Key,
     /// Once it was sent a mark.
-    pub(super) agent: Option<super::witness::Agent>,
+    pub(super) agent: Option<super::witness::AgentProcess>,
     pub power: bool,
-    pub life: Life,
+    pub life: SystemState,
     /// Counts its starts; also its boot id.
     pub starts: u64,
     sequence: u64,
@@ -62,7 +62,7 @@ pub struct Machine {
     pub epoch: Epoch,
     /// Nothing goes in or out of its network card until then.
     pub nic_cut_until: u64,
-    pub mood: Mood,
+    pub fault_mode: BmcFaultMode,
     /// What its BMC wants.
     pub(super) password: Option<Sealed>,
     /// It has switched itself on, and has not got as far as its volumes (`firmware.rs`).
@@ -77,7 +77,7 @@ pub struct Machine {
     pub boot_time: u64,
     /// Milliseconds from the command to the end of power.
     pub off_time: u64,
-    gasp: Option<LastGasp>,
+    gasp: Option<DownReport>,
     pub(super) last_write: u64,
 }
 
@@ -94,12 +94,12 @@ impl Machine {
             key,
             agent: None,
             power,
-            life: Life::Works,
+            life: SystemState::Works,
             starts: 1,
             sequence: 0,
             epoch,
             nic_cut_until: 0,
-            mood: Mood::Honest,
+            fault_mode: BmcFaultMode::Honest,
             password: None,
             is_in_firmware: false,
             bmc_dies_with_power: false,
@@ -114,35 +114,35 @@ impl Machine {
 
     /// True if its kernel would answer a question that reaches it.
     pub fn kernel_answers(&self) -> bool {
-        self.power && matches!(self.life, Life::Works | Life::KernelOnly)
+        self.power && matches!(self.life, SystemState::Works | SystemState::KernelOnly)
     }
 
     /// What its BMC says of power; `None`: it does not answer.
     pub fn reads_on(&self) -> Option<bool> {
-        match self.mood {
-            Mood::Dead | Mood::Late | Mood::Full => None,
+        match self.fault_mode {
+            BmcFaultMode::Dead | BmcFaultMode::Late | BmcFaultMode::Full => None,
             _ if self.bmc_dies_with_power && !self.power => None,
-            Mood::Lies => Some(self.power && !self.claims_off),
-            Mood::Honest | Mood::Slow(_) | Mood::Refuses => Some(self.power),
+            BmcFaultMode::Lies => Some(self.power && !self.claims_off),
+            BmcFaultMode::Honest | BmcFaultMode::Slow(_) | BmcFaultMode::Refuses => Some(self.power),
         }
     }
 
     /// True if it waits for an instance.
     fn waits_hot(&self) -> bool {
-        self.power && self.life == Life::Works && self.epoch == Epoch::STANDBY
+        self.power && self.life == SystemState::Works && self.epoch == Epoch::STANDBY
     }
 
     pub(super) fn agent_runs(&self) -> bool {
-        self.power && self.life == Life::Works
+        self.power && self.life == SystemState::Works
     }
 
     /// True if nothing is wrong with it.
     pub fn is_well(&self, now: u64) -> bool {
-        self.power && self.life == Life::Works && now >= self.nic_cut_until
+        self.power && self.life == SystemState::Works && now >= self.nic_cut_until
     }
 }
 
-impl Inner {
+impl WorldState {
     pub fn machine(&mut self, node: &NodeId) -> &mut Machine {
         let place = self.machines.get_mut(node);
         #[expect(clippy::expect_used, reason = "every node of a simulation is made at its beginning")]
@@ -163,7 +163,7 @@ impl Inner {
         let now = self.now;
         let writes = self.array.may_write(node);
         let machine = self.machine(node);
-        if writes && machine.life == Life::Works {
+        if writes && machine.life == SystemState::Works {
             machine.last_write = now;
         }
         if !machine.is_well(now) {
@@ -176,12 +176,13 @@ impl Inner {
             boot: BootId(machine.starts),
             epoch: machine.epoch,
             write_age,
-            last_gasp: machine.gasp,
+            down_report: machine.gasp,
         };
         let tag = NodeTag::of(machine.name.as_str());
-        let beat = Beat { node: tag, path: 0, sequence: machine.sequence, asks: false, said };
+        let beat =
+            Beat { node: tag, path: 0, sequence: machine.sequence, wants_reply: false, heartbeat: said };
         let datagram = encode(&beat, &machine.key);
-        self.court.scene.truth.said(now, self.names.described(node), &beat.said);
+        self.checkers.scene.truth.said(now, self.names.described(node), &beat.heartbeat);
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
         for member in members {
             self.send_beat(node, member, datagram);
@@ -209,11 +210,11 @@ impl Inner {
             return;
         }
         process.inbox.push(datagram);
-        if let Some(ears) = process.ears.take() {
-            ears.wake();
+        if let Some(waker) = process.ingest_waker.take() {
+            waker.wake();
         }
         if !datagram.starts_with(&ha_agent::mark::HEAD) {
-            self.court.heard(now, self.names.described(node), member);
+            self.checkers.heard(now, self.names.described(node), member);
         }
     }
 
@@ -227,10 +228,10 @@ impl Inner {
     /// The kernel panics: its last words, then silence.
     pub fn panic(&mut self, node: &NodeId) {
         let machine = self.machine(node);
-        if machine.power && machine.life == Life::Works {
-            machine.gasp = Some(LastGasp::Panic);
+        if machine.power && machine.life == SystemState::Works {
+            machine.gasp = Some(DownReport::Panic);
             self.beat(node);
-            self.machine(node).life = Life::Hangs;
+            self.machine(node).life = SystemState::Hangs;
         }
     }
 
@@ -238,7 +239,7 @@ impl Inner {
     pub fn interrupt(&mut self, node: &NodeId) {
         let machine = self.machine(node);
         if machine.power {
-            machine.life = Life::Hangs;
+            machine.life = SystemState::Hangs;
         }
     }
 
@@ -246,13 +247,13 @@ impl Inner {
     /// does not notice, and some do not listen.
     pub fn press_button(&mut self, node: &NodeId) {
         let machine = self.machine(node);
-        if !machine.power || machine.life != Life::Works || self.dice.chance(DEAF_TO_THE_BUTTON) {
+        if !machine.power || machine.life != SystemState::Works || self.dice.chance(DEAF_TO_THE_BUTTON) {
             return;
         }
-        self.machine(node).gasp = Some(LastGasp::Shutdown);
+        self.machine(node).gasp = Some(DownReport::Shutdown);
         self.beat(node);
         let machine = self.machine(node);
-        machine.life = Life::KernelOnly;
+        machine.life = SystemState::KernelOnly;
         let (start, node) = (machine.starts, node.clone());
         let length = self.dice.between(SHUTDOWN.0, SHUTDOWN.1);
         self.after(length, move |inner| {
@@ -268,7 +269,7 @@ impl Inner {
         if machine.power {
             return;
         }
-        (machine.power, machine.life, machine.gasp) = (true, Life::Boots, None);
+        (machine.power, machine.life, machine.gasp) = (true, SystemState::Boots, None);
         machine.starts += 1;
         machine.epoch = Epoch(0);
         self.fact(Fact::Power { node: node.clone(), on: true });
@@ -294,26 +295,26 @@ impl Inner {
             let (waits, start) = (machine.waits_hot() && machine.is_well(now), machine.starts);
             if waits {
                 let late = if dice.chance(20) { dice.between(0, 2_000_000) } else { 0 };
-                let (delay, told) = (dice.between(500, 5_000) + late, node.clone());
-                let role = inner.court.scene.state.boot_role(inner.names.described(&node), None);
-                inner.after(delay, move |inner| inner.told(&told, start, role));
+                let (delay, target) = (dice.between(500, 5_000) + late, node.clone());
+                let role = inner.checkers.scene.state.boot_role(inner.names.described(&node), None);
+                inner.after(delay, move |inner| inner.receive_boot_role(&target, start, role));
             }
             inner.wait_for_ever(node, dice);
         });
     }
 
-    /// A hot spare hears what it is to run. With its life its questions end.
-    fn told(&mut self, node: &NodeId, start: u64, role: BootRole) {
+    /// A hot spare receives its boot role. Its requests end when its system stops.
+    fn receive_boot_role(&mut self, node: &NodeId, start: u64, role: BootRole) {
         let machine = self.machine(node);
         if machine.starts != start || !machine.waits_hot() {
             return;
         }
         match role {
             BootRole::Boots(booting) => {
-                machine.gasp = Some(LastGasp::Shutdown);
+                machine.gasp = Some(DownReport::Shutdown);
                 self.beat(node);
                 let machine = self.machine(node);
-                (machine.life, machine.gasp) = (Life::Boots, None);
+                (machine.life, machine.gasp) = (SystemState::Boots, None);
                 machine.starts += 1;
                 let (start, boot_time, boots) = (machine.starts, machine.boot_time * 1000, machine.boots);
                 if boots {
@@ -330,7 +331,7 @@ impl Inner {
     }
 
     fn booted(&mut self, node: &NodeId, start: u64) {
-        let role = self.court.scene.state.boot_role(self.names.described(node), None);
+        let role = self.checkers.scene.state.boot_role(self.names.described(node), None);
         let stands = matches!(role, BootRole::Stands { .. });
         let epoch = if stands { Epoch::STANDBY } else { self.array.boots(node) };
         self.works(node, start, epoch);
@@ -339,8 +340,8 @@ impl Inner {
     fn works(&mut self, node: &NodeId, start: u64, epoch: Epoch) {
         let now = self.now;
         let machine = self.machine(node);
-        if machine.power && machine.starts == start && machine.life == Life::Boots {
-            (machine.life, machine.epoch, machine.last_write) = (Life::Works, epoch, now);
+        if machine.power && machine.starts == start && machine.life == SystemState::Boots {
+            (machine.life, machine.epoch, machine.last_write) = (SystemState::Works, epoch, now);
         }
     }
 
@@ -360,12 +361,12 @@ impl Inner {
     /// A power command takes effect.
     pub fn switch(&mut self, node: &NodeId, on: bool) {
         let machine = self.machine(node);
-        match (machine.mood, on) {
-            (Mood::Lies, false) => machine.claims_off = true,
+        match (machine.fault_mode, on) {
+            (BmcFaultMode::Lies, false) => machine.claims_off = true,
             (_, false) => {
                 let (start, off_time) = (machine.starts, machine.off_time * 1000);
-                let deed = Deed::PowerOff { node: node.clone() };
-                self.fact(Fact::Struck { deed });
+                let command = DeviceCommand::PowerOff { node: node.clone() };
+                self.fact(Fact::Struck { command });
                 let node = node.clone();
                 self.after(off_time, move |inner| {
                     if inner.machine(&node).starts == start {
@@ -375,8 +376,8 @@ impl Inner {
             }
             (_, true) => {
                 machine.claims_off = false;
-                let deed = Deed::PowerOn { node: node.clone() };
-                self.fact(Fact::Struck { deed });
+                let command = DeviceCommand::PowerOn { node: node.clone() };
+                self.fact(Fact::Struck { command });
                 self.gain_power(node);
             }
         }

@@ -1,34 +1,34 @@
-//! One life of a member: the product, put together as the daemon does, on a runtime of its own.
+//! One incarnation of a member: the product, assembled as in the daemon, on its own runtime.
 //!
 //! Why it exists: a runtime of its own is what makes a member a process: dropping it is `kill -9` at whatever its tasks
 //! were waiting for, not running it is SIGSTOP, and its clock is its own.
 //! What it never does: anything that `supervisor::daemon` would not do, but for the HTTPS API, whose place is taken
-//! by [`Call`].
+//! by [`ClientCall`].
 
-use super::disk::Disk;
-use super::holder_link::Poll as HolderPoll;
+use super::disk::SimDisk;
+use super::holder_link::SentPoll as HolderPoll;
 use super::libc::{self, Clock};
 use super::net::SimWire;
-use super::outside::SimOutside;
-use super::scene::Setup;
-use super::world::{Death, World};
-use checkers::{Answer, Fact};
-use policies::{DiskAnswer, DiskReport, HolderAnswer, Input, Level, MemberId, NodeId, Proposal, View};
-use raft_store::ground::Ground;
-use raft_store::{Member, ProposeError, Settings, Store, StoreEvent, Tape};
+use super::outside::SimDrivers;
+use super::scene::SimSetup;
+use super::world::{ExitCause, World};
+use checkers::{ClientResponse, Fact};
+use policies::{DiskReport, DiskResponse, HolderResponse, Input, Level, MemberId, NodeId, Proposal, View};
+use raft_store::ground::Environment;
+use raft_store::{FlightWriter, Member, ProposeError, Store, StoreEvent, StoreSettings};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use supervisor::clock;
 use supervisor::executor::Executor;
-use supervisor::ingest::{Batch, Command, Counters, Ears, IngestError, Table};
+use supervisor::ingest::{Batch, Command, Counters, IngestError, IngestHandle, IngestTable};
 use supervisor::metrics::Metrics;
 use supervisor::runtime::Runtime;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 /// How often silence is looked for: twice the product's step, which costs 20 ms of detection and halves the work.
-const EARS_TICK: Duration = Duration::from_millis(20);
+const INGEST_TICK: Duration = Duration::from_millis(20);
 
 /// How often the checkers read a member's view. Nobody else does here.
 const VIEW_EVERY: Duration = Duration::from_secs(1);
@@ -36,9 +36,9 @@ const VIEW_EVERY: Duration = Duration::from_secs(1);
 /// Holders' reports that wait for the engine.
 const REPORTS_MAX: usize = 256;
 
-/// What a client asks a member for.
+/// A client's request to a member.
 #[derive(Debug)]
-pub enum Call {
+pub enum ClientCall {
     /// Put this into the log.
     Propose { request: u64, proposal: Arc<Proposal> },
     /// Read the newest state.
@@ -55,8 +55,8 @@ pub enum Call {
     Transfer(MemberId),
 }
 
-/// A life that is going on.
-pub struct Life {
+/// A running incarnation of a member.
+pub struct Incarnation {
     runtime: tokio::runtime::Runtime,
     origin: Instant,
     clock: Clock,
@@ -66,13 +66,13 @@ pub struct Life {
     pub store: watch::Receiver<Option<Store>>,
 }
 
-impl Life {
+impl Incarnation {
     pub fn begin(
         world: &World,
         member: MemberId,
-        setup: &Arc<Setup>,
+        setup: &Arc<SimSetup>,
         supports: Level,
-    ) -> std::io::Result<Life> {
+    ) -> std::io::Result<Incarnation> {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
         let (calls, called) = mpsc::unbounded_channel();
@@ -98,20 +98,20 @@ impl Life {
         };
         let clock = Clock { origin, boottime: clock.0, wall: clock.1 };
         let (opened, store) = watch::channel(None);
-        let body = Body { world: world.clone(), member, life, setup: Arc::clone(setup), opened };
+        let member_task = MemberTask { world: world.clone(), member, life, setup: Arc::clone(setup), opened };
         let world = world.clone();
         runtime.spawn(async move {
-            let why = body.run(called, supports).await;
+            let why = member_task.run(called, supports).await;
             world.with(|inner| {
                 if inner.process(member).is(life) {
                     inner.fact(Fact::Trouble { what: format!("{member} stops: {why}") });
                     inner.process(member).excused |=
                         why.contains(raft_store::DEPOSED_MEANWHILE) || super::copies::steps_down(&why);
-                    inner.doom(member, Some(Death::Stopped));
+                    inner.doom(member, Some(ExitCause::Stopped));
                 }
             });
         });
-        Ok(Life { runtime, origin, clock, passed: 0, store })
+        Ok(Incarnation { runtime, origin, clock, passed: 0, store })
     }
 
     /// Lets it run for `length` ns of its own clock. `jump`: the clock moves first, and everything is late.
@@ -140,11 +140,11 @@ impl Life {
     }
 }
 
-struct Body {
+struct MemberTask {
     world: World,
     member: MemberId,
     life: u64,
-    setup: Arc<Setup>,
+    setup: Arc<SimSetup>,
     opened: watch::Sender<Option<Store>>,
 }
 
@@ -152,21 +152,22 @@ fn address(member: MemberId) -> Member {
     Member { id: member, address: member.to_string(), api: member.to_string(), voter: true }
 }
 
-impl Body {
+impl MemberTask {
     /// Runs until it cannot go on; says why.
-    async fn run(self, calls: mpsc::UnboundedReceiver<Call>, supports: Level) -> String {
+    async fn run(self, calls: mpsc::UnboundedReceiver<ClientCall>, supports: Level) -> String {
         let (world, member, life) = (self.world.clone(), self.member, self.life);
-        let medium = Arc::new(Disk { world: world.clone(), member, life });
+        let medium = Arc::new(SimDisk { world: world.clone(), member, life });
         let wire = SimWire { world: world.clone(), member, life };
         let me = world.with(|inner| inner.member_of(member));
-        let settings = Settings {
+        let settings = StoreSettings {
             me,
             cluster: "sim".to_owned(),
             timing: self.setup.timing,
             snapshots: self.setup.snapshots,
             supports,
         };
-        let ground = Ground { medium, wire: Arc::new(wire.clone()), door: Box::new(wire) };
+        let ground =
+            Environment { block_store: medium, dialer: Arc::new(wire.clone()), listener: Box::new(wire) };
         let (store, events) = match Store::open_on(ground, settings).await {
             Ok(opened) => opened,
             Err(error) => return policies::causes(&error),
@@ -180,13 +181,13 @@ impl Body {
             return policies::causes(&error);
         }
         let ((reporter, reports), applied) = (mpsc::channel(REPORTS_MAX), broadcast::Sender::new(1));
-        let for_holders = ForHolders { reports: reporter, applied: applied.clone() };
+        let for_holders = HolderChannels { reports: reporter, applied: applied.clone() };
         tokio::spawn(self.answer(store.clone(), for_holders, calls));
-        if self.setup.tends_concerns {
-            tokio::spawn(supervisor::concerns::tend(store.clone()));
-            tokio::spawn(super::copies::tell_warnings(world.clone(), store.clone()));
+        if self.setup.reconciles_issues {
+            tokio::spawn(supervisor::concerns::run(store.clone()));
+            tokio::spawn(super::copies::report_warnings(world.clone(), store.clone()));
         }
-        let outside = Arc::new(SimOutside {
+        let outside = Arc::new(SimDrivers {
             world: world.clone(),
             member,
             life,
@@ -194,11 +195,15 @@ impl Body {
             provider_effect_max: self.setup.policy.fencing.provider_effect_max,
         });
         let heard = Arc::new(Counters::default());
-        let mut table = Table::new(clock::mono(), Arc::clone(&heard)).answering(me);
-        let echoes = self.setup.tends_concerns.then(|| table.witnessed(self.setup.seal.mark_key().clone()));
-        let ears = Ears::of(|commands, batches| listen(world.clone(), member, commands, batches, table));
+        let mut table = IngestTable::new(clock::mono(), Arc::clone(&heard)).replying_as(me);
+        let echoes = self
+            .setup
+            .reconciles_issues
+            .then(|| table.enable_watermarks(self.setup.seal.watermark_key().clone()));
+        let ingest =
+            IngestHandle::spawn(|commands, batches| listen(world.clone(), member, commands, batches, table));
         if let Some(echoes) = echoes {
-            tokio::spawn(supervisor::witnesses::tend(store.clone(), ears.commands.clone(), echoes));
+            tokio::spawn(supervisor::witnesses::run(store.clone(), ingest.commands.clone(), echoes));
         }
         let Ok(metrics) = Metrics::new("sim", member) else { return "no metrics".to_owned() };
         let (view, viewed) = watch::channel(Arc::new(View::default()));
@@ -207,21 +212,21 @@ impl Body {
         // Nobody asks here what the brain would do.
         let (_, questions) = mpsc::channel(1);
         let runtime = Runtime {
-            questions,
+            queries: questions,
             reports,
             store: store.clone(),
             events: self.overhear(events, applied),
-            ears,
-            heard,
+            ingest,
+            ingest_counters: heard,
             executor: Executor::new(store, Arc::clone(&outside)),
-            outside,
+            drivers: outside,
             seal: self.setup.seal.clone(),
             metrics,
             view,
             view_every: VIEW_EVERY,
             me,
             domain: format!("room-{member}"),
-            tape: Tape::none(),
+            flight_writer: FlightWriter::none(),
             devices: tokio::runtime::Handle::current(),
         };
         match runtime.run(stop).await {
@@ -268,8 +273,8 @@ impl Body {
     fn answer(
         &self,
         store: Store,
-        for_holders: ForHolders,
-        mut calls: mpsc::UnboundedReceiver<Call>,
+        for_holders: HolderChannels,
+        mut calls: mpsc::UnboundedReceiver<ClientCall>,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (world, member, life) = (self.world.clone(), self.member, self.life);
         async move {
@@ -278,14 +283,14 @@ impl Body {
                 tokio::spawn(async move {
                     let served = serve(&store, &for_holders, call).await;
                     world.with(|inner| match served {
-                        Some(Served::Answer { request, answer }) if inner.process(member).is(life) => {
+                        Some(CallResult::Answer { request, answer }) if inner.process(member).is(life) => {
                             inner.fact(Fact::Answered { request, answer });
                         }
-                        Some(Served::Removed(old)) if inner.process(member).is(life) => inner.retire(old),
-                        Some(Served::Disk { node, asked, answer }) if inner.process(member).is(life) => {
-                            inner.tell_guard(node, asked, answer);
+                        Some(CallResult::Removed(old)) if inner.process(member).is(life) => inner.retire(old),
+                        Some(CallResult::Disk { node, asked, answer }) if inner.process(member).is(life) => {
+                            inner.reply_to_guard(node, asked, answer);
                         }
-                        Some(Served::Hold(poll, answer)) if inner.process(member).is(life) => {
+                        Some(CallResult::Hold(poll, answer)) if inner.process(member).is(life) => {
                             inner.answer_holder(&poll, answer.as_ref());
                         }
                         Some(_) | None => {}
@@ -298,7 +303,7 @@ impl Body {
 
 /// As `clock::follow`. The members share one process here, so each gets its own offset back before it runs.
 async fn follow_time(world: World, member: MemberId, store: Store) {
-    let mut news = store.news();
+    let mut news = store.status_changes();
     loop {
         let offset = store.time_offset();
         clock::set_offset(offset);
@@ -315,7 +320,7 @@ async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
         let view = Arc::clone(&viewed.borrow_and_update());
         if view.differences > 0 {
             let what = format!("a short pass of {} differs from the full one", view.member);
-            world.with(|inner| inner.court.accuse(inner.now, "audit", what));
+            world.with(|inner| inner.checkers.accuse(inner.now, "audit", what));
         }
         if view.leads.is_some() {
             world.with(|inner| {
@@ -327,63 +332,63 @@ async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
 }
 
 #[derive(Clone)]
-struct ForHolders {
+struct HolderChannels {
     reports: mpsc::Sender<Input>,
     /// Wakes open polls, in place of the history.
     applied: broadcast::Sender<()>,
 }
 
-enum Served {
-    Hold(Box<HolderPoll>, Option<HolderAnswer>),
-    Answer { request: u64, answer: Answer },
+enum CallResult {
+    Hold(Box<HolderPoll>, Option<HolderResponse>),
+    Answer { request: u64, answer: ClientResponse },
     Removed(MemberId),
-    Disk { node: NodeId, asked: u64, answer: Option<DiskAnswer> },
+    Disk { node: NodeId, asked: u64, answer: Option<DiskResponse> },
 }
 
-async fn serve(store: &Store, for_holders: &ForHolders, call: Call) -> Option<Served> {
+async fn serve(store: &Store, for_holders: &HolderChannels, call: ClientCall) -> Option<CallResult> {
     match call {
-        Call::Propose { request, proposal } => {
+        ClientCall::Propose { request, proposal } => {
             let answer = match store.propose((*proposal).clone()).await {
-                Ok((index, _)) => Answer::Committed(index),
-                Err(ProposeError::OutcomeUnknown { .. }) => Answer::Unknown,
+                Ok((index, _)) => ClientResponse::Committed(index),
+                Err(ProposeError::OutcomeUnknown { .. }) => ClientResponse::Unknown,
                 Err(
                     ProposeError::NotLeader { .. }
                     | ProposeError::TooLarge { .. }
                     | ProposeError::AboveLevel { .. },
-                ) => Answer::Failed,
-                Err(ProposeError::Fatal(_)) => Answer::Unknown,
+                ) => ClientResponse::Failed,
+                Err(ProposeError::Fatal(_)) => ClientResponse::Unknown,
             };
-            Some(Served::Answer { request, answer })
+            Some(CallResult::Answer { request, answer })
         }
-        Call::Read { request } => {
+        ClientCall::Read { request } => {
             let answer = match store.barrier().await {
-                Ok(()) => Answer::State(store.read(|state| state.applied)),
-                Err(_) => Answer::Failed,
+                Ok(()) => ClientResponse::State(store.read(|state| state.applied)),
+                Err(_) => ClientResponse::Failed,
             };
-            Some(Served::Answer { request, answer })
+            Some(CallResult::Answer { request, answer })
         }
-        Call::Disk { node, asked, report } => {
-            let answer = supervisor::disks::answer(store, &node, report).await.ok();
-            Some(Served::Disk { node, asked, answer })
+        ClientCall::Disk { node, asked, report } => {
+            let answer = supervisor::disks::handle_report(store, &node, report).await.ok();
+            Some(CallResult::Disk { node, asked, answer })
         }
-        Call::Hold(poll) => {
+        ClientCall::Hold(poll) => {
             let (reports, news, known) =
                 (&for_holders.reports, for_holders.applied.subscribe(), poll.known.clone());
             let answer =
                 supervisor::holders::poll(store, reports, news, &poll.node, &poll.report, known).await;
-            Some(Served::Hold(poll, answer))
+            Some(CallResult::Hold(poll, answer))
         }
-        Call::Admit(member) => {
+        ClientCall::Admit(member) => {
             drop(store.add_learner(address(member)).await);
             drop(store.promote(member).await);
             None
         }
-        Call::Remove { old, new } => {
+        ClientCall::Remove { old, new } => {
             let votes = store.members().iter().any(|member| member.id == new && member.voter);
             let removed = votes && store.remove(old).await.is_ok();
-            removed.then_some(Served::Removed(old))
+            removed.then_some(CallResult::Removed(old))
         }
-        Call::Transfer(member) => {
+        ClientCall::Transfer(member) => {
             drop(store.transfer(member).await);
             None
         }
@@ -396,26 +401,26 @@ async fn listen(
     member: MemberId,
     mut commands: mpsc::Receiver<Command>,
     batches: mpsc::Sender<Batch>,
-    mut table: Table,
+    mut table: IngestTable,
 ) -> Result<(), IngestError> {
     let mut marked_at = 0;
-    let mut ticks = tokio::time::interval(EARS_TICK);
+    let mut ticks = tokio::time::interval(INGEST_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let arrived = std::future::poll_fn(|context| {
             world.with(|inner| {
                 let process = inner.process(member);
-                process.ears = process.inbox.is_empty().then(|| context.waker().clone());
-                if process.ears.is_some() { Poll::Pending } else { Poll::Ready(()) }
+                process.ingest_waker = process.inbox.is_empty().then(|| context.waker().clone());
+                if process.ingest_waker.is_some() { Poll::Pending } else { Poll::Ready(()) }
             })
         });
         let ticked = tokio::select! {
             command = commands.recv() => match command {
                 Some(command) => {
-                    if let Command::Mark(_) = command {
+                    if let Command::Watermark(_) = command {
                         marked_at = world.with(|inner| inner.now);
                     }
-                    table.obey(command, clock::mono());
+                    table.apply_command(command, clock::mono());
                     false
                 }
                 None => return Ok(()),
@@ -426,14 +431,14 @@ async fn listen(
         // As in the product: what has arrived comes before silence.
         for datagram in world.with(|inner| std::mem::take(&mut inner.process(member).inbox)) {
             table.datagram(&datagram, clock::mono());
-            if let Some(mark) = table.take_mark() {
+            if let Some(mark) = table.take_watermark() {
                 world.with(|inner| inner.send_mark(member, &datagram, marked_at, mark));
             }
         }
         if ticked {
             table.tick(clock::mono());
         }
-        if let Some(batch) = table.take_news()
+        if let Some(batch) = table.take_batch()
             && batches.send(batch).await.is_err()
         {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The deterministic simulator: the whole product in a world that is made of one seed.
+//! The deterministic simulator: runs the whole product in an environment generated from one seed.
 //!
 //! What this is: three or five members, each the real engine, the real store (openraft and redb), the real loop and
 //! executor, on simulated disks, networks, clocks, BMCs, volumes and switches.
@@ -55,4 +55,4 @@ mod upgrade;
 mod witness;
 pub mod world;
 
-pub use world::Death;
+pub use world::ExitCause;

@@ -1,13 +1,13 @@
-//! A machine keeps its first name in the world. The cluster and the checkers know it by the name that it is described under.
+//! Maps node names. The simulation keeps a machine's original name; the cluster and the checkers use its name in the inventory.
 
 use policies::NodeId;
 use std::collections::BTreeMap;
 
-/// The described name of each machine that was renamed.
+/// The inventory name of each renamed machine.
 #[derive(Debug, Default)]
-pub(super) struct Names(BTreeMap<NodeId, NodeId>);
+pub(super) struct NodeNames(BTreeMap<NodeId, NodeId>);
 
-impl Names {
+impl NodeNames {
     pub(super) fn described<'a>(&'a self, machine: &'a NodeId) -> &'a NodeId {
         self.0.get(machine).unwrap_or(machine)
     }

@@ -1,13 +1,13 @@
-//! The network between members: byte streams that are late, stall, break and cross each other.
+//! The network between members: byte streams that are delayed, stall, break and overtake each other.
 //!
 //! Why it exists: members talk over TCP. What TCP lets through is order within one stream; what it does not promise is
 //! when, and what one stream says against another. A lost packet is a stall, not a gap.
 //! What it never does: look at the bytes.
 
 use super::half_broken::Breakage;
-use super::world::{Inner, World};
+use super::world::{World, WorldState};
 use policies::MemberId;
-use raft_store::ground::{Door, Knock, Later, Proven, Stream, Wire};
+use raft_store::ground::{BoxFuture, Dialer, IdentityCheck, Incoming, Listener, PeerStream};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::pin::Pin;
@@ -22,21 +22,21 @@ const DIAL_LIMIT: u64 = 10_000_000;
 
 /// One end of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct End {
+pub struct StreamEnd {
     stream: u64,
     /// True for the end that dialled.
     dialled: bool,
 }
 
-impl End {
-    fn other(self) -> End {
-        End { dialled: !self.dialled, ..self }
+impl StreamEnd {
+    fn other(self) -> StreamEnd {
+        StreamEnd { dialled: !self.dialled, ..self }
     }
 }
 
 /// What an end has received and not yet read.
 #[derive(Debug, Default)]
-struct Receiving {
+struct ReceiveBuffer {
     bytes: VecDeque<u8>,
     closed: bool,
     reset: bool,
@@ -46,14 +46,14 @@ struct Receiving {
 }
 
 /// A connection that waits to be accepted: who dialled, and our end.
-type Waiting = (MemberId, End);
+type PendingAccept = (MemberId, StreamEnd);
 
 /// All streams, and the state of every way from one member to another.
 #[derive(Debug, Default)]
 pub struct Net {
     next: u64,
-    ends: BTreeMap<End, (MemberId, u64, Receiving)>,
-    knocking: BTreeMap<MemberId, (VecDeque<Waiting>, Option<Waker>)>,
+    ends: BTreeMap<StreamEnd, (MemberId, u64, ReceiveBuffer)>,
+    knocking: BTreeMap<MemberId, (VecDeque<PendingAccept>, Option<Waker>)>,
     /// Ways that are cut, in this direction, until this time.
     pub cut: BTreeMap<(MemberId, MemberId), u64>,
     pub half_broken: Option<(MemberId, Breakage)>,
@@ -65,7 +65,7 @@ pub struct Net {
     pub delay: u64,
 }
 
-impl Inner {
+impl WorldState {
     pub(super) fn is_cut(&self, from: MemberId, to: MemberId) -> bool {
         let outcast = |member| self.processes.get(&member).is_some_and(|process| process.outcast);
         let cut = self.net.cut.get(&(from, to)).is_some_and(|until| self.now < *until);
@@ -82,7 +82,7 @@ impl Inner {
     }
 
     /// Delivers `what` to the other side as soon as the way lets it through.
-    fn carry(&mut self, from: End, what: Packet, pause: u64) {
+    fn carry(&mut self, from: StreamEnd, what: Packet, pause: u64) {
         let Some((sender, ..)) = self.net.ends.get(&from) else { return };
         let sender = *sender;
         let Some((receiver, _, receiving)) = self.net.ends.get(&from.other()) else { return };
@@ -109,7 +109,7 @@ impl Inner {
         self.at(at, move |inner| inner.arrive(from.other(), what));
     }
 
-    fn arrive(&mut self, at: End, what: Packet) {
+    fn arrive(&mut self, at: StreamEnd, what: Packet) {
         let Some((member, life, receiving)) = self.net.ends.get_mut(&at) else { return };
         let (member, life) = (*member, *life);
         match what {
@@ -131,9 +131,10 @@ impl Inner {
     /// The streams of a life that is over: the kernel of a killed process closes them, a machine without power does
     /// not.
     pub(super) fn close_streams(&mut self, member: MemberId, life: u64) {
-        let ours =
-            |(_, (whose, which, _)): &(&End, &(MemberId, u64, Receiving))| (*whose, *which) == (member, life);
-        let ends: Vec<End> = self.net.ends.iter().filter(ours).map(|(end, _)| *end).collect();
+        let ours = |(_, (whose, which, _)): &(&StreamEnd, &(MemberId, u64, ReceiveBuffer))| {
+            (*whose, *which) == (member, life)
+        };
+        let ends: Vec<StreamEnd> = self.net.ends.iter().filter(ours).map(|(end, _)| *end).collect();
         for end in ends {
             self.carry(end, Packet::Reset, 0);
         }
@@ -156,7 +157,7 @@ enum Packet {
 /// A member's own end of a stream.
 struct SimStream {
     world: World,
-    end: End,
+    end: StreamEnd,
     life: (MemberId, u64),
     unsent: Vec<u8>,
 }
@@ -199,7 +200,7 @@ impl AsyncRead for SimStream {
 impl AsyncWrite for SimStream {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         let end = self.end;
-        let is_reset = |inner: &mut Inner| inner.net.ends.get(&end).is_none_or(|(.., end)| end.reset);
+        let is_reset = |inner: &mut WorldState| inner.net.ends.get(&end).is_none_or(|(.., end)| end.reset);
         if self.world.with(is_reset) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
@@ -247,14 +248,14 @@ pub struct SimWire {
 }
 
 impl SimWire {
-    fn stream(&self, end: End) -> Box<dyn Stream> {
+    fn stream(&self, end: StreamEnd) -> Box<dyn PeerStream> {
         let life = (self.member, self.life);
         Box::new(SimStream { world: self.world.clone(), end, life, unsent: vec![] })
     }
 }
 
-impl Wire for SimWire {
-    fn dial(&self, member: u64, _address: &str) -> Later<io::Result<Box<dyn Stream>>> {
+impl Dialer for SimWire {
+    fn dial(&self, member: u64, _address: &str) -> BoxFuture<io::Result<Box<dyn PeerStream>>> {
         let (wire, to) = (self.clone(), MemberId(member));
         Box::pin(async move {
             let (answer, answered) = oneshot::channel();
@@ -265,8 +266,8 @@ impl Wire for SimWire {
     }
 }
 
-impl Door for SimWire {
-    fn accept(&self) -> Later<io::Result<Knock>> {
+impl Listener for SimWire {
+    fn accept(&self) -> BoxFuture<io::Result<Incoming>> {
         let wire = self.clone();
         Box::pin(async move {
             let (from, end) = std::future::poll_fn(|context| {
@@ -280,16 +281,19 @@ impl Door for SimWire {
             .await;
             let stream = wire.stream(end);
             let certified = wire.world.with(|inner| inner.member_of(from));
-            let proven: Proven = Box::new(move |member| member == certified.0);
-            Ok(Knock { from: from.to_string(), enters: Box::pin(async move { Ok((stream, proven)) }) })
+            let proven: IdentityCheck = Box::new(move |member| member == certified.0);
+            Ok(Incoming {
+                from: from.to_string(),
+                authenticated: Box::pin(async move { Ok((stream, proven)) }),
+            })
         })
     }
 }
 
 /// Where the end of a connection attempt goes.
-type Dialled = oneshot::Sender<io::Result<End>>;
+type Dialled = oneshot::Sender<io::Result<StreamEnd>>;
 
-impl Inner {
+impl WorldState {
     /// Nobody answers; the dialler gives up by itself.
     fn leave_unanswered(&mut self, answer: Dialled) {
         self.at(self.now + DIAL_LIMIT, move |_| drop(answer));
@@ -320,9 +324,9 @@ impl Inner {
                 return inner.at(back, move |_| drop(answer.send(Err(refused))));
             }
             inner.net.next += 1;
-            let ours = End { stream: inner.net.next, dialled: true };
-            inner.net.ends.insert(ours, (from.0, from.1, Receiving::default()));
-            inner.net.ends.insert(ours.other(), (to, life, Receiving::default()));
+            let ours = StreamEnd { stream: inner.net.next, dialled: true };
+            inner.net.ends.insert(ours, (from.0, from.1, ReceiveBuffer::default()));
+            inner.net.ends.insert(ours.other(), (to, life, ReceiveBuffer::default()));
             let (waiting, waker) = inner.net.knocking.entry(to).or_default();
             waiting.push_back((from.0, ours.other()));
             if let Some(waker) = waker.take() {

@@ -3,16 +3,16 @@
 //! Some commands state a fact that the cluster cannot check. This operator makes the fact true at the moment at which the
 //! command is accepted.
 
-use super::array::Manner;
-use super::fault::{Fault, Order};
-use super::machine::Mood;
-use super::scene::{Inventory, name, sealed};
-use super::script::{Mode, Script, death, down, manner, member, node};
+use super::array::ProviderFaultMode;
+use super::fault::{Fault, OperatorAction};
+use super::machine::BmcFaultMode;
+use super::scene::{SimInventory, name, sealed};
+use super::script::{Mode, Script, death, down, member, node, random_provider_mode};
 use super::small::{FOR_EVER, rack};
-use super::world::{Death, Inner};
-use checkers::Deed;
+use super::world::{ExitCause, WorldState};
+use checkers::DeviceCommand;
 use ha_agent::key::Key;
-use operator::{Dice, Drawn, Kind};
+use operator::{Dice, GeneratedOrder, Kind};
 use policies::{
     Command, Documents, InstanceId, LogIndex, MemberId, Millis, Network, Node, NodeId, NodeState, Object,
     Sealed,
@@ -42,7 +42,7 @@ pub(super) fn script(seed: u64) -> Script {
     let (pause, mut now, mut faults) = (dice.between(200, 800), 0, vec![]);
     while now < LENGTH {
         now += dice.between(1, 2 * pause);
-        faults.push((now, Fault::Order(Order::Drawn(dice.draw()))));
+        faults.push((now, Fault::Order(OperatorAction::Drawn(dice.draw()))));
     }
     faults.extend((0..dice.between(3, 12)).map(|_| (dice.between(0, LENGTH), trouble(dice, &script))));
     faults.extend((0..dice.between(0, 12)).map(|_| (dice.between(0, LENGTH), Fault::FencedBoot)));
@@ -53,7 +53,7 @@ pub(super) fn script(seed: u64) -> Script {
         // One that is down already would come back by itself.
         faults.retain(|(at, it)| !matches!(it, Fault::Die { .. }) || *at > begins || at + 7_000 < begins);
         faults.extend(
-            (1..=3).map(|id| (begins, Fault::Die { member: MemberId(id), death: Death::Power, down })),
+            (1..=3).map(|id| (begins, Fault::Die { member: MemberId(id), death: ExitCause::Power, down })),
         );
         script.end += down;
     }
@@ -72,9 +72,13 @@ fn trouble(dice: &mut Dice, script: &Script) -> Fault {
         3 => Fault::PowerLoss { node, with_bmc: false },
         4 => Fault::Panic { node },
         5 => Fault::AgentDies { node, length },
-        6 | 7 => Fault::Bmc { node, mood: *dice.one_of(&[Mood::Dead, Mood::Late, Mood::Refuses]), length },
-        8 => Fault::Provider { device, manner: manner(dice), length },
-        9 | 10 => Fault::Provider { device, manner: Manner::Refuses, length: 2 * length },
+        6 | 7 => Fault::Bmc {
+            node,
+            fault_mode: *dice.one_of(&[BmcFaultMode::Dead, BmcFaultMode::Late, BmcFaultMode::Refuses]),
+            length,
+        },
+        8 => Fault::Provider { device, fault_mode: random_provider_mode(dice), length },
+        9 | 10 => Fault::Provider { device, fault_mode: ProviderFaultMode::Refuses, length: 2 * length },
         11 => Fault::Die { member, death: death(dice), down: down(dice) },
         12 => Fault::Pause { member, length: length / 4 },
         _ => Fault::Echo { in_thousand: dice.between(100, 800), length },
@@ -82,7 +86,7 @@ fn trouble(dice: &mut Dice, script: &Script) -> Fault {
 }
 
 pub(super) struct Operator {
-    site: operator::Inventory,
+    site: operator::SiteInventory,
     seal: Seal,
     keys: BTreeMap<NodeId, Key>,
     /// Agents' keys, by the name that they are sealed for. Sealing one again would look like a new key.
@@ -92,9 +96,9 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub(super) fn new(Inventory { documents, keys }: &Inventory, seal: &Seal) -> Operator {
+    pub(super) fn new(SimInventory { documents, keys }: &SimInventory, seal: &Seal) -> Operator {
         Operator {
-            site: operator::Inventory { documents: documents.clone() },
+            site: operator::SiteInventory { documents: documents.clone() },
             seal: seal.clone(),
             keys: keys.clone(),
             sealed: documents
@@ -118,22 +122,23 @@ fn machine_of(node: &Node) -> NodeId {
     name(node.initiator.as_deref().unwrap_or_default())
 }
 
-impl Inner {
+impl WorldState {
     pub(super) fn give_drawn_order(&mut self, seed: u64) {
         let Some(now) = self.someone().map(|member| self.process(member).time()) else { return };
-        let (Some(person), scene) = (&mut self.operator, &self.court.scene) else { return };
-        let Drawn { by, mut command } = operator::draw(&scene.state, &person.site, &mut Dice::new(seed), now);
+        let (Some(person), context) = (&mut self.operator, &self.checkers.scene) else { return };
+        let GeneratedOrder { by, mut command } =
+            operator::draw(&context.state, &person.site, &mut Dice::new(seed), now);
         let mut prepare = |documents: &mut Documents| {
             for node in &mut documents.nodes {
                 node.name = self.names.described(&machine_of(node)).clone();
                 person.seal_key(node);
             }
-            documents.instances.iter().any(|it| !scene.state.instances.contains_key(&it.name))
+            documents.instances.iter().any(|it| !context.state.instances.contains_key(&it.name))
         };
         #[expect(clippy::wildcard_enum_match_arm, reason = "no other command has a description")]
-        let needs_hands = match &mut command {
-            Command::Describe(documents) => prepare(documents),
-            Command::Piece { documents, .. } => prepare(Arc::make_mut(documents)),
+        let needs_manual_step = match &mut command {
+            Command::ApplyInventory(documents) => prepare(documents),
+            Command::Chunk { documents, .. } => prepare(Arc::make_mut(documents)),
             Command::Rename { to, .. } => {
                 person.seal_key(to);
                 false
@@ -143,14 +148,14 @@ impl Inner {
             }
         };
         // A late command would undo what is done by hand.
-        if !needs_hands || !scene.truth.commands.keys().any(Deed::gives) {
+        if !needs_manual_step || !context.truth.commands.keys().any(DeviceCommand::gives) {
             self.propose(&by, command);
         }
     }
 
     /// Does by hand what this accepted command says is so.
     pub(super) fn make_true(&mut self, command: &Command) {
-        let state = &self.court.scene.state;
+        let state = &self.checkers.scene.state;
         let is_free = |node| {
             let state = state.nodes.get(node).map(|it| &it.state);
             matches!(state, None | Some(NodeState::Spare | NodeState::Cleaning { .. }))
@@ -158,7 +163,7 @@ impl Inner {
         #[expect(clippy::wildcard_enum_match_arm, reason = "no other command states a fact about this world")]
         match command {
             Command::ConfirmOff { node, .. } => self.lose_power(&self.names.machine(node)),
-            Command::ConfirmStep { .. } => self.do_by_hand(state.applied),
+            Command::ConfirmStep { .. } => self.do_manually(state.applied),
             Command::Adopt { instance, .. } => self.install(instance),
             Command::Release { node, .. } => self.strip(&self.names.machine(node)),
             Command::Cordon { node, on: false } | Command::Delete { what: Object::Node(node), .. } => {
@@ -170,7 +175,7 @@ impl Inner {
             _ => {}
         }
         let Some(person) = &mut self.operator else { return };
-        let described = BTreeSet::from_iter(self.court.scene.state.instances.keys().cloned());
+        let described = BTreeSet::from_iter(self.checkers.scene.state.instances.keys().cloned());
         // Before the inventory is described for the first time.
         if described.is_empty() && !matches!(command, Command::Delete { .. }) {
             return;
@@ -179,35 +184,39 @@ impl Inner {
         described.difference(&before).for_each(|instance| self.install(instance));
     }
 
-    fn do_by_hand(&mut self, token: LogIndex) {
-        let operation = self.court.scene.state.operation(token);
-        let Some(mut deed) = operation.and_then(|it| Deed::by(&it.intent.action)) else { return };
-        if let Some(node) = deed.node_mut() {
+    fn do_manually(&mut self, token: LogIndex) {
+        let operation = self.checkers.scene.state.operation(token);
+        let Some(mut command) = operation.and_then(|it| DeviceCommand::by(&it.intent.action)) else { return };
+        if let Some(node) = command.node_mut() {
             *node = self.names.machine(node);
         }
-        if let Deed::Revoke { node, volume } = &deed {
-            self.revoke_by_hand(node, volume);
-        } else if let Deed::PowerOn { node } = &deed {
+        if let DeviceCommand::Revoke { node, volume } = &command {
+            self.revoke_manually(node, volume);
+        } else if let DeviceCommand::PowerOn { node } = &command {
             self.gain_power(node);
         } else {
-            self.take_effect(&deed);
+            self.take_effect(&command);
         }
     }
 
     /// Takes the instance from wherever it is, and starts it where it is recorded.
     fn install(&mut self, name: &InstanceId) {
-        let record = self.court.scene.state.instances[name].clone();
+        let record = self.checkers.scene.state.instances[name].clone();
         let node = self.names.machine(&record.node);
         for holder in self.array.nodes_of(&record.instance).iter().chain([&node]) {
             self.strip(holder);
         }
         for it in &record.instance.volumes {
-            self.take_effect(&Deed::Attach { node: node.clone(), volume: it.volume.clone() });
+            self.take_effect(&DeviceCommand::Attach { node: node.clone(), volume: it.volume.clone() });
         }
         for it in record.instance.networks.iter().filter_map(Network::vlans) {
-            self.take_effect(&Deed::Open { node: node.clone(), vlan: it.vlan });
+            self.take_effect(&DeviceCommand::Open { node: node.clone(), vlan: it.vlan });
         }
-        self.take_effect(&Deed::Boot { node: node.clone(), instance: name.clone(), epoch: record.epoch });
+        self.take_effect(&DeviceCommand::Boot {
+            node: node.clone(),
+            instance: name.clone(),
+            epoch: record.epoch,
+        });
         self.gain_power(&node);
     }
 }

@@ -1,27 +1,27 @@
-//! What a member reaches the world by: BMCs, providers, questions to kernels.
+//! A member's simulated drivers: BMCs, providers and probes.
 //!
 //! Why it exists: the product's executor, its fencing algorithm and its carry-out algorithm are the real ones; only
 //! the device at the far end is simulated. A command that was sent belongs to the world: it arrives even if its sender
 //! is dead by then, late, or twice.
 //! What it never does: break the physical assumption of R5: what has not taken effect by `effect_max` never will.
 
-use super::array::{Manner, No};
-use super::fault::Moment;
+use super::array::{DeviceRejection, ProviderFaultMode};
+use super::fault::TrapTrigger;
 use super::half_broken::Breakage;
-use super::machine::{Mood, password};
+use super::machine::{BmcFaultMode, password};
 use super::scene::name;
-use super::world::{Inner, World};
-use checkers::{Deed, Fact};
-use fencing::{Act, DriverError, Look, PowerDriver, Weight};
+use super::world::{World, WorldState};
+use checkers::{DeviceCommand, Fact};
+use fencing::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
 use policies::{
     Check, FenceLevel, Finding, Identity, LogIndex, MemberId, Millis, NodeId, Permit, Power, Probe,
     ProbeFault, Provider, Refusal,
 };
-use provisioning::{ProviderError, State, Wish};
+use provisioning::{DesiredState, ProviderError, ProviderReading};
 use std::sync::Arc;
 use std::time::Duration;
-use supervisor::outside::Outside;
-use supervisor::probe::{About, Answer};
+use supervisor::outside::Drivers;
+use supervisor::probe::{ProbePurpose, ProbeResponse};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -30,9 +30,9 @@ const MUTE_AFTER: Duration = Duration::from_millis(700);
 /// Safety margin between the latest effect and what the policy promises, in µs.
 const MARGIN: u64 = 100_000;
 
-/// The world as one life of a member reaches it.
+/// The drivers of one incarnation of a member.
 #[derive(Clone, Debug)]
-pub struct SimOutside {
+pub struct SimDrivers {
     pub world: World,
     pub member: MemberId,
     pub life: u64,
@@ -45,13 +45,13 @@ pub struct SimOutside {
 /// One node's BMC.
 #[derive(Debug)]
 pub struct SimPower {
-    outside: SimOutside,
+    outside: SimDrivers,
     node: NodeId,
 }
 
-impl Outside for SimOutside {
+impl Drivers for SimDrivers {
     type Power = SimPower;
-    type Provider = SimOutside;
+    type Provider = SimDrivers;
 
     fn power(&self, FenceLevel { node, level, .. }: &FenceLevel) -> Result<Arc<SimPower>, Refusal> {
         let known = node.fencing.get(*level).is_some();
@@ -65,7 +65,7 @@ impl Outside for SimOutside {
         known.then(|| Arc::new(power)).ok_or_else(missing)
     }
 
-    fn provider(&self, _provider: &Provider) -> Result<SimOutside, Refusal> {
+    fn provider(&self, _provider: &Provider) -> Result<SimDrivers, Refusal> {
         Ok(self.clone())
     }
 
@@ -73,10 +73,18 @@ impl Outside for SimOutside {
         true
     }
 
-    async fn ask(&self, probe: &Probe, _about: About, count: u32, interval: Duration) -> Answer {
-        let (Some(name), end) = (&probe.tcp, Instant::now() + interval * count) else { return Answer::Mute };
+    async fn probe(
+        &self,
+        probe: &Probe,
+        _about: ProbePurpose,
+        count: u32,
+        interval: Duration,
+    ) -> ProbeResponse {
+        let (Some(name), end) = (&probe.tcp, Instant::now() + interval * count) else {
+            return ProbeResponse::NoReply;
+        };
         let Ok(node) = name.parse::<NodeId>() else {
-            return Answer::CouldNotAsk(ProbeFault::Unresolved, name.clone());
+            return ProbeResponse::Inconclusive(ProbeFault::Unresolved, name.clone());
         };
         for _ in 0..count {
             let (answer, answered) = oneshot::channel();
@@ -93,53 +101,53 @@ impl Outside for SimOutside {
                 });
             });
             if let Ok(Ok(())) = timeout_at(Instant::now() + interval, answered).await {
-                return Answer::Answers;
+                return ProbeResponse::Replied;
             }
         }
         tokio::time::sleep_until(end).await;
-        Answer::Mute
+        ProbeResponse::NoReply
     }
 }
 
-impl SimOutside {
-    fn is_over(&self, inner: &mut Inner) -> bool {
+impl SimDrivers {
+    fn is_over(&self, inner: &mut WorldState) -> bool {
         !inner.process(self.member).is(self.life)
     }
 
-    fn deed(&self, wish: &Wish) -> Result<Deed, ProviderError> {
-        let mut deed = Deed::of(wish).ok_or_else(|| no_cloud(wish))?;
-        if let Deed::Boot { node, .. } = &mut deed {
+    fn device_command(&self, desired: &DesiredState) -> Result<DeviceCommand, ProviderError> {
+        let mut command = DeviceCommand::of(desired).ok_or_else(|| no_cloud(desired))?;
+        if let DeviceCommand::Boot { node, .. } = &mut command {
             *node = self.world.with(|inner| inner.names.machine(node));
         }
-        Ok(deed)
+        Ok(command)
     }
 
     /// Says that a command leaves, and whether it really does.
-    fn send(&self, inner: &mut Inner, deed: &Deed, token: Option<LogIndex>) -> bool {
+    fn send(&self, inner: &mut WorldState, command: &DeviceCommand, token: Option<LogIndex>) -> bool {
         if self.is_over(inner) {
             return false;
         }
-        inner.fact(Fact::Sent { member: inner.member_of(self.member), deed: deed.clone(), token });
+        inner.fact(Fact::Sent { member: inner.member_of(self.member), command: command.clone(), token });
         inner.maybe_die_after_send(self.member);
         true
     }
 }
 
-/// How soon a device obeys.
+/// How soon a device executes a command.
 #[derive(Clone, Copy, Debug)]
-enum Pace {
+enum DeviceLatency {
     Usual,
     Slow,
     Late,
 }
 
 /// When a command takes effect, in µs from now: usually soon, sometimes as late as it may; a slow device is often late.
-fn effect_delay(inner: &mut Inner, pace: Pace, max: Millis) -> u64 {
+fn effect_delay(inner: &mut WorldState, pace: DeviceLatency, max: Millis) -> u64 {
     let latest = (max.0 * 1000).saturating_sub(MARGIN);
     let late = match pace {
-        Pace::Usual => inner.dice.chance(10),
-        Pace::Slow => inner.dice.chance(300),
-        Pace::Late => true,
+        DeviceLatency::Usual => inner.dice.chance(10),
+        DeviceLatency::Slow => inner.dice.chance(300),
+        DeviceLatency::Late => true,
     };
     match late {
         true => inner.dice.between(0, latest),
@@ -148,21 +156,26 @@ fn effect_delay(inner: &mut Inner, pace: Pace, max: Millis) -> u64 {
 }
 
 impl PowerDriver for SimPower {
-    async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
+    async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         let (answer, answered) = oneshot::channel();
         let (node, member) = (self.node.clone(), self.outside.member);
         self.outside.world.with(|inner| {
             if self.outside.is_over(inner) || inner.has(member, Breakage::NoBmcs) {
                 return;
             }
-            let slow = if let Mood::Slow(ms) = inner.machine(&node).mood { ms * 1000 } else { 0 };
+            let slow =
+                if let BmcFaultMode::Slow(ms) = inner.machine(&node).fault_mode { ms * 1000 } else { 0 };
             let delay = inner.dice.between(200, 3_000) + slow;
             let node = node.clone();
             inner.after(delay, move |inner| {
                 if let Some(on) = inner.machine(&node).reads_on() {
                     inner.fact(Fact::Looked { member, node, on });
                     let power = if on { Power::On } else { Power::Off };
-                    drop(answer.send(Look { power, identity: Identity::default(), weight: Weight::Lasts }));
+                    drop(answer.send(PowerStatus {
+                        power,
+                        identity: Identity::default(),
+                        confidence: Confidence::Stable,
+                    }));
                 }
             });
         });
@@ -178,31 +191,40 @@ impl PowerDriver for SimPower {
         }
     }
 
-    async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
+    async fn act(
+        &self,
+        act: PowerCommand,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), DriverError> {
         permit.check().map_err(DriverError::NotPermitted)?;
         let node = self.node.clone();
-        let (deed, on) = match act {
-            Act::On => (Deed::PowerOn { node: node.clone() }, true),
-            Act::Off => (Deed::PowerOff { node: node.clone() }, false),
-            Act::SoftOff => {
-                return self.touch(Deed::ShutDown { node }, Inner::press_button, deadline).await;
+        let (command, on) = match act {
+            PowerCommand::On => (DeviceCommand::PowerOn { node: node.clone() }, true),
+            PowerCommand::Off => (DeviceCommand::PowerOff { node: node.clone() }, false),
+            PowerCommand::SoftOff => {
+                return self
+                    .touch(DeviceCommand::ShutDown { node }, WorldState::press_button, deadline)
+                    .await;
             }
-            Act::Interrupt => return self.touch(Deed::Interrupt { node }, Inner::interrupt, deadline).await,
+            PowerCommand::Interrupt => {
+                return self.touch(DeviceCommand::Interrupt { node }, WorldState::interrupt, deadline).await;
+            }
         };
         let (answer, answered) = oneshot::channel();
         self.outside.world.with(|inner| {
-            if !self.outside.send(inner, &deed, None) {
+            if !self.outside.send(inner, &command, None) {
                 return;
             }
             let max = self.outside.power_effect_max;
             let pace = inner.power_pace(&node);
             let delay = effect_delay(inner, pace, max);
             if inner.dice.chance(inner.echo) {
-                let again = effect_delay(inner, Pace::Late, max).max(delay);
-                let (node, deed) = (node.clone(), deed.clone());
-                inner.travel(again, deed, move |inner| inner.obey_power(&node, on).0);
+                let again = effect_delay(inner, DeviceLatency::Late, max).max(delay);
+                let (node, command) = (node.clone(), command.clone());
+                inner.travel(again, command, move |inner| inner.obey_power(&node, on).0);
             }
-            inner.travel(delay, deed, move |inner| {
+            inner.travel(delay, command, move |inner| {
                 let (obeyed, says) = inner.obey_power(&node, on);
                 if let Some(says) = says {
                     let back = inner.dice.between(200, 3_000);
@@ -228,22 +250,22 @@ impl SimPower {
     /// operating system's.
     async fn touch(
         &self,
-        deed: Deed,
-        effect: fn(&mut Inner, &NodeId),
+        command: DeviceCommand,
+        effect: fn(&mut WorldState, &NodeId),
         deadline: Instant,
     ) -> Result<(), DriverError> {
         let (answer, answered) = oneshot::channel();
         let node = self.node.clone();
         self.outside.world.with(|inner| {
-            if !self.outside.send(inner, &deed, None) {
+            if !self.outside.send(inner, &command, None) {
                 return;
             }
             let pace = inner.power_pace(&node);
             let delay = effect_delay(inner, pace, self.outside.power_effect_max);
-            inner.travel(delay, deed.clone(), move |inner| {
+            inner.travel(delay, command.clone(), move |inner| {
                 let (obeys, says) = inner.takes_power_command(&node);
                 if obeys && inner.machine(&node).power {
-                    inner.fact(Fact::Struck { deed });
+                    inner.fact(Fact::Struck { command });
                     effect(inner, &node);
                 }
                 if let Some(says) = says {
@@ -270,7 +292,7 @@ impl SimPower {
     }
 }
 
-impl Inner {
+impl WorldState {
     /// A power command arrives. Whether it has an effect, and what the BMC answers (`None`: nothing).
     fn obey_power(&mut self, node: &NodeId, on: bool) -> (bool, Option<bool>) {
         let (obeys, says) = self.takes_power_command(node);
@@ -284,98 +306,114 @@ impl Inner {
     fn takes_power_command(&mut self, node: &NodeId) -> (bool, Option<bool>) {
         let machine = self.machine(node);
         let unpowered = machine.bmc_dies_with_power && !machine.power;
-        match machine.mood {
+        match machine.fault_mode {
             _ if unpowered => (false, None),
-            Mood::Dead => (false, None),
-            Mood::Full | Mood::Refuses => (false, Some(false)),
-            Mood::Late => (true, None),
-            Mood::Honest | Mood::Slow(_) | Mood::Lies => (true, Some(true)),
+            BmcFaultMode::Dead => (false, None),
+            BmcFaultMode::Full | BmcFaultMode::Refuses => (false, Some(false)),
+            BmcFaultMode::Late => (true, None),
+            BmcFaultMode::Honest | BmcFaultMode::Slow(_) | BmcFaultMode::Lies => (true, Some(true)),
         }
     }
 
-    fn power_pace(&mut self, node: &NodeId) -> Pace {
-        match self.machine(node).mood {
-            Mood::Late => Pace::Late,
-            Mood::Slow(_) => Pace::Slow,
-            Mood::Honest | Mood::Lies | Mood::Dead | Mood::Full | Mood::Refuses => Pace::Usual,
+    fn power_pace(&mut self, node: &NodeId) -> DeviceLatency {
+        match self.machine(node).fault_mode {
+            BmcFaultMode::Late => DeviceLatency::Late,
+            BmcFaultMode::Slow(_) => DeviceLatency::Slow,
+            BmcFaultMode::Honest
+            | BmcFaultMode::Lies
+            | BmcFaultMode::Dead
+            | BmcFaultMode::Full
+            | BmcFaultMode::Refuses => DeviceLatency::Usual,
         }
     }
 
     /// A command is under way for `delay` µs.
-    fn travel(&mut self, delay: u64, deed: Deed, arrive: impl FnOnce(&mut Inner) -> bool + Send + 'static) {
-        self.under_way(deed.clone(), 1);
+    fn travel(
+        &mut self,
+        delay: u64,
+        command: DeviceCommand,
+        arrive: impl FnOnce(&mut WorldState) -> bool + Send + 'static,
+    ) {
+        self.under_way(command.clone(), 1);
         self.after(delay, move |inner| {
-            inner.under_way(deed, -1);
+            inner.under_way(command, -1);
             arrive(inner);
         });
     }
 
-    fn under_way(&mut self, mut deed: Deed, change: i64) {
-        if let Some(node) = deed.node_mut() {
+    fn under_way(&mut self, mut command: DeviceCommand, change: i64) {
+        if let Some(node) = command.node_mut() {
             *node = self.names.described(node).clone();
         }
-        self.court.under_way(&deed, change);
+        self.checkers.under_way(&command, change);
     }
 }
 
 /// Which of the array's three devices is meant.
-fn device(deed: &Deed) -> usize {
-    match deed {
-        Deed::Revoke { .. }
-        | Deed::Snapshot { .. }
-        | Deed::Make { .. }
-        | Deed::Restore { .. }
-        | Deed::Attach { .. }
-        | Deed::PowerOff { .. }
-        | Deed::ShutDown { .. }
-        | Deed::Interrupt { .. }
-        | Deed::PowerOn { .. } => 0,
-        Deed::Close { .. } | Deed::Open { .. } => 1,
-        Deed::Boot { .. } => 2,
+fn device(command: &DeviceCommand) -> usize {
+    match command {
+        DeviceCommand::Revoke { .. }
+        | DeviceCommand::Snapshot { .. }
+        | DeviceCommand::Make { .. }
+        | DeviceCommand::Restore { .. }
+        | DeviceCommand::Attach { .. }
+        | DeviceCommand::PowerOff { .. }
+        | DeviceCommand::ShutDown { .. }
+        | DeviceCommand::Interrupt { .. }
+        | DeviceCommand::PowerOn { .. } => 0,
+        DeviceCommand::Close { .. } | DeviceCommand::Open { .. } => 1,
+        DeviceCommand::Boot { .. } => 2,
     }
 }
 
-fn no_answer(doing: &Wish) -> ProviderError {
+fn no_answer(doing: &DesiredState) -> ProviderError {
     ProviderError::NoAnswer { doing: doing.to_string(), source: None }
 }
 
-impl provisioning::Provider for SimOutside {
-    async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        let deed = self.deed(wish)?;
+impl provisioning::Provider for SimDrivers {
+    async fn look(
+        &self,
+        desired: &DesiredState,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        let command = self.device_command(desired)?;
         let (answer, answered) = oneshot::channel();
         self.world.with(|inner| {
             if self.is_over(inner) || inner.has(self.member, Breakage::NoProviders) {
                 return;
             }
-            let mut delay = match inner.array.manners[device(&deed)] {
-                Manner::Slow(ms) => inner.dice.between(0, ms * 1000),
-                Manner::Away | Manner::Late => return,
-                Manner::Well | Manner::Refuses => inner.dice.between(200, 3_000),
+            let mut delay = match inner.array.fault_modes[device(&command)] {
+                ProviderFaultMode::Slow(ms) => inner.dice.between(0, ms * 1000),
+                ProviderFaultMode::Away | ProviderFaultMode::Late => return,
+                ProviderFaultMode::Well | ProviderFaultMode::Refuses => inner.dice.between(200, 3_000),
             };
-            if inner.spring(self.member, Moment::Asked) {
+            if inner.spring(self.member, TrapTrigger::Asked) {
                 // About when another leads.
                 delay += inner.dice.between(800_000, 2_000_000);
             }
             inner.after(delay, move |inner| {
-                if inner.array.proves_no_revoke && matches!(deed, Deed::Revoke { .. }) {
+                if inner.array.proves_no_revoke && matches!(command, DeviceCommand::Revoke { .. }) {
                     return drop(
-                        answer.send(State::unprovable("no access is listed", "sessions are not shown")),
+                        answer.send(ProviderReading::unprovable(
+                            "no access is listed",
+                            "sessions are not shown",
+                        )),
                     );
                 }
-                let holds = inner.array.holds(&deed);
-                let reading = if let Deed::Make { volume, .. } = deed {
+                let holds = inner.array.holds(&command);
+                let reading = if let DeviceCommand::Make { volume, .. } = command {
                     volume.to_string()
                 } else {
                     if holds { "as wished" } else { "not yet" }.to_owned()
                 };
-                drop(answer.send(State::new(holds, reading)));
+                drop(answer.send(ProviderReading::new(holds, reading)));
             });
         });
         match timeout_at(deadline, answered).await {
             Ok(Ok(state)) => Ok(state),
             Ok(Err(_)) | Err(_) => {
                 tokio::time::sleep_until(deadline).await;
-                Err(no_answer(wish))
+                Err(no_answer(desired))
             }
         }
     }
@@ -391,10 +429,10 @@ impl provisioning::Provider for SimOutside {
                 Check::Port(_) | Check::Free(_) => 1,
                 Check::Boot(_) => 2,
             };
-            let delay = match inner.array.manners[device] {
-                Manner::Slow(ms) => inner.checks.between(0, ms * 1000),
-                Manner::Away | Manner::Late => return,
-                Manner::Well | Manner::Refuses => inner.checks.between(200, 3_000),
+            let delay = match inner.array.fault_modes[device] {
+                ProviderFaultMode::Slow(ms) => inner.checks.between(0, ms * 1000),
+                ProviderFaultMode::Away | ProviderFaultMode::Late => return,
+                ProviderFaultMode::Well | ProviderFaultMode::Refuses => inner.checks.between(200, 3_000),
             };
             let check = check.clone();
             inner.after(delay, move |inner| drop(answer.send(inner.find(&check))));
@@ -410,37 +448,39 @@ impl provisioning::Provider for SimOutside {
 
     async fn act(
         &self,
-        wish: &Wish,
+        desired: &DesiredState,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let deed = self.deed(wish)?;
-        let refused = |why| ProviderError::Refused { doing: wish.to_string(), why };
+        let command = self.device_command(desired)?;
+        let refused = |why| ProviderError::Refused { doing: desired.to_string(), reason: why };
         permit.check().map_err(refused)?;
         let (answer, answered) = oneshot::channel();
         self.world.with(|inner| {
-            if !self.send(inner, &deed, Some(token)) {
+            if !self.send(inner, &command, Some(token)) {
                 return;
             }
-            let pace = match inner.array.manners[device(&deed)] {
-                Manner::Late => Pace::Late,
-                Manner::Slow(_) => Pace::Slow,
-                Manner::Well | Manner::Away | Manner::Refuses => Pace::Usual,
+            let pace = match inner.array.fault_modes[device(&command)] {
+                ProviderFaultMode::Late => DeviceLatency::Late,
+                ProviderFaultMode::Slow(_) => DeviceLatency::Slow,
+                ProviderFaultMode::Well | ProviderFaultMode::Away | ProviderFaultMode::Refuses => {
+                    DeviceLatency::Usual
+                }
             };
             let max = self.provider_effect_max;
             let delay = effect_delay(inner, pace, max);
             if inner.dice.chance(inner.echo) {
-                let again = effect_delay(inner, Pace::Late, max).max(delay);
-                let repeated = deed.clone();
-                inner.travel(again, deed.clone(), move |inner| inner.change(&repeated, token).is_ok());
+                let again = effect_delay(inner, DeviceLatency::Late, max).max(delay);
+                let repeated = command.clone();
+                inner.travel(again, command.clone(), move |inner| inner.change(&repeated, token).is_ok());
             }
-            inner.travel(delay, deed.clone(), move |inner| {
-                let said = match inner.array.manners[device(&deed)] {
-                    Manner::Away => return false,
-                    Manner::Refuses => Err(No::Just),
-                    Manner::Late => return inner.change(&deed, token).is_ok(),
-                    Manner::Well | Manner::Slow(_) => inner.change(&deed, token),
+            inner.travel(delay, command.clone(), move |inner| {
+                let said = match inner.array.fault_modes[device(&command)] {
+                    ProviderFaultMode::Away => return false,
+                    ProviderFaultMode::Refuses => Err(DeviceRejection::Just),
+                    ProviderFaultMode::Late => return inner.change(&command, token).is_ok(),
+                    ProviderFaultMode::Well | ProviderFaultMode::Slow(_) => inner.change(&command, token),
                 };
                 let back = inner.dice.between(200, 3_000);
                 let done = said.is_ok();
@@ -450,17 +490,21 @@ impl provisioning::Provider for SimOutside {
         });
         match timeout_at(deadline, answered).await {
             Ok(Ok(Ok(()))) => Ok(()),
-            Ok(Ok(Err(No::Old { newest }))) => Err(refused(Refusal::TokenTooOld { ours: token, newest })),
-            Ok(Ok(Err(No::Held(holder)))) => Err(refused(Refusal::HeldByOther(holder.to_string()))),
-            Ok(Ok(Err(No::Just))) => Err(refused(Refusal::DeviceRefused("not now".to_owned()))),
+            Ok(Ok(Err(DeviceRejection::Old { newest }))) => {
+                Err(refused(Refusal::TokenTooOld { ours: token, newest }))
+            }
+            Ok(Ok(Err(DeviceRejection::Held(holder)))) => {
+                Err(refused(Refusal::HeldByOther(holder.to_string())))
+            }
+            Ok(Ok(Err(DeviceRejection::Just))) => Err(refused(Refusal::DeviceRefused("not now".to_owned()))),
             Ok(Err(_)) | Err(_) => {
                 tokio::time::sleep_until(deadline).await;
-                Err(no_answer(wish))
+                Err(no_answer(desired))
             }
         }
     }
 }
 
-fn no_cloud(wish: &Wish) -> ProviderError {
-    ProviderError::Configuration(format!("in the simulated world nobody can {wish}"))
+fn no_cloud(desired: &DesiredState) -> ProviderError {
+    ProviderError::Configuration(format!("in the simulated world nobody can {desired}"))
 }

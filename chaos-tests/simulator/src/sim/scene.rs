@@ -1,4 +1,4 @@
-//! What a simulation begins with: members, nodes, instances, a policy.
+//! The initial setup of a simulation: members, nodes, instances and a policy.
 //!
 //! Why it exists: everything here is drawn from the seed before anything happens, so that it can be printed and cut
 //! down.
@@ -8,28 +8,28 @@ use super::script::{Mode, Script};
 use ha_agent::key::Key;
 use operator::Dice;
 use policies::*;
-use raft_store::{Snapshots, Timing};
+use raft_store::{SnapshotConfig, Timing};
 use std::collections::BTreeMap;
 use supervisor::seal::{Seal, Secret};
 
 /// The only image that the boot service has.
 pub const IMAGE: &str = "image";
 
-/// What stays the same.
-pub struct Setup {
+/// The settings that are constant during a run.
+pub struct SimSetup {
     /// The member that begins the cluster.
     pub founder: MemberId,
     pub timing: Timing,
-    pub snapshots: Snapshots,
+    pub snapshots: SnapshotConfig,
     pub policy: Policy,
     /// Seals the inventory's secrets.
     pub seal: Seal,
     /// Whether members act on what they find out about each other's disks, and make the nodes their witnesses.
-    pub tends_concerns: bool,
+    pub reconciles_issues: bool,
 }
 
-/// The inventory: what is described to the cluster, and each node's key.
-pub struct Inventory {
+/// The inventory documents that are applied to the cluster, and each node's key.
+pub struct SimInventory {
     /// For `hactl apply`.
     pub documents: Documents,
     /// Keys of the agents.
@@ -46,7 +46,7 @@ where
 
 /// Nodes that carry an instance each, and spares, in racks of four. The members' own boot service serves them, unless the
 /// members run inside them.
-pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
+pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> SimInventory {
     let (instances, spares) = (script.instances, script.spares);
     let mut documents = Documents::default();
     let (mut keys, has_disks) = (BTreeMap::new(), script.mode == Mode::Disks);
@@ -103,7 +103,7 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
         script.site.describe(&mut documents);
     }
     documents.policies.push(PolicyDocument { name: name("sim"), policy: script.policy.clone() });
-    Inventory { documents, keys }
+    SimInventory { documents, keys }
 }
 
 pub(super) fn sealed(seal: &Seal, secret: Secret<'_>, plain: &[u8]) -> Sealed {

@@ -1,16 +1,16 @@
-//! Everything that a seed decides before anything happens.
+//! The script of a run: everything that is generated from the seed before the run starts.
 //!
 //! Why it exists: swarm testing (Groce et al., ISSTA 2012): each seed allows a random subset of troubles at random
 //! rates, so that rare combinations are not drowned by common ones.
 //! What it never does: depend on what happens; the same seed gives the same script in every version of the product.
 
 use super::ambush;
-use super::array::Manner;
-use super::fault::{Fault, Order};
-use super::machine::Mood;
+use super::array::ProviderFaultMode;
+use super::fault::{Fault, OperatorAction};
+use super::machine::BmcFaultMode;
 use super::services::{self, Site};
 use super::small;
-use super::world::Death;
+use super::world::ExitCause;
 use operator::Dice;
 use policies::{After, MemberId, Millis, NodeId, Policy};
 
@@ -105,10 +105,10 @@ pub fn node_names(instances: u64, spares: u64) -> Vec<NodeId> {
     names.filter_map(|name| name.parse().ok()).collect()
 }
 
-/// A kind of trouble: draws one.
-type Kind = fn(&mut Dice, &Script) -> Fault;
+/// Generates one fault of a given kind.
+type FaultGenerator = fn(&mut Dice, &Script) -> Fault;
 
-const KINDS: [Kind; 26] = [
+const KINDS: [FaultGenerator; 26] = [
     |dice, script| Fault::Die { member: member(dice, script), death: death(dice), down: down(dice) },
     |dice, script| {
         let syncs = dice.between(0, 20);
@@ -154,14 +154,14 @@ const KINDS: [Kind; 26] = [
     |dice, script| Fault::DeafToAll { member: member(dice, script), length: length(dice) },
     |dice, script| Fault::Bmc {
         node: node(dice, script),
-        mood: mood(dice),
+        fault_mode: random_bmc_mode(dice),
         length: dice.between(1_000, 40_000),
     },
     |dice, script| Fault::SelfBoot { node: node(dice, script) },
     |dice, script| Fault::WontBoot { node: node(dice, script), length: dice.between(1_000, 40_000) },
     |dice, _| {
         let device = usize::from(dice.byte() % 3);
-        Fault::Provider { device, manner: manner(dice), length: dice.between(500, 15_000) }
+        Fault::Provider { device, fault_mode: random_provider_mode(dice), length: dice.between(500, 15_000) }
     },
     |dice, script| Fault::Order(order(dice, script)),
     |dice, script| Fault::Order(order(dice, script)),
@@ -182,8 +182,8 @@ pub(super) fn node(dice: &mut Dice, script: &Script) -> NodeId {
     dice.one_of(&names).clone()
 }
 
-pub(super) fn death(dice: &mut Dice) -> Death {
-    *dice.one_of(&[Death::Killed, Death::Power])
+pub(super) fn death(dice: &mut Dice) -> ExitCause {
+    *dice.one_of(&[ExitCause::Killed, ExitCause::Power])
 }
 
 pub(super) fn down(dice: &mut Dice) -> u64 {
@@ -194,35 +194,44 @@ fn length(dice: &mut Dice) -> u64 {
     dice.between(100, 12_000)
 }
 
-pub(super) fn mood(dice: &mut Dice) -> Mood {
-    let slow = Mood::Slow(dice.between(100, 1_500));
-    *dice.one_of(&[Mood::Lies, Mood::Dead, Mood::Late, Mood::Full, Mood::Refuses, slow])
+pub(super) fn random_bmc_mode(dice: &mut Dice) -> BmcFaultMode {
+    let slow = BmcFaultMode::Slow(dice.between(100, 1_500));
+    *dice.one_of(&[
+        BmcFaultMode::Lies,
+        BmcFaultMode::Dead,
+        BmcFaultMode::Late,
+        BmcFaultMode::Full,
+        BmcFaultMode::Refuses,
+        slow,
+    ])
 }
 
-pub(super) fn manner(dice: &mut Dice) -> Manner {
-    let slow = Manner::Slow(dice.between(100, 1_500));
-    *dice.one_of(&[Manner::Away, Manner::Late, Manner::Refuses, slow])
+pub(super) fn random_provider_mode(dice: &mut Dice) -> ProviderFaultMode {
+    let slow = ProviderFaultMode::Slow(dice.between(100, 1_500));
+    *dice.one_of(&[ProviderFaultMode::Away, ProviderFaultMode::Late, ProviderFaultMode::Refuses, slow])
 }
 
-fn order(dice: &mut Dice, script: &Script) -> Order {
+fn order(dice: &mut Dice, script: &Script) -> OperatorAction {
     match dice.between(0, 12) {
-        0 => Order::Evacuate(dice.between(0, script.instances - 1)),
-        12 => Order::Drain { node: node(dice, script), shutdown: Millis(dice.between(1_000, 15_000)) },
-        1 => Order::Fence(node(dice, script)),
-        2 => Order::CancelAny,
-        3 | 4 => Order::ReleaseAll,
-        5 => Order::ConfirmOff,
-        6 => Order::Disarm { length: dice.between(1_000, 10_000) },
-        7 => Order::Maintain { node: node(dice, script), length: dice.between(1_000, 20_000) },
-        8 => Order::Cordon { node: node(dice, script), length: dice.between(1_000, 20_000) },
-        9 => Order::Policy {
+        0 => OperatorAction::Evacuate(dice.between(0, script.instances - 1)),
+        12 => {
+            OperatorAction::Drain { node: node(dice, script), shutdown: Millis(dice.between(1_000, 15_000)) }
+        }
+        1 => OperatorAction::Fence(node(dice, script)),
+        2 => OperatorAction::CancelAny,
+        3 | 4 => OperatorAction::ReleaseAll,
+        5 => OperatorAction::ConfirmOff,
+        6 => OperatorAction::Disarm { length: dice.between(1_000, 10_000) },
+        7 => OperatorAction::Maintain { node: node(dice, script), length: dice.between(1_000, 20_000) },
+        8 => OperatorAction::Cordon { node: node(dice, script), length: dice.between(1_000, 20_000) },
+        9 => OperatorAction::Policy {
             fences_in_flight_max: u32::try_from(dice.between(1, 4)).unwrap_or(1),
             isolation_alone: dice.chance(500),
         },
-        10 => Order::Chase { length: dice.between(1_000, 10_000) },
+        10 => OperatorAction::Chase { length: dice.between(1_000, 10_000) },
         _ => match dice.chance(500) {
-            true => Order::Transfer(member(dice, script)),
-            false => Order::Replace {
+            true => OperatorAction::Transfer(member(dice, script)),
+            false => OperatorAction::Replace {
                 old: member(dice, script),
                 new: MemberId(script.members + dice.between(1, 2)),
             },
@@ -335,7 +344,7 @@ fn backups(dice: &mut Dice, script: &Script) -> Vec<(u64, Fault)> {
         return vec![];
     }
     let orders = dice.between(5, 60);
-    let order = |dice: &mut Dice| Fault::Order(Order::Backup(dice.between(0, script.instances - 1)));
+    let order = |dice: &mut Dice| Fault::Order(OperatorAction::Backup(dice.between(0, script.instances - 1)));
     (0..orders).map(|_| (dice.between(BEGIN, END), order(dice))).collect()
 }
 
@@ -353,7 +362,7 @@ fn heard_by_one(dice: &mut Dice, script: &Script) -> Vec<(u64, Fault)> {
 /// A random subset of the kinds, each with a weight of its own, at a random rate.
 fn faults(dice: &mut Dice, script: &Script) -> Vec<(u64, Fault)> {
     let share = dice.between(150, 700);
-    let mut kinds: Vec<Kind> = vec![];
+    let mut kinds: Vec<FaultGenerator> = vec![];
     for kind in KINDS {
         if dice.chance(share) {
             let weight = dice.between(1, 4);

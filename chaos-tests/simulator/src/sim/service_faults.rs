@@ -1,12 +1,12 @@
 //! The effects of the faults of the mode `services`, and how its operators repair the site in the end.
 
-use super::fault::{Fault, NodeFault, Order, Role, ServiceFault};
-use super::holder::{Faults, address_part};
-use super::machine::{Life, Mood};
+use super::fault::{Fault, NodeFault, NodeSelector, OperatorAction, ServiceFault};
+use super::holder::{HolderFaults, address_part};
+use super::machine::{BmcFaultMode, SystemState};
 use super::scene::name;
 use super::services::{FLOATING, floating_address};
-use super::world::{Death, Inner};
-use checkers::Part;
+use super::world::{ExitCause, WorldState};
+use checkers::HeldResource;
 use policies::{
     Command, Documents, Instance, InstanceId, InstanceRecord, MemberId, Millis, NodeId, NodeState, Object,
     ServiceState, Verdict,
@@ -28,7 +28,7 @@ fn has_floating(record: &InstanceRecord) -> bool {
     record.instance.addresses.iter().any(|it| it.address.ip == FLOATING)
 }
 
-impl Inner {
+impl WorldState {
     pub(super) fn happen_to_service(&mut self, fault: ServiceFault) {
         match fault {
             ServiceFault::Node(role, fault) => {
@@ -37,7 +37,7 @@ impl Inner {
                 }
             }
             ServiceFault::Fails { instance, everywhere, length } => {
-                let node = self.node_in(Role::Home(instance)).filter(|_| !everywhere);
+                let node = self.node_in(NodeSelector::Home(instance)).filter(|_| !everywhere);
                 self.holders.broken.insert(instance_name(instance), (node, self.now + length * MS));
             }
             ServiceFault::Move { instance, to } => {
@@ -52,15 +52,18 @@ impl Inner {
         }
     }
 
-    fn node_in(&self, role: Role) -> Option<NodeId> {
-        let state = &self.court.scene.state;
+    fn node_in(&self, role: NodeSelector) -> Option<NodeId> {
+        let state = &self.checkers.scene.state;
         match role {
-            Role::Home(number) => Some(state.instances.get(&instance_name(number))?.node.clone()),
-            Role::Spare => state.running().find_map(|plan| plan.decision.spare.clone()).or_else(|| {
-                let spares = state.nodes.values().filter(|it| it.state == NodeState::Spare && !it.cordoned);
-                spares.min_by_key(|it| it.node.member.is_some()).map(|it| it.node.name.clone())
-            }),
-            Role::Vacated => Some(state.plans.values().next_back()?.decision.from.clone()),
+            NodeSelector::Home(number) => Some(state.instances.get(&instance_name(number))?.node.clone()),
+            NodeSelector::Spare => {
+                state.running().find_map(|plan| plan.decision.spare.clone()).or_else(|| {
+                    let spares =
+                        state.nodes.values().filter(|it| it.state == NodeState::Spare && !it.cordoned);
+                    spares.min_by_key(|it| it.node.member.is_some()).map(|it| it.node.name.clone())
+                })
+            }
+            NodeSelector::Vacated => Some(state.plans.values().next_back()?.decision.from.clone()),
         }
     }
 
@@ -82,14 +85,19 @@ impl Inner {
             NodeFault::Hang(length) => self.happen(&Fault::Hang { node, length }),
             NodeFault::Nic(length) => self.happen(&Fault::Nic { node, length }),
             NodeFault::AgentDies(length) => self.happen(&Fault::AgentDies { node, length }),
-            NodeFault::Bmc(mood, length) => self.happen(&Fault::Bmc { node, mood, length }),
+            NodeFault::Bmc(fault_mode, length) => self.happen(&Fault::Bmc { node, fault_mode, length }),
             NodeFault::PowerLoss => self.lose_power(&node),
             NodeFault::Reboot => self.power_cycle(&node),
-            NodeFault::Maintain(length) => self.happen(&Fault::Order(Order::Maintain { node, length })),
-            NodeFault::Fence => self.happen(&Fault::Order(Order::Fence(node))),
-            NodeFault::Drain => self.happen(&Fault::Order(Order::Drain { node, shutdown: Millis(3_000) })),
+            NodeFault::Maintain(length) => {
+                self.happen(&Fault::Order(OperatorAction::Maintain { node, length }));
+            }
+            NodeFault::Fence => self.happen(&Fault::Order(OperatorAction::Fence(node))),
+            NodeFault::Drain => {
+                self.happen(&Fault::Order(OperatorAction::Drain { node, shutdown: Millis(3_000) }));
+            }
             NodeFault::Evacuate => {
-                let instance = self.court.scene.state.instance_on(&node).map(|it| it.instance.name.clone());
+                let instance =
+                    self.checkers.scene.state.instance_on(&node).map(|it| it.instance.name.clone());
                 if let Some(instance) = instance {
                     self.propose("operator", Command::Evacuate { instance, reason: "sim".to_owned() });
                 }
@@ -106,10 +114,10 @@ impl Inner {
     fn cut_power(&mut self, length: u64, starts_all: bool) {
         for member in Vec::from_iter(self.processes.keys().copied()) {
             self.process(member).down = length;
-            self.doom(member, Some(Death::Power));
+            self.doom(member, Some(ExitCause::Power));
         }
         for node in Vec::from_iter(self.machines.keys().cloned()) {
-            let is_wanted = starts_all || self.court.scene.state.member_on(&node).is_some();
+            let is_wanted = starts_all || self.checkers.scene.state.member_on(&node).is_some();
             if is_wanted && self.machine(&node).power {
                 let (node, later) = (node.clone(), length + self.dice.between(0, 2_000 * MS));
                 self.after(later, move |inner| inner.gain_power(&node));
@@ -120,17 +128,17 @@ impl Inner {
 
     /// Strikes the leader at every other step of a failover. `steps`: those begun and ended at the last look.
     fn unseat_leaders(&mut self, until: u64, steps: usize) {
-        let state = &self.court.scene.state;
+        let state = &self.checkers.scene.state;
         let intents = state.running().flat_map(|plan| &plan.intents);
         let now =
             state.running().count() + intents.map(|it| 1 + usize::from(it.end.is_some())).sum::<usize>();
         if let Some(member) = state.leadership.map(|it| it.member).filter(|_| now > steps) {
             let length = self.dice.between(100, 2_000);
             match self.dice.between(0, 7) {
-                0 => self.happen(&Fault::Die { member, death: Death::Killed, down: length / 4 }),
+                0 => self.happen(&Fault::Die { member, death: ExitCause::Killed, down: length / 4 }),
                 1 => self.happen(&Fault::Pause { member, length }),
                 2 => self.happen(&Fault::Isolate { member, length }),
-                3 => self.happen(&Fault::Order(Order::Transfer(MemberId(member.0 % 3 + 1)))),
+                3 => self.happen(&Fault::Order(OperatorAction::Transfer(MemberId(member.0 % 3 + 1)))),
                 _ => {}
             }
         }
@@ -140,8 +148,8 @@ impl Inner {
     }
 
     fn return_spares(&mut self) {
-        self.happen(&Fault::Order(Order::ReleaseAll));
-        let nodes = self.court.scene.state.nodes.values();
+        self.happen(&Fault::Order(OperatorAction::ReleaseAll));
+        let nodes = self.checkers.scene.state.nodes.values();
         let cordoned = nodes.filter(|it| it.cordoned && it.state == NodeState::Spare);
         for node in Vec::from_iter(cordoned.map(|it| it.node.name.clone())) {
             self.propose("operator", Command::Cordon { node, on: false });
@@ -150,7 +158,7 @@ impl Inner {
 
     fn describe(&mut self, instance: Instance) {
         let documents = Documents { instances: vec![instance], ..Documents::default() };
-        self.propose("operator", Command::Describe(Box::new(documents)));
+        self.propose("operator", Command::ApplyInventory(Box::new(documents)));
     }
 
     /// Deletes an instance for which no device would have to be changed by hand, and describes it on a spare.
@@ -158,7 +166,9 @@ impl Inner {
         let is_plain = |record: &&InstanceRecord| {
             record.instance.networks.is_empty() && record.instance.volumes[0].provider.as_str() == "nas"
         };
-        let Some(record) = self.court.scene.state.instances.values().find(is_plain).cloned() else { return };
+        let Some(record) = self.checkers.scene.state.instances.values().find(is_plain).cloned() else {
+            return;
+        };
         let what = Object::Instance(record.instance.name.clone());
         self.propose("operator", Command::Delete { what, reason: "sim".to_owned() });
         self.describe_again(record, false);
@@ -167,17 +177,17 @@ impl Inner {
     /// The deletion may be committed at any time, so this never ends unless the instance has been described.
     fn describe_again(&mut self, old: InstanceRecord, was_gone: bool) {
         self.after(AGAIN, move |inner| {
-            let state = &inner.court.scene.state;
+            let state = &inner.checkers.scene.state;
             let known = state.instances.get(&old.instance.name);
             if let Some(record) = known.filter(|_| was_gone) {
                 if record.node != old.node {
-                    inner.court.scene.sometimes("a deleted instance is described on another node");
+                    inner.checkers.scene.sometimes("a deleted instance is described on another node");
                 }
                 return;
             }
             let (is_gone, is_taken) = (known.is_none(), state.instances.values().any(has_floating));
             let is_free = |node: &NodeId| state.nodes[node].state == NodeState::Spare;
-            if let Some(node) = inner.node_in(Role::Spare).filter(|node| is_gone && is_free(node)) {
+            if let Some(node) = inner.node_in(NodeSelector::Spare).filter(|node| is_gone && is_free(node)) {
                 let mut instance = Instance { node, ..Instance::clone(&old.instance) };
                 instance.addresses.retain(|it| it.address.ip != FLOATING || !is_taken);
                 inner.describe(instance);
@@ -188,7 +198,7 @@ impl Inner {
 
     /// Removes the floating address from one instance, and adds it to the other as soon as the cluster lets it.
     fn move_address(&mut self) {
-        let instances = || self.court.scene.state.instances.values();
+        let instances = || self.checkers.scene.state.instances.values();
         let target = instances().find(|it| !has_floating(it)).map(|it| it.instance.name.clone());
         if let Some(target) = target {
             self.give_address(target, 0);
@@ -196,11 +206,11 @@ impl Inner {
     }
 
     fn give_address(&mut self, target: InstanceId, tries: u32) {
-        let state = &self.court.scene.state;
+        let state = &self.checkers.scene.state;
         let change =
             match (state.instances.values().find(|it| has_floating(it)), state.instances.get(&target)) {
                 (Some(owner), _) if owner.instance.name == target => {
-                    return self.court.scene.sometimes("an address moves between instances");
+                    return self.checkers.scene.sometimes("an address moves between instances");
                 }
                 (Some(_), _) if tries >= TRIES_MAX => return,
                 (Some(record), _) | (None, Some(record)) => Some(Instance::clone(&record.instance)),
@@ -217,18 +227,18 @@ impl Inner {
     /// Holders, services and BMCs work again.
     pub(super) fn heal_services(&mut self) {
         self.holders.broken.clear();
-        self.holders.nodes.values_mut().for_each(|holder| holder.faults = Faults::default());
-        self.machines.values_mut().for_each(|machine| machine.mood = Mood::Honest);
+        self.holders.nodes.values_mut().for_each(|holder| holder.faults = HolderFaults::default());
+        self.machines.values_mut().for_each(|machine| machine.fault_mode = BmcFaultMode::Honest);
     }
 
     /// Operators repair the nodes without an instance. `waited`: since the healing, in µs.
     pub(super) fn repair_nodes(&mut self, waited: u64) {
-        for record in Vec::from_iter(self.court.scene.state.nodes.values().cloned()) {
+        for record in Vec::from_iter(self.checkers.scene.state.nodes.values().cloned()) {
             let (now, machine) = (self.now, self.machine(&record.node.name));
             let is_cut = now < machine.nic_cut_until;
             let is_needed = match record.state {
                 NodeState::Spare | NodeState::Cleaning { .. } if machine.power => {
-                    is_cut || !machine.agent_runs() && machine.life != Life::Boots
+                    is_cut || !machine.agent_runs() && machine.life != SystemState::Boots
                 }
                 NodeState::Spare | NodeState::Cleaning { .. } => {
                     matches!(record.verdict, Verdict::Failed(_)) || waited >= PATIENCE
@@ -249,15 +259,15 @@ impl Inner {
 
     /// What keeps each of these instances from running with all its parts.
     pub(super) fn missing_services(&self, described: &[Instance]) -> Vec<String> {
-        let (state, truth) = (&self.court.scene.state, &self.court.scene.truth);
+        let (state, truth) = (&self.checkers.scene.state, &self.checkers.scene.truth);
         let missing = |name: &InstanceId| {
             let Some(record) = state.instances.get(name) else {
                 return Some(format!("{name} cannot be described again"));
             };
             let (instance, node) = (&record.instance, &record.node);
-            let mounts = instance.mounts.iter().map(|it| Part::Mount(it.volume.clone()));
+            let mounts = instance.mounts.iter().map(|it| HeldResource::Mount(it.volume.clone()));
             let addresses = instance.addresses.iter().map(|it| address_part(it.address.ip));
-            let mut parts = mounts.chain(addresses).chain([Part::Units(name.clone(), record.epoch)]);
+            let mut parts = mounts.chain(addresses).chain([HeldResource::Units(name.clone(), record.epoch)]);
             if let Some(part) =
                 parts.find(|part| !truth.has(node, part.clone()) || !truth.reaches(node, part))
             {

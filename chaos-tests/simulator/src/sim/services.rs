@@ -1,9 +1,9 @@
-//! What a seed decides in the mode `services`: two held instances, two spares, and a few episodes of faults that meet.
+//! Script generation for the mode `services`: two held instances, two spares, and a few episodes of overlapping faults.
 
-use super::fault::{Fault, NodeFault, Order, Role, ServiceFault};
-use super::machine::Mood;
+use super::fault::{Fault, NodeFault, NodeSelector, OperatorAction, ServiceFault};
+use super::machine::BmcFaultMode;
 use super::scene::name;
-use super::script::{Mode, Script, death, manner, member};
+use super::script::{Mode, Script, death, member, random_provider_mode};
 use super::small::{FOR_EVER, rack};
 use core::net::{IpAddr, Ipv4Addr};
 use operator::Dice;
@@ -87,8 +87,8 @@ pub(super) fn draw(seed: u64) -> Script {
     let mut faults = vec![];
     let has_cold_spare = dice.chance(350);
     if has_cold_spare {
-        faults.push((0, Fault::Order(Order::Fence(name("s03")))));
-        faults.push((1_500, Fault::Order(Order::ReleaseAll)));
+        faults.push((0, Fault::Order(OperatorAction::Fence(name("s03")))));
+        faults.push((1_500, Fault::Order(OperatorAction::ReleaseAll)));
     }
     if dice.chance(700) {
         faults.extend((2..7).map(|round| (round * 3_000, Fault::Service(ServiceFault::ReturnSpares))));
@@ -105,13 +105,13 @@ pub(super) fn draw(seed: u64) -> Script {
 
 /// Too rare by chance: a node is fenced by isolation alone, cannot unmount, is released unseen, and is to get its instance back.
 fn return_to_old_mount() -> Vec<(u64, Fault)> {
-    let at_home = |fault| (1_000, Fault::Service(ServiceFault::Node(Role::Home(1), fault)));
+    let at_home = |fault| (1_000, Fault::Service(ServiceFault::Node(NodeSelector::Home(1), fault)));
     vec![
         at_home(NodeFault::CannotUnmount(15_000)),
-        at_home(NodeFault::Bmc(Mood::Dead, 5_500)),
+        at_home(NodeFault::Bmc(BmcFaultMode::Dead, 5_500)),
         at_home(NodeFault::Evacuate),
         (6_000, Fault::Service(ServiceFault::ReturnSpares)),
-        (12_000, Fault::Service(ServiceFault::Move { instance: 1, to: Some(Role::Vacated) })),
+        (12_000, Fault::Service(ServiceFault::Move { instance: 1, to: Some(NodeSelector::Vacated) })),
     ]
 }
 
@@ -119,15 +119,24 @@ fn return_to_old_mount() -> Vec<(u64, Fault)> {
 fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
     let instance = dice.between(0, script.instances - 1);
     let (length, soon) = (dice.between(1_000, 15_000), at + dice.between(200, 2_500));
-    let at_home = |fault| Fault::Service(ServiceFault::Node(Role::Home(instance), fault));
+    let at_home = |fault| Fault::Service(ServiceFault::Node(NodeSelector::Home(instance), fault));
     let now = |fault| vec![(at, Fault::Service(fault))];
     let moved = |to| ServiceFault::Move { instance, to };
     let mut faults = match dice.between(0, 15) {
         0 => vec![(at, at_home(NodeFault::Hang(FOR_EVER)))],
-        1 => vec![(at, at_home(NodeFault::Bmc(Mood::Dead, length))), (at, at_home(NodeFault::Hang(length)))],
-        2 => vec![(at, at_home(NodeFault::Bmc(Mood::Dead, length))), (at, at_home(NodeFault::Evacuate))],
+        1 => vec![
+            (at, at_home(NodeFault::Bmc(BmcFaultMode::Dead, length))),
+            (at, at_home(NodeFault::Hang(length))),
+        ],
+        2 => vec![
+            (at, at_home(NodeFault::Bmc(BmcFaultMode::Dead, length))),
+            (at, at_home(NodeFault::Evacuate)),
+        ],
         3 | 4 => now(moved(None)),
-        5 => vec![(at, Fault::Service(moved(None))), (soon, Fault::Service(moved(Some(Role::Vacated))))],
+        5 => vec![
+            (at, Fault::Service(moved(None))),
+            (soon, Fault::Service(moved(Some(NodeSelector::Vacated)))),
+        ],
         6 => vec![(at, at_home(*dice.one_of(&[NodeFault::Drain, NodeFault::Evacuate, NodeFault::Fence])))],
         7 => now(ServiceFault::Fails { instance, everywhere: dice.chance(700), length }),
         8 => vec![
@@ -147,13 +156,18 @@ fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
         let length = dice.between(200, 5_000);
         faults.push(match dice.between(0, 13) {
             0..=4 => (near, at_home(node_fault(dice))),
-            5..=8 => (near, Fault::Service(ServiceFault::Node(Role::Spare, node_fault(dice)))),
+            5..=8 => (near, Fault::Service(ServiceFault::Node(NodeSelector::Spare, node_fault(dice)))),
             9 | 10 => (at, Fault::Service(ServiceFault::UnseatLeaders { length })),
             11 => (near, Fault::Die { member: member(dice, script), death: death(dice), down: length }),
-            12 => {
-                (near, Fault::Provider { device: usize::from(dice.byte() % 2), manner: manner(dice), length })
-            }
-            _ => (at + dice.between(0, 60), Fault::Order(Order::CancelAny)),
+            12 => (
+                near,
+                Fault::Provider {
+                    device: usize::from(dice.byte() % 2),
+                    fault_mode: random_provider_mode(dice),
+                    length,
+                },
+            ),
+            _ => (at + dice.between(0, 60), Fault::Order(OperatorAction::CancelAny)),
         });
     }
     faults
@@ -162,14 +176,19 @@ fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
 /// No BMC lies: only its word keeps a node from a shared volume.
 fn node_fault(dice: &mut Dice) -> NodeFault {
     let length = *dice.one_of(&[500, 2_000, 5_000, 14_000]) + dice.between(0, 1_000);
-    let mood = *dice.one_of(&[Mood::Dead, Mood::Late, Mood::Refuses, Mood::Slow(500)]);
+    let fault_mode = *dice.one_of(&[
+        BmcFaultMode::Dead,
+        BmcFaultMode::Late,
+        BmcFaultMode::Refuses,
+        BmcFaultMode::Slow(500),
+    ]);
     *dice.one_of(&[
         NodeFault::Hang(length),
         NodeFault::Reboot,
         NodeFault::PowerLoss,
         NodeFault::Nic(length),
         NodeFault::AgentDies(length),
-        NodeFault::Bmc(mood, length),
+        NodeFault::Bmc(fault_mode, length),
         NodeFault::Maintain(length),
         NodeFault::HolderPaused(length),
         NodeFault::HolderPaused(length),

@@ -1,26 +1,26 @@
-//! Plays a script: forms the cluster, lets things go wrong, and watches.
+//! Runs a script: forms the cluster, injects the faults, and checks the result.
 //!
 //! Why it exists: one thread, one queue, one clock; the same script gives the same history, byte for byte.
 //! What it never does: use anything of the machine it runs on.
 
-use super::fault::{Fault, Order};
+use super::fault::{Fault, OperatorAction};
 use super::half_broken::{REPLACED_WITHIN, STEADY_FOR};
-use super::inside::Inside;
+use super::inside::ColocatedMembers;
 use super::libc;
-use super::machine::{Life as NodeLife, Machine, Mood, password};
-use super::member::{Call, Life};
+use super::machine::{BmcFaultMode, Machine, SystemState as NodeLife, password};
+use super::member::{ClientCall, Incarnation};
 use super::orders::Operator;
-use super::scene::{Inventory, Setup, inventory};
+use super::scene::{SimInventory, SimSetup, inventory};
 use super::script::{BEGIN, Mode, Script, node_names};
 use super::trace::Trace;
 use super::upgrade::Upgrade;
-use super::world::{Death, Inner, World};
-use checkers::{Court, Fact, Forgotten, Quorum, Violation, all};
+use super::world::{ExitCause, World, WorldState};
+use checkers::{CheckerSet, Fact, ForgottenChecker, QuorumChecker, Violation, all};
 use operator::Dice;
 use policies::{
     ClusterState, Command, Epoch, InstanceId, InstanceRecord, MemberId, Network, NodeId, NodeState,
 };
-use raft_store::{Snapshots, Store, Timing};
+use raft_store::{SnapshotConfig, Store, Timing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use supervisor::seal::Seal;
@@ -51,18 +51,18 @@ pub struct Report {
     pub length: u64,
     /// The lines, if they were kept.
     pub lines: Vec<(u64, String)>,
-    /// The story, if lines were kept.
-    pub story: Vec<(u64, String)>,
+    /// The trace lines, if they were recorded.
+    pub timeline: Vec<(u64, String)>,
 }
 
 struct Simulation {
     world: World,
     script: Script,
-    setup: Arc<Setup>,
-    inventory: Inventory,
-    lives: BTreeMap<MemberId, Life>,
+    setup: Arc<SimSetup>,
+    inventory: SimInventory,
+    lives: BTreeMap<MemberId, Incarnation>,
     upgrade: Upgrade,
-    inside: Inside,
+    inside: ColocatedMembers,
     /// The step of the world, in µs.
     quantum: u64,
     now: u64,
@@ -95,37 +95,37 @@ impl Simulation {
         #[expect(clippy::expect_used, reason = "32 bytes are a key")]
         let seal = Seal::new(&[7; 32], "sim").expect("a key");
         let inventory = inventory(&seal, &script, &mut Dice::of(script.seed, "keys"));
-        let setup = Setup {
+        let setup = SimSetup {
             founder: MemberId(1),
             timing: match script.mode.is_small() {
-                true => Timing { hearing: supervisor::witnesses::HEARING, ..Timing::default() },
+                true => Timing { startup_grace: supervisor::witnesses::WITNESS_WAIT, ..Timing::default() },
                 false => Timing::default(),
             },
-            snapshots: Snapshots { after_entries: script.snapshot_after, keep_entries: 10 },
+            snapshots: SnapshotConfig { after_entries: script.snapshot_after, keep_entries: 10 },
             policy: script.policy.clone(),
             seal,
-            tends_concerns: script.mode.is_small(),
+            reconciles_issues: script.mode.is_small(),
         };
         let mut checkers = all();
         if script.mode == Mode::Services {
             checkers.extend(checkers::of_services());
         }
         if script.mode == Mode::Inside || script.site.has_members {
-            checkers.push(Box::<Quorum>::default());
+            checkers.push(Box::<QuorumChecker>::default());
         }
         if script.mode == Mode::Disks {
-            checkers.push(Box::<checkers::Mirror>::default());
+            checkers.push(Box::<checkers::MirrorChecker>::default());
         }
         if script.mode == Mode::Orders {
-            checkers.push(Box::<checkers::Desired>::default());
+            checkers.push(Box::<checkers::DesiredChecker>::default());
         }
-        let mut court = Court::new(checkers);
-        court.forgotten = script.mode.is_small().then(Forgotten::default);
-        let world = World::new(dice, Trace::new(lines), court);
+        let mut checker_set = CheckerSet::new(checkers);
+        checker_set.forgotten = script.mode.is_small().then(ForgottenChecker::default);
+        let world = World::new(dice, Trace::new(lines), checker_set);
         let simulation = Simulation {
             world,
             setup: Arc::new(setup),
-            inside: Inside::of(&inventory.documents),
+            inside: ColocatedMembers::of(&inventory.documents),
             quantum: if script.mode.is_small() { QUANTUM_SMALL } else { QUANTUM },
             inventory,
             lives: BTreeMap::new(),
@@ -138,7 +138,7 @@ impl Simulation {
     }
 
     /// The nodes, what they run, and the devices' manners.
-    fn furnish(&self, inner: &mut Inner) {
+    fn furnish(&self, inner: &mut WorldState) {
         let script = &self.script;
         inner.net.usual_loss = script.loss;
         inner.calm_network();
@@ -208,12 +208,12 @@ impl Simulation {
         let wanted: Vec<MemberId> = (1..=self.script.members).map(MemberId).collect();
         for member in wanted {
             let joined = |simulation: &Simulation| simulation.voters().contains(&member);
-            let ask = |inner: &mut Inner| {
+            let ask = |inner: &mut WorldState| {
                 // Leadership may move while the cluster forms.
                 for calls in
                     inner.processes.values().filter_map(|it| it.calls.as_ref()).filter(|_| member.0 > 1)
                 {
-                    drop(calls.send(Call::Admit(member)));
+                    drop(calls.send(ClientCall::Admit(member)));
                 }
             };
             if !self.insist(ask, joined) {
@@ -221,15 +221,16 @@ impl Simulation {
             }
         }
         let documents = self.inventory.documents.clone();
-        let describe = |inner: &mut Inner| {
-            inner.propose("admin", Command::Describe(Box::new(documents.clone())));
+        let describe = |inner: &mut WorldState| {
+            inner.propose("admin", Command::ApplyInventory(Box::new(documents.clone())));
         };
-        let described = |inner: &Inner| !inner.court.scene.state.nodes.is_empty();
+        let described = |inner: &WorldState| !inner.checkers.scene.state.nodes.is_empty();
         if !self.insist(describe, |simulation| simulation.world.with(|inner| described(inner))) {
             return self.give_up("the inventory is not taken");
         }
-        let arm = |inner: &mut Inner| inner.propose("admin", Command::Arm { reason: "sim".to_owned() });
-        if !self.insist(arm, |simulation| simulation.world.with(|inner| inner.court.scene.state.armed.armed))
+        let arm = |inner: &mut WorldState| inner.propose("admin", Command::Arm { reason: "sim".to_owned() });
+        if !self
+            .insist(arm, |simulation| simulation.world.with(|inner| inner.checkers.scene.state.armed.armed))
         {
             return self.give_up("the cluster is not armed");
         }
@@ -238,8 +239,8 @@ impl Simulation {
             return true;
         }
         // A node that was never judged is never failed over.
-        let is_watched = |inner: &mut Inner| {
-            let state = &inner.court.scene.state;
+        let is_watched = |inner: &mut WorldState| {
+            let state = &inner.checkers.scene.state;
             state.instances.values().all(|it| state.nodes[&it.node].verdict == policies::Verdict::Healthy)
         };
         if !self.insist(|_| {}, |simulation| simulation.world.with(is_watched)) {
@@ -251,12 +252,12 @@ impl Simulation {
     }
 
     fn give_up(&self, why: &str) -> bool {
-        self.world.with(|inner| inner.court.accuse(inner.now, "form", why.to_owned()));
+        self.world.with(|inner| inner.checkers.accuse(inner.now, "form", why.to_owned()));
         false
     }
 
     /// Does something every 200 ms until it has worked.
-    fn insist(&mut self, ask: impl Fn(&mut Inner), done: impl Fn(&Simulation) -> bool) -> bool {
+    fn insist(&mut self, ask: impl Fn(&mut WorldState), done: impl Fn(&Simulation) -> bool) -> bool {
         while !done(self) && self.now < 4 * BEGIN * 1000 {
             self.world.with(&ask);
             let end = self.now + 200_000;
@@ -296,7 +297,7 @@ impl Simulation {
     fn run_until(&mut self, end: u64) {
         while self.now < end {
             self.step();
-            if self.world.with(|inner| !inner.court.violations.is_empty()) {
+            if self.world.with(|inner| !inner.checkers.violations.is_empty()) {
                 return;
             }
         }
@@ -338,14 +339,14 @@ impl Simulation {
             let owed = if paused { 0 } else { std::mem::take(&mut process.unserved) };
             let restarts =
                 !process.running && !process.homeless && process.restart_at.is_some_and(|at| now >= at);
-            Turn { length: owed, jump: owed > 2 * length, suspended, stepped, restarts, paused }
+            MemberStep { length: owed, jump: owed > 2 * length, suspended, stepped, restarts, paused }
         });
         if turn.restarts {
             self.world.with(|inner| inner.process(member).restart_at = None);
-            match Life::begin(&self.world, member, &self.setup, self.upgrade.supports(member)) {
+            match Incarnation::begin(&self.world, member, &self.setup, self.upgrade.supports(member)) {
                 Ok(life) => drop(self.lives.insert(member, life)),
                 Err(error) => self.world.with(|inner| {
-                    inner.court.accuse(inner.now, "simulator", error.to_string());
+                    inner.checkers.accuse(inner.now, "simulator", error.to_string());
                 }),
             }
         }
@@ -373,13 +374,13 @@ impl Simulation {
             process.running = false;
             process.calls = None;
             process.platter.failing = None;
-            let stopped = death == Some(Death::Stopped);
+            let stopped = death == Some(ExitCause::Stopped);
             let down = if stopped && !process.excused { RESTART } else { process.down.max(QUANTUM) };
             let excused = std::mem::take(&mut process.excused) | process.unsound;
             process.restart_at = (!process.retired).then_some(now + down);
             if stopped && !excused && !process.retired {
                 let what = format!("{member} stopped by itself, and nothing was wrong with its disk");
-                inner.court.accuse(now, "stopped", what);
+                inner.checkers.accuse(now, "stopped", what);
             }
         });
     }
@@ -395,20 +396,21 @@ impl Simulation {
                 next = self.now + 2_000_000;
                 self.world.with(|inner| {
                     self.inside.revive(inner);
-                    tend(inner, &script);
+                    operate(inner, &script);
                     if script.mode == Mode::Services {
                         inner.repair_nodes(self.now - healed);
                     }
                 });
             }
             self.step();
-            if self.world.with(|inner| !inner.court.violations.is_empty() || self.broken(inner).is_empty()) {
+            if self.world.with(|inner| !inner.checkers.violations.is_empty() || self.broken(inner).is_empty())
+            {
                 return;
             }
         }
         self.world.with(|inner| {
             for what in self.broken(inner) {
-                inner.court.accuse(inner.now, "recovery", what);
+                inner.checkers.accuse(inner.now, "recovery", what);
             }
         });
     }
@@ -418,26 +420,27 @@ impl Simulation {
         let end = self.now + REPLACED_WITHIN * 1000;
         self.step();
         while self.now < end
-            && self.world.with(|inner| inner.court.violations.is_empty() && !sick(inner).is_empty())
+            && self.world.with(|inner| inner.checkers.violations.is_empty() && !sick(inner).is_empty())
         {
             self.step();
         }
-        let (sick, leadership) = self.world.with(|inner| (sick(inner), inner.court.scene.state.leadership));
+        let (sick, leadership) =
+            self.world.with(|inner| (sick(inner), inner.checkers.scene.state.leadership));
         let accuse =
-            |it: &Simulation, what| it.world.with(|inner| inner.court.accuse(inner.now, "recovery", what));
+            |it: &Simulation, what| it.world.with(|inner| inner.checkers.accuse(inner.now, "recovery", what));
         sick.into_iter().for_each(|what| accuse(self, what));
         // The network is late now and then, which may cost an election. The broken member must win none.
         let (end, broken) = (self.now + STEADY_FOR * 1000, self.world.with(|inner| inner.net.half_broken));
-        while self.now < end && self.world.with(|inner| inner.court.violations.is_empty()) {
+        while self.now < end && self.world.with(|inner| inner.checkers.violations.is_empty()) {
             self.step();
-            let now = self.world.with(|inner| inner.court.scene.state.leadership);
+            let now = self.world.with(|inner| inner.checkers.scene.state.leadership);
             if now != leadership && now.map(|it| it.member) == broken.map(|(member, _)| member) {
                 accuse(self, "the half-broken member leads again".to_owned());
             }
         }
     }
 
-    fn broken(&self, inner: &mut Inner) -> Vec<String> {
+    fn broken(&self, inner: &mut WorldState) -> Vec<String> {
         let mut broken = sick(inner);
         broken.extend(self.inside.missing(inner));
         broken.extend(self.stopped(inner));
@@ -445,7 +448,7 @@ impl Simulation {
     }
 
     /// Held instances that do not run.
-    fn stopped(&self, inner: &Inner) -> Vec<String> {
+    fn stopped(&self, inner: &WorldState) -> Vec<String> {
         match self.script.mode == Mode::Services {
             true => inner.missing_services(&self.inventory.documents.instances),
             false => vec![],
@@ -457,17 +460,17 @@ impl Simulation {
         let (watched, end) = (self.now + FAILS_OVER_AGAIN * 1000, self.now + SETTLING * 1000);
         let applied = self.world.with(|inner| {
             inner.stop_clones();
-            inner.court.scene.state.applied
+            inner.checkers.scene.state.applied
         });
         loop {
             let is_fit = |store: Store| {
-                store.concerns().iter().all(|(id, it)| *id != store.me() || !it.costs_its_vote())
+                store.issues().iter().all(|(id, it)| *id != store.me() || !it.excludes_from_quorum())
                     && store.read(|state| state.applied) > applied
             };
             let fit = self.lives.values().filter_map(|life| life.store.borrow().clone()).map(is_fit);
             let is_whole = fit.filter(|is_fit| *is_fit).count() as u64 == self.script.members;
-            let is_over = |inner: &mut Inner| match &inner.court.forgotten {
-                _ if !inner.court.violations.is_empty() => true,
+            let is_over = |inner: &mut WorldState| match &inner.checkers.forgotten {
+                _ if !inner.checkers.violations.is_empty() => true,
                 Some(it) if it.is_reported() => true,
                 Some(it) if it.unreported().is_some() => inner.now >= end,
                 Some(it) if it.is_forked() => inner.now >= watched,
@@ -478,7 +481,7 @@ impl Simulation {
             }
             if self.now >= end {
                 let what = "not every member takes part again".to_owned();
-                return self.world.with(|inner| inner.court.accuse(inner.now, "recovery", what));
+                return self.world.with(|inner| inner.checkers.accuse(inner.now, "recovery", what));
             }
             self.run_until(self.now + 100_000);
         }
@@ -490,29 +493,30 @@ impl Simulation {
         let now = self.now;
         drop(self.lives);
         self.world.with(|inner| {
-            let is_forked = inner.court.forgotten.as_ref().is_some_and(Forgotten::is_forked);
+            let is_forked = inner.checkers.forgotten.as_ref().is_some_and(ForgottenChecker::is_forked);
             for state in states.into_iter().filter(|_| !is_forked) {
-                if state.applied == inner.court.scene.state.applied && state != inner.court.scene.state {
-                    inner.court.accuse(now, "log", "a member's state at the end differs".to_owned());
+                if state.applied == inner.checkers.scene.state.applied && state != inner.checkers.scene.state
+                {
+                    inner.checkers.accuse(now, "log", "a member's state at the end differs".to_owned());
                 }
             }
-            inner.court.end(now);
+            inner.checkers.end(now);
             inner.mix(&[libc::drawn(), inner.dice.drawn()]);
             Report {
                 digest: inner.trace.digest(),
-                violations: std::mem::take(&mut inner.court.violations),
-                sometimes: inner.court.sometimes(),
+                violations: std::mem::take(&mut inner.checkers.violations),
+                sometimes: inner.checkers.sometimes(),
                 facts: inner.trace.facts,
                 length: now / 1000,
                 lines: inner.trace.lines().to_vec(),
-                story: inner.trace.story().to_vec(),
+                timeline: inner.trace.timeline().to_vec(),
             }
         })
     }
 }
 
 /// What a member does in one quantum.
-struct Turn {
+struct MemberStep {
     length: u64,
     jump: bool,
     suspended: u64,
@@ -522,13 +526,13 @@ struct Turn {
 }
 
 /// A core that can work: a majority of members, all providers, spares that boot. Everything else stays as it is.
-fn heal(inner: &mut Inner, script: &Script) {
+fn heal(inner: &mut WorldState, script: &Script) {
     inner.fact(Fact::Trouble { what: "a core is healed, the rest stays broken".to_owned() });
     inner.net.usual_loss = 0;
     inner.calm_network();
     inner.net.cut.clear();
     inner.cut_nodes.clear();
-    inner.array.manners = Default::default();
+    inner.array.fault_modes = Default::default();
     inner.trap = None;
     let members: Vec<MemberId> = inner.processes.keys().copied().collect();
     lose_some(inner, script);
@@ -552,7 +556,7 @@ fn heal(inner: &mut Inner, script: &Script) {
         }
         machine.nic_cut_until = if machine.nic_cut_until > inner.now { u64::MAX } else { 0 };
         let spare = machine.name.as_str().starts_with('s');
-        machine.mood = if spare { Mood::Honest } else { machine.mood };
+        machine.fault_mode = if spare { BmcFaultMode::Honest } else { machine.fault_mode };
         machine.bmc_dies_with_power = false;
     }
     if script.mode == Mode::Services {
@@ -562,8 +566,8 @@ fn heal(inner: &mut Inner, script: &Script) {
 
 /// Fewer than half of the members never come back; but not while one is being replaced, for then who votes is in flux, and
 /// not those that return with their instances or nodes.
-fn lose_some(inner: &mut Inner, script: &Script) {
-    let replaces = |fault: &Fault| matches!(fault, Fault::Order(Order::Replace { .. }));
+fn lose_some(inner: &mut WorldState, script: &Script) {
+    let replaces = |fault: &Fault| matches!(fault, Fault::Order(OperatorAction::Replace { .. }));
     if script.mode == Mode::Inside
         || script.site.has_members
         || script.faults.iter().any(|(_, fault)| replaces(fault))
@@ -578,13 +582,13 @@ fn lose_some(inner: &mut Inner, script: &Script) {
 }
 
 /// What operators do while they wait: arm, end maintenance, repair and release what is quarantined.
-fn tend(inner: &mut Inner, script: &Script) {
-    let state = inner.court.scene.state.clone();
+fn operate(inner: &mut WorldState, script: &Script) {
+    let state = inner.checkers.scene.state.clone();
     if !state.armed.armed {
         inner.propose("operator", Command::Arm { reason: "sim".to_owned() });
     }
     let has_warm_spares = script.mode == Mode::Services;
-    evacuate_by_hand(inner, &state, has_warm_spares);
+    evacuate_manually(inner, &state, has_warm_spares);
     if !has_warm_spares {
         restock(inner, &state);
     }
@@ -602,7 +606,7 @@ fn tend(inner: &mut Inner, script: &Script) {
         if let NodeState::Quarantined { .. } = record.state {
             inner.lose_power(name);
             let machine = inner.machine(name);
-            (machine.mood, machine.boots, machine.nic_cut_until) = (Mood::Honest, true, 0);
+            (machine.fault_mode, machine.boots, machine.nic_cut_until) = (BmcFaultMode::Honest, true, 0);
             inner.propose("operator", Command::Release { node: name.clone(), reason: "sim".to_owned() });
         }
         let needs_order = matches!(
@@ -621,7 +625,7 @@ fn tend(inner: &mut Inner, script: &Script) {
 }
 
 /// A hot spare that was switched off counts as failed. When no other is left, operators send one through quarantine.
-fn restock(inner: &mut Inner, state: &ClusterState) {
+fn restock(inner: &mut WorldState, state: &ClusterState) {
     let mut spares = state.nodes.values().filter(|record| record.state == NodeState::Spare);
     let none_left = spares.clone().all(|spare| matches!(spare.verdict, policies::Verdict::Failed(_)));
     if let Some(spare) = spares.next().filter(|_| none_left) {
@@ -631,9 +635,9 @@ fn restock(inner: &mut Inner, state: &ClusterState) {
 
 /// When most nodes are silent the program holds, by design, for it is probably its own network. That they are really dead
 /// only a human can tell, who then orders what is to be moved. `needs_majority`: half of them are not enough.
-fn evacuate_by_hand(inner: &mut Inner, state: &ClusterState, needs_majority: bool) {
+fn evacuate_manually(inner: &mut WorldState, state: &ClusterState, needs_majority: bool) {
     let now = inner.now;
-    let dead = |inner: &mut Inner, node: &NodeId| !inner.machine(node).is_well(now);
+    let dead = |inner: &mut WorldState, node: &NodeId| !inner.machine(node).is_well(now);
     let records: Vec<&InstanceRecord> = state.instances.values().collect();
     let sick: Vec<&&InstanceRecord> = records.iter().filter(|record| dead(inner, &record.node)).collect();
     if sick.len() * 2 < records.len() + usize::from(needs_majority) {
@@ -648,14 +652,14 @@ fn evacuate_by_hand(inner: &mut Inner, state: &ClusterState, needs_majority: boo
 }
 
 /// Instances that do not work, each with what is known about it.
-fn sick(inner: &mut Inner) -> Vec<String> {
-    let records: Vec<_> = inner.court.scene.state.instances.values().cloned().collect();
+fn sick(inner: &mut WorldState) -> Vec<String> {
+    let records: Vec<_> = inner.checkers.scene.state.instances.values().cloned().collect();
     let mut sick = vec![];
     for record in records {
         let now = inner.now;
         let machine = inner.machine(&record.node);
         let works = machine.is_well(now) && machine.epoch == record.epoch;
-        let state = &inner.court.scene.state;
+        let state = &inner.checkers.scene.state;
         let plan = state.plan_of_instance(&record.instance.name);
         let active = state.nodes.get(&record.node).map(|node| &node.state);
         let carries =

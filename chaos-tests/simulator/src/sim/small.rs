@@ -1,11 +1,13 @@
-//! What a seed decides in the modes `copies`, `inside` and `disks`. Times count from the moment at which the cluster is formed.
+//! Script generation for the modes `copies`, `inside` and `disks`. Times count from the moment at which the cluster is formed.
 //!
 //! Why it exists: these faults need tens of thousands of seeds, so a seed has few nodes, few seconds, and only troubles that meet.
 
-use super::array::Manner;
-use super::fault::{Fault, Order};
-use super::machine::Mood;
-use super::script::{Mode, Script, death, manner, member, mood, node, node_names, policy};
+use super::array::ProviderFaultMode;
+use super::fault::{Fault, OperatorAction};
+use super::machine::BmcFaultMode;
+use super::script::{
+    Mode, Script, death, member, node, node_names, policy, random_bmc_mode, random_provider_mode,
+};
 use operator::Dice;
 use policies::{MemberId, Millis, NodeId};
 
@@ -122,11 +124,18 @@ fn trouble_inside(dice: &mut Dice, script: &Script) -> Fault {
         4 => Fault::Nic { node: carrier, length },
         5 => Fault::AgentDies { node: carrier, length },
         6 => Fault::Die { member: member(dice, script), death: death(dice), down: length },
-        7 => Fault::Bmc { node: node(dice, script), mood: mood(dice), length },
-        8 => Fault::Provider { device: usize::from(dice.byte() % 3), manner: manner(dice), length },
-        9 => Fault::Order(Order::Fence(carrier)),
-        10 => Fault::Order(Order::Drain { node: carrier, shutdown: Millis(dice.between(1_000, 4_000)) }),
-        _ => Fault::Order(Order::Evacuate(dice.between(0, script.instances - 1))),
+        7 => Fault::Bmc { node: node(dice, script), fault_mode: random_bmc_mode(dice), length },
+        8 => Fault::Provider {
+            device: usize::from(dice.byte() % 3),
+            fault_mode: random_provider_mode(dice),
+            length,
+        },
+        9 => Fault::Order(OperatorAction::Fence(carrier)),
+        10 => Fault::Order(OperatorAction::Drain {
+            node: carrier,
+            shutdown: Millis(dice.between(1_000, 4_000)),
+        }),
+        _ => Fault::Order(OperatorAction::Evacuate(dice.between(0, script.instances - 1))),
     }
 }
 
@@ -139,8 +148,9 @@ pub(super) fn with_disks(seed: u64) -> Script {
     (script.hot, script.exclusive, script.tokens, script.end) = (1, true, true, 22_000);
     script.policy.disks.loss_max = Some(Millis(if dice.chance(330) { 10_000 } else { 0 }));
     (script.policy.takeover.kexec_max, script.policy.backups.kept) = (Millis(3_000), 5);
-    let mut faults = Vec::from_iter((1..8).map(|round| (round * 2_500, Fault::Order(Order::ApproveAll))));
-    faults.extend([11_000, 17_000].map(|at| (at, Fault::Order(Order::OfferAll))));
+    let mut faults =
+        Vec::from_iter((1..8).map(|round| (round * 2_500, Fault::Order(OperatorAction::ApproveAll))));
+    faults.extend([11_000, 17_000].map(|at| (at, Fault::Order(OperatorAction::OfferAll))));
     for _ in 0..dice.between(2, 7) {
         let (at, node) = (dice.between(2_000, script.end - 6_000), serving(dice, &script));
         let (soon, length) = (at + dice.between(0, 2_500), dice.between(200, 4_000));
@@ -160,19 +170,19 @@ pub(super) fn with_disks(seed: u64) -> Script {
             4 => vec![(at, Fault::Nic { node, length })],
             5 => vec![(at, Fault::AgentDies { node, length })],
             6 => vec![
-                (at, Fault::Bmc { node, mood: Mood::Dead, length: 8_000 }),
-                (soon, Fault::Order(Order::Evacuate(instance))),
+                (at, Fault::Bmc { node, fault_mode: BmcFaultMode::Dead, length: 8_000 }),
+                (soon, Fault::Order(OperatorAction::Evacuate(instance))),
             ],
             7 => vec![
-                (at, Fault::Order(Order::Backup(instance))),
-                (soon, Fault::Order(Order::Restore { instance, in_place: dice.chance(500) })),
+                (at, Fault::Order(OperatorAction::Backup(instance))),
+                (soon, Fault::Order(OperatorAction::Restore { instance, in_place: dice.chance(500) })),
             ],
             8 => vec![stall, (at, Fault::Isolate { member: member(dice, &script), length })],
             9 => vec![
                 stall,
                 (soon, Fault::Die { member: member(dice, &script), death: death(dice), down: length }),
             ],
-            _ => vec![(at, Fault::Provider { device: 0, manner: manner(dice), length })],
+            _ => vec![(at, Fault::Provider { device: 0, fault_mode: random_provider_mode(dice), length })],
         });
     }
     if dice.chance(250) {
@@ -190,9 +200,16 @@ pub(super) fn with_disks(seed: u64) -> Script {
 fn restore_with_late_commands(dice: &mut Dice, script: &Script) -> [(u64, Fault); 3] {
     let (at, instance) = (dice.between(7_000, script.end - 8_000), dice.between(0, script.instances - 1));
     [
-        (at - 1_000, Fault::Order(Order::Backup(instance))),
-        (at, Fault::Provider { device: 0, manner: Manner::Late, length: dice.between(100, 600) }),
-        (at, Fault::Order(Order::Restore { instance, in_place: true })),
+        (at - 1_000, Fault::Order(OperatorAction::Backup(instance))),
+        (
+            at,
+            Fault::Provider {
+                device: 0,
+                fault_mode: ProviderFaultMode::Late,
+                length: dice.between(100, 600),
+            },
+        ),
+        (at, Fault::Order(OperatorAction::Restore { instance, in_place: true })),
     ]
 }
 

@@ -1,12 +1,12 @@
-//! The story of a run, in the words of the text scenarios.
+//! Explains a run in the language of the text scenarios.
 //!
 //! Why it exists: whoever reads a failing seed wants `>` what was done, `log` what was decided and `do` what was sent;
 //! and wants to play it on the engines alone, as a scenario.
 //! What it never does: judge.
 
-use super::campaign::Run;
-use super::fault::{Fault, Order};
-use super::machine::Mood;
+use super::campaign::RunSpec;
+use super::fault::{Fault, OperatorAction};
+use super::machine::BmcFaultMode;
 use super::script::{Mode, Script};
 
 /// Everything that a seed decides, one line each.
@@ -36,12 +36,12 @@ pub fn script(script: &Script) -> String {
     out
 }
 
-/// Plays the run and tells it; then the same as a scenario, as far as the language of scenarios goes.
-pub fn tell(run: &Run) -> String {
+/// Runs the seed and returns its timeline, followed by the same run as a scenario, as far as the scenario language can express it.
+pub fn explain(run: &RunSpec) -> String {
     let drawn = Script::draw(run.seed, run.mode);
     let report = run.here(true);
     let mut out = String::new();
-    for (at, line) in &report.story {
+    for (at, line) in &report.timeline {
         out.push_str(&format!("{:>8.3} {line}\n", *at as f64 / 1e6));
     }
     for violation in &report.violations {
@@ -53,7 +53,7 @@ pub fn tell(run: &Run) -> String {
 }
 
 /// The scenario: world and timeline. What the language cannot say becomes a comment.
-fn scenario(drawn: &Script, run: &Run) -> String {
+fn scenario(drawn: &Script, run: &RunSpec) -> String {
     let mut out = format!("Seed {} of the simulator, {} mode.\n\n", drawn.seed, drawn.mode);
     for (number, name) in super::script::node_names(drawn.instances, drawn.spares).iter().enumerate() {
         out.push_str(&format!("node {name} rack=r{}\n", number / 4));
@@ -106,10 +106,10 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
         Fault::DeafToAll { member, length } | Fault::Isolate { member, length } => {
             pair(format!("{member} is cut off"), length, format!("{member} recovers"))
         }
-        Fault::Bmc { node, mood: Mood::Lies, length } => {
+        Fault::Bmc { node, fault_mode: BmcFaultMode::Lies, length } => {
             pair(format!("{node} bmc lies"), length, format!("{node} bmc recovers"))
         }
-        Fault::Bmc { node, mood: Mood::Dead, length } => {
+        Fault::Bmc { node, fault_mode: BmcFaultMode::Dead, length } => {
             pair(format!("{node} bmc dies"), length, format!("{node} bmc recovers"))
         }
         Fault::WontBoot { node, length } => {
@@ -141,33 +141,33 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
     }
 }
 
-fn said(order: &Order) -> Vec<(u64, String)> {
+fn said(order: &OperatorAction) -> Vec<(u64, String)> {
     match order {
-        Order::Evacuate(number) => vec![(0, format!("operator: evacuate i{number:02} sim"))],
-        Order::Backup(number) => vec![(0, format!("operator: backup i{number:02} sim"))],
-        Order::Drain { node, .. } => vec![(0, format!("operator: drain {node} sim"))],
-        Order::Fence(node) => vec![(0, format!("operator: fence {node} sim"))],
-        Order::CancelAny => vec![(0, "operator: cancel $plan sim".to_owned())],
-        Order::Disarm { length } => {
+        OperatorAction::Evacuate(number) => vec![(0, format!("operator: evacuate i{number:02} sim"))],
+        OperatorAction::Backup(number) => vec![(0, format!("operator: backup i{number:02} sim"))],
+        OperatorAction::Drain { node, .. } => vec![(0, format!("operator: drain {node} sim"))],
+        OperatorAction::Fence(node) => vec![(0, format!("operator: fence {node} sim"))],
+        OperatorAction::CancelAny => vec![(0, "operator: cancel $plan sim".to_owned())],
+        OperatorAction::Disarm { length } => {
             vec![(0, "operator: disarm sim".to_owned()), (*length, "operator: arm sim".to_owned())]
         }
-        Order::Maintain { node, length } => vec![
+        OperatorAction::Maintain { node, length } => vec![
             (0, format!("operator: maintenance {node} sim")),
             (*length, format!("operator: maintenance {node} ends")),
         ],
-        Order::Cordon { node, length } => {
+        OperatorAction::Cordon { node, length } => {
             vec![(0, format!("operator: cordon {node}")), (*length, format!("operator: uncordon {node}"))]
         }
-        Order::Transfer(member) => vec![(0, format!("leadership moves to {member}"))],
-        Order::ReleaseAll
-        | Order::Chase { .. }
-        | Order::Hurry { .. }
-        | Order::ConfirmOff
-        | Order::Restore { .. }
-        | Order::OfferAll
-        | Order::ApproveAll
-        | Order::Drawn(_)
-        | Order::Policy { .. }
-        | Order::Replace { .. } => vec![],
+        OperatorAction::Transfer(member) => vec![(0, format!("leadership moves to {member}"))],
+        OperatorAction::ReleaseAll
+        | OperatorAction::Chase { .. }
+        | OperatorAction::Hurry { .. }
+        | OperatorAction::ConfirmOff
+        | OperatorAction::Restore { .. }
+        | OperatorAction::OfferAll
+        | OperatorAction::ApproveAll
+        | OperatorAction::Drawn(_)
+        | OperatorAction::Policy { .. }
+        | OperatorAction::Replace { .. } => vec![],
     }
 }

@@ -1,4 +1,4 @@
-//! What happened, as lines for people and as one number for machines.
+//! The trace of a run: readable lines, and a digest for comparison.
 //!
 //! Why it exists: the same seed must give the same history, and a failing one must be readable.
 //! What it never does: keep lines that nobody asked for.
@@ -12,14 +12,14 @@ use std::hash::{Hash, Hasher};
 pub struct Trace {
     digest: DefaultHasher,
     lines: Option<Vec<(u64, String)>>,
-    story: Vec<(u64, String)>,
+    timeline: Vec<(u64, String)>,
     pub facts: u64,
 }
 
 impl Trace {
     pub fn new(lines: bool) -> Self {
         // `DefaultHasher::new` has fixed keys.
-        Trace { digest: DefaultHasher::new(), lines: lines.then(Vec::new), story: vec![], facts: 0 }
+        Trace { digest: DefaultHasher::new(), lines: lines.then(Vec::new), timeline: vec![], facts: 0 }
     }
 
     pub fn fact(&mut self, now: u64, fact: &Fact) {
@@ -31,16 +31,16 @@ impl Trace {
         }
     }
 
-    /// Adds a line to the story, if anybody wants it.
-    pub fn tell(&mut self, now: u64, line: impl FnOnce() -> String) {
+    /// Adds a line to the timeline, if lines are being recorded.
+    pub fn log(&mut self, now: u64, line: impl FnOnce() -> String) {
         if self.lines.is_some() {
-            self.story.push((now, line()));
+            self.timeline.push((now, line()));
         }
     }
 
-    /// The story, with the times in µs.
-    pub fn story(&self) -> &[(u64, String)] {
-        &self.story
+    /// The recorded lines, with times in µs.
+    pub fn timeline(&self) -> &[(u64, String)] {
+        &self.timeline
     }
 
     /// Adds numbers that are in no line.

@@ -1,13 +1,13 @@
-//! Makes troubles happen, and what people do about them.
+//! Injects faults and operator actions.
 //!
 //! Why it exists: one place where each trouble has its meaning.
 //! What it never does: choose; the script has.
 
-use super::fault::{Fault, Order};
-use super::machine::{Life, Mood};
-use super::member::Call;
-use super::world::{Death, ECHO, Inner};
-use checkers::{Fact, Request};
+use super::fault::{Fault, OperatorAction};
+use super::machine::{BmcFaultMode, SystemState};
+use super::member::ClientCall;
+use super::world::{ECHO, ExitCause, WorldState};
+use checkers::{ClientRequest, Fact};
 use operator::Dice;
 use policies::{
     After, Command, MemberId, Millis, NodeId, NodeState, Phase, PlanId, Policy, PolicyId, Proposal,
@@ -20,7 +20,7 @@ const USUAL_DELAY: u64 = 2_000;
 /// Between two orders of an operator in a hurry, in µs: shorter than any `effect_max`.
 const HURRY: u64 = 300_000;
 
-impl Inner {
+impl WorldState {
     pub fn happen(&mut self, fault: &Fault) {
         self.fact(Fact::Trouble { what: fault.to_string() });
         match fault.clone() {
@@ -60,7 +60,7 @@ impl Inner {
             Fault::BreakLeader(breakage) => self.break_leader(breakage),
             Fault::Lossy { in_thousand, delay, length } => {
                 (self.net.loss, self.net.delay) = (in_thousand, delay);
-                self.after(length * MS, Inner::calm_network);
+                self.after(length * MS, WorldState::calm_network);
             }
             Fault::SlowDisk { member, pace, length } => {
                 self.process(member).platter.pace = pace;
@@ -76,13 +76,13 @@ impl Inner {
             Fault::LyingDisk { member, length } => {
                 self.process(member).platter.lying = true;
                 self.after(length * MS, move |inner| {
-                    inner.doom(member, Some(Death::Power));
+                    inner.doom(member, Some(ExitCause::Power));
                     inner.process(member).platter.lying = false;
                 });
             }
             Fault::Rot { member, bytes, down } => {
                 self.process(member).down = down * MS;
-                self.doom(member, Some(Death::Power));
+                self.doom(member, Some(ExitCause::Power));
                 let mut dice = Dice::new(self.dice.draw());
                 let process = self.process(member);
                 process.platter.rot(bytes, &mut dice);
@@ -116,13 +116,13 @@ impl Inner {
     fn happen_to_node(&mut self, fault: Fault) {
         let now = self.now;
         match fault {
-            Fault::Hang { node, length } => self.live(&node, Life::Hangs, length),
-            Fault::AgentDies { node, length } => self.live(&node, Life::KernelOnly, length),
+            Fault::Hang { node, length } => self.live(&node, SystemState::Hangs, length),
+            Fault::AgentDies { node, length } => self.live(&node, SystemState::KernelOnly, length),
             Fault::Panic { node } => self.panic(&node),
             Fault::PowerLoss { node, with_bmc } => {
                 self.lose_power(&node);
                 if with_bmc {
-                    self.machine(&node).mood = Mood::Dead;
+                    self.machine(&node).fault_mode = BmcFaultMode::Dead;
                 }
             }
             Fault::Nic { node, length } => self.machine(&node).nic_cut_until = now + length * MS,
@@ -135,18 +135,18 @@ impl Inner {
                     self.cut_nodes.insert((node, member), now + length * MS);
                 }
             }
-            Fault::Bmc { node, mood, length } => {
-                self.machine(&node).mood = mood;
-                self.after(length * MS, move |inner| inner.machine(&node).mood = Mood::Honest);
+            Fault::Bmc { node, fault_mode, length } => {
+                self.machine(&node).fault_mode = fault_mode;
+                self.after(length * MS, move |inner| inner.machine(&node).fault_mode = BmcFaultMode::Honest);
             }
             Fault::SelfBoot { node } => self.gain_power(&node),
             Fault::WontBoot { node, length } => {
                 self.machine(&node).boots = false;
                 self.after(length * MS, move |inner| inner.machine(&node).boots = true);
             }
-            Fault::Provider { device, manner, length } => {
-                self.array.manners[device] = manner;
-                self.after(length * MS, move |inner| inner.array.manners[device] = Default::default());
+            Fault::Provider { device, fault_mode, length } => {
+                self.array.fault_modes[device] = fault_mode;
+                self.after(length * MS, move |inner| inner.array.fault_modes[device] = Default::default());
             }
             Fault::Order(order) => self.order(order),
             Fault::Die { .. }
@@ -196,9 +196,9 @@ impl Inner {
     }
 
     /// A node lives like this for a while, then goes on as before if it still has power.
-    fn live(&mut self, node: &NodeId, life: Life, length: u64) {
+    fn live(&mut self, node: &NodeId, life: SystemState, length: u64) {
         let machine = self.machine(node);
-        if !machine.power || machine.life != Life::Works {
+        if !machine.power || machine.life != SystemState::Works {
             return;
         }
         machine.life = life;
@@ -207,7 +207,7 @@ impl Inner {
         self.after(length * MS, move |inner| {
             let machine = inner.machine(&node);
             if machine.power && machine.starts == start && machine.life == life {
-                machine.life = Life::Works;
+                machine.life = SystemState::Works;
             }
         });
     }
@@ -217,9 +217,9 @@ impl Inner {
         if self.now >= until {
             return;
         }
-        self.order(Order::ReleaseAll);
+        self.order(OperatorAction::ReleaseAll);
         let number = self.dice.between(0, 7);
-        self.order(Order::Evacuate(number));
+        self.order(OperatorAction::Evacuate(number));
         self.after(HURRY, move |inner| inner.hurry(until));
     }
 
@@ -228,7 +228,7 @@ impl Inner {
         if self.now >= until {
             return;
         }
-        let last = self.court.scene.state.plans.values().next_back();
+        let last = self.checkers.scene.state.plans.values().next_back();
         if let Some(node) =
             last.filter(|plan| plan.phase == Phase::Done).and_then(|plan| plan.decision.spare.clone())
         {
@@ -237,20 +237,20 @@ impl Inner {
         self.after(HURRY, move |inner| inner.chase(until));
     }
 
-    fn order(&mut self, order: Order) {
+    fn order(&mut self, order: OperatorAction) {
         let reason = || "sim".to_owned();
         match order {
-            Order::Evacuate(number) => {
+            OperatorAction::Evacuate(number) => {
                 let Ok(instance) = format!("i{number:02}").parse() else { return };
                 self.propose("operator", Command::Evacuate { instance, reason: reason() });
             }
-            Order::Backup(number) => {
+            OperatorAction::Backup(number) => {
                 let Ok(instance) = format!("i{number:02}").parse() else { return };
                 self.propose("operator", Command::Backup { instance, reason: reason() });
             }
-            Order::Restore { instance: number, in_place } => {
+            OperatorAction::Restore { instance: number, in_place } => {
                 let Ok(instance) = format!("i{number:02}").parse() else { return };
-                let Some(record) = self.court.scene.state.instances.get(&instance) else { return };
+                let Some(record) = self.checkers.scene.state.instances.get(&instance) else { return };
                 // As the API does, which asks the storage first: a backup may be older than the copy of the disk.
                 let is_restorable = |backup: &policies::BackupId| {
                     let name = policies::SnapshotName::Backup(*backup);
@@ -266,8 +266,8 @@ impl Inner {
                     );
                 }
             }
-            Order::ApproveAll => {
-                let state = self.court.scene.state.clone();
+            OperatorAction::ApproveAll => {
+                let state = self.checkers.scene.state.clone();
                 for (name, record) in &state.instances {
                     if state.nodes.get(&record.node).is_some_and(|node| node.withheld.is_some()) {
                         self.propose(
@@ -277,31 +277,33 @@ impl Inner {
                     }
                 }
             }
-            Order::Drain { node, shutdown } => {
+            OperatorAction::Drain { node, shutdown } => {
                 self.propose("operator", Command::Drain { node, reason: reason(), shutdown });
             }
-            Order::Fence(node) => self.propose("operator", Command::Fence { node, reason: reason() }),
-            Order::CancelAny => {
-                let plans = self.court.scene.state.running();
+            OperatorAction::Fence(node) => {
+                self.propose("operator", Command::Fence { node, reason: reason() });
+            }
+            OperatorAction::CancelAny => {
+                let plans = self.checkers.scene.state.running();
                 let plans: Vec<PlanId> = plans.map(|plan| plan.id).collect();
                 for plan in plans {
                     self.propose("operator", Command::Cancel { plan, reason: reason() });
                 }
             }
-            Order::OfferAll => {
+            OperatorAction::OfferAll => {
                 for node in self.nodes_that(|state| matches!(state, NodeState::Quarantined { .. })) {
                     let to = [192, 0, 2, 1].into();
                     self.propose("operator", Command::OfferDisk { node, to, reason: reason() });
                 }
             }
-            Order::ReleaseAll => {
+            OperatorAction::ReleaseAll => {
                 for node in self.nodes_that(|state| matches!(state, NodeState::Quarantined { .. })) {
                     self.propose("operator", Command::Release { node, reason: reason() });
                 }
             }
-            Order::Chase { length } => self.chase(self.now + length * MS),
-            Order::Hurry { length } => self.hurry(self.now + length * MS),
-            Order::ConfirmOff => {
+            OperatorAction::Chase { length } => self.chase(self.now + length * MS),
+            OperatorAction::Hurry { length } => self.hurry(self.now + length * MS),
+            OperatorAction::ConfirmOff => {
                 for node in self.nodes_that(|state| matches!(state, NodeState::Fencing { .. })) {
                     // Operators look before they vouch.
                     if !self.machine(&node).power {
@@ -309,26 +311,26 @@ impl Inner {
                     }
                 }
             }
-            Order::Disarm { length } => {
+            OperatorAction::Disarm { length } => {
                 self.propose("operator", Command::Disarm { reason: reason(), until: None });
                 self.after(length * MS, |inner| {
                     inner.propose("operator", Command::Arm { reason: "sim".to_owned() });
                 });
             }
-            Order::Maintain { node, length } => {
+            OperatorAction::Maintain { node, length } => {
                 let command = Command::Maintain { node: node.clone(), reason: Some(reason()), until: None };
                 self.propose("operator", command);
                 self.after(length * MS, |inner| {
                     inner.propose("operator", Command::Maintain { node, reason: None, until: None });
                 });
             }
-            Order::Cordon { node, length } => {
+            OperatorAction::Cordon { node, length } => {
                 self.propose("operator", Command::Cordon { node: node.clone(), on: true });
                 self.after(length * MS, |inner| {
                     inner.propose("operator", Command::Cordon { node, on: false });
                 });
             }
-            Order::Policy { fences_in_flight_max, isolation_alone } => {
+            OperatorAction::Policy { fences_in_flight_max, isolation_alone } => {
                 self.change_policy(|policy| {
                     policy.brakes.fences_in_flight_max = fences_in_flight_max;
                     let brake = &mut policy.brakes.fences_per_10min_max;
@@ -337,9 +339,9 @@ impl Inner {
                     policy.fencing.isolation_alone = if isolation_alone { after } else { After::Never };
                 });
             }
-            Order::Drawn(seed) => self.give_drawn_order(seed),
-            Order::Transfer(member) => self.ask_leader(Call::Transfer(member)),
-            Order::Replace { old, new } => self.replace(old, new),
+            OperatorAction::Drawn(seed) => self.give_drawn_order(seed),
+            OperatorAction::Transfer(member) => self.ask_leader(ClientCall::Transfer(member)),
+            OperatorAction::Replace { old, new } => self.replace(old, new),
         }
     }
 
@@ -351,10 +353,10 @@ impl Inner {
         }
         process.restart_at = Some(0);
         for pause in [500, 2_000, 4_000] {
-            self.after(pause * MS, move |inner| inner.ask_leader(Call::Admit(new)));
+            self.after(pause * MS, move |inner| inner.ask_leader(ClientCall::Admit(new)));
         }
         for pause in [6_000, 8_000, 12_000] {
-            self.after(pause * MS, move |inner| inner.ask_leader(Call::Remove { old, new }));
+            self.after(pause * MS, move |inner| inner.ask_leader(ClientCall::Remove { old, new }));
         }
     }
 
@@ -362,17 +364,17 @@ impl Inner {
     pub fn retire(&mut self, member: MemberId) {
         let process = self.process(member);
         (process.retired, process.restart_at) = (true, None);
-        self.doom(member, Some(Death::Killed));
+        self.doom(member, Some(ExitCause::Killed));
     }
 
     fn nodes_that(&self, are: impl Fn(&NodeState) -> bool) -> Vec<NodeId> {
-        let nodes = self.court.scene.state.nodes.values();
+        let nodes = self.checkers.scene.state.nodes.values();
         nodes.filter(|record| are(&record.state)).map(|record| record.node.name.clone()).collect()
     }
 
     /// Changes the policy of all instances.
     pub fn change_policy(&mut self, change: impl FnOnce(&mut Policy)) {
-        let state = &self.court.scene.state;
+        let state = &self.checkers.scene.state;
         let Some((name, record)) = state.policies.iter().find(|(name, _)| name.as_str() == "sim") else {
             return;
         };
@@ -384,8 +386,9 @@ impl Inner {
 
     /// Whoever leads, as far as is known; else anybody who runs.
     pub(super) fn someone(&mut self) -> Option<MemberId> {
-        let leader = self.court.scene.state.leadership.map(|leadership| leadership.member);
-        let up = |member: &MemberId| self.processes.get(member).is_some_and(super::world::Process::is_up);
+        let leader = self.checkers.scene.state.leadership.map(|leadership| leadership.member);
+        let up =
+            |member: &MemberId| self.processes.get(member).is_some_and(super::world::MemberProcess::is_up);
         let running: Vec<MemberId> = self.processes.keys().copied().filter(up).collect();
         let leader = leader.filter(up);
         match (running.is_empty(), leader) {
@@ -395,12 +398,12 @@ impl Inner {
         }
     }
 
-    fn ask_leader(&mut self, call: Call) {
+    fn ask_leader(&mut self, call: ClientCall) {
         let Some(member) = self.someone() else { return };
         self.call(member, call);
     }
 
-    pub(super) fn call(&mut self, member: MemberId, call: Call) {
+    pub(super) fn call(&mut self, member: MemberId, call: ClientCall) {
         if let Some(calls) = &self.process(member).calls {
             // A member that has just died answers nobody.
             drop(calls.send(call));
@@ -414,8 +417,8 @@ impl Inner {
         let at = self.process(member).time();
         let proposal = Arc::new(Proposal { at, by: by.to_owned(), command });
         let request = self.requests;
-        self.fact(Fact::Asked { request, what: Request::Propose(Arc::clone(&proposal)) });
-        self.call(member, Call::Propose { request, proposal });
+        self.fact(Fact::Asked { request, what: ClientRequest::Propose(Arc::clone(&proposal)) });
+        self.call(member, ClientCall::Propose { request, proposal });
     }
 
     /// A client asks somebody for the newest state.
@@ -423,8 +426,8 @@ impl Inner {
         let Some(member) = self.someone() else { return };
         self.requests += 1;
         let request = self.requests;
-        self.fact(Fact::Asked { request, what: Request::Read });
-        self.call(member, Call::Read { request });
+        self.fact(Fact::Asked { request, what: ClientRequest::Read });
+        self.call(member, ClientCall::Read { request });
     }
 
     /// Clients, for ever, at most `pause_max` ms apart.

@@ -4,7 +4,7 @@
 
 use super::fault::Fault;
 use super::script::{END, Script};
-use super::world::{Death, Inner};
+use super::world::{ExitCause, WorldState};
 use operator::Dice;
 use policies::{Level, MemberId};
 
@@ -31,11 +31,11 @@ impl Upgrade {
         if member.0 <= self.old { Level::FIRST } else { Level::NEWEST }
     }
 
-    pub(super) fn go_on(&mut self, inner: &mut Inner) {
+    pub(super) fn go_on(&mut self, inner: &mut WorldState) {
         let is_time = (self.next..END * 1000).contains(&inner.now);
-        if self.old > 0 && is_time && inner.court.scene.state.running().next().is_some() {
+        if self.old > 0 && is_time && inner.checkers.scene.state.running().next().is_some() {
             let down = self.dice.between(20, 500);
-            inner.happen(&Fault::Die { member: MemberId(self.old), death: Death::Killed, down });
+            inner.happen(&Fault::Die { member: MemberId(self.old), death: ExitCause::Killed, down });
             self.old -= 1;
             self.next = inner.now + (down + self.dice.between(100, 1_500)) * 1000;
         }

@@ -1,22 +1,22 @@
-//! Members' marks on their way to the nodes, and the agents' real memory of them. Only the small modes send any.
+//! Delivers members' watermarks to the nodes, where the real agent code stores them. Only the small modes send any.
 
-use super::world::{Datagram, Inner};
+use super::world::{Datagram, WorldState};
 use checkers::Fact;
-use ha_agent::mark::Witness;
+use ha_agent::mark::WatermarkStore;
 use ha_agent::wire::{NodeTag, peek_tag};
 use policies::{MemberId, NodeId};
 
-/// What lives and dies with an agent's process.
+/// State that is lost when an agent's process ends.
 #[derive(Debug)]
-pub(super) struct Agent {
+pub(super) struct AgentProcess {
     /// The start of its machine.
     start: u64,
-    witness: Witness,
+    witness: WatermarkStore,
     /// Marks in its socket: from which process, and since when that has had it.
     unread: Vec<(MemberId, u64, Datagram)>,
 }
 
-impl Inner {
+impl WorldState {
     /// A member replies to `heartbeat` with the mark that it has had since `made`.
     pub(super) fn send_mark(&mut self, host: MemberId, heartbeat: &Datagram, made: u64, mark: Datagram) {
         let mut nodes = self.machines.keys();
@@ -30,7 +30,11 @@ impl Inner {
         self.after(delay, move |inner| {
             let machine = inner.machine(&node);
             if machine.agent_runs() {
-                let new = Agent { start: machine.starts, witness: Witness::default(), unread: vec![] };
+                let new = AgentProcess {
+                    start: machine.starts,
+                    witness: WatermarkStore::default(),
+                    unread: vec![],
+                };
                 machine.agent.get_or_insert(new).unread.push((host, made, mark));
             }
         });
@@ -45,12 +49,12 @@ impl Inner {
         }
         let key = machine.key.clone();
         for (host, made, mark) in std::mem::take(&mut agent.unread) {
-            let kept = agent.witness.hear(&mark, &key);
+            let kept = agent.witness.receive(&mark, &key);
             if kept.is_some() {
                 self.fact(Fact::Holds { node: node.clone(), host, made });
             }
             let to = self.at_address(self.member_of(host));
-            for echo in kept.or_else(|| agent.witness.answer(&mark)).unwrap_or_default() {
+            for echo in kept.or_else(|| agent.witness.reply_to_query(&mark)).unwrap_or_default() {
                 self.send_beat(node, to, echo);
             }
         }

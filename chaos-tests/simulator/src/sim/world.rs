@@ -1,14 +1,14 @@
-//! The world: one clock, one queue of what will happen, and everything that members can touch.
+//! The simulated world: one clock, one event queue, and everything that members can access.
 //!
 //! Why it exists: nothing in a simulation happens but by this queue, so the same seed gives the same history.
 //! What it never does: run a member; that is `simulation.rs`.
 
 use super::array::Array;
-use super::fault::{Blow, Moment};
+use super::fault::{TrapAction, TrapTrigger};
 use super::machine::Machine;
 use super::net::Net;
 use super::trace::Trace;
-use checkers::{Court, Fact};
+use checkers::{CheckerSet, Fact};
 use operator::Dice;
 use policies::{MemberId, NodeId, Wall};
 use std::collections::BTreeMap;
@@ -20,18 +20,18 @@ pub type Datagram = [u8; ha_agent::wire::BEAT_BYTES];
 
 /// The world, shared by everything in it. One thread: the lock is never waited for.
 #[derive(Clone, Debug)]
-pub struct World(Arc<Mutex<Inner>>);
+pub struct World(Arc<Mutex<WorldState>>);
 
 impl World {
-    pub fn new(dice: Dice, trace: Trace, court: Court) -> Self {
-        World(Arc::new(Mutex::new(Inner {
+    pub fn new(dice: Dice, trace: Trace, checkers: CheckerSet) -> Self {
+        World(Arc::new(Mutex::new(WorldState {
             now: 0,
             queue: BTreeMap::new(),
             queued: 0,
             checks: Dice::of(dice.clone().draw(), "checks"),
             dice,
             trace,
-            court,
+            checkers,
             net: Net::default(),
             processes: BTreeMap::new(),
             machines: BTreeMap::new(),
@@ -48,18 +48,18 @@ impl World {
     }
 
     /// Looks at the world, or changes it.
-    pub fn with<T>(&self, doing: impl FnOnce(&mut Inner) -> T) -> T {
+    pub fn with<T>(&self, doing: impl FnOnce(&mut WorldState) -> T) -> T {
         doing(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-type Happening = Box<dyn FnOnce(&mut Inner) + Send>;
+type ScheduledEvent = Box<dyn FnOnce(&mut WorldState) + Send>;
 
 /// Of 1,000 commands to devices so many are usually carried out twice: a retry by what lies between.
 pub const ECHO: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Death {
+pub enum ExitCause {
     /// The process is killed; its machine lives on.
     Killed,
     /// The machine loses power.
@@ -70,21 +70,21 @@ pub enum Death {
 
 /// A member, seen from outside.
 #[derive(Debug, Default)]
-pub struct Process {
+pub struct MemberProcess {
     /// Counts its starts.
     pub life: u64,
     /// Set the moment its life is over: from then on nothing that it does reaches the world.
-    pub doomed: Option<Death>,
+    pub doomed: Option<ExitCause>,
     pub running: bool,
-    pub platter: super::disk::Platter,
+    pub platter: super::disk::DiskImage,
     /// Heartbeats that have arrived and were not read yet.
     pub inbox: Vec<Datagram>,
-    /// Who reads them.
-    pub ears: Option<Waker>,
+    /// Wakes the task that reads the inbox.
+    pub ingest_waker: Option<Waker>,
     /// It dies after this many more syncs.
-    pub dies_after_syncs: Option<(u64, Death)>,
+    pub dies_after_syncs: Option<(u64, ExitCause)>,
     /// It dies after this many more commands to devices.
-    pub dies_after_sends: Option<(u64, Death)>,
+    pub dies_after_sends: Option<(u64, ExitCause)>,
     /// Runs no instruction until then (SIGSTOP, a frozen virtual machine).
     pub paused_until: u64,
     /// How fast its clock runs, in millionths.
@@ -100,7 +100,7 @@ pub struct Process {
     /// The cluster's time less its own clock, in ms; 0 until its store is open.
     pub time_offset: i64,
     /// Where clients reach it.
-    pub calls: Option<tokio::sync::mpsc::UnboundedSender<super::member::Call>>,
+    pub calls: Option<tokio::sync::mpsc::UnboundedSender<super::member::ClientCall>>,
     /// It has begun the cluster.
     pub founded: bool,
     /// How long it stays down when it dies next, in µs.
@@ -120,7 +120,7 @@ pub struct Process {
     /// What CLOCK_BOOTTIME is to jump ahead by when it wakes, in ns.
     pub suspended: u64,
     /// The last snapshot of its disk.
-    pub snapshot: Option<super::disk::Platter>,
+    pub snapshot: Option<super::disk::DiskImage>,
     /// The member that it says it is, if it is a clone.
     pub clone_of: Option<MemberId>,
     /// Another process answers at its address, or it has none that anybody knows.
@@ -134,7 +134,7 @@ const CLOCK_MOVED: u64 = 20_000;
 /// What wall clocks show when a simulation begins, in ns since 1970.
 const WALL: u64 = 1_800_000_000_000_000_000;
 
-impl Process {
+impl MemberProcess {
     /// What its wall clock shows, in ns since 1970.
     pub fn wall(&self) -> u64 {
         WALL + self.local + self.wall_step
@@ -159,52 +159,52 @@ impl Process {
     }
 }
 
-pub struct Inner {
+pub struct WorldState {
     /// Its clock, in µs.
     pub now: u64,
-    queue: BTreeMap<(u64, u64), Happening>,
+    queue: BTreeMap<(u64, u64), ScheduledEvent>,
     queued: u64,
     pub dice: Dice,
     /// Chances of questions that change nothing, so that asking them leaves all others as they are.
     pub checks: Dice,
     pub trace: Trace,
-    pub court: Court,
+    pub checkers: CheckerSet,
     /// The network between members.
     pub net: Net,
-    pub processes: BTreeMap<MemberId, Process>,
+    pub processes: BTreeMap<MemberId, MemberProcess>,
     pub machines: BTreeMap<NodeId, Machine>,
     /// Storage, switch and boot service.
     pub array: Array,
-    pub disks: super::guard::Disks,
+    pub disks: super::guard::SimDisks,
     pub holders: super::holder::Holders,
     /// Ways between a node and a member that are cut, until this time: heartbeats, and questions to the kernel.
     pub cut_nodes: BTreeMap<(NodeId, MemberId), u64>,
     /// Only in the mode `orders`.
     pub(super) operator: Option<super::orders::Operator>,
-    pub(super) names: super::names::Names,
+    pub(super) names: super::names::NodeNames,
     /// Requests of clients so far.
     pub requests: u64,
     /// Whoever comes to this moment after so many others is struck, for so many µs.
-    pub trap: Option<(Moment, u64, Blow, u64)>,
+    pub trap: Option<(TrapTrigger, u64, TrapAction, u64)>,
     /// Of 1,000 commands to devices so many are carried out twice.
     pub echo: u64,
 }
 
-impl std::fmt::Debug for Inner {
+impl std::fmt::Debug for WorldState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "the world at {} µs", self.now)
     }
 }
 
-impl Inner {
+impl WorldState {
     /// Lets something happen at `time`, after all that happens then already.
-    pub fn at(&mut self, time: u64, happening: impl FnOnce(&mut Inner) + Send + 'static) {
+    pub fn at(&mut self, time: u64, happening: impl FnOnce(&mut WorldState) + Send + 'static) {
         self.queued += 1;
         self.queue.insert((time.max(self.now), self.queued), Box::new(happening));
     }
 
     /// The same, `delay` µs from now.
-    pub fn after(&mut self, delay: u64, happening: impl FnOnce(&mut Inner) + Send + 'static) {
+    pub fn after(&mut self, delay: u64, happening: impl FnOnce(&mut WorldState) + Send + 'static) {
         self.at(self.now + delay, happening);
     }
 
@@ -220,8 +220,10 @@ impl Inner {
         self.now = time;
     }
 
-    pub fn process(&mut self, member: MemberId) -> &mut Process {
-        self.processes.entry(member).or_insert_with(|| Process { rate: 1_000_000, ..Process::default() })
+    pub fn process(&mut self, member: MemberId) -> &mut MemberProcess {
+        self.processes
+            .entry(member)
+            .or_insert_with(|| MemberProcess { rate: 1_000_000, ..MemberProcess::default() })
     }
 
     /// Something happened that is told and judged.
@@ -230,13 +232,13 @@ impl Inner {
             *node = self.names.described(node).clone();
         }
         self.trace.fact(self.now, &fact);
-        self.court.scene.on_its_way = self.on_its_way(&fact);
-        self.court.hear(self.now, &fact);
-        self.tell(&fact);
-        if let Some((old, new)) = self.court.scene.renamed(&fact) {
+        self.checkers.scene.on_its_way = self.on_its_way(&fact);
+        self.checkers.hear(self.now, &fact);
+        self.log_fact(&fact);
+        if let Some((old, new)) = self.checkers.scene.renamed(&fact) {
             self.names.rename(old, new);
         }
-        if let Some((_, proposal)) = self.court.scene.entry(&fact).filter(|_| self.operator.is_some()) {
+        if let Some((_, proposal)) = self.checkers.scene.entry(&fact).filter(|_| self.operator.is_some()) {
             self.make_true(proposal.command.unforced());
         }
     }
@@ -250,15 +252,17 @@ impl Inner {
         if age < CLOCK_MOVED { age * 1000 } else { 0 }
     }
 
-    /// A fact in the words of the scenarios.
-    fn tell(&mut self, fact: &Fact) {
+    /// Adds a fact to the trace, in the language of the scenarios.
+    fn log_fact(&mut self, fact: &Fact) {
         let now = self.now;
         match fact {
-            Fact::Trouble { what } => self.trace.tell(now, || format!(">    {what}")),
-            Fact::Started { member, .. } => self.trace.tell(now, || format!(">    {member} starts")),
-            Fact::Died { member, how } => self.trace.tell(now, || format!(">    {member} dies ({how})")),
-            Fact::Warned { .. } => self.trace.tell(now, || format!("is   {fact}")),
-            Fact::Sent { member, deed, .. } => self.trace.tell(now, || format!("do   {deed} ({member})")),
+            Fact::Trouble { what } => self.trace.log(now, || format!(">    {what}")),
+            Fact::Started { member, .. } => self.trace.log(now, || format!(">    {member} starts")),
+            Fact::Died { member, how } => self.trace.log(now, || format!(">    {member} dies ({how})")),
+            Fact::Warned { .. } => self.trace.log(now, || format!("is   {fact}")),
+            Fact::Sent { member, command, .. } => {
+                self.trace.log(now, || format!("do   {command} ({member})"));
+            }
             Fact::Power { .. }
             | Fact::Session { .. }
             | Fact::Port { .. }
@@ -266,14 +270,14 @@ impl Inner {
             | Fact::Has { .. }
             | Fact::Released { .. }
             | Fact::GaveUp { .. } => {
-                self.trace.tell(now, || fact.to_string().replacen("world  ", "is   ", 1));
+                self.trace.log(now, || fact.to_string().replacen("world  ", "is   ", 1));
             }
             Fact::Applied { index, proposal, .. } => {
-                for event in std::mem::take(&mut self.court.scene.events) {
-                    self.trace.tell(now, || format!("log  {}", event.text));
+                for event in std::mem::take(&mut self.checkers.scene.events) {
+                    self.trace.log(now, || format!("log  {}", event.text));
                 }
-                if let Some(Err(why)) = &self.court.scene.applied {
-                    self.trace.tell(now, || format!("no   {index} by {}: {why}", proposal.by));
+                if let Some(Err(why)) = &self.checkers.scene.applied {
+                    self.trace.log(now, || format!("no   {index} by {}: {why}", proposal.by));
                 }
             }
             Fact::Struck { .. }
@@ -308,11 +312,11 @@ impl Inner {
         let process = self.process(member);
         let due = count_down(&mut process.dies_after_sends);
         self.doom(member, due);
-        self.spring(member, Moment::Sent);
+        self.spring(member, TrapTrigger::Sent);
     }
 
     /// A member has come to a moment in which it may be struck. True if the device's answer to it is to be late.
-    pub fn spring(&mut self, member: MemberId, moment: Moment) -> bool {
+    pub fn spring(&mut self, member: MemberId, moment: TrapTrigger) -> bool {
         let Some((at, skips, blow, length)) = &mut self.trap else { return false };
         if *at != moment {
             return false;
@@ -327,18 +331,18 @@ impl Inner {
             what: format!("{member} is struck ({blow:?}) when it has just {moment:?}"),
         });
         match blow {
-            Blow::Pause => self.process(member).paused_until = self.now + length,
-            Blow::CutOff => self.isolate(member, length),
-            Blow::Kill => {
+            TrapAction::Pause => self.process(member).paused_until = self.now + length,
+            TrapAction::CutOff => self.isolate(member, length),
+            TrapAction::Kill => {
                 self.process(member).down = length;
-                self.doom(member, Some(Death::Killed));
+                self.doom(member, Some(ExitCause::Killed));
             }
         }
-        blow == Blow::CutOff
+        blow == TrapAction::CutOff
     }
 
     /// Ends a life, now.
-    pub fn doom(&mut self, member: MemberId, death: Option<Death>) {
+    pub fn doom(&mut self, member: MemberId, death: Option<ExitCause>) {
         let Some(death) = death else { return };
         let process = self.process(member);
         if !process.is_up() {
@@ -349,19 +353,19 @@ impl Inner {
         let life = process.life;
         self.fact(Fact::Died { member, how: format!("{death:?}") });
         match death {
-            Death::Power => {
+            ExitCause::Power => {
                 let mut dice = Dice::new(self.dice.draw());
                 let process = self.process(member);
                 let lied = std::mem::take(&mut process.platter.lying);
                 (process.unsound, process.outcast) = (process.unsound | lied, process.outcast | lied);
                 process.platter.lose_power(&mut dice);
             }
-            Death::Killed | Death::Stopped => self.close_streams(member, life),
+            ExitCause::Killed | ExitCause::Stopped => self.close_streams(member, life),
         }
     }
 }
 
-fn count_down(counter: &mut Option<(u64, Death)>) -> Option<Death> {
+fn count_down(counter: &mut Option<(u64, ExitCause)>) -> Option<ExitCause> {
     match counter {
         Some((0, death)) => Some(*death),
         Some((left, _)) => {

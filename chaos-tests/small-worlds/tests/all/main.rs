@@ -1,7 +1,7 @@
 //! Explores every small world.
 #![allow(clippy::print_stdout, reason = "prints what it found")]
 
-use small_worlds::{Findings, Rules, explore, worlds};
+use small_worlds::{ExplorationReport, WorldSpec, explore, worlds};
 
 #[test]
 fn safe_worlds_are_exhausted_and_keep_every_law() {
@@ -41,7 +41,7 @@ fn every_shortcut_breaks_its_law() {
 }
 
 /// One row of the table.
-fn show(rules: &Rules, found: &Findings, result: &str) {
+fn show(rules: &WorldSpec, found: &ExplorationReport, result: &str) {
     let (states, steps, seconds) = (found.states, found.transitions, found.took.as_secs_f64());
     println!("| {:62} | {states:7} | {steps:7} | {seconds:5.1} s | {result} |", rules.name);
 }

@@ -1,14 +1,14 @@
-//! A member that ended by itself said why, in a line of its own on standard error.
+//! A member that exits by itself prints the reason on its own line on standard error.
 
 use super::Check;
-use crate::field::facts::{End, Ending, Facts};
+use crate::field::facts::{ExitKind, MemberExit, ScenarioFacts};
 
 pub(super) const CHECK: Check = Check { statement: "a member that stops says why", broken };
 
-fn broken(facts: &Facts) -> Vec<String> {
-    let silent = |end: &&End| match end.ending {
-        Ending::Killed | Ending::OutOfMemory => false,
-        Ending::GaveUp | Ending::Unexpected => {
+fn broken(facts: &ScenarioFacts) -> Vec<String> {
+    let silent = |end: &&MemberExit| match end.ending {
+        ExitKind::Killed | ExitKind::OutOfMemory => false,
+        ExitKind::GaveUp | ExitKind::Unexpected => {
             !end.last_words.iter().any(|line| line.starts_with("ha-supervisord: "))
         }
     };

@@ -1,11 +1,11 @@
-//! Only nodes that were made ill are fenced.
+//! Only nodes with an injected fault are fenced.
 
 use super::Check;
-use crate::field::facts::Facts;
+use crate::field::facts::ScenarioFacts;
 
 pub(super) const CHECK: Check = Check { statement: "no healthy node is fenced", broken };
 
-fn broken(facts: &Facts) -> Vec<String> {
+fn broken(facts: &ScenarioFacts) -> Vec<String> {
     let plans = facts.plans().iter().filter(|plan| !facts.struck.contains(&plan.decision.from));
     plans
         .map(|plan| format!("failover {} of {}: {}", plan.id, plan.decision.from, plan.decision.evidence))

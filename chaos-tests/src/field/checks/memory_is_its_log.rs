@@ -1,20 +1,20 @@
-//! What a member remembers while it runs is what the log makes that it leaves on its disk (invariant I15; the court sees
-//! that all logs are the same).
+//! A running member's state equals the result of applying the log on its disk (invariant I15; the simulator's checkers verify that all
+//! logs are the same).
 
 use super::Check;
-use crate::field::facts::{Facts, Memory};
+use crate::field::facts::{AppliedState, ScenarioFacts};
 
 pub(super) const CHECK: Check = Check { statement: "a member remembers what is in its log", broken };
 
-fn broken(facts: &Facts) -> Vec<String> {
-    let differs = |(member, memory): (_, &Memory)| {
+fn broken(facts: &ScenarioFacts) -> Vec<String> {
+    let differs = |(member, memory): (_, &AppliedState)| {
         let Some(log) = facts.logs.get(member) else { return Some(format!("{member} left no log")) };
         let mut state = (*log.begins).clone();
         for (index, proposal) in log.entries.range(..=memory.applied) {
             // What an entry could not do, it could do nowhere, and it changed nothing.
             drop(state.apply(*index, proposal));
         }
-        let made = Memory::of(&state, memory.applied);
+        let made = AppliedState::of(&state, memory.applied);
         let parts = [
             ("nodes", made.nodes == memory.nodes),
             ("instances", made.instances == memory.instances),

@@ -1,11 +1,11 @@
 //! No write that the array acknowledged is lost (the value of each write is one greater than that of the one before).
 
 use super::Check;
-use crate::field::facts::Facts;
+use crate::field::facts::ScenarioFacts;
 
 pub(super) const CHECK: Check = Check { statement: "no acknowledged write is lost", broken };
 
-fn broken(facts: &Facts) -> Vec<String> {
+fn broken(facts: &ScenarioFacts) -> Vec<String> {
     let volumes = facts.report.volumes.iter().filter(|volume| volume.lost_writes > 0);
     volumes.map(|volume| format!("{} lost {} writes", volume.volume, volume.lost_writes)).collect()
 }

@@ -1,11 +1,11 @@
-//! When a scenario is over, at least two of the three members run and remember.
+//! When a scenario is over, at least two of the three members are running and have their state.
 
 use super::Check;
-use crate::field::facts::Facts;
+use crate::field::facts::ScenarioFacts;
 
 pub(super) const CHECK: Check = Check { statement: "a quorum of the members runs on", broken };
 
-fn broken(facts: &Facts) -> Vec<String> {
+fn broken(facts: &ScenarioFacts) -> Vec<String> {
     let running = facts.memories.len();
     if running >= 2 { Vec::new() } else { vec![format!("only {running} of 3 run")] }
 }

@@ -1,9 +1,9 @@
 //! What a local disk with a copy costs, beside the same system on a network volume (web-2): writing, and coming back.
 
 use super::ensure;
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::table::{spread, table};
-use crate::lab::bench::{Kind, Run, millis, one, ratio};
+use crate::lab::bench::{Run, SpareKind, millis, one, ratio};
 use crate::lab::lab::Lab;
 use crate::lab::phases::seconds;
 use policies::Millis;
@@ -15,47 +15,47 @@ const PERCENT_MAX: u64 = 130;
 /// Measures each thing so many times, in a lab with a peer whose disk is not protected yet.
 ///
 /// # Errors
-/// [`DemoError`] if a failover does not come about, loses a write, or takes too long beside the peer's.
-pub async fn bench(lab: &Lab, runs: usize, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
+/// [`HarnessError`] if a failover does not come about, loses a write, or takes too long beside the peer's.
+pub async fn bench(lab: &Lab, runs: usize, print: &dyn Fn(&str)) -> Result<(), HarnessError> {
     let times = async |instance: u8| {
         let mut all = vec![];
         for _ in 0..runs {
             all.push(lab.task(instance, "change").await?);
         }
-        Ok::<_, DemoError>(all)
+        Ok::<_, HarnessError>(all)
     };
     let (bare, volume) = (times(1).await?, times(2).await?);
-    lab.protect(tell).await?;
+    lab.protect(print).await?;
     let mut rows = vec![
         row("write 100 MiB: no mirror", &bare, &bare),
         row("write 100 MiB: network volume", &volume, &bare),
         row("write 100 MiB: mirrored", &times(1).await?, &bare),
     ];
     let mut missed = Ok(());
-    for spare in [Kind::Hot, Kind::Cold] {
-        let times = failovers(lab, spare, runs, tell).await?;
+    for spare in [SpareKind::Hot, SpareKind::Cold] {
+        let times = failovers(lab, spare, runs, print).await?;
         rows.push(row(&format!("{spare} spare: network volume"), &times.peer, &times.peer));
         rows.push(row(&format!("{spare} spare: local disk"), &times.local, &times.peer));
         missed = missed.and(times.judge().map(drop));
     }
-    tell(&table(&["SECONDS", "RUNS", "MEDIAN", "MIN", "MAX", "RATIO"], &rows));
+    print(&table(&["SECONDS", "RUNS", "MEDIAN", "MIN", "MAX", "RATIO"], &rows));
     missed
 }
 
 /// On cold spares, where the local disk is at a disadvantage: they start the standby image first.
-pub(super) async fn beside_volume(lab: &Lab, tell: &dyn Fn(&str)) -> Result<String, DemoError> {
-    failovers(lab, Kind::Cold, 3, tell).await?.judge()
+pub(super) async fn beside_volume(lab: &Lab, print: &dyn Fn(&str)) -> Result<String, HarnessError> {
+    failovers(lab, SpareKind::Cold, 3, print).await?.judge()
 }
 
 /// From a hang to the first answer.
 struct Times {
-    spare: Kind,
+    spare: SpareKind,
     peer: Vec<Millis>,
     local: Vec<Millis>,
 }
 
 impl Times {
-    fn judge(&self) -> Result<String, DemoError> {
+    fn judge(&self) -> Result<String, HarnessError> {
         let (local, peer) = (median(&self.local), median(&self.peer));
         let (spare, ratio) = (self.spare, ratio(local, peer));
         let text = format!(
@@ -68,13 +68,18 @@ impl Times {
 }
 
 /// The two fail over by turns, as this computer's speed drifts.
-async fn failovers(lab: &Lab, spare: Kind, runs: usize, tell: &dyn Fn(&str)) -> Result<Times, DemoError> {
+async fn failovers(
+    lab: &Lab,
+    spare: SpareKind,
+    runs: usize,
+    print: &dyn Fn(&str),
+) -> Result<Times, HarnessError> {
     let mut times = Times { spare, peer: vec![], local: vec![] };
-    tell(&Run::heading("WEB"));
+    print(&Run::heading("WEB"));
     for _ in 0..runs {
         for (instance, times) in [(2, &mut times.peer), (1, &mut times.local)] {
             let run = one(lab, instance, spare).await?;
-            tell(&run.line(instance.into()));
+            print(&run.line(instance.into()));
             times.push(run.total);
         }
         // Also since a spare that fills its disk would slow the peer down.

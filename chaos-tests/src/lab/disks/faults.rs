@@ -4,29 +4,29 @@ use super::checks::sent;
 use super::ensure;
 use super::setup::disk_file;
 use crate::clock::now;
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
-use crate::demo::wait::Look;
+use crate::demo::wait::WaitStatus;
 use crate::demo::watched::PATIENCE;
 use crate::field::control;
 use crate::lab::at;
 use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
-use crate::lab::moving::Moving;
+use crate::lab::moving::PendingMove;
 use crate::lab::phases::seconds;
-use crate::rack::{Fault, MoodChange};
+use crate::rack::{BehaviorChange, Fault};
 use nix::sys::signal::Signal;
 use policies::{CopyStage, Epoch, MemberId};
 
 /// What catching up may send after 100 MiB were changed.
 const SENT_MAX: u64 = 130 << 20;
 
-pub(super) async fn storage_away(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn storage_away(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     let (began, count) = (now(), lab.served(1, |_| true).await?.count);
     let apart = async {
         lab.behind().await?;
         let paused = lab.served(1, |served| served.count > count + 3).await?.at.since(began);
         lab.task(1, "change").await?;
-        Ok::<_, DemoError>((paused, sent(before.from)?))
+        Ok::<_, HarnessError>((paused, sent(before.from)?))
     };
     let (paused, sent_before) = lab.without_storage(apart).await?;
     lab.whole().await?;
@@ -37,7 +37,7 @@ pub(super) async fn storage_away(lab: &Lab, before: &Moving) -> Result<String, D
 }
 
 /// Without members there is no leave, so whatever the local disk gains meanwhile was written against the rule.
-pub(super) async fn storage_refuses(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn storage_refuses(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     let members = Vec::from_iter((1..=3).filter_map(|id| lab.members.cluster.pid(MemberId(id))));
     let signal = |signal| members.iter().try_for_each(|pid| control::signal(*pid, signal));
     let seen = lab.console(before.from)?.len();
@@ -64,7 +64,7 @@ pub(super) async fn storage_refuses(lab: &Lab, before: &Moving) -> Result<String
 }
 
 /// A recent write has reached only the local disk, so the halves agree afterwards only if the mirror copies it.
-pub(super) async fn restart(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn restart(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     lab.members.cluster.hactl(["disarm", "--reason", "a trial"]).await?;
     lab.fault(before.from, Fault::PowerOff).await?;
     let count = lab.local_ledger(before.from)?.last().map_or(0, |entry| entry.count);
@@ -77,7 +77,7 @@ pub(super) async fn restart(lab: &Lab, before: &Moving) -> Result<String, DemoEr
     lab.stayed(before).await.map(|()| format!("node-{} counts on from {count}", before.from))
 }
 
-pub(super) async fn restart_refused(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn restart_refused(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     lab.maintenance(before.from, "on").await?;
     lab.fault(before.from, Fault::PowerOff).await?;
     lab.storage.protect_copy(true).await?;
@@ -94,7 +94,7 @@ pub(super) async fn restart_refused(lab: &Lab, before: &Moving) -> Result<String
 }
 
 /// With its BMC dead, only the guard stands between the old disk and a second start.
-pub(super) async fn returns(lab: &Lab, moving: Moving) -> Result<String, DemoError> {
+pub(super) async fn returns(lab: &Lab, moving: PendingMove) -> Result<String, HarnessError> {
     ensure(moving.epoch == Epoch(1), || {
         "only node-1 starts from its own disk; run this trial earlier".to_owned()
     })?;
@@ -108,13 +108,13 @@ pub(super) async fn returns(lab: &Lab, moving: Moving) -> Result<String, DemoErr
     };
     offer(lab, 1, from_its_disk).await?;
     let seen = lab.console(1)?.len();
-    lab.mood(1, MoodChange::Dead).await?;
+    lab.set_bmc_behavior(1, BehaviorChange::Dead).await?;
     lab.fault(1, Fault::PowerOn).await?;
     lab.says(1, seen, "reboot: Power down").await?;
     ensure(disk()? == before, || "node-1 has written to its disk".to_owned())?;
     // Released with that disk, it is the first spare by name.
     lab.mend().await?;
-    let back = Moving::begin(lab, 1).await?;
+    let back = PendingMove::begin(lab, 1).await?;
     lab.fault(back.from, Fault::Hang).await?;
     let back = lab.loses_nothing(back).await?;
     ensure(back.to == 1, || back.to_string())?;
@@ -128,8 +128,8 @@ pub(super) async fn returns(lab: &Lab, moving: Moving) -> Result<String, DemoErr
 pub(super) async fn offer(
     lab: &Lab,
     old: u8,
-    meanwhile: impl AsyncFn() -> Result<(), DemoError>,
-) -> Result<(), DemoError> {
+    meanwhile: impl AsyncFn() -> Result<(), HarnessError>,
+) -> Result<(), HarnessError> {
     let (node, file) = (format!("node-{old}"), disk_file(&lab.dir, old));
     let (before, seen) = (file.with_extension("before"), lab.console(old)?.len());
     std::fs::copy(&file, &before).map_err(system("copy the old disk"))?;
@@ -142,7 +142,7 @@ pub(super) async fn offer(
         let output = tokio::process::Command::new(program).args(words).kill_on_drop(true).output();
         let output = tokio::time::timeout(PATIENCE, output).await.unwrap_or_else(|late| Err(late.into()));
         let output = output.map_err(system(format!("run {program}")))?;
-        Ok::<_, DemoError>(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+        Ok::<_, HarnessError>(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     };
     let written = qemu("qemu-io", &["-f", "raw", "-c", "write 0 512", &url]).await?;
     ensure(written.contains("Permission denied") || written.contains("read-only"), || written.clone())?;
@@ -154,14 +154,14 @@ pub(super) async fn offer(
         .map(drop)
 }
 
-pub(super) async fn spare_dies(lab: &Lab, first: Moving) -> Result<String, DemoError> {
+pub(super) async fn spare_dies(lab: &Lab, first: PendingMove) -> Result<String, HarnessError> {
     lab.fault(first.from, Fault::PowerLoss).await?;
     lab.served(1, |served| served.epoch > first.epoch).await?;
     lab.members.calm().await?;
-    let second = Moving::begin(lab, 1).await?;
+    let second = PendingMove::begin(lab, 1).await?;
     let percent = lab.record("web-1", |record| Some(record.copy.as_ref()?.percent)).await?;
     let percent =
-        percent.ok_or_else(|| DemoError::Unexpected("the spare's disk is filled already".to_owned()))?;
+        percent.ok_or_else(|| HarnessError::Unexpected("the spare's disk is filled already".to_owned()))?;
     lab.fault(second.from, Fault::PowerLoss).await?;
     let lacking = lab.lacking(first.from, first.epoch)?;
     ensure(lacking <= 1, || format!("the copy lacks {lacking} counts"))?;
@@ -169,9 +169,9 @@ pub(super) async fn spare_dies(lab: &Lab, first: Moving) -> Result<String, DemoE
 }
 
 /// The old node cannot reach the volume and gets no leave, so it writes nothing more to its own disk either.
-pub(super) async fn thaw(lab: &Lab, moving: Moving) -> Result<String, DemoError> {
+pub(super) async fn thaw(lab: &Lab, moving: PendingMove) -> Result<String, HarnessError> {
     let (old, epoch) = (moving.from, moving.epoch);
-    lab.mood(old, MoodChange::Dead).await?;
+    lab.set_bmc_behavior(old, BehaviorChange::Dead).await?;
     lab.fault(old, Fault::Freeze).await?;
     let moved = lab.loses_nothing(moving).await?;
     let seen = lab.console(old)?.len();
@@ -183,7 +183,7 @@ pub(super) async fn thaw(lab: &Lab, moving: Moving) -> Result<String, DemoError>
     Ok(format!("{moved}; thawed, it acknowledged nothing"))
 }
 
-pub(super) async fn behind(lab: &Lab, moving: &Moving) -> Result<String, DemoError> {
+pub(super) async fn behind(lab: &Lab, moving: &PendingMove) -> Result<String, HarnessError> {
     let alone = async {
         lab.behind().await?;
         lab.counts().await?;
@@ -192,7 +192,11 @@ pub(super) async fn behind(lab: &Lab, moving: &Moving) -> Result<String, DemoErr
     lab.without_storage(alone).await?;
     let look = async || {
         let said = lab.members.cluster.hactl(["explain", "web-1"]).await?;
-        Ok(if said.contains("hactl failover approve web-1") { Look::There(()) } else { Look::NotYet(said) })
+        Ok(if said.contains("hactl failover approve web-1") {
+            WaitStatus::There(())
+        } else {
+            WaitStatus::NotYet(said)
+        })
     };
     lab.members.look("the failover to wait for approval", look).await?;
     lab.stayed(moving).await?;
@@ -206,7 +210,7 @@ pub(super) async fn behind(lab: &Lab, moving: &Moving) -> Result<String, DemoErr
     Ok(format!("waited for approval; lost the {lost} counts that were written alone"))
 }
 
-pub(super) async fn restore(lab: &Lab, moving: &Moving, in_place: bool) -> Result<String, DemoError> {
+pub(super) async fn restore(lab: &Lab, moving: &PendingMove, in_place: bool) -> Result<String, HarnessError> {
     lab.members.cluster.hactl(["instance", "backup", "web-1", "--reason", "a trial", "--wait"]).await?;
     let backup = lab.record("the backup", |record| Some(record.backups.last()?.id)).await?.to_string();
     let after = lab.served(1, |_| true).await?.count;
@@ -224,7 +228,7 @@ pub(super) async fn restore(lab: &Lab, moving: &Moving, in_place: bool) -> Resul
     Ok(format!("had counted to {later}; went on from {from} on node-{machine}, as in {backup}"))
 }
 
-pub(super) async fn rounds(lab: &Lab, moving: &Moving) -> Result<String, DemoError> {
+pub(super) async fn rounds(lab: &Lab, moving: &PendingMove) -> Result<String, HarnessError> {
     lab.members.set_policy(&["disks.loss_max=90s"], "a trial").await?;
     lab.behind().await?;
     let count = lab.counts().await?;

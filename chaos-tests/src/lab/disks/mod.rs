@@ -1,4 +1,4 @@
-//! What can go wrong for a server that runs from its own disk, and what must come of it (`docs/local-disks.md`).
+//! Trials with faults of a server that runs from its own disk, each with its expected result (`docs/local-disks.md`).
 //!
 //! The trials never look into the product: they ask clients, disks, the volume and the API.
 
@@ -13,12 +13,12 @@ pub use setup::{Install, LocalDisks};
 
 use super::documents;
 use super::lab::Lab;
-use super::moving::Moving;
+use super::moving::PendingMove;
 use super::phases::seconds;
 use crate::clock::now;
 use crate::demo::error::system;
-use crate::demo::tally::Tally;
-use crate::demo::{DemoError, Home};
+use crate::demo::tally::TrialResults;
+use crate::demo::{HarnessError, WorkDir};
 use crate::rack::Fault;
 use clap::ValueEnum;
 use std::fmt;
@@ -84,14 +84,14 @@ impl Lab {
     /// As [`Lab::build`], with Debian on node-1's disk, enabled but without a copy. `first_agent` is installed instead of this build's.
     ///
     /// # Errors
-    /// [`DemoError`] with what did not come, or did not start.
+    /// [`HarnessError`] with what did not come, or did not start.
     pub async fn build_with_disks(
-        home: &Home,
+        home: &WorkDir,
         disks: LocalDisks,
         first_agent: Option<&Path>,
-        tell: &dyn Fn(&str),
-    ) -> Result<Lab, DemoError> {
-        let lab = Lab::start_outside(home, setup::layout(disks), first_agent, tell).await?;
+        print: &dyn Fn(&str),
+    ) -> Result<Lab, HarnessError> {
+        let lab = Lab::start_outside(home, setup::layout(disks), first_agent, print).await?;
         // One emulated processor serves the disk, the volume and the ledger.
         let limits = ["detection.suspect_after=5s", "detection.gray_after=60s", "takeover.kexec_max=4m"];
         lab.members.set_policy(&limits, "a laboratory on one computer").await?;
@@ -105,7 +105,7 @@ impl Lab {
                 .await?;
             lab.members.apply(&file, &documents::instance(2, lab.layout, "peer")).await?;
         }
-        tell("ha-agent disk enable, and a restart");
+        print("ha-agent disk enable, and a restart");
         lab.task(1, "enable").await?;
         lab.restart_server(1, || Ok(())).await?;
         // Release 1a15dda obeys that limit.
@@ -118,39 +118,39 @@ impl Lab {
     /// Returns when the copy of web-1's disk is whole.
     ///
     /// # Errors
-    /// [`DemoError`] if it does not get there.
-    pub async fn protect(&self, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
-        tell("disks.loss_max=0s: the copy is made");
+    /// [`HarnessError`] if it does not get there.
+    pub async fn protect(&self, print: &dyn Fn(&str)) -> Result<(), HarnessError> {
+        print("disks.loss_max=0s: the copy is made");
         let (began, mib) = (now(), self.local_disks()?.mirrored_mib());
         self.members
             .set_policy(&["disks.loss_max=0s", "backups.kept=2"], "the disk is to be protected")
             .await?;
         self.whole().await?;
-        tell(&format!("{mib} MiB in {} s", seconds(now().since(began))));
+        print(&format!("{mib} MiB in {} s", seconds(now().since(began))));
         Ok(())
     }
 }
 
-fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), DemoError> {
-    if holds { Ok(()) } else { Err(DemoError::Unexpected(otherwise())) }
+fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), HarnessError> {
+    if holds { Ok(()) } else { Err(HarnessError::Unexpected(otherwise())) }
 }
 
 /// Runs these, a line for each; between them the disks of all other machines are wiped, and those become spares.
 ///
 /// # Errors
-/// [`DemoError::DidNotHold`] if one of them did not hold; the lab itself stops the rest.
-pub async fn test(lab: &mut Lab, trials: &[Trial], tell: &dyn Fn(&str)) -> Result<(), DemoError> {
-    let mut tally = Tally::new(tell);
+/// [`HarnessError::DidNotHold`] if one of them did not hold; the lab itself stops the rest.
+pub async fn test(lab: &mut Lab, trials: &[Trial], print: &dyn Fn(&str)) -> Result<(), HarnessError> {
+    let mut results = TrialResults::new(print);
     for trial in trials {
         let judged = async {
-            let seen = trial.run(lab, tell).await?;
+            let seen = trial.run(lab, print).await?;
             lab.both_agree().await.map(|()| seen)
         };
-        tally.run(trial, judged).await;
+        results.run(trial, judged).await;
         lab.repair().await?;
         lab.check()?;
     }
-    tally.end(&lab.dir)
+    results.end(&lab.dir)
 }
 
 impl Trial {
@@ -180,11 +180,11 @@ impl Trial {
         }
     }
 
-    async fn run(self, lab: &Lab, tell: &dyn Fn(&str)) -> Result<String, DemoError> {
+    async fn run(self, lab: &Lab, print: &dyn Fn(&str)) -> Result<String, HarnessError> {
         if self == Trial::Hot {
             lab.warm().await?;
         }
-        let moving = Moving::begin(lab, 1).await?;
+        let moving = PendingMove::begin(lab, 1).await?;
         match self {
             Trial::StorageAway => faults::storage_away(lab, &moving).await,
             Trial::StorageRefuses => faults::storage_refuses(lab, &moving).await,
@@ -215,8 +215,8 @@ impl Trial {
             Trial::FailedDisk => server::failed_disk(lab, &moving).await,
             Trial::Rescue => server::rescue(lab, &moving).await,
             Trial::Verify => server::verify(lab).await,
-            Trial::Disable => server::disable(lab, &moving, tell).await,
-            Trial::BesideVolume => bench::beside_volume(lab, tell).await,
+            Trial::Disable => server::disable(lab, &moving, print).await,
+            Trial::BesideVolume => bench::beside_volume(lab, print).await,
             Trial::RestartSpare => server::restart_spare(lab, moving).await,
         }
     }

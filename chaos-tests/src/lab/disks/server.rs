@@ -4,12 +4,12 @@ use super::checks::sent;
 use super::ensure;
 use super::setup::{self, Firmware};
 use crate::clock::now;
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::process::answer;
-use crate::demo::wait::{Look, until_every};
+use crate::demo::wait::{WaitStatus, until_every};
 use crate::lab::at;
 use crate::lab::lab::Lab;
-use crate::lab::moving::Moving;
+use crate::lab::moving::PendingMove;
 use crate::lab::phases::seconds;
 use crate::rack::Fault;
 use policies::{Epoch, Millis};
@@ -26,7 +26,7 @@ const RESTART_SENT_MAX: u64 = 150 << 20;
 
 impl Lab {
     /// Starts a task on an instance. Returns its machine, and how long that console was before.
-    async fn start_task(&self, instance: u8, task: &str) -> Result<(u8, usize), DemoError> {
+    async fn start_task(&self, instance: u8, task: &str) -> Result<(u8, usize), HarnessError> {
         let (machine, _) = self.placed(instance).await?;
         let (seen, url) =
             (self.console(machine)?.len(), format!("http://{}/cgi-bin/run?{task}", at::instance(instance)));
@@ -36,16 +36,16 @@ impl Lab {
     }
 
     /// Runs a task that must succeed, and says how long it took.
-    pub(super) async fn task(&self, instance: u8, task: &str) -> Result<Millis, DemoError> {
+    pub(super) async fn task(&self, instance: u8, task: &str) -> Result<Millis, HarnessError> {
         let (began, ended) = (now(), format!("[task] {task} ended with "));
         let (machine, seen) = self.start_task(instance, task).await?;
         let look = async || {
             let console = self.console(machine)?;
             let end = console.get(seen..).and_then(|said| said.split_once(&ended));
             match end.and_then(|(output, rest)| Some((output, rest.split_once('.')?.0))) {
-                None => Ok(Look::NotYet("its console does not say so".to_owned())),
-                Some((_, "0")) => Ok(Look::There(now().since(began))),
-                Some((output, status)) => Err(DemoError::Program {
+                None => Ok(WaitStatus::NotYet("its console does not say so".to_owned())),
+                Some((_, "0")) => Ok(WaitStatus::There(now().since(began))),
+                Some((output, status)) => Err(HarnessError::Program {
                     command: task.to_owned(),
                     status: status.to_owned(),
                     output: output.to_owned(),
@@ -56,7 +56,7 @@ impl Lab {
             .await
     }
 
-    pub(super) async fn maintenance(&self, machine: u8, switch: &str) -> Result<(), DemoError> {
+    pub(super) async fn maintenance(&self, machine: u8, switch: &str) -> Result<(), HarnessError> {
         let node = format!("node-{machine}");
         self.members
             .cluster
@@ -66,14 +66,14 @@ impl Lab {
     }
 
     /// With the system's own `poweroff`.
-    async fn shut_down(&self) -> Result<(), DemoError> {
+    async fn shut_down(&self) -> Result<(), HarnessError> {
         let (machine, seen) = self.start_task(1, "power-off").await?;
         self.says(machine, seen, POWERED_OFF).await?;
         self.fault(machine, Fault::PowerOff).await
     }
 
     /// Returns once it serves, and none of its units has failed.
-    async fn start_server(&self, machine: u8) -> Result<(), DemoError> {
+    async fn start_server(&self, machine: u8) -> Result<(), HarnessError> {
         self.fault(machine, Fault::PowerOn).await?;
         self.served(1, |_| true).await?;
         self.task(1, "is-running").await.map(drop)
@@ -83,8 +83,8 @@ impl Lab {
     pub(super) async fn restart_server(
         &self,
         machine: u8,
-        while_off: impl FnOnce() -> Result<(), DemoError>,
-    ) -> Result<(), DemoError> {
+        while_off: impl FnOnce() -> Result<(), HarnessError>,
+    ) -> Result<(), HarnessError> {
         self.maintenance(machine, "on").await?;
         self.shut_down().await?;
         while_off()?;
@@ -92,13 +92,13 @@ impl Lab {
         self.end_maintenance(machine).await
     }
 
-    pub(super) async fn end_maintenance(&self, machine: u8) -> Result<(), DemoError> {
+    pub(super) async fn end_maintenance(&self, machine: u8) -> Result<(), HarnessError> {
         self.await_health().await?;
         self.maintenance(machine, "off").await
     }
 }
 
-pub(super) async fn upgrade_agent(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn upgrade_agent(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     lab.task(1, "has-released-guard").await?;
     lab.task(1, "upgrade-agent").await?;
     let sent_before = sent(before.from)?;
@@ -110,14 +110,14 @@ pub(super) async fn upgrade_agent(lab: &Lab, before: &Moving) -> Result<String, 
     lab.stayed(before).await.map(|()| format!("the copy is whole after {} MiB", sent >> 20))
 }
 
-pub(super) async fn upgrade_kernel(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn upgrade_kernel(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     lab.task(1, "upgrade-kernel").await?;
     lab.restart_server(before.from, || Ok(())).await?;
     lab.task(1, "has-new-kernel").await?;
     lab.stayed(before).await.map(|()| "it runs the new kernel".to_owned())
 }
 
-pub(super) async fn press_memory(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn press_memory(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     lab.task(1, "start-swapping").await?;
     let began = now();
     let alone = async {
@@ -130,7 +130,7 @@ pub(super) async fn press_memory(lab: &Lab, before: &Moving) -> Result<String, D
     lab.stayed(before).await.map(|()| format!("it had leave after {} s, and counted on", seconds(waited)))
 }
 
-pub(super) async fn failed_disk(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn failed_disk(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     ensure(before.epoch == Epoch(1), || "only node-1's disk can fail; run this trial earlier".to_owned())?;
     lab.task(1, "fail-disk").await?;
     let count = lab.counts().await?;
@@ -153,7 +153,7 @@ pub(super) async fn failed_disk(lab: &Lab, before: &Moving) -> Result<String, De
         .map(|()| format!("it waited for the volume, which had {stale} counts more than the disk"))
 }
 
-pub(super) async fn rescue(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+pub(super) async fn rescue(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
     let machine = before.from;
     lab.task(1, "prepare-rescue").await?;
     lab.maintenance(machine, "on").await?;
@@ -168,13 +168,17 @@ pub(super) async fn rescue(lab: &Lab, before: &Moving) -> Result<String, DemoErr
     lab.stayed(before).await.map(|()| "the copy has what was written under ha.disk=off".to_owned())
 }
 
-pub(super) async fn verify(lab: &Lab) -> Result<String, DemoError> {
+pub(super) async fn verify(lab: &Lab) -> Result<String, HarnessError> {
     lab.members.cluster.hactl(["instance", "verify-disk", "web-1", "--reason", "a trial"]).await?;
     let verified = lab.record("the comparison", |record| record.copy.as_ref()?.verified).await?;
     ensure(verified.is_identical(), || verified.to_string()).map(|()| verified.to_string())
 }
 
-pub(super) async fn disable(lab: &Lab, before: &Moving, tell: &dyn Fn(&str)) -> Result<String, DemoError> {
+pub(super) async fn disable(
+    lab: &Lab,
+    before: &PendingMove,
+    print: &dyn Fn(&str),
+) -> Result<String, HarnessError> {
     let machine = before.from;
     lab.maintenance(machine, "on").await?;
     lab.members.set_policy(&["disks.loss_max="], "a trial").await?;
@@ -186,18 +190,18 @@ pub(super) async fn disable(lab: &Lab, before: &Moving, tell: &dyn Fn(&str)) -> 
         lab.counts().await?;
     }
     lab.end_maintenance(machine).await?;
-    lab.protect(tell).await?;
+    lab.protect(print).await?;
     lab.stayed(before).await.map(|()| "it ran without its guard, and is protected again".to_owned())
 }
 
 /// The members take heartbeats only under the name and key of the node, so a healthy one has its own.
-pub(super) async fn restart_spare(lab: &Lab, mut before: Moving) -> Result<String, DemoError> {
+pub(super) async fn restart_spare(lab: &Lab, mut before: PendingMove) -> Result<String, HarnessError> {
     // The system's own configuration names node-1.
     if before.from == 1 {
         lab.fault(1, Fault::Hang).await?;
         lab.loses_nothing(before).await?;
         lab.whole().await?;
-        before = Moving::begin(lab, 1).await?;
+        before = PendingMove::begin(lab, 1).await?;
     }
     let (machine, seen) = (before.from, lab.console(before.from)?.len());
     lab.restart_server(machine, || setup::set_firmware(&lab.dir, machine, Firmware::Uefi)).await?;

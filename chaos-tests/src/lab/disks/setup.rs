@@ -1,6 +1,6 @@
 //! The disks and firmware of a lab whose instance is Debian on a local disk.
 
-use crate::demo::DemoError;
+use crate::demo::HarnessError;
 use crate::demo::error::system;
 use crate::demo::process::run;
 use crate::lab::guest::agent_config;
@@ -31,8 +31,8 @@ impl Install {
     /// Installs its packages beside the directory `lab`, unless they are there.
     ///
     /// # Errors
-    /// [`DemoError`] with what the script said.
-    pub fn fetch(self, lab: &Path) -> Result<(), DemoError> {
+    /// [`HarnessError`] with what the script said.
+    pub fn fetch(self, lab: &Path) -> Result<(), HarnessError> {
         run(&mut self.script("base", lab), None)
     }
 
@@ -139,7 +139,7 @@ pub(in crate::lab) fn emulator(lab: &Path, install: Install, machine: u8) -> Vec
 }
 
 /// For the machine's next start. UEFI begins with no boot entries, and with Microsoft's keys.
-pub(super) fn set_firmware(lab: &Path, machine: u8, firmware: Firmware) -> Result<(), DemoError> {
+pub(super) fn set_firmware(lab: &Path, machine: u8, firmware: Firmware) -> Result<(), HarnessError> {
     let file = firmware_file(lab, machine);
     let text = match firmware {
         Firmware::Bios => String::new(),
@@ -169,7 +169,7 @@ pub(in crate::lab) fn install(
     agent: &Path,
     machines: &[MachineDescription],
     volume: &Path,
-) -> Result<Vec<(String, Vec<u8>)>, DemoError> {
+) -> Result<Vec<(String, Vec<u8>)>, HarnessError> {
     (1..=MACHINES).try_for_each(|machine| wipe(lab, disks, machine))?;
     let configs = lab.join("rack/agents");
     for (number, machine) in (1..).zip(machines) {
@@ -220,7 +220,7 @@ pub(in crate::lab) fn kernel_args(instance: u8) -> String {
 }
 
 /// As an operator does before a node becomes a spare again. Only BIOS starts the lab's machines from the network.
-pub(in crate::lab) fn wipe(lab: &Path, disks: LocalDisks, machine: u8) -> Result<(), DemoError> {
+pub(in crate::lab) fn wipe(lab: &Path, disks: LocalDisks, machine: u8) -> Result<(), HarnessError> {
     let blank = [
         (disk_file(lab, machine), disks.mib + SPARE_EXTRA_MIB),
         (further_file(lab, machine), SPARE_FURTHER_MIB),

@@ -1,4 +1,4 @@
-//! A machine's BMC: IPMI 2.0 over LAN, as real as a client can tell.
+//! A machine's emulated BMC: IPMI 2.0 over LAN.
 //!
 //! What this is: the socket of one BMC and its task; the protocol is in `session`, what it can do in `unit`.
 //! Why it exists: ipmi_sim has no suite 17, forks a program for each status and cannot be had by the thousand. This one
@@ -11,10 +11,10 @@ mod session;
 mod tests;
 mod unit;
 
-pub use session::{Account, Bmc, Surroundings};
+pub use session::{Account, Bmc, BmcContext};
 
 use super::chassis::{Chassis, Control};
-use super::journal::Change;
+use super::journal::JournalEvent;
 use super::world::World;
 use fencing::ipmi::codec::DATAGRAM_MAX;
 use policies::{NodeId, Power};
@@ -89,26 +89,27 @@ impl Task {
     }
 
     async fn answer(&self, bmc: &mut Bmc, datagram: &[u8], from: SocketAddr) {
-        let mood = self.chassis.mood();
-        if mood.dead || !self.supplied() {
+        let behavior = self.chassis.behavior();
+        if behavior.dead || !self.supplied() {
             return;
         }
         let Some(answer) = bmc.handle(datagram, from, self.surroundings(), &mut rand::rng()) else { return };
         if let Some(control) = answer.control {
             let node = self.node.clone();
             self.world.record(match control {
-                Control::Soft => Change::Asked { node },
-                Control::Off => Change::Commanded { node, on: false },
+                Control::Soft => JournalEvent::Asked { node },
+                Control::Off => JournalEvent::Commanded { node, on: false },
                 Control::On | Control::Cycle | Control::Reset | Control::Diagnostic => {
-                    Change::Commanded { node, on: true }
+                    JournalEvent::Commanded { node, on: true }
                 }
             });
             self.control(control);
         }
-        if let Some(power) = answer.told {
-            self.world.record(Change::Told { node: self.node.clone(), on: power == Power::On });
+        if let Some(power) = answer.reported_power {
+            self.world
+                .record(JournalEvent::ReportedPower { node: self.node.clone(), on: power == Power::On });
         }
-        let delay = Duration::from_millis(mood.reply_delay.0) + mood.firmware.time_for(datagram);
+        let delay = Duration::from_millis(behavior.reply_delay.0) + behavior.firmware.time_for(datagram);
         if !delay.is_zero() {
             sleep(delay).await;
         }
@@ -128,16 +129,16 @@ impl Task {
         self.world.cables(&self.node).is_some_and(|cables| cables.supply)
     }
 
-    fn surroundings(&self) -> Surroundings {
-        let mood = self.chassis.mood();
+    fn surroundings(&self) -> BmcContext {
+        let behavior = self.chassis.behavior();
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Surroundings {
+        BmcContext {
             now: self.started.elapsed(),
             seconds: u32::try_from(since_1970.as_secs()).unwrap_or(u32::MAX),
             power: self.chassis.power(),
-            refuses_power: mood.honesty == super::fault::Honesty::Refuses,
-            sessions_max: mood.sessions_max,
-            firmware: mood.firmware,
+            refuses_power: behavior.honesty == super::fault::PowerFaultMode::Refuses,
+            sessions_max: behavior.sessions_max,
+            firmware: behavior.firmware,
         }
     }
 }

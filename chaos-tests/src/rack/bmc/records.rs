@@ -3,7 +3,7 @@
 //! Why it exists: a supervisor reads power events as evidence, and tools show sensors.
 //! What it never does: it measures nothing; sensors always read the same.
 
-use crate::rack::machine::Life;
+use crate::rack::machine::MachineState;
 use policies::Power;
 use std::collections::VecDeque;
 
@@ -42,7 +42,7 @@ pub(super) struct EventLog {
 
 impl EventLog {
     /// Notes a change of power, an operating system that ended in order, and a kernel that stopped.
-    pub(super) fn saw(&mut self, life: Life, seconds: u32) {
+    pub(super) fn saw(&mut self, life: MachineState, seconds: u32) {
         let power = life.power();
         if self.power.replace(power) != Some(power) {
             // "Power off" is asserted when it goes off and deasserted (bit 7) when it comes on.
@@ -50,9 +50,14 @@ impl EventLog {
             self.add(seconds, POWER_UNIT, POWER_UNIT_NUMBER, direction, POWER_OFF);
         }
         match life {
-            Life::Panicked => self.add(seconds, OS_STOP, OS_NUMBER, SPECIFIC, RUN_TIME_STOP),
-            Life::Stopping => self.add(seconds, OS_STOP, OS_NUMBER, SPECIFIC, SHUT_DOWN),
-            Life::Off | Life::Booting | Life::Running | Life::Gray | Life::Hung | Life::Frozen => {}
+            MachineState::Panicked => self.add(seconds, OS_STOP, OS_NUMBER, SPECIFIC, RUN_TIME_STOP),
+            MachineState::Stopping => self.add(seconds, OS_STOP, OS_NUMBER, SPECIFIC, SHUT_DOWN),
+            MachineState::Off
+            | MachineState::Booting
+            | MachineState::Running
+            | MachineState::Gray
+            | MachineState::Hung
+            | MachineState::Frozen => {}
         }
     }
 
@@ -118,7 +123,7 @@ impl EventLog {
 
 /// How a sensor is described.
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(super) enum SensorKind {
     /// Degrees Celsius.
     Temperature,
     /// Present or not.
@@ -129,24 +134,24 @@ pub(super) enum Kind {
 pub(super) struct Sensor {
     pub(super) number: u8,
     name: &'static str,
-    kind: Kind,
+    kind: SensorKind,
     /// The answer of Get Sensor Reading (IPMI 2.0 §35.14).
     pub(super) reading: [u8; 4],
 }
 
 pub(super) const SENSORS: [Sensor; 3] = [
     // 45 degrees; events and scanning enabled; no threshold passed.
-    Sensor { number: 0x10, name: "Cpu Temp", kind: Kind::Temperature, reading: [45, 0xc0, 0xc0, 0] },
+    Sensor { number: 0x10, name: "Cpu Temp", kind: SensorKind::Temperature, reading: [45, 0xc0, 0xc0, 0] },
     // State 0: presence detected.
-    Sensor { number: 0x20, name: "Psu 1", kind: Kind::PowerSupply, reading: [0, 0xc0, 0x01, 0x80] },
-    Sensor { number: 0x21, name: "Psu 2", kind: Kind::PowerSupply, reading: [0, 0xc0, 0x01, 0x80] },
+    Sensor { number: 0x20, name: "Psu 1", kind: SensorKind::PowerSupply, reading: [0, 0xc0, 0x01, 0x80] },
+    Sensor { number: 0x21, name: "Psu 2", kind: SensorKind::PowerSupply, reading: [0, 0xc0, 0x01, 0x80] },
 ];
 
 /// The record that describes a sensor: full (IPMI 2.0 table 43-1) or compact (table 43-2).
 pub(super) fn sensor_record(id: u16, sensor: &Sensor) -> Vec<u8> {
     let mut body = vec![0x20, 0, sensor.number];
     let record_type = match sensor.kind {
-        Kind::Temperature => {
+        SensorKind::Temperature => {
             // Processor 1; re-arms itself, no thresholds; temperature; threshold-based.
             body.extend([0x03, 1, 0x7f, 0x40, 0x01, 0x01]);
             // No events, no readable thresholds; unsigned degrees Celsius.
@@ -157,7 +162,7 @@ pub(super) fn sensor_record(id: u16, sensor: &Sensor) -> Vec<u8> {
             body.extend([0, 0, 0, 0, 0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
             0x01
         }
-        Kind::PowerSupply => {
+        SensorKind::PowerSupply => {
             // Power supply, numbered as its sensor; power supply; sensor-specific.
             body.extend([0x0a, (sensor.number & 0x0f) + 1, 0x67, 0x40, 0x08, SPECIFIC]);
             // "Presence" can be read; no unit.
@@ -184,7 +189,8 @@ mod tests {
     #[test]
     fn power_events_are_logged_once_and_read_in_order() {
         let mut log = EventLog::default();
-        for life in [Life::Booting, Life::Running, Life::Panicked, Life::Off] {
+        for life in [MachineState::Booting, MachineState::Running, MachineState::Panicked, MachineState::Off]
+        {
             log.saw(life, 7);
         }
         assert_eq!(kinds(&log), [(POWER_UNIT, POWER_OFF), (OS_STOP, RUN_TIME_STOP), (POWER_UNIT, POWER_OFF)]);
@@ -207,11 +213,12 @@ mod tests {
     #[test]
     fn a_shutdown_in_order_and_a_lost_supply_are_told_apart() {
         let mut log = EventLog::default();
-        for life in [Life::Running, Life::Stopping, Life::Off, Life::Booting] {
+        for life in [MachineState::Running, MachineState::Stopping, MachineState::Off, MachineState::Booting]
+        {
             log.saw(life, 7);
         }
         log.lost_supply(8);
-        log.saw(Life::Booting, 9);
+        log.saw(MachineState::Booting, 9);
         let off_and_on = (POWER_UNIT, POWER_OFF);
         let lost = (POWER_UNIT, SUPPLY_LOST);
         assert_eq!(kinds(&log), [off_and_on, (OS_STOP, SHUT_DOWN), off_and_on, off_and_on, lost, off_and_on]);

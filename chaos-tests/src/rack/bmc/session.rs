@@ -1,18 +1,20 @@
-//! The protocol of a BMC: RMCP+ sessions, seen from the side that is called.
+//! The BMC side of RMCP+ sessions.
 //!
 //! What this is: a datagram in, a datagram out; sessions are set up, checked, limited and forgotten.
 //! Why it exists: clients must be tried against a BMC that checks what real ones check, with pure code.
 //! What it never does: no clock, no socket, no power; time and surroundings are arguments. It answers no packet whose
 //! code or sequence number is wrong.
 
-use super::unit::{Caller, Reply, Then, Unit};
+use super::unit::{BmcState, Caller, Reply, SideEffect};
 use crate::rack::chassis::Control;
-use crate::rack::machine::Life;
+use crate::rack::machine::MachineState;
 use fencing::contract::Firmware;
-use fencing::ipmi::codec::{self, BMC_ADDRESS, Datagram, LanMessage, Payload, Protected};
+use fencing::ipmi::codec::{self, BMC_ADDRESS, Datagram, LanMessage, Payload, ProtectedPacket};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
-use fencing::ipmi::rakp::{BmcPart, OpenRequest, OpenResponse, Opened, Rakp1, Rakp2, Rakp3, Rakp4, Status};
-use fencing::ipmi::window::Window;
+use fencing::ipmi::rakp::{
+    OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp2Data, Rakp3, Rakp4, RmcpStatus, SessionGrant,
+};
+use fencing::ipmi::window::ReplayWindow;
 use policies::Power;
 use rand::Rng;
 use std::collections::BTreeMap;
@@ -38,9 +40,9 @@ pub struct Account {
     pub password: Key,
 }
 
-/// What the BMC knows at this moment.
+/// The BMC's inputs at this moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Surroundings {
+pub struct BmcContext {
     /// Time since the BMC's start.
     pub now: Duration,
     /// Seconds since 1970.
@@ -54,20 +56,20 @@ pub struct Surroundings {
     pub firmware: Firmware,
 }
 
-/// What a datagram leads to.
+/// The result of handling a datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct DatagramResult {
     /// Back to the sender.
     pub datagram: Vec<u8>,
     /// For the power plane.
     pub control: Option<Control>,
-    /// How the power is, if it says that.
-    pub told: Option<Power>,
+    /// The power state that the reply reports, if any.
+    pub reported_power: Option<Power>,
 }
 
-impl From<Vec<u8>> for Answer {
+impl From<Vec<u8>> for DatagramResult {
     fn from(datagram: Vec<u8>) -> Self {
-        Answer { datagram, control: None, told: None }
+        DatagramResult { datagram, control: None, reported_power: None }
     }
 }
 
@@ -76,39 +78,39 @@ pub struct Bmc {
     account: Account,
     sessions: BTreeMap<u32, Session>,
     newest_session: u32,
-    unit: Unit,
+    unit: BmcState,
 }
 
 #[derive(Debug)]
 struct Session {
     heard: Duration,
     peer: SocketAddr,
-    stage: Stage,
+    stage: SessionPhase,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum SessionPhase {
     /// After Open Session.
     Opened { request: OpenRequest, suite: Suite },
     /// After RAKP 1.
     Greeted { handshake: Handshake },
     /// After RAKP 3.
-    Active(Box<Active>),
+    Active(Box<ActiveSession>),
 }
 
 #[derive(Debug)]
-struct Active {
+struct ActiveSession {
     handshake: Handshake,
     keys: SessionKeys,
     privilege: u8,
-    seen: Window,
+    seen: ReplayWindow,
     sent: u32,
 }
 
 impl Bmc {
     /// A BMC that was just switched on.
     pub fn new(account: Account) -> Self {
-        let unit = Unit::new(account.guid);
+        let unit = BmcState::new(account.guid);
         Bmc { account, sessions: BTreeMap::new(), newest_session: 0, unit }
     }
 
@@ -117,25 +119,25 @@ impl Bmc {
         &mut self,
         datagram: &[u8],
         from: SocketAddr,
-        around: Surroundings,
+        around: BmcContext,
         random: &mut impl Rng,
-    ) -> Option<Answer> {
+    ) -> Option<DatagramResult> {
         self.forget_idle(around.now);
         match codec::decode(datagram).ok()? {
             Datagram::Ping { tag } => Some(codec::pong(tag).into()),
             Datagram::Pong { .. } => None,
             Datagram::V15 { message } => {
-                codec::v15(&self.without_session(message, around)?).map(Answer::from)
+                codec::v15(&self.without_session(message, around)?).map(DatagramResult::from)
             }
             Datagram::Setup { payload, bytes } => {
-                self.set_up(payload, bytes, from, around, random).map(Answer::from)
+                self.set_up(payload, bytes, from, around, random).map(DatagramResult::from)
             }
             Datagram::Protected(packet) => self.in_session(&packet, from, around, random),
         }
     }
 
     /// Told what the machine does now; goes into the event log.
-    pub fn saw(&mut self, life: Life, seconds: u32) {
+    pub fn saw(&mut self, life: MachineState, seconds: u32) {
         self.unit.saw(life, seconds);
     }
 
@@ -151,22 +153,22 @@ impl Bmc {
     }
 
     /// Lets the watchdog timer run out; returns what it does to the power.
-    pub fn watchdog_expired(&mut self, around: Surroundings) -> Option<Control> {
+    pub fn watchdog_expired(&mut self, around: BmcContext) -> Option<Control> {
         self.unit.watchdog_expired(around)
     }
 
     fn forget_idle(&mut self, now: Duration) {
         self.sessions.retain(|_, session| {
             let limit = match session.stage {
-                Stage::Opened { .. } | Stage::Greeted { .. } => SETUP_MAX,
-                Stage::Active(_) => IDLE_MAX,
+                SessionPhase::Opened { .. } | SessionPhase::Greeted { .. } => SETUP_MAX,
+                SessionPhase::Active(_) => IDLE_MAX,
             };
             now.saturating_sub(session.heard) < limit
         });
     }
 
     /// The few commands that need no session (IPMI 2.0 App. G).
-    fn without_session(&mut self, message: &[u8], around: Surroundings) -> Option<LanMessage> {
+    fn without_session(&mut self, message: &[u8], around: BmcContext) -> Option<LanMessage> {
         let request = LanMessage::decode(message).ok().filter(|request| request.to == BMC_ADDRESS)?;
         let Reply { completion, data, then: _ } = self.unit.obey(&request, Caller::Nobody, around);
         Some(request.response(completion, &data))
@@ -177,7 +179,7 @@ impl Bmc {
         payload: Payload,
         bytes: &[u8],
         from: SocketAddr,
-        around: Surroundings,
+        around: BmcContext,
         random: &mut impl Rng,
     ) -> Option<Vec<u8>> {
         match payload {
@@ -210,30 +212,30 @@ impl Bmc {
         &mut self,
         request: OpenRequest,
         peer: SocketAddr,
-        around: Surroundings,
+        around: BmcContext,
         random: &mut impl Rng,
-    ) -> Result<Opened, Status> {
+    ) -> Result<SessionGrant, RmcpStatus> {
         let algorithms = request.algorithms;
-        let suite = Suite::from_algorithms(algorithms).ok_or(Status::NO_SUITE_MATCH)?;
+        let suite = Suite::from_algorithms(algorithms).ok_or(RmcpStatus::NO_SUITE_MATCH)?;
         if request.privilege > ADMINISTRATOR {
-            return Err(Status::INVALID_ROLE);
+            return Err(RmcpStatus::INVALID_ROLE);
         }
         let privilege = if request.privilege == 0 { ADMINISTRATOR } else { request.privilege };
         // A request that is sent again must not take a second slot.
         let again = self.sessions.iter().find(|(_, session)| match &session.stage {
-            Stage::Opened { request: first, .. } => session.peer == peer && *first == request,
-            Stage::Greeted { .. } | Stage::Active(_) => false,
+            SessionPhase::Opened { request: first, .. } => session.peer == peer && *first == request,
+            SessionPhase::Greeted { .. } | SessionPhase::Active(_) => false,
         });
         if let Some((bmc_session, _)) = again {
-            return Ok(Opened { privilege, bmc_session: *bmc_session, algorithms });
+            return Ok(SessionGrant { privilege, bmc_session: *bmc_session, algorithms });
         }
         if self.sessions.len() >= around.sessions_max {
-            return Err(Status::NO_RESOURCES);
+            return Err(RmcpStatus::NO_RESOURCES);
         }
         let bmc_session = self.free_session_id(random);
-        let stage = Stage::Opened { request, suite };
+        let stage = SessionPhase::Opened { request, suite };
         self.sessions.insert(bmc_session, Session { heard: around.now, peer, stage });
-        Ok(Opened { privilege, bmc_session, algorithms })
+        Ok(SessionGrant { privilege, bmc_session, algorithms })
     }
 
     /// Ids grow from a random start: none is given out twice soon, and 0 never (it means "no session").
@@ -245,14 +247,18 @@ impl Bmc {
         self.newest_session
     }
 
-    fn greet(&mut self, rakp1: Rakp1, around: Surroundings, random: &mut impl Rng) -> Option<Rakp2> {
+    fn greet(&mut self, rakp1: Rakp1, around: BmcContext, random: &mut impl Rng) -> Option<Rakp2> {
         let Some(session) = self.sessions.get_mut(&rakp1.bmc_session) else {
-            return Some(Rakp2 { tag: rakp1.tag, console_session: 0, result: Err(Status::INVALID_SESSION) });
+            return Some(Rakp2 {
+                tag: rakp1.tag,
+                console_session: 0,
+                result: Err(RmcpStatus::INVALID_SESSION),
+            });
         };
         session.heard = around.now;
         let tag = rakp1.tag;
         let handshake = match &session.stage {
-            Stage::Opened { request, suite } => Handshake {
+            SessionPhase::Opened { request, suite } => Handshake {
                 suite: *suite,
                 console_session: request.console_session,
                 bmc_session: rakp1.bmc_session,
@@ -262,24 +268,24 @@ impl Bmc {
                 role: rakp1.role,
                 user: rakp1.user,
             },
-            Stage::Greeted { handshake } if around.firmware.redraws_random() => {
+            SessionPhase::Greeted { handshake } if around.firmware.redraws_random() => {
                 Handshake { bmc_random: random.random(), ..handshake.clone() }
             }
             // The same RAKP 1 again gets the same answer; anything else at this stage is not answered.
-            Stage::Greeted { handshake }
+            SessionPhase::Greeted { handshake }
                 if handshake.console_random == rakp1.console_random
                     && handshake.user == rakp1.user
                     && handshake.role == rakp1.role =>
             {
                 handshake.clone()
             }
-            Stage::Greeted { .. } | Stage::Active(_) => return None,
+            SessionPhase::Greeted { .. } | SessionPhase::Active(_) => return None,
         };
         let console_session = handshake.console_session;
         let refusal = if handshake.user != self.account.user {
-            Some(Status::UNAUTHORIZED_NAME)
+            Some(RmcpStatus::UNAUTHORIZED_NAME)
         } else if !(1..=ADMINISTRATOR).contains(&(handshake.role & 0x0f)) {
-            Some(Status::INVALID_ROLE)
+            Some(RmcpStatus::INVALID_ROLE)
         } else {
             None
         };
@@ -288,15 +294,15 @@ impl Bmc {
             return Some(Rakp2 { tag, console_session, result: Err(status) });
         }
         let code = handshake.rakp2_code(&self.account.password);
-        let part = BmcPart { random: handshake.bmc_random, guid: self.account.guid, code };
-        session.stage = Stage::Greeted { handshake };
+        let part = Rakp2Data { random: handshake.bmc_random, guid: self.account.guid, code };
+        session.stage = SessionPhase::Greeted { handshake };
         Some(Rakp2 { tag, console_session, result: Ok(part) })
     }
 
     fn admit(&mut self, rakp3: &Rakp3, now: Duration) -> Option<Rakp4> {
         let tag = rakp3.tag;
         let Some(session) = self.sessions.get_mut(&rakp3.bmc_session) else {
-            return Some(Rakp4 { tag, console_session: 0, result: Err(Status::INVALID_SESSION) });
+            return Some(Rakp4 { tag, console_session: 0, result: Err(RmcpStatus::INVALID_SESSION) });
         };
         let Ok(code) = &rakp3.result else {
             // The console gave up.
@@ -305,10 +311,10 @@ impl Bmc {
         };
         session.heard = now;
         let handshake = match &session.stage {
-            Stage::Opened { .. } => return None,
-            Stage::Greeted { handshake } => handshake.clone(),
+            SessionPhase::Opened { .. } => return None,
+            SessionPhase::Greeted { handshake } => handshake.clone(),
             // Our answer was lost: give it again, and change nothing.
-            Stage::Active(active) => {
+            SessionPhase::Active(active) => {
                 let right = *code == active.handshake.rakp3_code(&self.account.password);
                 let check = active.keys.rakp4_check(&active.handshake);
                 let console_session = active.handshake.console_session;
@@ -318,30 +324,30 @@ impl Bmc {
         let console_session = handshake.console_session;
         if *code != handshake.rakp3_code(&self.account.password) {
             self.sessions.remove(&rakp3.bmc_session);
-            return Some(Rakp4 { tag, console_session, result: Err(Status::INVALID_CHECK) });
+            return Some(Rakp4 { tag, console_session, result: Err(RmcpStatus::INVALID_CHECK) });
         }
         let keys = handshake.session_keys(&self.account.password, None);
         let check = keys.rakp4_check(&handshake);
         // A session begins as USER, whatever it may rise to (IPMI 2.0 §22.18).
         let privilege = USER.min(handshake.role & 0x0f);
-        let active = Active { handshake, keys, privilege, seen: Window::default(), sent: 0 };
-        session.stage = Stage::Active(Box::new(active));
+        let active = ActiveSession { handshake, keys, privilege, seen: ReplayWindow::default(), sent: 0 };
+        session.stage = SessionPhase::Active(Box::new(active));
         Some(Rakp4 { tag, console_session, result: Ok(check) })
     }
 
     fn in_session(
         &mut self,
-        packet: &Protected<'_>,
+        packet: &ProtectedPacket<'_>,
         from: SocketAddr,
-        around: Surroundings,
+        around: BmcContext,
         random: &mut impl Rng,
-    ) -> Option<Answer> {
+    ) -> Option<DatagramResult> {
         let session = self.sessions.get_mut(&packet.session)?;
         let active = match &mut session.stage {
-            Stage::Opened { .. } | Stage::Greeted { .. } => return None,
-            Stage::Active(active) => active,
+            SessionPhase::Opened { .. } | SessionPhase::Greeted { .. } => return None,
+            SessionPhase::Active(active) => active,
         };
-        let message = packet.open(&active.keys).ok().filter(|_| packet.carried == codec::Carried::Lan)?;
+        let message = packet.open(&active.keys).ok().filter(|_| packet.carried == codec::PayloadKind::Lan)?;
         if !active.seen.accept(packet.sequence) {
             return None;
         }
@@ -354,23 +360,29 @@ impl Bmc {
             privilege_max: active.handshake.role & 0x0f,
         };
         let Reply { completion, data, then } = self.unit.obey(&request, caller, around);
-        let (mut control, mut told) = (None, None);
+        let (mut control, mut reported_power) = (None, None);
         let mut close = false;
         match then {
-            Then::Nothing => {}
-            Then::Power(command) => control = Some(command),
-            Then::Told(power) => told = Some(power),
-            Then::Privilege(level) => active.privilege = level,
-            Then::Close => close = true,
+            SideEffect::Nothing => {}
+            SideEffect::Power(command) => control = Some(command),
+            SideEffect::ReportedPower(power) => reported_power = Some(power),
+            SideEffect::Privilege(level) => active.privilege = level,
+            SideEffect::Close => close = true,
         }
         active.sent = active.sent.wrapping_add(1).max(1);
         let reply = around.firmware.encode(&request.response(completion, &data));
         let console = active.handshake.console_session;
-        let datagram =
-            codec::protect(&active.keys, console, active.sent, random.random(), codec::Carried::Lan, &reply);
+        let datagram = codec::protect(
+            &active.keys,
+            console,
+            active.sent,
+            random.random(),
+            codec::PayloadKind::Lan,
+            &reply,
+        );
         if close {
             self.sessions.remove(&packet.session);
         }
-        Some(Answer { datagram, control, told })
+        Some(DatagramResult { datagram, control, reported_power })
     }
 }

@@ -1,10 +1,10 @@
 //! The BMC against a console that is written with the same codec but keeps its own keys and counters.
 
-use super::session::{Account, Answer, Bmc, Surroundings};
+use super::session::{Account, Bmc, BmcContext, DatagramResult};
 use crate::rack::chassis::Control;
 use fencing::ipmi::codec::{self, Datagram, LanMessage, Payload};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
-use fencing::ipmi::rakp::{OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp3, Rakp4, Status};
+use fencing::ipmi::rakp::{OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp3, Rakp4, RmcpStatus};
 use policies::Power;
 use proptest::prelude::*;
 use rand::SeedableRng;
@@ -16,13 +16,13 @@ const ADMINISTRATOR: u8 = 4;
 const CHASSIS: u8 = 0x00;
 const APP: u8 = 0x06;
 
-fn bench() -> Bench {
+fn bench() -> BmcFixture {
     let account = Account {
         guid: [7; 16],
         user: UserName::new(b"admin").unwrap(),
         password: Key::from_secret(b"secret").unwrap(),
     };
-    let around = Surroundings {
+    let around = BmcContext {
         now: Duration::ZERO,
         seconds: 1000,
         power: Power::On,
@@ -30,13 +30,13 @@ fn bench() -> Bench {
         sessions_max: 2,
         firmware: fencing::contract::Firmware::Plain,
     };
-    Bench { bmc: Bmc::new(account), around, random: StdRng::seed_from_u64(1) }
+    BmcFixture { bmc: Bmc::new(account), around, random: StdRng::seed_from_u64(1) }
 }
 
-/// A BMC and what is around it.
-struct Bench {
+/// A BMC and its context.
+struct BmcFixture {
     bmc: Bmc,
-    around: Surroundings,
+    around: BmcContext,
     random: StdRng,
 }
 
@@ -47,8 +47,8 @@ struct Console {
     sequence: u32,
 }
 
-impl Bench {
-    fn send(&mut self, datagram: &[u8]) -> Option<Answer> {
+impl BmcFixture {
+    fn send(&mut self, datagram: &[u8]) -> Option<DatagramResult> {
         let from: SocketAddr = "127.0.0.1:40000".parse().unwrap();
         self.bmc.handle(datagram, from, self.around, &mut self.random)
     }
@@ -61,14 +61,14 @@ impl Bench {
         bytes.to_vec()
     }
 
-    fn open(&mut self, suite: Suite, console_session: u32) -> Result<u32, Status> {
+    fn open(&mut self, suite: Suite, console_session: u32) -> Result<u32, RmcpStatus> {
         let request =
             OpenRequest { tag: 1, privilege: ADMINISTRATOR, console_session, algorithms: suite.algorithms() };
         let bytes = self.set_up(Payload::OpenRequest, &request.encode());
         OpenResponse::decode(&bytes).unwrap().result.map(|opened| opened.bmc_session)
     }
 
-    fn log_in(&mut self, suite: Suite, user: &[u8], password: &[u8]) -> Result<Console, Status> {
+    fn log_in(&mut self, suite: Suite, user: &[u8], password: &[u8]) -> Result<Console, RmcpStatus> {
         let console_session = 0x1234;
         let bmc_session = self.open(suite, console_session)?;
         let (user, password) = (UserName::new(user).unwrap(), Key::from_secret(password).unwrap());
@@ -146,8 +146,11 @@ fn both_suites_open_a_session_and_power_needs_the_operator_level() {
 fn wrong_names_and_passwords_are_refused_and_leave_no_session() {
     let mut bench = bench();
     for _ in 0..10 {
-        assert_eq!(bench.log_in(Suite::Seventeen, b"root", b"secret").err(), Some(Status::UNAUTHORIZED_NAME));
-        assert_eq!(bench.log_in(Suite::Seventeen, b"admin", b"wrong").err(), Some(Status::INVALID_CHECK));
+        assert_eq!(
+            bench.log_in(Suite::Seventeen, b"root", b"secret").err(),
+            Some(RmcpStatus::UNAUTHORIZED_NAME)
+        );
+        assert_eq!(bench.log_in(Suite::Seventeen, b"admin", b"wrong").err(), Some(RmcpStatus::INVALID_CHECK));
     }
     assert!(bench.log_in(Suite::Seventeen, b"admin", b"secret").is_ok(), "no slot was leaked");
 }
@@ -157,7 +160,7 @@ fn sessions_are_limited_and_come_back_by_closing_and_by_time() {
     let mut bench = bench();
     let mut first = bench.log_in(Suite::Three, b"admin", b"secret").unwrap();
     let _second = bench.log_in(Suite::Three, b"admin", b"secret").unwrap();
-    assert_eq!(bench.open(Suite::Three, 77), Err(Status::NO_RESOURCES));
+    assert_eq!(bench.open(Suite::Three, 77), Err(RmcpStatus::NO_RESOURCES));
     let id = first.session.to_le_bytes();
     assert_eq!(bench.call(&mut first, APP, 0x3c, &[0, 0, 0, 0]).unwrap().0, 0x87, "that is not its session");
     assert_eq!(bench.call(&mut first, APP, 0x3c, &id).unwrap().0, 0);
@@ -227,7 +230,7 @@ fn cipher_suite_zero_is_not_offered() {
     request.algorithms.integrity = 0;
     request.algorithms.confidentiality = 0;
     let bytes = bench.set_up(Payload::OpenRequest, &request.encode());
-    assert_eq!(OpenResponse::decode(&bytes).unwrap().result, Err(Status::NO_SUITE_MATCH));
+    assert_eq!(OpenResponse::decode(&bytes).unwrap().result, Err(RmcpStatus::NO_SUITE_MATCH));
 }
 
 #[test]

@@ -1,13 +1,13 @@
-//! What a BMC can do: IPMI commands.
+//! The IPMI commands that the BMC implements.
 //!
 //! What this is: a request in, a completion code and data out, and what follows from it.
 //! Why it exists: the commands are independent of how they arrived.
 //! What it never does: it switches nothing itself; it says what the power plane is to do.
 
 use super::records::{EventLog, SDR_VERSION, SENSORS, sensor_record};
-use super::session::{ADMINISTRATOR, OPERATOR, Surroundings, USER};
+use super::session::{ADMINISTRATOR, BmcContext, OPERATOR, USER};
 use crate::rack::chassis::Control;
-use crate::rack::machine::Life;
+use crate::rack::machine::MachineState;
 use fencing::ipmi::codec::LanMessage;
 use policies::Power;
 use std::collections::BTreeMap;
@@ -51,13 +51,13 @@ pub(super) enum Caller {
     Session { id: u32, privilege: u8, privilege_max: u8 },
 }
 
-/// What a command leads to besides its answer.
+/// The effect of a command in addition to its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Then {
+pub(super) enum SideEffect {
     Nothing,
     Power(Control),
-    /// It says how the power is.
-    Told(Power),
+    /// The response reports this power state.
+    ReportedPower(Power),
     /// The session's level changes.
     Privilege(u8),
     /// The session ends.
@@ -68,19 +68,19 @@ pub(super) enum Then {
 pub(super) struct Reply {
     pub(super) completion: u8,
     pub(super) data: Vec<u8>,
-    pub(super) then: Then,
+    pub(super) then: SideEffect,
 }
 
 impl Reply {
     pub(super) fn ok(data: impl Into<Vec<u8>>) -> Self {
-        Reply { completion: OK, data: data.into(), then: Then::Nothing }
+        Reply { completion: OK, data: data.into(), then: SideEffect::Nothing }
     }
 
     pub(super) fn error(completion: u8) -> Self {
-        Reply { completion, data: Vec::new(), then: Then::Nothing }
+        Reply { completion, data: Vec::new(), then: SideEffect::Nothing }
     }
 
-    fn then(then: Then) -> Self {
+    fn then(then: SideEffect) -> Self {
         Reply { then, ..Reply::ok([]) }
     }
 }
@@ -96,7 +96,7 @@ struct Watchdog {
 
 /// The part of a BMC that commands act on.
 #[derive(Debug)]
-pub(super) struct Unit {
+pub(super) struct BmcState {
     guid: [u8; 16],
     log: EventLog,
     boot: BTreeMap<u8, Vec<u8>>,
@@ -105,9 +105,9 @@ pub(super) struct Unit {
     last_power_event: u8,
 }
 
-impl Unit {
+impl BmcState {
     pub(super) fn new(guid: [u8; 16]) -> Self {
-        Unit {
+        BmcState {
             guid,
             log: EventLog::default(),
             boot: BTreeMap::new(),
@@ -116,7 +116,7 @@ impl Unit {
         }
     }
 
-    pub(super) fn saw(&mut self, life: Life, seconds: u32) {
+    pub(super) fn saw(&mut self, life: MachineState, seconds: u32) {
         self.log.saw(life, seconds);
     }
 
@@ -128,7 +128,7 @@ impl Unit {
     }
 
     /// Carries out a command. The levels are those of IPMI 2.0 App. G.
-    pub(super) fn obey(&mut self, request: &LanMessage, caller: Caller, around: Surroundings) -> Reply {
+    pub(super) fn obey(&mut self, request: &LanMessage, caller: Caller, around: BmcContext) -> Reply {
         let Some(needed) = privilege(request.net_fn, request.command) else {
             return Reply::error(INVALID_COMMAND);
         };
@@ -149,7 +149,7 @@ impl Unit {
         }
     }
 
-    fn app(&mut self, command: u8, data: &[u8], caller: Caller, around: Surroundings) -> Reply {
+    fn app(&mut self, command: u8, data: &[u8], caller: Caller, around: BmcContext) -> Reply {
         match (command, data) {
             // Get Device ID (§20.1): IPMI 2.0, with chassis, SEL, SDR and sensors.
             (0x01, []) => {
@@ -180,7 +180,7 @@ impl Unit {
             // Close Session (§22.19).
             (0x3c, [a, b, c, d]) => match caller {
                 Caller::Session { id, .. } if id == u32::from_le_bytes([*a, *b, *c, *d]) => {
-                    Reply::then(Then::Close)
+                    Reply::then(SideEffect::Close)
                 }
                 // "invalid session id in request"
                 Caller::Session { .. } | Caller::Nobody => Reply::error(0x87),
@@ -196,14 +196,14 @@ impl Unit {
         }
     }
 
-    fn chassis(&mut self, command: u8, data: &[u8], around: Surroundings) -> Reply {
+    fn chassis(&mut self, command: u8, data: &[u8], around: BmcContext) -> Reply {
         match (command, data) {
             // Get Chassis Capabilities (§28.1): nothing special, all devices are the BMC.
             (0x00, []) => Reply::ok([0, 0x20, 0x20, 0x20, 0x20]),
             // Get Chassis Status (§28.2): stays off when the supply comes back; can identify itself.
             (0x01, []) => {
                 let data = vec![u8::from(around.power == Power::On), self.last_power_event, 0x40];
-                Reply { then: Then::Told(around.power), ..Reply::ok(data) }
+                Reply { then: SideEffect::ReportedPower(around.power), ..Reply::ok(data) }
             }
             // Chassis Control (§28.3).
             (0x02, [control]) => self.control(control & 0x0f, around),
@@ -217,7 +217,7 @@ impl Unit {
         }
     }
 
-    fn control(&mut self, control: u8, around: Surroundings) -> Reply {
+    fn control(&mut self, control: u8, around: BmcContext) -> Reply {
         let on = around.power == Power::On;
         let command = match control {
             0 => Control::Off,
@@ -239,7 +239,7 @@ impl Unit {
             }
             Control::Off | Control::Diagnostic | Control::Soft => {}
         }
-        Reply::then(Then::Power(command))
+        Reply::then(SideEffect::Power(command))
     }
 
     /// Boot flags are for one start unless they say "persistent" (bit 6; IPMI 2.0 table 28-14).
@@ -276,7 +276,7 @@ impl Unit {
         Reply::ok(reply)
     }
 
-    fn storage(&mut self, command: u8, data: &[u8], around: Surroundings) -> Reply {
+    fn storage(&mut self, command: u8, data: &[u8], around: BmcContext) -> Reply {
         match (command, data) {
             // Get SDR Repository Info (§33.9): read only, no free space.
             (0x20, []) => {
@@ -335,7 +335,7 @@ impl Unit {
         self.watchdog.due
     }
 
-    pub(super) fn watchdog_expired(&mut self, around: Surroundings) -> Option<Control> {
+    pub(super) fn watchdog_expired(&mut self, around: BmcContext) -> Option<Control> {
         self.watchdog.due.take_if(|due| *due <= around.now)?;
         let [usage, actions, _] = self.watchdog.set?;
         self.watchdog.expired |= 1u8.checked_shl(u32::from(usage & 0x07)).unwrap_or(0);
@@ -370,7 +370,7 @@ fn set_privilege(level: u8, caller: Caller) -> Reply {
     match (level & 0x0f, caller) {
         (0, Caller::Session { privilege, .. }) => Reply::ok([privilege]),
         (level @ 2..=ADMINISTRATOR, Caller::Session { privilege_max, .. }) if level <= privilege_max => {
-            Reply { then: Then::Privilege(level), ..Reply::ok([level]) }
+            Reply { then: SideEffect::Privilege(level), ..Reply::ok([level]) }
         }
         // "requested level exceeds the limit of channel, user or session"
         (_, Caller::Session { .. } | Caller::Nobody) => Reply::error(0x81),

@@ -1,19 +1,19 @@
 //! The product's fencing against the rack's machines: what counts is whether the machine is off, not what it says.
 
 use super::*;
-use chaos_tests::rack::{Change, Fault, Life, MoodChange, Rack, RackSpec};
+use chaos_tests::rack::{BehaviorChange, Fault, JournalEvent, MachineState, Rack, RackSpec};
 use fencing::contract::Firmware;
 use fencing::ipmi::Port;
 use fencing::ipmi::commands::{ResetWatchdog, SetWatchdog, WatchdogAction, WatchdogUse};
 use fencing::{Bmc, PowerDriver, fence, interrupt, power_on, shut_down};
-use policies::{Doubt, Identity, Millis, Outcome, Permit, Refusal, Seen};
+use policies::{Confirmation, Identity, Millis, Outcome, Permit, Refusal, UnknownReason};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-struct Always;
+struct AlwaysPermit;
 
-impl Permit for Always {
+impl Permit for AlwaysPermit {
     fn check(&self) -> Result<(), Refusal> {
         Ok(())
     }
@@ -39,14 +39,20 @@ async fn a_hung_machine_is_seen_off_and_its_processes_are_gone() {
         let port = Port::new();
         let (driver, identity) = driver(&rack, 1, &port);
         assert!(rack.fault(&node(1), Fault::Hang).await);
-        let outcome = fence(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-        assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
-        assert_eq!(rack.status().machines[&node(1)].life, Life::Off);
-        let outcome = fence(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-        assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: true, .. })), "{outcome:?}");
-        let outcome = power_on(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-        assert_eq!(outcome, Outcome::Done(Seen::On));
-        assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
+        let outcome = fence(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+        assert!(
+            matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })),
+            "{outcome:?}"
+        );
+        assert_eq!(rack.status().machines[&node(1)].life, MachineState::Off);
+        let outcome = fence(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+        assert!(
+            matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: true, .. })),
+            "{outcome:?}"
+        );
+        let outcome = power_on(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+        assert_eq!(outcome, Outcome::Done(Confirmation::On));
+        assert!(rack.reaches(&node(1), MachineState::Running, Instant::now() + PATIENCE).await);
         rack.stop().await;
     }
 }
@@ -57,17 +63,23 @@ async fn a_machine_is_fenced_whatever_the_firmware_of_its_bmc() {
     let port = Port::new();
     let mut fences = tokio::task::JoinSet::new();
     for (number, firmware) in (1..).zip(Firmware::ALL) {
-        assert!(rack.fault(&node(number), Fault::BmcMood { mood: MoodChange::Firmware(firmware) }).await);
+        assert!(
+            rack.fault(&node(number), Fault::BmcBehavior { change: BehaviorChange::Firmware(firmware) })
+                .await
+        );
         let (driver, identity) = driver(&rack, number, &port);
         fences.spawn(async move {
             let began = Instant::now();
-            let outcome = fence(&driver, &identity, &Always, began + PATIENCE).await;
-            assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { .. })), "{firmware:?}: {outcome:?}");
+            let outcome = fence(&driver, &identity, &AlwaysPermit, began + PATIENCE).await;
+            assert!(
+                matches!(outcome, Outcome::Done(Confirmation::OffTwice { .. })),
+                "{firmware:?}: {outcome:?}"
+            );
             assert!(began.elapsed() >= firmware.rakp1_time() + firmware.command_time(), "{firmware:?}");
         });
     }
     fences.join_all().await;
-    assert!(rack.status().machines.values().all(|machine| machine.life == Life::Off));
+    assert!(rack.status().machines.values().all(|machine| machine.life == MachineState::Off));
     rack.stop().await;
 }
 
@@ -79,13 +91,13 @@ async fn a_watchdog_tells_when_it_was_fed() {
     let (driver, _) = driver(&rack, 1, &port);
     let Bmc::Ipmi(bmc) = &driver else { panic!("not IPMI") };
     let end = Instant::now() + PATIENCE;
-    let fed = async || driver.fed(end).await.unwrap();
+    let fed = async || driver.watchdog_age(end).await.unwrap();
     assert_eq!(fed().await, None);
     let set = SetWatchdog { used_for: WatchdogUse::Os, action: WatchdogAction::Off, initial: 6000 };
-    bmc.tell(set, &Always, end).await.unwrap();
+    bmc.execute(set, &AlwaysPermit, end).await.unwrap();
     assert_eq!(fed().await, None, "it stands still until it is fed");
     let start = Instant::now();
-    bmc.tell(ResetWatchdog, &Always, end).await.unwrap();
+    bmc.execute(ResetWatchdog, &AlwaysPermit, end).await.unwrap();
     let mut last = fed().await.unwrap();
     while last < Millis(500) {
         assert!(Instant::now() < end, "it does not count");
@@ -95,7 +107,7 @@ async fn a_watchdog_tells_when_it_was_fed() {
     // Read after it was told, to a tenth of a second.
     assert!(u128::from(last.0) <= start.elapsed().as_millis() + 100, "{last}");
     let again = Instant::now();
-    bmc.tell(ResetWatchdog, &Always, end).await.unwrap();
+    bmc.execute(ResetWatchdog, &AlwaysPermit, end).await.unwrap();
     let last = fed().await.unwrap();
     assert!(u128::from(last.0) <= again.elapsed().as_millis() + 100, "{last}");
     rack.stop().await;
@@ -107,14 +119,16 @@ async fn a_machine_that_is_asked_shuts_down_in_order_and_loses_no_write() {
     let port = Port::new();
     let (driver, identity) = driver(&rack, 1, &port);
     let delay = Millis(300);
-    assert!(rack.fault(&node(1), Fault::BmcMood { mood: MoodChange::OffDelay(delay) }).await);
-    let outcome = shut_down(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-    let Outcome::Done(Seen::OffTwice { already: false, took }) = outcome else { panic!("{outcome:?}") };
+    assert!(rack.fault(&node(1), Fault::BmcBehavior { change: BehaviorChange::OffDelay(delay) }).await);
+    let outcome = shut_down(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    let Outcome::Done(Confirmation::OffTwice { already: false, took }) = outcome else {
+        panic!("{outcome:?}")
+    };
     assert!(took >= delay, "{took}");
-    assert_eq!(rack.status().machines[&node(1)].life, Life::Off);
+    assert_eq!(rack.status().machines[&node(1)].life, MachineState::Off);
     assert_eq!(rack.report().lost_writes, 0);
-    let outcome = shut_down(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: true, .. })), "{outcome:?}");
+    let outcome = shut_down(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: true, .. })), "{outcome:?}");
     rack.stop().await;
 }
 
@@ -124,20 +138,25 @@ async fn a_machine_that_does_not_listen_or_hangs_stays_on_until_it_is_fenced() {
     let port = Port::new();
     let (driver, identity) = driver(&rack, 1, &port);
     let short = || Instant::now() + Duration::from_millis(500);
-    for fault in [Fault::BmcMood { mood: MoodChange::IgnoreSoft }, Fault::Hang] {
+    for fault in [Fault::BmcBehavior { change: BehaviorChange::IgnoreSoft }, Fault::Hang] {
         assert!(rack.fault(&node(1), fault.clone()).await);
-        let outcome = shut_down(&driver, &identity, &Always, short()).await;
-        let Outcome::Unknown(Doubt::NotSeen { last, .. }) = outcome else { panic!("{fault:?}: {outcome:?}") };
+        let outcome = shut_down(&driver, &identity, &AlwaysPermit, short()).await;
+        let Outcome::Unknown(UnknownReason::NotSeen { last, .. }) = outcome else {
+            panic!("{fault:?}: {outcome:?}")
+        };
         assert_eq!(last, "on", "{fault:?}");
         // In the first case only the soft-off is ignored.
-        let outcome = fence(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-        assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
-        assert!(rack.fault(&node(1), Fault::BmcMood { mood: MoodChange::Ok }).await);
-        assert_eq!(
-            power_on(&driver, &identity, &Always, Instant::now() + PATIENCE).await,
-            Outcome::Done(Seen::On)
+        let outcome = fence(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+        assert!(
+            matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })),
+            "{outcome:?}"
         );
-        assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
+        assert!(rack.fault(&node(1), Fault::BmcBehavior { change: BehaviorChange::Ok }).await);
+        assert_eq!(
+            power_on(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await,
+            Outcome::Done(Confirmation::On)
+        );
+        assert!(rack.reaches(&node(1), MachineState::Running, Instant::now() + PATIENCE).await);
     }
     rack.stop().await;
 }
@@ -163,15 +182,15 @@ async fn what_happened_to_a_machine_is_told_newest_first() {
     assert!(panicked[0].starts_with("chassis: power on; "), "{panicked:#?}");
     for _ in 0..2 {
         assert!(matches!(
-            fence(&driver, &identity, &Always, Instant::now() + PATIENCE).await,
-            Outcome::Done(Seen::OffTwice { .. })
+            fence(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await,
+            Outcome::Done(Confirmation::OffTwice { .. })
         ));
-        let on = power_on(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-        assert_eq!(on, Outcome::Done(Seen::On));
-        assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
+        let on = power_on(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+        assert_eq!(on, Outcome::Done(Confirmation::On));
+        assert!(rack.reaches(&node(1), MachineState::Running, Instant::now() + PATIENCE).await);
     }
-    let outcome = shut_down(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    let outcome = shut_down(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
     let Bmc::Ipmi(bmc) = &driver else { panic!("the rack's BMCs speak IPMI") };
     assert_eq!(bmc.learn_sensors(Instant::now() + PATIENCE).await.unwrap(), 3);
     let lines = diagnosis(&driver, "Power Off / Power Down").await;
@@ -205,11 +224,11 @@ async fn a_kernel_is_interrupted_once_and_dies() {
     let (rack, _dir) = start(&spec(1, 0)).await;
     let port = Port::new();
     let (driver, identity) = driver(&rack, 1, &port);
-    let interrupted = async || interrupt(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-    assert_eq!(interrupted().await, Outcome::Done(Seen::Accepted));
-    assert!(rack.reaches(&node(1), Life::Panicked, Instant::now() + PATIENCE).await);
-    let outcome = fence(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { .. })), "{outcome:?}");
+    let interrupted = async || interrupt(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    assert_eq!(interrupted().await, Outcome::Done(Confirmation::Accepted));
+    assert!(rack.reaches(&node(1), MachineState::Panicked, Instant::now() + PATIENCE).await);
+    let outcome = fence(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { .. })), "{outcome:?}");
     let refused = interrupted().await;
     assert!(matches!(refused, Outcome::Refused(Refusal::DeviceRefused(_))), "{refused:?}");
     rack.stop().await;
@@ -221,17 +240,17 @@ async fn the_journal_tells_what_was_commanded_what_came_of_it_and_what_was_told(
     let port = Port::new();
     let (driver, identity) = driver(&rack, 1, &port);
     let begun = rack.journal().changes.len();
-    let outcome = fence(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
-    let changes: Vec<Change> =
+    let outcome = fence(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
+    let changes: Vec<JournalEvent> =
         rack.journal().changes.into_iter().skip(begun).map(|noted| noted.change).collect();
-    let told = |on| Change::Told { node: node(1), on };
-    let place = |wanted: Change| changes.iter().position(|change| *change == wanted).unwrap();
-    let commanded = place(Change::Commanded { node: node(1), on: false });
-    let off = place(Change::Power { node: node(1), on: false });
-    assert!(place(told(true)) < commanded && commanded < off, "{changes:?}");
-    assert!(off < place(told(false)), "{changes:?}");
-    assert_eq!(changes.iter().filter(|change| **change == told(false)).count(), 2, "{changes:?}");
+    let reported = |on| JournalEvent::ReportedPower { node: node(1), on };
+    let place = |wanted: JournalEvent| changes.iter().position(|change| *change == wanted).unwrap();
+    let commanded = place(JournalEvent::Commanded { node: node(1), on: false });
+    let off = place(JournalEvent::Power { node: node(1), on: false });
+    assert!(place(reported(true)) < commanded && commanded < off, "{changes:?}");
+    assert!(off < place(reported(false)), "{changes:?}");
+    assert_eq!(changes.iter().filter(|change| **change == reported(false)).count(), 2, "{changes:?}");
     rack.stop().await;
 }
 
@@ -241,16 +260,16 @@ async fn a_bmc_that_ignores_is_doubted_and_one_that_died_is_unreachable() {
     let port = Port::new();
     let (driver, identity) = driver(&rack, 1, &port);
     let short = || Instant::now() + Duration::from_millis(500);
-    assert!(rack.fault(&node(1), Fault::BmcMood { mood: MoodChange::IgnoreOff }).await);
-    let outcome = fence(&driver, &identity, &Always, short()).await;
-    assert!(matches!(outcome, Outcome::Unknown(Doubt::NotSeen { .. })), "{outcome:?}");
+    assert!(rack.fault(&node(1), Fault::BmcBehavior { change: BehaviorChange::IgnoreOff }).await);
+    let outcome = fence(&driver, &identity, &AlwaysPermit, short()).await;
+    assert!(matches!(outcome, Outcome::Unknown(UnknownReason::NotSeen { .. })), "{outcome:?}");
     assert!(rack.fault(&node(1), Fault::PowerLoss).await);
-    let outcome = fence(&driver, &identity, &Always, short()).await;
+    let outcome = fence(&driver, &identity, &AlwaysPermit, short()).await;
     assert!(matches!(outcome, Outcome::Refused(Refusal::Unreachable(_))), "{outcome:?}");
     assert!(rack.fault(&node(1), Fault::Heal).await);
     // The BMC has forgotten the session; the driver has to notice and open a new one.
-    let outcome = fence(&driver, &identity, &Always, Instant::now() + PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: true, .. })), "{outcome:?}");
+    let outcome = fence(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: true, .. })), "{outcome:?}");
     rack.stop().await;
 }
 
@@ -260,14 +279,16 @@ async fn a_slow_board_is_waited_for_and_another_machines_bmc_is_left_alone() {
     let port = Port::new();
     let (first, identity) = driver(&rack, 1, &port);
     let (second, _) = driver(&rack, 2, &port);
-    let outcome = fence(&second, &identity, &Always, Instant::now() + PATIENCE).await;
+    let outcome = fence(&second, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
     assert!(matches!(outcome, Outcome::Refused(Refusal::WrongIdentity { .. })), "{outcome:?}");
-    assert_eq!(rack.status().machines[&node(2)].life, Life::Running);
+    assert_eq!(rack.status().machines[&node(2)].life, MachineState::Running);
 
     let delay = Millis(600);
-    assert!(rack.fault(&node(1), Fault::BmcMood { mood: MoodChange::OffDelay(delay) }).await);
-    let outcome = fence(&first, &identity, &Always, Instant::now() + PATIENCE).await;
-    let Outcome::Done(Seen::OffTwice { already: false, took }) = outcome else { panic!("{outcome:?}") };
+    assert!(rack.fault(&node(1), Fault::BmcBehavior { change: BehaviorChange::OffDelay(delay) }).await);
+    let outcome = fence(&first, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    let Outcome::Done(Confirmation::OffTwice { already: false, took }) = outcome else {
+        panic!("{outcome:?}")
+    };
     assert!(took >= delay, "{took}");
     rack.stop().await;
 }

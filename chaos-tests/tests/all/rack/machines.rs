@@ -1,10 +1,10 @@
 //! The rack's machines: real processes that boot, freeze, hang, move and come back.
 
 use super::*;
-use chaos_tests::rack::fault::DeviceMood;
-use chaos_tests::rack::{Change, Description, Fault, Life, Path, Rack, RackSpec};
+use chaos_tests::rack::fault::DeviceFaultMode;
+use chaos_tests::rack::{Description, Fault, JournalEvent, MachineState, Path, Rack, RackSpec};
 use policies::{Epoch, LogIndex};
-use provisioning::rack::{Assignment, BootChange, PortChange, PortSetting, VolumeChange};
+use provisioning::rack::{BootChange, PortChange, PortSetting, RackBootAssignment, VolumeChange};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -45,8 +45,11 @@ async fn move_to_spare(rack: &Rack) {
     assert_eq!(put(rack, "volumes/vol-1", &revoke).await, 200);
     let attach = VolumeChange::Attach { initiator: new, token };
     assert_eq!(put(rack, "volumes/vol-1", &attach).await, 200);
-    let assignment =
-        Assignment { instance: "web-1".parse().unwrap(), image: "golden-1".to_owned(), epoch: Epoch(2) };
+    let assignment = RackBootAssignment {
+        instance: "web-1".parse().unwrap(),
+        image: "golden-1".to_owned(),
+        epoch: Epoch(2),
+    };
     assert_eq!(put(rack, "boot/node-2", &BootChange { assignment, token }).await, 200);
     assert!(rack.fault(&node(2), Fault::PowerOn).await);
     eventually("the spare writes", async || last_write(&rack.report(), 1).1.ends_with("node-2")).await;
@@ -55,12 +58,15 @@ async fn move_to_spare(rack: &Rack) {
 #[tokio::test]
 async fn an_instance_moves_without_a_lost_write_and_its_frozen_old_node_writes_no_more() {
     let (rack, _dir) = start(&spec(2, 1)).await;
-    assert_eq!(rack.status().machines[&node(2)].life, Life::Off, "spares are cold");
+    assert_eq!(rack.status().machines[&node(2)].life, MachineState::Off, "spares are cold");
     writes_grow(&rack, 1).await;
     assert!(rack.fault(&node(1), Fault::Freeze).await);
     move_to_spare(&rack).await;
     assert!(rack.fault(&node(1), Fault::Thaw).await);
-    eventually("the old node is back", async || rack.status().machines[&node(1)].life == Life::Running).await;
+    eventually("the old node is back", async || {
+        rack.status().machines[&node(1)].life == MachineState::Running
+    })
+    .await;
     for _ in 0..10 {
         writes_grow(&rack, 1).await;
     }
@@ -72,7 +78,7 @@ async fn an_instance_moves_without_a_lost_write_and_its_frozen_old_node_writes_n
     // Switched off and on again, the old node asks what to boot and gets nothing: its epoch is over.
     assert!(rack.fault(&node(1), Fault::PowerOff).await);
     assert!(rack.fault(&node(1), Fault::PowerOn).await);
-    assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
+    assert!(rack.reaches(&node(1), MachineState::Running, Instant::now() + PATIENCE).await);
     assert_eq!(rack.status().machines[&node(1)].boots, None);
     writes_grow(&rack, 1).await;
     assert_eq!(rack.report().overlapping_writes, 0);
@@ -83,7 +89,7 @@ async fn an_instance_moves_without_a_lost_write_and_its_frozen_old_node_writes_n
 async fn an_array_that_is_not_exclusive_and_not_revoked_shows_the_two_writers() {
     let (rack, _dir) = start(&RackSpec { exclusive_volumes: false, ..spec(2, 1) }).await;
     writes_grow(&rack, 1).await;
-    rack.device_mood(DeviceMood::KeepSessions);
+    rack.set_device_fault_mode(DeviceFaultMode::KeepSessions);
     move_to_spare(&rack).await;
     eventually("both write", async || rack.report().overlapping_writes > 0).await;
     assert!(rack.report().lost_writes > 0, "they overwrite each other");
@@ -120,10 +126,10 @@ async fn a_kernel_answers_only_while_it_lives_and_a_path_is_there() {
     assert_eq!(put(&rack, "ports/sw-b%2F1", &open).await, 200);
     alive(true, "answers through the opened port").await;
     for fault in [Fault::StopAgent, Fault::Panic { gasp: false }] {
-        let life = if fault == Fault::StopAgent { Life::Gray } else { Life::Panicked };
+        let life = if fault == Fault::StopAgent { MachineState::Gray } else { MachineState::Panicked };
         assert!(rack.fault(&node(1), fault).await);
         assert_eq!(rack.status().machines[&node(1)].life, life);
-        alive(life == Life::Gray, "gray answers, panicked does not").await;
+        alive(life == MachineState::Gray, "gray answers, panicked does not").await;
     }
     rack.stop().await;
 }
@@ -134,10 +140,10 @@ async fn a_hung_machine_stays_hung_until_it_is_switched_off_and_on() {
     writes_grow(&rack, 1).await;
     for fault in [Fault::Hang, Fault::Thaw, Fault::Freeze] {
         assert!(rack.fault(&node(1), fault).await);
-        assert_eq!(rack.status().machines[&node(1)].life, Life::Hung);
+        assert_eq!(rack.status().machines[&node(1)].life, MachineState::Hung);
     }
     assert!(rack.fault(&node(1), Fault::PowerOff).await);
-    assert_eq!(rack.status().machines[&node(1)].life, Life::Off);
+    assert_eq!(rack.status().machines[&node(1)].life, MachineState::Off);
     assert!(rack.fault(&node(1), Fault::PowerOn).await);
     writes_grow(&rack, 1).await;
     assert_eq!(rack.report().lost_writes, 0);
@@ -153,10 +159,10 @@ async fn an_emulated_machine_is_off_once_its_emulator_has_ended_by_itself() {
     let rack = Rack::start(description, dir.path(), without_agent()).await.unwrap();
     for _ in 0..2 {
         assert!(rack.fault(&node(1), Fault::PowerOn).await);
-        eventually("it is off", async || rack.status().machines[&node(1)].life == Life::Off).await;
+        eventually("it is off", async || rack.status().machines[&node(1)].life == MachineState::Off).await;
     }
     let powers = rack.journal().changes.into_iter().filter_map(|noted| match noted.change {
-        Change::Power { on, .. } => Some(on),
+        JournalEvent::Power { on, .. } => Some(on),
         _ => None,
     });
     assert_eq!(powers.collect::<Vec<_>>(), [true, false, true, false]);

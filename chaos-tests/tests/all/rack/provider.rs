@@ -1,20 +1,21 @@
 //! The product's `rack` provider against the rack itself: the two ends of one interface.
 
 use super::*;
-use chaos_tests::rack::fault::DeviceMood;
-use chaos_tests::rack::{Change, Rack, RackSpec};
+use chaos_tests::rack::fault::DeviceFaultMode;
+use chaos_tests::rack::{JournalEvent, Rack, RackSpec};
 use policies::{
-    Action, Doubt, Effect, Epoch, LogIndex, Outcome, Permit, PlanId, Refusal, Seen, SnapshotName,
+    Action, Confirmation, Effect, Epoch, LogIndex, Outcome, Permit, PlanId, Refusal, SnapshotName,
+    UnknownReason,
 };
 use provisioning::rack::VolumeChange;
-use provisioning::{Backend, Us, carry_out};
+use provisioning::{Backend, ClusterContext, carry_out};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-struct Always;
+struct AlwaysPermit;
 
-impl Permit for Always {
+impl Permit for AlwaysPermit {
     fn check(&self) -> Result<(), Refusal> {
         Ok(())
     }
@@ -67,16 +68,20 @@ fn boot(number: usize, epoch: u64) -> Action {
 async fn run(rack: &Rack, action: Action, token: u64, time: Duration) -> Outcome {
     let documents = rack.description().inventory().unwrap();
     let secret = documents.providers[0].kind.secret().unwrap();
-    let backend =
-        Backend::from_config(&documents.providers[0].kind, secret.0.as_bytes(), Us::nobody()).unwrap();
+    let backend = Backend::from_config(
+        &documents.providers[0].kind,
+        secret.0.as_bytes(),
+        ClusterContext::placeholder(),
+    )
+    .unwrap();
     let initiator = rack.description().machine(action.node()).unwrap().initiator.clone();
     let effect = Effect { token: LogIndex(token), plan: Some(PlanId(1)), action };
-    carry_out(&backend, &effect, Some(&initiator), &Always, Instant::now() + time).await
+    carry_out(&backend, &effect, Some(&initiator), &AlwaysPermit, Instant::now() + time).await
 }
 
 async fn done(rack: &Rack, action: Action, token: u64) {
     let outcome = run(rack, action.clone(), token, PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::ReadBack(_))), "{action}: {outcome:?}");
+    assert!(matches!(outcome, Outcome::Done(Confirmation::ReadBack(_))), "{action}: {outcome:?}");
 }
 
 #[tokio::test]
@@ -104,14 +109,17 @@ async fn a_takeover_step_by_step_and_every_late_step_refused() {
     assert_eq!(run(&rack, close(2), 9, PATIENCE).await, old(14));
     assert_eq!(run(&rack, boot(2, 1), 9, PATIENCE).await, old(15));
 
-    let reaches =
-        |open| Change::Reach { volume: volume(1), initiator: initiator(if open { 2 } else { 1 }), open };
+    let reaches = |open| JournalEvent::Reach {
+        volume: volume(1),
+        initiator: initiator(if open { 2 } else { 1 }),
+        open,
+    };
     let carried_out = rack.journal().changes.into_iter().map(|noted| noted.change);
-    let carried_out: Vec<(u64, Change)> =
+    let carried_out: Vec<(u64, JournalEvent)> =
         carried_out.filter_map(|change| Some((token(&change)?, change))).collect();
     let tokens: Vec<u64> = carried_out.iter().map(|(token, _)| *token).collect();
     assert_eq!(tokens, [10, 11, 12, 13, 14, 15], "what was refused, or was so already, is not in it");
-    let changes: Vec<Change> = rack.journal().changes.into_iter().map(|noted| noted.change).collect();
+    let changes: Vec<JournalEvent> = rack.journal().changes.into_iter().map(|noted| noted.change).collect();
     for reach in [reaches(false), reaches(true)] {
         assert_eq!(changes.iter().filter(|change| **change == reach).count(), 1, "{reach:?}");
     }
@@ -122,18 +130,18 @@ fn initiator(number: usize) -> String {
     format!("iqn.2026-01.rack:node-{number}")
 }
 
-fn token(change: &Change) -> Option<u64> {
+fn token(change: &JournalEvent) -> Option<u64> {
     let token = match change {
-        Change::Volume { change: VolumeChange::Attach { token, .. }, .. }
-        | Change::Volume { change: VolumeChange::Revoke { token, .. }, .. } => token,
-        Change::Snapshot { change, .. } => &change.token,
-        Change::Port { change, .. } => &change.token,
-        Change::Boot { change, .. } => &change.token,
-        Change::Power { .. }
-        | Change::Commanded { .. }
-        | Change::Asked { .. }
-        | Change::Told { .. }
-        | Change::Reach { .. } => {
+        JournalEvent::Volume { change: VolumeChange::Attach { token, .. }, .. }
+        | JournalEvent::Volume { change: VolumeChange::Revoke { token, .. }, .. } => token,
+        JournalEvent::Snapshot { change, .. } => &change.token,
+        JournalEvent::Port { change, .. } => &change.token,
+        JournalEvent::Boot { change, .. } => &change.token,
+        JournalEvent::Power { .. }
+        | JournalEvent::Commanded { .. }
+        | JournalEvent::Asked { .. }
+        | JournalEvent::ReportedPower { .. }
+        | JournalEvent::Reach { .. } => {
             return None;
         }
     };
@@ -145,25 +153,25 @@ async fn moods_of_the_devices_are_seen_through() {
     let (rack, _dir) = start(&RackSpec { exclusive_volumes: false, ..spec(2, 1) }).await;
     let short = Duration::from_millis(300);
     for step in [revoke(1), close(1), snapshot(), attach(2), open(2), boot(2, 2)] {
-        rack.device_mood(DeviceMood::Hang);
+        rack.set_device_fault_mode(DeviceFaultMode::Hang);
         let outcome = run(&rack, step.clone(), 10, short).await;
-        assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{step}: {outcome:?}");
-        rack.device_mood(DeviceMood::Lie);
+        assert!(matches!(outcome, Outcome::Unknown(UnknownReason::NoAnswer { .. })), "{step}: {outcome:?}");
+        rack.set_device_fault_mode(DeviceFaultMode::Lie);
         let outcome = run(&rack, step.clone(), 10, short).await;
-        assert!(matches!(outcome, Outcome::Unknown(Doubt::NotSeen { .. })), "{step}: {outcome:?}");
-        rack.device_mood(DeviceMood::Refuse);
+        assert!(matches!(outcome, Outcome::Unknown(UnknownReason::NotSeen { .. })), "{step}: {outcome:?}");
+        rack.set_device_fault_mode(DeviceFaultMode::Refuse);
         let outcome = run(&rack, step.clone(), 10, PATIENCE).await;
         assert!(matches!(outcome, Outcome::Refused(Refusal::DeviceRefused(_))), "{step}: {outcome:?}");
     }
     // The workload of node 1 is logged in: without its sessions dropped, nothing is revoked.
     eventually("a session", async || !rack.status().volumes[&volume(1)].sessions.is_empty()).await;
-    rack.device_mood(DeviceMood::KeepSessions);
+    rack.set_device_fault_mode(DeviceFaultMode::KeepSessions);
     let outcome = run(&rack, revoke(1), 10, short).await;
-    assert!(matches!(outcome, Outcome::Unknown(Doubt::NotSeen { .. })), "{outcome:?}");
-    let cut = Change::Reach { volume: volume(1), initiator: initiator(1), open: false };
+    assert!(matches!(outcome, Outcome::Unknown(UnknownReason::NotSeen { .. })), "{outcome:?}");
+    let cut = JournalEvent::Reach { volume: volume(1), initiator: initiator(1), open: false };
     let is_cut = || rack.journal().changes.iter().any(|noted| noted.change == cut);
     assert!(!is_cut(), "it has no right, but it has its session");
-    rack.device_mood(DeviceMood::Ok);
+    rack.set_device_fault_mode(DeviceFaultMode::Ok);
     done(&rack, revoke(1), 10).await;
     assert!(is_cut());
     rack.stop().await;

@@ -3,10 +3,10 @@
 use super::bmc::ipmitool_ok;
 use super::with_agent;
 use crate::rack::*;
-use chaos_tests::rack::{Fault, Life, Path, RackSpec};
+use chaos_tests::rack::{Fault, MachineState, Path, RackSpec};
 use ha_agent::key::Key;
 use ha_agent::wire::{self, Beat};
-use policies::{Epoch, LastGasp};
+use policies::{DownReport, Epoch};
 use std::collections::BTreeSet;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
@@ -18,9 +18,9 @@ async fn beat(member: &UdpSocket, key: &Key) -> Beat {
     wire::verify(&datagram[..length], key).unwrap()
 }
 
-async fn farewell(member: &UdpSocket, key: &Key) -> LastGasp {
+async fn receive_down_report(member: &UdpSocket, key: &Key) -> DownReport {
     loop {
-        if let Some(gasp) = beat(member, key).await.said.last_gasp {
+        if let Some(gasp) = beat(member, key).await.heartbeat.down_report {
             return gasp;
         }
     }
@@ -36,12 +36,12 @@ async fn heartbeats_of_the_real_agent_take_every_path_that_is_there() {
     let mut paths = BTreeSet::new();
     while paths.len() < 2 {
         let beat = beat(&member, &key).await;
-        assert_eq!(beat.said.epoch, Epoch(1));
+        assert_eq!(beat.heartbeat.epoch, Epoch(1));
         paths.insert(beat.path);
     }
     let mut writes = None;
     while writes.is_none() {
-        writes = beat(&member, &key).await.said.write_age;
+        writes = beat(&member, &key).await.heartbeat.write_age;
     }
     assert!(rack.fault(&node(1), Fault::CutNic { path: Path::A }).await);
     // What was sent before the cut may still be waiting in the socket.
@@ -52,16 +52,16 @@ async fn heartbeats_of_the_real_agent_take_every_path_that_is_there() {
         in_a_row = if beat(&member, &key).await.path == 1 { in_a_row + 1 } else { 0 };
     }
     assert!(rack.fault(&node(1), Fault::Panic { gasp: true }).await);
-    assert_eq!(farewell(&member, &key).await, LastGasp::Panic);
+    assert_eq!(receive_down_report(&member, &key).await, DownReport::Panic);
 
     assert!(rack.fault(&node(1), Fault::PowerOff).await);
     assert!(rack.fault(&node(1), Fault::PowerOn).await);
     // The farewells of the last start may still be waiting.
-    while beat(&member, &key).await.said.last_gasp.is_some() {}
+    while beat(&member, &key).await.heartbeat.down_report.is_some() {}
     let described = rack.description().clone();
     let soft = move || ipmitool_ok(&described, &node(1), 17, "chassis power soft");
     tokio::task::spawn_blocking(soft).await.unwrap();
-    assert_eq!(farewell(&member, &key).await, LastGasp::Shutdown);
-    assert!(rack.reaches(&node(1), Life::Off, Instant::now() + PATIENCE).await);
+    assert_eq!(receive_down_report(&member, &key).await, DownReport::Shutdown);
+    assert!(rack.reaches(&node(1), MachineState::Off, Instant::now() + PATIENCE).await);
     rack.stop().await;
 }

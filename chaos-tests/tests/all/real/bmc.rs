@@ -1,7 +1,7 @@
 //! The rack's BMCs as ipmitool sees them: somebody else's client is the judge of our protocol.
 
 use crate::rack::*;
-use chaos_tests::rack::{Description, Fault, Life, MoodChange, RackSpec};
+use chaos_tests::rack::{BehaviorChange, Description, Fault, MachineState, RackSpec};
 use policies::{Millis, NodeId, Power};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -82,25 +82,28 @@ async fn ipmitool_reads_and_sets_everything_with_both_suites() {
         assert_eq!(output.split_whitespace().collect::<String>(), guid);
 
         tool(described, 1, suite, "chassis power off").await;
-        assert!(rack.reaches(&node(1), Life::Off, Instant::now() + PATIENCE).await);
+        assert!(rack.reaches(&node(1), MachineState::Off, Instant::now() + PATIENCE).await);
         assert!(tool(described, 1, suite, "chassis power status").await.contains("off"));
         tool(described, 1, suite, "chassis power on").await;
-        assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
+        assert!(rack.reaches(&node(1), MachineState::Running, Instant::now() + PATIENCE).await);
         tool(described, 1, suite, "chassis power cycle").await;
-        eventually("off and on again", async || rack.status().machines[&node(1)].life == Life::Running).await;
+        eventually("off and on again", async || {
+            rack.status().machines[&node(1)].life == MachineState::Running
+        })
+        .await;
         tool(described, 1, suite, "chassis power diag").await;
-        assert!(rack.reaches(&node(1), Life::Panicked, Instant::now() + PATIENCE).await);
+        assert!(rack.reaches(&node(1), MachineState::Panicked, Instant::now() + PATIENCE).await);
         eventually("the log tells of it", async || {
             tool(described, 1, suite, "sel list").await.contains("OS Critical Stop")
         })
         .await;
         tool(described, 1, suite, "sel clear").await;
         tool(described, 1, suite, "chassis power reset").await;
-        assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
+        assert!(rack.reaches(&node(1), MachineState::Running, Instant::now() + PATIENCE).await);
         tool(described, 1, suite, "chassis power soft").await;
-        assert!(rack.reaches(&node(1), Life::Off, Instant::now() + PATIENCE).await);
+        assert!(rack.reaches(&node(1), MachineState::Off, Instant::now() + PATIENCE).await);
         tool(described, 1, suite, "chassis power on").await;
-        assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
+        assert!(rack.reaches(&node(1), MachineState::Running, Instant::now() + PATIENCE).await);
     }
     rack.stop().await;
 }
@@ -123,42 +126,42 @@ async fn strangers_are_not_admitted() {
 async fn a_bmc_lies_ignores_and_falls_silent_on_demand() {
     let (rack, _dir) = start(&spec(1, 0)).await;
     let described = rack.description();
-    let mood = async |mood| assert!(rack.fault(&node(1), Fault::BmcMood { mood }).await);
+    let set_behavior = async |change| assert!(rack.fault(&node(1), Fault::BmcBehavior { change }).await);
     let real = || rack.status().machines[&node(1)].life;
 
-    mood(MoodChange::Lying).await;
+    set_behavior(BehaviorChange::Lying).await;
     tool(described, 1, 17, "chassis power off").await;
     assert!(tool(described, 1, 17, "chassis power status").await.contains("off"));
-    assert_eq!((real(), rack.status().machines[&node(1)].reported), (Life::Running, Power::Off));
+    assert_eq!((real(), rack.status().machines[&node(1)].reported), (MachineState::Running, Power::Off));
 
-    mood(MoodChange::Ok).await;
-    mood(MoodChange::IgnoreOff).await;
+    set_behavior(BehaviorChange::Ok).await;
+    set_behavior(BehaviorChange::IgnoreOff).await;
     tool(described, 1, 17, "chassis power off").await;
     assert!(tool(described, 1, 17, "chassis power status").await.contains("on"));
-    assert_eq!(real(), Life::Running);
+    assert_eq!(real(), MachineState::Running);
 
-    mood(MoodChange::Refuse).await;
+    set_behavior(BehaviorChange::Refuse).await;
     assert!(tool_fails(described, 1, "chassis power off").await.contains("not supported in present state"));
 
-    mood(MoodChange::Ok).await;
-    mood(MoodChange::Sessions(0)).await;
+    set_behavior(BehaviorChange::Ok).await;
+    set_behavior(BehaviorChange::Sessions(0)).await;
     assert!(tool_fails(described, 1, "chassis power status").await.contains("insufficient resources"));
 
-    mood(MoodChange::Ok).await;
-    mood(MoodChange::Dead).await;
+    set_behavior(BehaviorChange::Ok).await;
+    set_behavior(BehaviorChange::Dead).await;
     tool_fails(described, 1, "chassis power status").await;
 
-    mood(MoodChange::Ok).await;
-    mood(MoodChange::Slow(Millis(50))).await;
+    set_behavior(BehaviorChange::Ok).await;
+    set_behavior(BehaviorChange::Slow(Millis(50))).await;
     let asked = Instant::now();
     tool(described, 1, 17, "chassis power status").await;
     assert!(asked.elapsed() >= Duration::from_millis(250), "each of five exchanges is late");
 
-    mood(MoodChange::Ok).await;
-    mood(MoodChange::OffDelay(Millis(700))).await;
+    set_behavior(BehaviorChange::Ok).await;
+    set_behavior(BehaviorChange::OffDelay(Millis(700))).await;
     let asked = Instant::now();
     tool(described, 1, 17, "chassis power off").await;
-    assert!(rack.reaches(&node(1), Life::Off, Instant::now() + PATIENCE).await);
+    assert!(rack.reaches(&node(1), MachineState::Off, Instant::now() + PATIENCE).await);
     assert!(asked.elapsed() >= Duration::from_millis(700));
 
     assert!(rack.fault(&node(1), Fault::PowerLoss).await);

@@ -8,8 +8,8 @@ use super::{program, run, with_agent};
 use crate::rack::{node, rack_binary};
 use axum::Router;
 use axum::routing::get;
-use chaos_tests::lab::guest::Guest;
-use chaos_tests::rack::{Description, Fault, MoodChange, Rack, RackSpec};
+use chaos_tests::lab::guest::GuestImage;
+use chaos_tests::rack::{BehaviorChange, Description, Fault, Rack, RackSpec};
 use ha_agent::watchdog::bound;
 use policies::{Boot, Documents, Millis, NodeId, ProviderKind};
 use serde_json::Value;
@@ -31,7 +31,7 @@ const INSIDE: &str = "HA_TEST_INSIDE";
 #[test]
 fn a_hot_spare_starts_the_instance_and_a_cold_one_starts_and_fences_itself() {
     if std::env::var_os(INSIDE).is_some() {
-        tokio::runtime::Runtime::new().unwrap().block_on(story());
+        tokio::runtime::Runtime::new().unwrap().block_on(scenario());
         return;
     }
     guest();
@@ -43,11 +43,11 @@ fn a_hot_spare_starts_the_instance_and_a_cold_one_starts_and_fences_itself() {
     eprintln!("{said}");
 }
 
-fn guest() -> Guest {
-    Guest::build(&rack_binary().ancestors().nth(2).unwrap().join("guest")).unwrap()
+fn guest() -> GuestImage {
+    GuestImage::build(&rack_binary().ancestors().nth(2).unwrap().join("guest")).unwrap()
 }
 
-async fn story() {
+async fn scenario() {
     for words in ["link set lo up", "addr add 10.0.2.2/32 dev lo"] {
         assert!(Command::new("ip").args(words.split(' ')).status().unwrap().success(), "ip {words}");
     }
@@ -82,16 +82,16 @@ async fn story() {
     member.until("/v1/spares", "node-2 waits hot", |spares| spares[0]["waits_hot"] == true).await;
 
     // As a real BMC: the spare loads the kernel meanwhile.
-    let slow = MoodChange::OffDelay(Millis(3_000));
+    let slow = BehaviorChange::OffDelay(Millis(3_000));
     for number in 1..=2 {
-        rack.fault(&node(number), Fault::BmcMood { mood: slow }).await;
+        rack.fault(&node(number), Fault::BmcBehavior { change: slow }).await;
     }
     let hot = fail_over(&rack, &member, 1, 2).await;
     let console = std::fs::read_to_string(dir.path().join("machines/node-2/console")).unwrap();
-    for told in
+    for expected in
         ["waits as a hot spare in standby", "booting web-1 in e2 from system", "[guest] runs web-1 in 2"]
     {
-        assert!(console.contains(told), "{told:?} is not in {console}");
+        assert!(console.contains(expected), "{expected:?} is not in {console}");
     }
     assert_eq!(console.matches("iPXE initialising").count(), 1, "it was not started again: {console}");
 

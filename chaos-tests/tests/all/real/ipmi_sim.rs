@@ -2,7 +2,7 @@
 
 use super::bmc::ipmitool;
 use crate::rack::*;
-use chaos_tests::rack::{BmcKind, Fault, Life, MoodChange, RackSpec};
+use chaos_tests::rack::{BehaviorChange, BmcKind, Fault, MachineState, RackSpec};
 use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,17 +28,17 @@ async fn its_chassis_control_acts_on_the_racks_machines() {
     assert!(tool(2, "chassis power status").await.1.contains("is off"));
 
     assert!(tool(1, "chassis power off").await.0);
-    assert!(rack.reaches(&node(1), Life::Off, Instant::now() + PATIENCE).await);
+    assert!(rack.reaches(&node(1), MachineState::Off, Instant::now() + PATIENCE).await);
     assert!(tool(1, "chassis power status").await.1.contains("is off"));
     assert!(tool(1, "chassis power on").await.0);
-    assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
+    assert!(rack.reaches(&node(1), MachineState::Running, Instant::now() + PATIENCE).await);
     let guid = tool(1, "raw 6 0x37").await.1;
     assert_eq!(guid.split_whitespace().collect::<String>(), described.machines[0].guid);
 
-    assert!(rack.fault(&node(1), Fault::BmcMood { mood: MoodChange::Lying }).await);
+    assert!(rack.fault(&node(1), Fault::BmcBehavior { change: BehaviorChange::Lying }).await);
     assert!(tool(1, "chassis power off").await.0);
     assert!(tool(1, "chassis power status").await.1.contains("is off"));
-    assert_eq!(rack.status().machines[&node(1)].life, Life::Running, "it lies");
+    assert_eq!(rack.status().machines[&node(1)].life, MachineState::Running, "it lies");
 
     assert!(rack.fault(&node(1), Fault::PowerLoss).await);
     assert!(!tool(1, "chassis power status").await.0, "a BMC without supply");

@@ -4,8 +4,8 @@ use super::bmc::ipmitool_ok;
 use super::{program, run};
 use crate::rack::{PATIENCE, eventually, node, spec, start};
 use chaos_tests::rack::Rack;
-use ha_agent::ask::Ask;
-use ha_agent::join::exchange::Exchange;
+use ha_agent::ask::Invocation;
+use ha_agent::join::exchange::JoinExchange;
 use ha_agent::join::{Code, Ticket};
 use std::net::TcpListener;
 use std::process::{Child, Command};
@@ -168,17 +168,17 @@ async fn a_wrong_bmc_is_refused_and_a_new_key_endangers_no_server() {
 
     // What `ha-agent join` does around the restart of the service.
     let words: Vec<String> = join.split_whitespace().skip(1).map(str::to_owned).collect();
-    let Ok(Ask::Join(install)) = Ask::parse(&words) else { panic!("{join}") };
-    let mut exchange = Exchange::open(&install.join, None).unwrap();
+    let Ok(Invocation::Join(install)) = Invocation::parse(&words) else { panic!("{join}") };
+    let mut exchange = JoinExchange::open(&install.join, None).unwrap();
     block_in_place(|| exchange.redeem()).unwrap();
     assert_eq!(
-        block_in_place(|| exchange.unheard_by(Duration::from_millis(800))).unwrap(),
+        block_in_place(|| exchange.wait_for_heartbeats(Duration::from_millis(800))).unwrap(),
         install.join.members
     );
     drop(old);
     std::fs::write(site.dir.path().join("agent/key"), exchange.key().to_hex()).unwrap();
     let new = start();
-    assert_eq!(block_in_place(|| exchange.unheard_by(PATIENCE)).unwrap(), []);
+    assert_eq!(block_in_place(|| exchange.wait_for_heartbeats(PATIENCE)).unwrap(), []);
     drop((new, site.members));
     site.rack.stop().await;
 }

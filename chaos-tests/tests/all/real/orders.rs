@@ -2,7 +2,7 @@
 
 use super::member::{Member, fails};
 use crate::rack::{eventually, node};
-use chaos_tests::rack::{Fault, Life, Rack};
+use chaos_tests::rack::{Fault, MachineState, Rack};
 use policies::{Documents, Sealed};
 
 async fn armed() -> (Member, Rack) {
@@ -38,7 +38,7 @@ async fn silence(member: &Member, rack: &Rack) {
     member.shows("instance list", "failed").await;
 }
 
-fn life(rack: &Rack, number: usize) -> Life {
+fn life(rack: &Rack, number: usize) -> MachineState {
     rack.status().machines[&node(number)].life
 }
 
@@ -54,7 +54,7 @@ async fn a_drain_that_cannot_finish_says_so_at_once_and_begins_when_that_is_mend
     member.shows("order list", "could not finish").await;
     member.shows("order list", "in 59m").await;
     fails(member.hactl("instance evacuate web-1 --reason other --yes web-1"), "is waiting");
-    assert_eq!(life(&rack, 1), Life::Running);
+    assert_eq!(life(&rack, 1), MachineState::Running);
     apply(&member, &rack, |_| {});
     member.shows("failover list", "done").await;
     rack.stop().await;
@@ -78,7 +78,7 @@ async fn a_stuck_failover_is_backed_up_and_aborted_and_a_start_begins_another() 
     apply(&member, &rack, |_| {});
     let said = member.hactl("instance start web-1 --reason mended --wait=1m").unwrap();
     assert!(said.contains("web-1 runs on node-2"), "{said}");
-    assert_eq!((life(&rack, 1), life(&rack, 2)), (Life::Off, Life::Running));
+    assert_eq!((life(&rack, 1), life(&rack, 2)), (MachineState::Off, MachineState::Running));
     rack.stop().await;
 }
 
@@ -100,7 +100,7 @@ async fn a_failing_step_is_confirmed_and_a_volume_that_is_gone_is_dropped() {
     member.hactl(&format!("{confirm} --yes {id}")).unwrap();
     member.shows(&show, "so it must stay off").await;
     member.hactl("instance set web-1 volumes=rack/vol-1").unwrap();
-    eventually("it runs on the spare", async || life(&rack, 2) == Life::Running).await;
+    eventually("it runs on the spare", async || life(&rack, 2) == MachineState::Running).await;
     rack.stop().await;
 }
 
@@ -119,9 +119,9 @@ async fn a_stopped_instance_stays_stopped_when_it_is_moved_and_in_a_cold_start()
     member.hactl("instance shutdown web-1 --reason again --yes web-1 --wait=1m").unwrap();
     let cold_start = "instance cold-start --all --reason mains --pause 10ms";
     fails(member.hactl(cold_start), "add --stopped");
-    assert_eq!((life(&rack, 1), life(&rack, 2)), (Life::Off, Life::Off));
+    assert_eq!((life(&rack, 1), life(&rack, 2)), (MachineState::Off, MachineState::Off));
     assert!(member.hactl(&format!("{cold_start} --stopped")).unwrap().contains("web-1 is up on node-2"));
-    assert_eq!(life(&rack, 2), Life::Running);
+    assert_eq!(life(&rack, 2), MachineState::Running);
     rack.stop().await;
 }
 
@@ -137,6 +137,6 @@ async fn a_renamed_node_is_heard_and_fenced_under_its_new_name() {
     assert!(member.says("failover list").starts_with("No failovers"));
     assert!(rack.fault(&node(1), Fault::Hang).await);
     member.shows("failover list", "done").await;
-    assert_eq!((life(&rack, 1), life(&rack, 2)), (Life::Off, Life::Running));
+    assert_eq!((life(&rack, 1), life(&rack, 2)), (MachineState::Off, MachineState::Running));
     rack.stop().await;
 }

@@ -3,7 +3,7 @@
 use super::program;
 use crate::rack::*;
 use chaos_tests::rack::world::Report;
-use chaos_tests::rack::{Life, Status};
+use chaos_tests::rack::{MachineState, Status};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -19,13 +19,13 @@ fn rack_do(dir: &str, words: &str) -> Output {
 }
 
 /// A running `rack run`; killed when the test ends early.
-struct Running(Child);
+struct RackProcess(Child);
 
-impl Running {
-    fn start(dir: &str) -> Running {
+impl RackProcess {
+    fn start(dir: &str) -> RackProcess {
         let mut command = Command::new(rack_binary());
         command.args(["run", "--dir", dir, "--agent"]).arg(program("ha-agent")).stdout(Stdio::piped());
-        let mut running = Running(command.spawn().unwrap());
+        let mut running = RackProcess(command.spawn().unwrap());
         let mut ready = String::new();
         BufReader::new(running.0.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         assert!(ready.starts_with("ready: 3 machines"), "{ready}");
@@ -37,7 +37,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RackProcess {
     fn drop(&mut self) {
         // It may have ended already; then there is nothing to kill.
         self.0.kill().unwrap_or_default();
@@ -67,14 +67,14 @@ async fn it_runs_faults_and_reports_and_ends_with_all_its_processes() {
     let temp = tempfile::tempdir().unwrap();
     let dir = described(temp.path());
     assert!(!rack(&["init", "--dir", &dir, "--members", "x:1"]).status.success(), "never overwritten");
-    let mut running = Running::start(&dir);
+    let mut running = RackProcess::start(&dir);
     assert_eq!(offspring(&dir).len(), 4, "two agents and two workloads");
     assert!(rack_do(&dir, "hang node-1").status.success());
     assert!(rack_do(&dir, "bmc-mood node-2 slow=5ms").status.success());
     assert!(rack_do(&dir, "power-loss node-2").status.success());
     let status: Status = serde_json::from_slice(&rack_do(&dir, "status").stdout).unwrap();
-    assert_eq!(status.machines[&node(1)].life, Life::Hung);
-    assert_eq!(status.machines[&node(2)].life, Life::Off);
+    assert_eq!(status.machines[&node(1)].life, MachineState::Hung);
+    assert_eq!(status.machines[&node(2)].life, MachineState::Off);
     assert!(!status.machines[&node(2)].cables.supply);
     let report: Report = serde_json::from_slice(&rack_do(&dir, "report").stdout).unwrap();
     assert!(report.events.iter().any(|event| event.text == "node-1 hangs"));
@@ -95,7 +95,7 @@ async fn it_runs_faults_and_reports_and_ends_with_all_its_processes() {
 async fn killed_without_warning_it_still_leaves_no_process_behind() {
     let temp = tempfile::tempdir().unwrap();
     let dir = described(temp.path());
-    let running = Running::start(&dir);
+    let running = RackProcess::start(&dir);
     assert!(rack_do(&dir, "freeze node-1").status.success());
     assert_eq!(offspring(&dir).len(), 4, "two agents and two workloads");
     running.signal(nix::sys::signal::Signal::SIGKILL);

@@ -2,7 +2,7 @@
 
 use super::member::{Member, fails};
 use crate::rack::{eventually, node};
-use chaos_tests::rack::Life;
+use chaos_tests::rack::MachineState;
 use policies::{FenceDevice, Identity, Node, Sealed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -42,7 +42,7 @@ async fn wrong_passwords_and_swapped_or_doubled_bmcs_are_reported_beforehand() {
     let said = member.hactl("node check node-2").unwrap();
     assert!(said.contains("Identity    matches") && said.ends_with("node-2 can be fenced.\n"), "{said}");
     eventually("nothing needs attention", async || member.hactl("status").is_ok()).await;
-    assert_eq!(rack.status().machines[&node(1)].life, Life::Running);
+    assert_eq!(rack.status().machines[&node(1)].life, MachineState::Running);
     rack.stop().await;
 }
 
@@ -52,7 +52,7 @@ async fn a_drilled_spare_is_off_and_covers_again() {
     fails(member.hactl("spare drill node-1"), "not a free spare");
     let said = member.hactl("spare drill node-2 --wait=1m").unwrap();
     assert!(said.contains("drill passed: answered"), "{said}");
-    assert_eq!(rack.status().machines[&node(2)].life, Life::Off);
+    assert_eq!(rack.status().machines[&node(2)].life, MachineState::Off);
     member.shows("status", "healthy   node-2").await;
     rack.stop().await;
 }

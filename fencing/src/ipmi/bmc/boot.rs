@@ -1,8 +1,8 @@
 //! Sets the boot device for the next start, with the selector that the BMC's vendor expects.
 
 use super::super::commands::{self, GetBootDevice, SetBootDevice};
-use super::{Bmc, PATIENCE};
-use crate::check::Access;
+use super::{Bmc, SESSION_TIMEOUT};
+use crate::check::DeviceAccess;
 use crate::power::DriverError;
 use ipmi_rs_core::app::GetDeviceId;
 use tokio::time::Instant;
@@ -20,26 +20,26 @@ impl Bmc {
     ) -> Result<(), DriverError> {
         let mut command = SetBootDevice::from(device);
         if device == BootDevice::DiskUefi && self.is_supermicro(deadline).await? {
-            command.device = commands::BootDevice::SupermicroUefiDisk;
+            command.device = commands::BootSelector::SupermicroUefiDisk;
         }
-        match self.tell(command, permit, deadline).await {
-            Err(DriverError::Refused(why) | DriverError::Unclear(why)) => {
-                Err(DriverError::boot_refused(&why))
+        match self.execute(command, permit, deadline).await {
+            Err(DriverError::Refused(reason) | DriverError::Unclear(reason)) => {
+                Err(DriverError::boot_refused(&reason))
             }
             ended => ended,
         }
     }
 
     /// Reads the boot flags. A BMC that refuses that is unlikely to set them.
-    pub(super) async fn check_boot(&self, access: &mut Access, deadline: Instant) {
+    pub(super) async fn check_boot(&self, access: &mut DeviceAccess, deadline: Instant) {
         let Some(device) = self.0.settings.boot_device else { return };
         access.boot = Some((device, 1 + u32::from(device == BootDevice::DiskUefi)));
-        // Less than the session may be silent: a BMC that ignores the command must not cost us the session, or hold up a fence.
-        let wait = PATIENCE / 2 + access.request_time.unwrap_or_default() * 3 / 2;
-        match self.ask(GetBootDevice, deadline.min(Instant::now() + wait)).await {
+        // Shorter than the session timeout: a BMC that ignores the command must not cost us the session or delay a fence.
+        let wait = SESSION_TIMEOUT / 2 + access.request_time.unwrap_or_default() * 3 / 2;
+        match self.query(GetBootDevice, deadline.min(Instant::now() + wait)).await {
             Ok(_) => {}
-            Err(DriverError::Refused(why)) => {
-                let detail = format!("cannot read the boot options: {why}");
+            Err(DriverError::Refused(reason)) => {
+                let detail = format!("cannot read the boot options: {reason}");
                 access.findings.push(FenceFinding::warning(FenceFault::BootOverride, &detail));
             }
             Err(error) => {
@@ -48,10 +48,10 @@ impl Bmc {
         }
     }
 
-    /// By the manufacturer id of Get Device ID (IPMI 2.0 table 20-2).
+    /// Checks the manufacturer id from Get Device ID (IPMI 2.0 table 20-2).
     async fn is_supermicro(&self, deadline: Instant) -> Result<bool, DriverError> {
-        let answer = self.0.run(&GetDeviceId.into(), None, true, deadline).await?.answer;
-        let (0, Some(&[low, middle, high])) = (answer.completion, answer.data.get(6..9)) else {
+        let response = self.0.run(&GetDeviceId.into(), None, true, deadline).await?.response;
+        let (0, Some(&[low, middle, high])) = (response.completion, response.data.get(6..9)) else {
             return Ok(false);
         };
         Ok(SUPERMICRO.contains(&u32::from_le_bytes([low, middle, high & 0x0f, 0])))

@@ -1,12 +1,12 @@
-//! What becomes of sessions that nobody is using: the leader keeps them alive, other members close them.
+//! Idle sessions: the leader keeps them alive, other members close them.
 //!
 //! Why it exists: a fence should not wait for a log-in, and a BMC may have only one free slot, which the leader needs.
 //! What it never does: open a session, or wait in a BMC's queue.
 
 use super::super::codec::LanMessage;
-use super::super::live::Live;
+use super::super::live::LiveSession;
 use super::super::port::lock;
-use super::Shared;
+use super::BmcInner;
 use ipmi_rs_core::app::GetDeviceId;
 use ipmi_rs_core::connection::Message;
 use std::sync::{Arc, Mutex, Weak};
@@ -15,30 +15,30 @@ use tokio::sync::MutexGuard;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How often the idle sessions are looked for.
+/// Number of scans for idle sessions per idle period.
 const KEEP_ALIVE_TICKS: u32 = 5;
-/// How long a kept-alive session may take to answer; then it is given up and opened again when it is needed.
+/// Timeout for a keep-alive request. After it the session is dropped, and reopened when needed.
 const KEEP_ALIVE_WAIT: Duration = Duration::from_secs(2);
-/// Sessions that are kept alive at the same moment.
+/// Maximum number of concurrent keep-alive requests.
 const KEEP_ALIVES_IN_FLIGHT_MAX: usize = 64;
 
-impl Shared {
-    /// The queue, if its session is idle for at least that long and nobody is using it.
-    pub(super) fn idle(&self, at_least: Duration) -> Option<MutexGuard<'_, Option<Live>>> {
+impl BmcInner {
+    /// Locks the session if it is unused and has been idle for `at_least`.
+    pub(super) fn idle(&self, at_least: Duration) -> Option<MutexGuard<'_, Option<LiveSession>>> {
         let slot = self.session.try_lock().ok()?;
         let idle = slot.as_ref().is_some_and(|live| live.last_used().elapsed() >= at_least);
         idle.then_some(slot)
     }
 
-    /// Asks something small; a session that does not answer is given up.
+    /// Sends a small request and drops the session if there is no response.
     async fn keep_alive(&self, idle_max: Duration) {
         let Some(mut slot) = self.idle(idle_max) else { return };
         let Some(live) = slot.as_mut() else { return };
         let message: Message = GetDeviceId.into();
         let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, Vec::new());
         let deadline = Instant::now() + KEEP_ALIVE_WAIT;
-        if let Err(why) = live.exchange(&mut request, None, true, &mut 0, deadline).await {
-            tracing::debug!(bmc = self.settings.address, ?why, "idle session lost");
+        if let Err(reason) = live.exchange(&mut request, None, true, &mut 0, deadline).await {
+            tracing::debug!(bmc = self.settings.address, why = ?reason, "idle session lost");
             *slot = None;
         }
     }
@@ -52,19 +52,19 @@ impl Shared {
 }
 
 /// Keeps the idle sessions of all BMCs alive, for ever; ends when the port is dropped.
-pub(in super::super) async fn keep_alive(bmcs: Arc<Mutex<Vec<Weak<Shared>>>>, idle_max: Duration) {
+pub(in super::super) async fn keep_alive(bmcs: Arc<Mutex<Vec<Weak<BmcInner>>>>, idle_max: Duration) {
     let mut ticks = tokio::time::interval((idle_max / KEEP_ALIVE_TICKS).max(Duration::from_millis(1)));
     loop {
         ticks.tick().await;
         lock(&bmcs).retain(|bmc| bmc.strong_count() > 0);
         let known: Vec<_> = lock(&bmcs).iter().filter_map(Weak::upgrade).collect();
-        let mut asking = JoinSet::new();
+        let mut requests = JoinSet::new();
         for bmc in known.into_iter().filter(|bmc| bmc.idle(idle_max).is_some()) {
-            if asking.len() >= KEEP_ALIVES_IN_FLIGHT_MAX {
-                asking.join_next().await;
+            if requests.len() >= KEEP_ALIVES_IN_FLIGHT_MAX {
+                requests.join_next().await;
             }
-            asking.spawn(async move { bmc.keep_alive(idle_max).await });
+            requests.spawn(async move { bmc.keep_alive(idle_max).await });
         }
-        while asking.join_next().await.is_some() {}
+        while requests.join_next().await.is_some() {}
     }
 }

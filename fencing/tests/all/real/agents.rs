@@ -3,31 +3,36 @@
 use crate::agent::{agent, scripted};
 use crate::snmpd::{OUTLET, READ_ONLY, READ_WRITE, Snmpd};
 use crate::{PATIENCE, within};
-use fence_agents::Installed;
+use fence_agents::InstalledAgents;
 use fencing::agent::Outlets;
-use fencing::contract::Lease;
-use fencing::{Act, PowerDriver, fence, power_on};
+use fencing::contract::CountingPermit;
+use fencing::{PowerCommand, PowerDriver, fence, power_on};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use vocabulary::{Identity, LogIndex, Outcome, Permit, Power, Refusal, Seen, Switches};
+use vocabulary::{Confirmation, Identity, LogIndex, Outcome, Permit, Power, Refusal, SwitchTarget};
 
 fn outlets(pdu: &Snmpd, plugs: &[u8], community: &str) -> Outlets {
     let outlet = |plug| {
         let parameters = format!("{}, plug = '{plug}'", pdu.parameters());
-        agent(&Installed::default(), "fence_apc_snmp", &parameters, &format!("community = '{community}'"))
-            .unwrap()
+        agent(
+            &InstalledAgents::default(),
+            "fence_apc_snmp",
+            &parameters,
+            &format!("community = '{community}'"),
+        )
+        .unwrap()
     };
     Outlets::new(plugs.iter().map(outlet).collect()).unwrap()
 }
 
 pub(super) async fn switch_off(driver: &Outlets) {
-    let outcome = fence(driver, &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    let outcome = fence(driver, &Identity::default(), &CountingPermit::endless(), within(PATIENCE)).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
 }
 
 pub(super) async fn switch_on(driver: &Outlets) {
-    let outcome = power_on(driver, &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
-    assert_eq!(outcome, Outcome::Done(Seen::On));
+    let outcome = power_on(driver, &Identity::default(), &CountingPermit::endless(), within(PATIENCE)).await;
+    assert_eq!(outcome, Outcome::Done(Confirmation::On));
 }
 
 #[tokio::test]
@@ -46,13 +51,20 @@ async fn an_outlet_that_does_not_exist_reads_off_and_a_read_only_community_is_to
     let pdu = Snmpd::start();
     let driver = outlets(&pdu, &[1, 7], READ_ONLY);
     assert_eq!(driver.outlets(within(PATIENCE)).await.unwrap(), [Power::On, Power::Off]);
-    let told = driver.act(Act::Off, &Lease::endless(), within(PATIENCE)).await.unwrap_err().to_string();
-    assert!(told.contains("noAccess") && told.contains("check that the account may switch"), "{told}");
+    let message = driver
+        .act(PowerCommand::Off, &CountingPermit::endless(), within(PATIENCE))
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        message.contains("noAccess") && message.contains("check that the account may switch"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
 async fn parameters_are_checked_against_the_agents_own_metadata() {
-    let installed = Installed::default();
+    let installed = InstalledAgents::default();
     for (name, more, secrets, why) in [
         ("fence_apc_snmp", "", "", "`plug` is required"),
         ("fence_apc_snmp", ", plug = '1', lanplus = '1'", "", "no parameter `lanplus`"),
@@ -63,8 +75,8 @@ async fn parameters_are_checked_against_the_agents_own_metadata() {
         ("fence_apc", ", plug = '1', username = 'ha'", "password = '!a'", "escape character"),
     ] {
         let agent = agent(&installed, name, &format!("ip = '127.0.0.1'{more}"), secrets).unwrap();
-        let told = agent.validate(Switches::Power, within(PATIENCE)).await.unwrap_err().to_string();
-        assert!(told.contains(why), "{told}");
+        let message = agent.validate(SwitchTarget::Power, within(PATIENCE)).await.unwrap_err().to_string();
+        assert!(message.contains(why), "{message}");
     }
 }
 
@@ -103,7 +115,7 @@ async fn an_agent_and_its_tools_die_when_the_lease_ends_or_the_member_freezes() 
     for (freezes, why) in [(false, "lease expired"), (true, "this member stalled")] {
         let (driver, state) = scripted("SendsLate");
         let permit = UntilStarted { pid: state.path().join("pid"), freezes };
-        let error = driver.act(Act::Off, &permit, within(PATIENCE)).await.unwrap_err();
+        let error = driver.act(PowerCommand::Off, &permit, within(PATIENCE)).await.unwrap_err();
         assert!(error.may_have_happened() && error.to_string().contains(why), "{error}");
         await_end(&permit.pid);
     }
@@ -138,9 +150,10 @@ fn an_agents_errors_do_not_reach_syslog() {
         };
         let parameters = "ip = '127.0.0.1', plug = '1', snmp_version = '2c'";
         let ours =
-            agent(&Installed::default(), "fence_apc_snmp", parameters, "community = 's3cret'").unwrap();
-        let told = crate::lossy::runtime().block_on(ours.status(within(PATIENCE))).unwrap_err().to_string();
-        assert!(told.contains("install the tool") && !told.contains("s3cret"), "{told}");
+            agent(&InstalledAgents::default(), "fence_apc_snmp", parameters, "community = 's3cret'").unwrap();
+        let message =
+            crate::lossy::runtime().block_on(ours.status(within(PATIENCE))).unwrap_err().to_string();
+        assert!(message.contains("install the tool") && !message.contains("s3cret"), "{message}");
         assert_eq!(logged(), "");
 
         let mut plain = std::process::Command::new("/usr/sbin/fence_apc_snmp");

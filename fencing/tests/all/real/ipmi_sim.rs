@@ -1,9 +1,9 @@
 //! The IPMI driver against a BMC that we did not write: OpenIPMI's `ipmi_sim`, cipher suite 3 (it lacks 17).
 
 use crate::own_address::own_address;
-use fencing::contract::Lease;
+use fencing::contract::CountingPermit;
 use fencing::ipmi::commands::{
-    BootDevice, ChassisControl, GetBootDevice, GetChassisStatus, ReadSensor, SetBootDevice,
+    BootSelector, ChassisControl, GetBootDevice, GetChassisStatus, ReadSensor, SetBootDevice,
 };
 use fencing::ipmi::{Bmc, Port, Privilege, Settings};
 use fencing::{Console, DriverError, PowerDriver, fence, interrupt, power_on, shut_down};
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout_at};
-use vocabulary::{Identity, Outcome, Power, Refusal, Seen};
+use vocabulary::{Confirmation, Identity, Outcome, Power, Refusal};
 
 /// The simulator keeps 15 bytes of it and ends them with a zero.
 const GUID_TEXT: &str = "fencing-test-bm";
@@ -173,7 +173,7 @@ async fn status_and_identity_are_read() {
     assert_eq!(look.power, Power::On);
     let guid: String = GUID_TEXT.bytes().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(look.identity.guid, Some(guid + "00"));
-    let id = sim.bmc().ask(GetDeviceId, within(10)).await.unwrap();
+    let id = sim.bmc().query(GetDeviceId, within(10)).await.unwrap();
     assert_eq!((id.manufacturer_id, id.product_id), (0x1291, 0x0f02));
 }
 
@@ -182,13 +182,13 @@ async fn a_node_is_fenced_confirmed_and_switched_on_again() {
     let sim = Sim::start().await;
     let bmc = sim.bmc();
     let identity = bmc.look(within(10)).await.unwrap().identity;
-    let outcome = fence(&bmc, &identity, &Lease::endless(), within(20)).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    let outcome = fence(&bmc, &identity, &CountingPermit::endless(), within(20)).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
     assert_eq!(sim.power_file(), "0");
-    let again = fence(&bmc, &identity, &Lease::endless(), within(20)).await;
-    assert!(matches!(again, Outcome::Done(Seen::OffTwice { already: true, .. })), "{again:?}");
-    let on = power_on(&bmc, &identity, &Lease::endless(), within(20)).await;
-    assert_eq!((on, sim.power_file().as_str()), (Outcome::Done(Seen::On), "1"));
+    let again = fence(&bmc, &identity, &CountingPermit::endless(), within(20)).await;
+    assert!(matches!(again, Outcome::Done(Confirmation::OffTwice { already: true, .. })), "{again:?}");
+    let on = power_on(&bmc, &identity, &CountingPermit::endless(), within(20)).await;
+    assert_eq!((on, sim.power_file().as_str()), (Outcome::Done(Confirmation::On), "1"));
 }
 
 #[tokio::test]
@@ -197,9 +197,9 @@ async fn a_node_is_switched_on_from_the_network_if_it_is_described_so() {
     let settings = sim.settings(PASSWORD).with_boot_device(Some(vocabulary::BootDevice::Pxe));
     let bmc = Bmc::new(settings, &Port::new());
     let identity = bmc.look(within(10)).await.unwrap().identity;
-    bmc.tell(ChassisControl::Off, &Lease::endless(), within(10)).await.unwrap();
-    let on = power_on(&bmc, &identity, &Lease::endless(), within(20)).await;
-    assert_eq!((on, sim.power_file().as_str()), (Outcome::Done(Seen::On), "1"));
+    bmc.execute(ChassisControl::Off, &CountingPermit::endless(), within(10)).await.unwrap();
+    let on = power_on(&bmc, &identity, &CountingPermit::endless(), within(20)).await;
+    assert_eq!((on, sim.power_file().as_str()), (Outcome::Done(Confirmation::On), "1"));
     assert_eq!(sim.file("boot"), "pxe");
 }
 
@@ -208,11 +208,11 @@ async fn an_operating_system_that_is_asked_shuts_down() {
     let sim = Sim::start().await;
     let bmc = sim.bmc();
     let identity = bmc.look(within(10)).await.unwrap().identity;
-    let outcome = shut_down(&bmc, &identity, &Lease::endless(), within(20)).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+    let outcome = shut_down(&bmc, &identity, &CountingPermit::endless(), within(20)).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{outcome:?}");
     assert_eq!(sim.power_file(), "0");
-    let again = shut_down(&bmc, &identity, &Lease::endless(), within(20)).await;
-    assert!(matches!(again, Outcome::Done(Seen::OffTwice { already: true, .. })), "{again:?}");
+    let again = shut_down(&bmc, &identity, &CountingPermit::endless(), within(20)).await;
+    assert!(matches!(again, Outcome::Done(Confirmation::OffTwice { already: true, .. })), "{again:?}");
 }
 
 /// The simulator does not know the diagnostic interrupt.
@@ -221,7 +221,7 @@ async fn a_bmc_that_knows_no_interrupt_is_a_refusal() {
     let sim = Sim::start().await;
     let bmc = sim.bmc();
     let identity = bmc.look(within(10)).await.unwrap().identity;
-    let outcome = interrupt(&bmc, &identity, &Lease::endless(), within(20)).await;
+    let outcome = interrupt(&bmc, &identity, &CountingPermit::endless(), within(20)).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = outcome else { panic!("{outcome:?}") };
     assert!(why.contains("0xcc"), "{why}");
 }
@@ -331,24 +331,29 @@ async fn sensors_are_told_by_name_with_what_is_wrong() {
     );
 }
 
-async fn console_says(console: &Console, wish: impl Fn(&[u8]) -> bool) {
+async fn console_says(console: &Console, condition: impl Fn(&[u8]) -> bool) {
     let deadline = within(20);
-    let mut more = console.more();
+    let mut more = console.subscribe();
     loop {
         more.mark_unchanged();
         let (said, _) = console.since(0);
-        if wish(&said) {
+        if condition(&said) {
             return;
         }
         let waited = timeout_at(deadline, more.changed()).await;
-        assert!(waited.is_ok(), "{}; it said {:?}", console.how(), String::from_utf8_lossy(&said));
+        assert!(
+            waited.is_ok(),
+            "{}; it said {:?}",
+            console.connection_status(),
+            String::from_utf8_lossy(&said)
+        );
     }
 }
 
 async fn is_listened_to(console: &Console) {
     let deadline = within(20);
-    while !console.how().starts_with("connected since ") {
-        assert!(Instant::now() < deadline, "{}", console.how());
+    while !console.connection_status().starts_with("connected since ") {
+        assert!(Instant::now() < deadline, "{}", console.connection_status());
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -398,7 +403,7 @@ async fn what_the_console_says_is_kept_and_told() {
 async fn another_machine_is_not_switched_off() {
     let sim = Sim::start().await;
     let expected = Identity { guid: Some("00".repeat(16)), ..Identity::default() };
-    let outcome = fence(&sim.bmc(), &expected, &Lease::endless(), within(10)).await;
+    let outcome = fence(&sim.bmc(), &expected, &CountingPermit::endless(), within(10)).await;
     assert!(matches!(outcome, Outcome::Refused(Refusal::WrongIdentity { .. })), "{outcome:?}");
     assert_eq!(sim.power_file(), "1");
 }
@@ -435,7 +440,7 @@ async fn wrong_password_user_suite_and_privilege_are_told_apart() {
     let reader = Settings::new(&sim.address, "reader", PASSWORD, 3).unwrap();
     let reader = Bmc::new(reader.with_privilege(Privilege::User), &Port::new());
     assert_eq!(reader.look(within(10)).await.unwrap().power, Power::On);
-    let outcome = fence(&reader, &Identity::default(), &Lease::endless(), within(10)).await;
+    let outcome = fence(&reader, &Identity::default(), &CountingPermit::endless(), within(10)).await;
     assert!(matches!(outcome, Outcome::Refused(Refusal::DeviceRefused(_))), "{outcome:?}");
     assert_eq!(sim.power_file(), "1");
 }
@@ -447,13 +452,13 @@ async fn taken_sessions_are_named_and_ours_are_given_back() {
     let port = Port::new();
     for round in 0..200 {
         let bmc = Bmc::new(sim.settings(PASSWORD), &port);
-        let device = bmc.ask(GetDeviceId, within(10)).await;
+        let device = bmc.query(GetDeviceId, within(10)).await;
         assert!(device.is_ok(), "open {round}: {device:?}");
     }
     let mut open = vec![];
     let error = loop {
         let bmc = Bmc::new(sim.settings(PASSWORD), &port);
-        match bmc.ask(GetDeviceId, within(10)).await {
+        match bmc.query(GetDeviceId, within(10)).await {
             Ok(_) => open.push(bmc),
             Err(error) => break error,
         }
@@ -462,7 +467,7 @@ async fn taken_sessions_are_named_and_ours_are_given_back() {
     assert!(open.len() >= 50, "only {} sessions: {error}", open.len());
     assert!(matches!(&error, DriverError::NotAdmitted(_, why) if why.contains("sessions")), "{error}");
     drop(open);
-    assert!(Bmc::new(sim.settings(PASSWORD), &port).ask(GetDeviceId, within(10)).await.is_ok());
+    assert!(Bmc::new(sim.settings(PASSWORD), &port).query(GetDeviceId, within(10)).await.is_ok());
 }
 
 #[tokio::test]
@@ -471,24 +476,24 @@ async fn many_nodes_share_one_port() {
     let port: Arc<Port> = Port::new();
     let one = Bmc::new(first.settings(PASSWORD), &port);
     let two = Bmc::new(second.settings(PASSWORD), &port);
-    one.tell(ChassisControl::Off, &Lease::endless(), within(10)).await.unwrap();
+    one.execute(ChassisControl::Off, &CountingPermit::endless(), within(10)).await.unwrap();
     assert_eq!(one.look(within(10)).await.unwrap().power, Power::Off);
-    assert_eq!(two.ask(GetChassisStatus, within(10)).await.unwrap().power, Power::On);
+    assert_eq!(two.query(GetChassisStatus, within(10)).await.unwrap().power, Power::On);
 }
 
 #[tokio::test]
 async fn boot_device_events_and_sensors_are_understood() {
     let sim = Sim::start().await;
     let bmc = Bmc::new(sim.settings(PASSWORD).with_privilege(Privilege::Administrator), &Port::new());
-    let lease = Lease::endless();
-    let boot = SetBootDevice { device: BootDevice::Pxe, persistent: false, uefi: false };
-    bmc.tell(boot, &lease, within(10)).await.unwrap();
+    let lease = CountingPermit::endless();
+    let boot = SetBootDevice { device: BootSelector::Pxe, persistent: false, uefi: false };
+    bmc.execute(boot, &lease, within(10)).await.unwrap();
     // The simulator never sets the valid bit, so it reports no override.
-    assert_eq!(bmc.ask(GetBootDevice, within(10)).await.unwrap(), None);
-    let events = bmc.ask(GetSelInfo, within(10)).await.unwrap().entries;
+    assert_eq!(bmc.query(GetBootDevice, within(10)).await.unwrap(), None);
+    let events = bmc.query(GetSelInfo, within(10)).await.unwrap().entries;
     let log = bmc.event_log(0, 100, within(10)).await.unwrap();
     assert_eq!((log.len(), usize::from(events)), (1, 1), "{log:?}");
-    let reading = bmc.ask(ReadSensor { number: 1 }, within(10)).await.unwrap();
+    let reading = bmc.query(ReadSensor { number: 1 }, within(10)).await.unwrap();
     assert_eq!(reading.value, Some(45));
 }
 
@@ -504,8 +509,11 @@ async fn the_agent_fence_ipmilan_switches_it() {
     let driver = fencing::agent::Outlets::new(vec![agent("password = 'secret'")]).unwrap();
     super::agents::switch_off(&driver).await;
     assert_eq!(sim.power_file(), "0");
-    let told = agent("password = 'wrong'").status(within(60)).await.unwrap_err().to_string();
-    assert!(told.contains("Unable to obtain correct plug status") && told.contains("credentials"), "{told}");
+    let message = agent("password = 'wrong'").status(within(60)).await.unwrap_err().to_string();
+    assert!(
+        message.contains("Unable to obtain correct plug status") && message.contains("credentials"),
+        "{message}"
+    );
     super::agents::switch_on(&driver).await;
     assert_eq!(sim.power_file(), "1");
 }

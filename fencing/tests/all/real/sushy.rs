@@ -3,14 +3,14 @@
 use crate::own_address::own_address;
 use crate::redfish_bmc::{PASSWORD, USER};
 use crate::{PATIENCE, within};
-use fencing::contract::{GUID, Lease};
+use fencing::contract::{CountingPermit, GUID};
 use fencing::redfish::{Redfish, Settings};
 use fencing::{DriverError, PowerDriver};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 use tokio::time::Instant;
-use vocabulary::{BootDevice, Identity, Outcome, Refusal, Seen};
+use vocabulary::{BootDevice, Confirmation, Identity, Outcome, Refusal};
 
 /// `sushy-emulator` with two systems, over TLS with a certificate of its own.
 struct Sushy {
@@ -92,21 +92,21 @@ async fn sushy_emulator_is_fenced_and_switched_on() {
         });
     }
     let expected = Identity { guid: Some(SUSHY_UUID.replace('-', "")), ..Identity::default() };
-    let lease = Lease::endless();
+    let lease = CountingPermit::endless();
     let fenced = fencing::fence(&driver, &expected, &lease, within(PATIENCE)).await;
-    assert!(matches!(fenced, Outcome::Done(Seen::OffTwice { already: false, .. })), "{fenced:?}");
+    assert!(matches!(fenced, Outcome::Done(Confirmation::OffTwice { already: false, .. })), "{fenced:?}");
     let again = fencing::fence(&driver, &expected, &lease, within(PATIENCE)).await;
-    assert!(matches!(again, Outcome::Done(Seen::OffTwice { already: true, .. })), "{again:?}");
+    assert!(matches!(again, Outcome::Done(Confirmation::OffTwice { already: true, .. })), "{again:?}");
     let on = fencing::power_on(&driver, &expected, &lease, within(PATIENCE)).await;
-    assert!(matches!(on, Outcome::Done(Seen::On)), "{on:?}");
-    let stranger = fencing::fence(
+    assert!(matches!(on, Outcome::Done(Confirmation::On)), "{on:?}");
+    let wrong_identity = fencing::fence(
         &driver,
         &Identity { guid: Some(GUID.to_owned()), ..Identity::default() },
         &lease,
         end,
     )
     .await;
-    assert!(matches!(stranger, Outcome::Refused(Refusal::WrongIdentity { .. })), "{stranger:?}");
+    assert!(matches!(wrong_identity, Outcome::Refused(Refusal::WrongIdentity { .. })), "{wrong_identity:?}");
 
     assert_eq!(crate::check::check(&driver).await.findings, []);
     let renewed = crate::check::check(&sushy.driver(&"ab".repeat(32), Some(SUSHY_UUID))).await;

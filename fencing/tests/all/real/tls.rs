@@ -2,9 +2,9 @@
 
 use crate::redfish_bmc::{Bmc, PASSWORD, USER, serve};
 use crate::{PATIENCE, within};
-use fencing::contract::Mood;
+use fencing::contract::DeviceBehavior;
 use fencing::redfish::{Redfish, Settings};
-use fencing::{Act, DriverError, PowerDriver};
+use fencing::{DriverError, PowerCommand, PowerDriver};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -39,11 +39,11 @@ server.serve_forever()
 "#;
 
 /// A key and its self-signed X.509 version 1 certificate.
-struct Pair(TempDir);
+struct SelfSignedCert(TempDir);
 
-impl Pair {
-    fn new(key: &str) -> Pair {
-        let pair = Pair(TempDir::new().unwrap());
+impl SelfSignedCert {
+    fn new(key: &str) -> SelfSignedCert {
+        let pair = SelfSignedCert(TempDir::new().unwrap());
         // From OpenSSL 3.2 on version 1 has to be asked for.
         let request = format!("openssl req -newkey {key} -nodes -subj /CN=bmc -keyout key");
         let script = format!(
@@ -78,9 +78,9 @@ impl Pair {
     /// A BMC that shows this certificate and signs with the key of `signer`. Each handshake ends the lease.
     async fn shown_by(
         &self,
-        signer: &Pair,
+        signer: &SelfSignedCert,
         version: &'static SupportedProtocolVersion,
-    ) -> (Redfish, Arc<Ends>) {
+    ) -> (Redfish, Arc<EndingLease>) {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let key = PrivateKeyDer::from_pem_file(signer.0.path().join("key")).unwrap();
         let key =
@@ -88,8 +88,10 @@ impl Pair {
         let config =
             ServerConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
         let config = config.with_no_client_auth().with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-        let (acceptor, bmc) = (TlsAcceptor::from(Arc::new(config)), serve(Bmc::new(Mood::Obeys)).await);
-        let (listener, lease) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Ends::default()));
+        let (acceptor, bmc) =
+            (TlsAcceptor::from(Arc::new(config)), serve(Bmc::new(DeviceBehavior::Obeys)).await);
+        let (listener, lease) =
+            (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(EndingLease::default()));
         let given = (self.pinned(listener.local_addr().unwrap().port()), Arc::clone(&lease));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -105,9 +107,9 @@ impl Pair {
 
 /// A lease that has ended once this is true.
 #[derive(Default)]
-struct Ends(AtomicBool);
+struct EndingLease(AtomicBool);
 
-impl Permit for Ends {
+impl Permit for EndingLease {
     fn check(&self) -> Result<(), Refusal> {
         if self.0.load(Ordering::SeqCst) { Err(Refusal::LeaseEnded) } else { Ok(()) }
     }
@@ -120,7 +122,7 @@ impl Permit for Ends {
 #[tokio::test]
 async fn a_pinned_certificate_may_be_of_version_1_and_have_a_short_key() {
     for key in ["rsa:1024", "rsa:2048", EC] {
-        let pair = Pair::new(key);
+        let pair = SelfSignedCert::new(key);
         for version in ["TLSv1_2", "TLSv1_3"] {
             let read = pair.look_through_openssl(version, "DEFAULT").await;
             assert!(matches!(read, Ok(Power::On)), "{key} {version}: {read:?}");
@@ -130,7 +132,7 @@ async fn a_pinned_certificate_may_be_of_version_1_and_have_a_short_key() {
 
 #[tokio::test]
 async fn a_bmc_with_rsa_key_exchange_only_is_refused_with_advice() {
-    let refused = Pair::new("rsa:1024").look_through_openssl("TLSv1_2", "kRSA").await.unwrap_err();
+    let refused = SelfSignedCert::new("rsa:1024").look_through_openssl("TLSv1_2", "kRSA").await.unwrap_err();
     let DriverError::Handshake(FenceFault::Tls, why) = refused else { panic!("{refused:?}") };
     assert!(why.contains("only RSA key exchange"), "{why}");
 }
@@ -138,7 +140,7 @@ async fn a_bmc_with_rsa_key_exchange_only_is_refused_with_advice() {
 #[tokio::test]
 async fn the_pinned_certificate_without_its_key_is_refused() {
     for (key, other, version) in [(EC, EC, &TLS12), (EC, EC, &TLS13), ("rsa:1024", "rsa:2048", &TLS12)] {
-        let (driver, _) = Pair::new(key).shown_by(&Pair::new(other), version).await;
+        let (driver, _) = SelfSignedCert::new(key).shown_by(&SelfSignedCert::new(other), version).await;
         let refused = driver.look(within(PATIENCE)).await.unwrap_err();
         assert!(refused.to_string().contains("BadSignature"), "{key} {version:?}: {refused}");
     }
@@ -146,11 +148,11 @@ async fn the_pinned_certificate_without_its_key_is_refused() {
 
 #[tokio::test]
 async fn a_lease_that_ends_during_the_handshake_stops_the_command() {
-    let pair = Pair::new(EC);
+    let pair = SelfSignedCert::new(EC);
     let (driver, lease) = pair.shown_by(&pair, &TLS13).await;
     driver.look(within(PATIENCE)).await.unwrap();
     lease.0.store(false, Ordering::SeqCst);
-    let acted = driver.act(Act::Off, &*lease, within(PATIENCE)).await;
+    let acted = driver.act(PowerCommand::Off, &*lease, within(PATIENCE)).await;
     assert!(matches!(acted, Err(DriverError::NotPermitted(Refusal::LeaseEnded))), "{acted:?}");
     assert_eq!(driver.look(within(PATIENCE)).await.unwrap().power, Power::On);
 }

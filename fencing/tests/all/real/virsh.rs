@@ -2,7 +2,7 @@
 
 use super::agents::{switch_off, switch_on};
 use crate::agent::agent;
-use fence_agents::Installed;
+use fence_agents::InstalledAgents;
 use fencing::agent::Outlets;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output};
@@ -47,7 +47,7 @@ async fn a_virtual_machine_is_started_and_fenced() {
     let parameters =
         "ip = '127.0.0.1', username = 'ha', plug = 'n1', shell_timeout = '30', login_timeout = '30'";
     let agent =
-        agent(&Installed::at(programs.path().into()), "fence_virsh", parameters, "password = 'unused'");
+        agent(&InstalledAgents::at(programs.path().into()), "fence_virsh", parameters, "password = 'unused'");
     let driver = Outlets::new(vec![agent.unwrap()]).unwrap();
     switch_on(&driver).await;
     host.says(["domstate", "n1"], "running");

@@ -3,45 +3,50 @@ use std::sync::mpsc;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-type Reply = mpsc::Sender<Result<Vec<SocketAddr>, Failure>>;
+type Reply = mpsc::Sender<Result<Vec<SocketAddr>, LookupFailure>>;
 
 /// A resolver whose look-ups block until the test replies.
 fn scripted() -> (Arc<Resolver>, mpsc::Receiver<(String, Reply)>) {
-    let (ask, asked) = mpsc::channel();
+    let (sender, queries) = mpsc::channel();
     let resolver = Resolver::new(move |name| {
         let (reply, replied) = mpsc::channel();
-        ask.send((name.to_owned(), reply)).map_err(|_| Failure::NoSuchName)?;
-        replied.recv().unwrap_or(Err(Failure::NoSuchName))
+        sender.send((name.to_owned(), reply)).map_err(|_| LookupFailure::NoSuchName)?;
+        replied.recv().unwrap_or(Err(LookupFailure::NoSuchName))
     });
-    (resolver, asked)
+    (resolver, queries)
 }
 
 fn at(last: u8) -> Vec<SocketAddr> {
     vec![SocketAddr::from(([192, 0, 2, last], 0))]
 }
 
-/// As if a look-up had ended so, long enough ago for a refresh.
-fn learn(resolver: &Resolver, name: &str, found: Result<Vec<SocketAddr>, Failure>, took: Duration) {
+/// Records a lookup result that is old enough to need a refresh.
+fn seed_cache(
+    resolver: &Resolver,
+    name: &str,
+    found: Result<Vec<SocketAddr>, LookupFailure>,
+    took: Duration,
+) {
     let mut state = resolver.state();
     state.entry(name).unwrap();
-    state.answered(name, found, took);
-    state.entry(name).unwrap().answer.as_mut().unwrap().at -= FRESH;
+    state.record_result(name, found, took);
+    state.entry(name).unwrap().cached.as_mut().unwrap().at -= CACHE_TTL;
 }
 
 #[tokio::test]
 async fn a_silent_name_server_holds_few_threads_and_delays_neither_known_nor_new_names() {
-    let (resolver, asked) = scripted();
+    let (resolver, queries) = scripted();
     let names = Vec::from_iter((0..100).map(|n| format!("h{n}")));
-    names.iter().for_each(|name| learn(&resolver, name, Ok(at(1)), Duration::ZERO));
+    names.iter().for_each(|name| seed_cache(&resolver, name, Ok(at(1)), Duration::ZERO));
     let twice = names.iter().chain(&names).map(|name| resolver.resolve(name, Priority::First));
     assert!(futures::future::join_all(twice).await.into_iter().all(|found| found.unwrap() == at(1)));
-    let hanging = Vec::from_iter((0..THREADS_MAX).map(|_| asked.recv_timeout(PATIENCE).unwrap()));
+    let hanging = Vec::from_iter((0..THREADS_MAX).map(|_| queries.recv_timeout(PATIENCE).unwrap()));
     assert_eq!(resolver.state().background.names.len(), names.len() - hanging.len());
     assert!(resolver.state().names["h0"].wait().is_none(), "only the first callers wait");
 
     resolver.prefetch("new");
     let (found, ()) = tokio::join!(biased; resolver.resolve("new", Priority::First), async {
-        let (name, reply) = asked.recv_timeout(PATIENCE).unwrap();
+        let (name, reply) = queries.recv_timeout(PATIENCE).unwrap();
         assert_eq!(name, "new");
         reply.send(Ok(at(2))).unwrap();
     });
@@ -52,20 +57,20 @@ async fn a_silent_name_server_holds_few_threads_and_delays_neither_known_nor_new
 async fn only_a_prompt_denial_or_a_new_answer_replaces_known_addresses() {
     for (found, took, expected) in [
         (Ok(at(2)), Duration::ZERO, Some(at(2))),
-        (Err(Failure::NoSuchName), Duration::ZERO, None),
-        (Err(Failure::NoSuchName), DENIAL_MAX, Some(at(1))),
-        (Err(Failure::Unanswered(NO_REPLY.to_owned())), Duration::ZERO, Some(at(1))),
+        (Err(LookupFailure::NoSuchName), Duration::ZERO, None),
+        (Err(LookupFailure::NoSuchName), NOT_FOUND_DELAY_MAX, Some(at(1))),
+        (Err(LookupFailure::Unanswered(NO_REPLY.to_owned())), Duration::ZERO, Some(at(1))),
     ] {
         let (resolver, _unanswered) = scripted();
-        learn(&resolver, "bmc", Ok(at(1)), Duration::ZERO);
-        learn(&resolver, "bmc", found, took);
+        seed_cache(&resolver, "bmc", Ok(at(1)), Duration::ZERO);
+        seed_cache(&resolver, "bmc", found, took);
         assert_eq!(resolver.resolve("bmc", Priority::First).await.ok(), expected);
     }
 }
 
 #[test]
 fn names_are_bounded_and_unused_ones_make_room() {
-    let mut state = State::default();
+    let mut state = ResolverState::default();
     assert!(state.entry(&"x".repeat(NAME_BYTES_MAX + 1)).is_err());
     (0..NAMES_MAX).for_each(|n| assert!(state.entry(&n.to_string()).is_ok()));
     assert!(state.entry("new").is_err());

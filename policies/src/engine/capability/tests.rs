@@ -1,4 +1,4 @@
-//! Three engines that exchange reports. Elections are played: who is told to lead, leads.
+//! Three engines that exchange reports. Elections are simulated: the member chosen for a handover becomes the leader.
 
 use super::*;
 use crate::command::Documents;
@@ -12,10 +12,10 @@ struct Trio {
     index: u64,
     /// Each leader, with the second of its election.
     leaders: Vec<(u64, u64)>,
-    incapable: BTreeMap<u64, Incapable>,
+    incapable: BTreeMap<u64, IncapableReason>,
     /// Members that get no reports.
-    deaf: BTreeSet<u64>,
-    /// Member and node.
+    without_reports: BTreeSet<u64>,
+    /// Pairs of a member and a node that it cannot reach.
     cut: BTreeSet<(u64, &'static str)>,
     readings_by_followers: usize,
 }
@@ -24,8 +24,16 @@ impl Trio {
     fn new() -> Trio {
         let engines = (1..=3).map(|id| (id, Engine::new(MemberId(id), BootId(id), "room"))).collect();
         let (leaders, incapable, deaf, cut) = Default::default();
-        let mut trio =
-            Trio { engines, now: 0, index: 0, leaders, incapable, deaf, cut, readings_by_followers: 0 };
+        let mut trio = Trio {
+            engines,
+            now: 0,
+            index: 0,
+            leaders,
+            incapable,
+            without_reports: deaf,
+            cut,
+            readings_by_followers: 0,
+        };
         let node = |name: &str| {
             let bmc = format!("{{ driver = 'ipmi', address = 'b{name}', user = 'u', password = 'p' }}");
             format!(
@@ -34,7 +42,7 @@ impl Trio {
         };
         let documents: Documents = toml::from_str(&[node("a"), node("b")].concat()).unwrap();
         trio.feed_all(|| Input::Voters((1..=3).map(MemberId).collect()));
-        trio.commit(&Command::Describe(Box::new(documents)));
+        trio.commit(&Command::ApplyInventory(Box::new(documents)));
         trio.elect(1);
         trio.run(5);
         trio
@@ -74,7 +82,9 @@ impl Trio {
         let now = Now { mono: Mono(self.now), ..Now::default() };
         for output in self.engines.get_mut(&id).unwrap().handle(now, input) {
             if let Output::Broadcast(report) = &output {
-                for other in Vec::from_iter((1..=3).filter(|it| *it != id && !self.deaf.contains(it))) {
+                for other in
+                    Vec::from_iter((1..=3).filter(|it| *it != id && !self.without_reports.contains(it)))
+                {
                     self.feed(other, Input::Report(report.clone()));
                 }
             } else if let Output::ReadPower(at) = &output {
@@ -96,7 +106,7 @@ impl Trio {
         if is_cut {
             self.feed(
                 id,
-                Input::Contact { target: Target::FenceDevice(node.clone()), contact: Contact::Failed },
+                Input::Contact { target: ReachTarget::FenceDevice(node.clone()), contact: Contact::Failed },
             );
         }
         self.feed(id, Input::PowerRead { node, power: (!is_cut).then_some(Power::On), took: Millis(0) });
@@ -124,10 +134,10 @@ fn a_sound_leader_stays_and_followers_leave_the_devices_alone() {
 #[test]
 fn a_leader_without_reports_hands_over_and_stands_again_when_it_has_them() {
     let mut trio = Trio::new();
-    trio.deaf.insert(1);
+    trio.without_reports.insert(1);
     trio.run(6);
-    assert_eq!((trio.leader(), trio.incapable.clone()), (2, [(1, Incapable::NoReports)].into()));
-    trio.deaf.clear();
+    assert_eq!((trio.leader(), trio.incapable.clone()), (2, [(1, IncapableReason::NoReports)].into()));
+    trio.without_reports.clear();
     trio.run(60);
     assert_eq!((trio.leaders.len(), trio.incapable.len()), (2, 0));
 }
@@ -135,7 +145,7 @@ fn a_leader_without_reports_hands_over_and_stands_again_when_it_has_them() {
 #[test]
 fn a_leader_stays_if_nobody_has_reports() {
     let mut trio = Trio::new();
-    trio.deaf.extend(1..=3);
+    trio.without_reports.extend(1..=3);
     trio.run(60);
     assert_eq!((trio.leaders.len(), trio.incapable.len()), (1, 3));
 }
@@ -145,7 +155,7 @@ fn a_leader_that_is_cut_off_from_the_bmcs_hands_over_and_is_named_until_it_reach
     let mut trio = Trio::new();
     trio.cut.extend([(1, "a"), (1, "b")]);
     trio.run(120);
-    assert_eq!((trio.leaders.len(), trio.incapable.clone()), (2, [(1, Incapable::CutOff)].into()));
+    assert_eq!((trio.leaders.len(), trio.incapable.clone()), (2, [(1, IncapableReason::CutOff)].into()));
     let view = trio.engines[&trio.leader()].view(Now { mono: Mono(trio.now), ..Now::default() });
     assert_eq!(view.members[&MemberId(1)].cut_off.len(), 2);
     trio.cut.clear();
@@ -185,7 +195,7 @@ fn members_that_each_lack_something_settle_and_the_one_leads_that_a_failover_nee
 fn a_fault_that_follows_the_leader_moves_it_ever_more_seldom() {
     let mut trio = Trio::new();
     for _ in 0..1800 {
-        trio.deaf = [trio.leader()].into();
+        trio.without_reports = [trio.leader()].into();
         trio.run(1);
     }
     let late = trio.leaders.iter().filter(|(_, second)| *second > 1200).count();
@@ -197,7 +207,7 @@ fn a_leader_that_cannot_commit_resigns_and_does_not_stand_for_ten_minutes() {
     let mut trio = Trio::new();
     trio.feed(1, Input::CannotCommit);
     trio.run(590);
-    assert_eq!((trio.leader(), trio.incapable.clone()), (2, [(1, Incapable::NoCommits)].into()));
+    assert_eq!((trio.leader(), trio.incapable.clone()), (2, [(1, IncapableReason::NoCommits)].into()));
     trio.run(20);
     assert_eq!((trio.leaders.len(), trio.incapable.len()), (2, 0));
 }
@@ -207,7 +217,8 @@ fn a_second_sender_is_shown_while_it_sends_and_while_it_stands_in_for_the_node()
     let mut trio = Trio::new();
     let node: NodeId = "a".parse().unwrap();
     let second = || Input::SecondSender { node: node.clone(), boot: BootId(2), address: None };
-    let heard = |boot| Input::Changed { node: node.clone(), change: Change::Heard { boot, epoch: Epoch(0) } };
+    let heartbeat =
+        |boot| Input::Changed { node: node.clone(), change: WatchChange::Alive { boot, epoch: Epoch(0) } };
     let mut after = |inputs: Vec<Input>, seconds| {
         inputs.into_iter().for_each(|input| trio.feed(2, input));
         trio.run(seconds);
@@ -216,6 +227,6 @@ fn a_second_sender_is_shown_while_it_sends_and_while_it_stands_in_for_the_node()
     };
     assert_eq!(after(vec![second()], 2), Some(false));
     assert_eq!(after(vec![], 40), None);
-    assert_eq!(after(vec![second(), heard(BootId(2))], 100), Some(true));
-    assert_eq!(after(vec![heard(BootId(3))], 2), None);
+    assert_eq!(after(vec![second(), heartbeat(BootId(2))], 100), Some(true));
+    assert_eq!(after(vec![heartbeat(BootId(3))], 2), None);
 }

@@ -6,7 +6,7 @@ use super::*;
 pub(super) fn policies_are_selected(state: &ClusterState) -> Result<(), String> {
     for (name, record) in &state.instances {
         let applying =
-            state.policies.iter().filter(|(_, policy)| policy.policy.applies.is_to(&record.instance));
+            state.policies.iter().filter(|(_, policy)| policy.policy.applies.matches(&record.instance));
         let weight = |policy: &PolicyRecord| policy.policy.applies.specificity();
         let most = applying.clone().map(|(_, policy)| weight(policy)).max();
         let best: Vec<_> = applying
@@ -103,17 +103,17 @@ pub(super) fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
         let rests = plan.proof.iter().flat_map(FenceProof::rests_on).collect::<BTreeSet<_>>();
         // R2: power is off if it was read so twice; the rest was read back.
         let shown = |intent: &&Intent| match (&intent.action, &intent.end) {
-            (Action::PowerOff { .. }, Some((Outcome::Done(Seen::OffTwice { .. }), _))) => true,
+            (Action::PowerOff { .. }, Some((Outcome::Done(Confirmation::OffTwice { .. }), _))) => true,
             (
                 Action::Revoke { .. } | Action::ClosePort { .. },
-                Some((Outcome::Done(Seen::ReadBack(_)), _)),
+                Some((Outcome::Done(Confirmation::ReadBack(_)), _)),
             ) => true,
             (_, _) => false,
         };
         let done = plan.intents.iter().filter(shown).map(|i| i.token).collect::<BTreeSet<_>>();
         holds!(rests.is_subset(&done), "the proof of {} rests on what was not done", plan.id);
         if let Some(proof) = plan.proof.as_ref().filter(|proof| proof.holds_only_while_off()) {
-            let alone = matches!(proof.accepted(), Accepted::IsolationAlone { .. });
+            let alone = matches!(proof.accepted(), ProofMethod::IsolationAlone { .. });
             holds!(!alone, "{} took an unprovable isolation without power", plan.id);
         }
         let first = plan.intents.iter().find(gives).map(|intent| intent.token);
@@ -125,13 +125,14 @@ pub(super) fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
 
 /// What is ordered by hand is one thing at a time, and never to switch on or interrupt what was fenced, or to switch what is
 /// in service.
-pub(super) fn hands_keep_off(before: &ClusterState, state: &ClusterState) -> Result<(), String> {
+pub(super) fn manual_power_is_safe(before: &ClusterState, state: &ClusterState) -> Result<(), String> {
     for (name, record) in &state.nodes {
-        let open: Vec<&Errand> = record.errands.iter().filter(|it| it.intent.end.is_none()).collect();
+        let open: Vec<&NodeOperation> =
+            record.operations.iter().filter(|it| it.intent.end.is_none()).collect();
         let all = Vec::from_iter(open.iter().map(|it| &it.intent.action));
         let is_fine = matches!(all[..], [] | [_] | [Action::ShutDown { .. }, Action::PowerOff { .. }]);
         holds!(is_fine, "two things are done to {name} by hand");
-        let ordered_now = open.iter().find(|by_hand| by_hand.intent.token == state.applied);
+        let ordered_now = open.iter().find(|operation| operation.intent.token == state.applied);
         let (Some(ordered), Some(record)) = (ordered_now, before.nodes.get(name)) else { continue };
         let in_service = matches!(record.state, NodeState::Active { .. })
             && record.maintenance.is_none()
@@ -152,9 +153,10 @@ pub(super) fn hands_keep_off(before: &ClusterState, state: &ClusterState) -> Res
 pub(super) fn stopped_stays_stopped(
     before: &ClusterState,
     state: &ClusterState,
-    want: &Want,
+    want: &CommandSpec,
 ) -> Result<(), String> {
-    let may_start = matches!(want, Want::Start(_) | Want::Pause(_, false) | Want::Adopt(..));
+    let may_start =
+        matches!(want, CommandSpec::Start(_) | CommandSpec::Pause(_, false) | CommandSpec::Adopt(..));
     for (name, record) in &state.instances {
         let was_stopped = before.instances.get(name).is_some_and(|old| before.is_stopped(old));
         let is_stopped = state.is_stopped(record);

@@ -25,9 +25,9 @@ use invariants::*;
 const NODES: [&str; 5] = ["n1", "n2", "n3", "s1", "s2"];
 const INSTANCES: [&str; 3] = ["a", "b", "c"];
 
-/// What a random entry wants, with its objects chosen by index, so that most entries are about something that exists.
+/// The command of a random entry. Objects are chosen by index, so that most entries refer to something that exists.
 #[derive(Clone, Debug)]
-pub enum Want {
+pub enum CommandSpec {
     Arm(bool),
     Cordon(Pick, bool),
     Maintain(Pick, bool),
@@ -60,8 +60,8 @@ pub enum Want {
     OldLeader(Pick),
     Apply(Pick, u8),
     Label(Pick, u8),
-    ByHand(Pick, u8),
-    ResolveByHand(Pick, u8),
+    ManualPower(Pick, u8),
+    ResolveManualPower(Pick, u8),
     Backup(Pick),
     Keep(Pick),
     ResolveBackup(Pick, u8),
@@ -89,74 +89,74 @@ impl Pick {
     }
 }
 
-/// A want in bytes.
-pub type Choice = [u8; 6];
+/// A [`CommandSpec`] as bytes.
+pub type EncodedSpec = [u8; 6];
 
-impl Want {
+impl CommandSpec {
     /// Any six bytes are a want. Kinds that move a plan on come more often, or few logs would finish one.
-    pub fn read([kind, a, b, c, d, e]: Choice) -> Want {
+    pub fn read([kind, a, b, c, d, e]: EncodedSpec) -> CommandSpec {
         let (pa, pb, pc) = (Pick(a), Pick(b), Pick(c));
         let (on, rarely) = (b.is_multiple_of(2), d.is_multiple_of(10));
         match kind % 67 {
-            0 | 1 => Want::Arm(a.is_multiple_of(2)),
-            2 => Want::Cordon(pa, on),
-            3 => Want::Maintain(pa, on),
-            4 => Want::Evacuate(pa),
-            5 => Want::Drain(pa),
-            6 => Want::Fence(pa),
-            7 | 8 => Want::ConfirmOff(pa),
-            9 if d % 3 == 1 => Want::Withdraw(pa, b % 5),
-            9 if rarely => Want::Distrust,
-            9 if d % 6 == 2 => Want::Adopt(pa, pb),
-            9 => Want::Cancel(pa),
-            10 | 11 => Want::Release(pa),
-            12 => Want::TookOver(pa),
-            13 => Want::Describe(pa, on),
-            14 | 15 => Want::Judge(pa, b % 5),
+            0 | 1 => CommandSpec::Arm(a.is_multiple_of(2)),
+            2 => CommandSpec::Cordon(pa, on),
+            3 => CommandSpec::Maintain(pa, on),
+            4 => CommandSpec::Evacuate(pa),
+            5 => CommandSpec::Drain(pa),
+            6 => CommandSpec::Fence(pa),
+            7 | 8 => CommandSpec::ConfirmOff(pa),
+            9 if d % 3 == 1 => CommandSpec::Withdraw(pa, b % 5),
+            9 if rarely => CommandSpec::Distrust,
+            9 if d % 6 == 2 => CommandSpec::Adopt(pa, pb),
+            9 => CommandSpec::Cancel(pa),
+            10 | 11 => CommandSpec::Release(pa),
+            12 => CommandSpec::TookOver(pa),
+            13 => CommandSpec::Describe(pa, on),
+            14 | 15 => CommandSpec::Judge(pa, b % 5),
             16..=19 => {
                 let (instance, spare) = ((!e.is_multiple_of(5)).then_some(pa), Some(pc).filter(|_| e >= 25));
-                Want::Begin { instance, from: pb, stray: rarely, spare, cause: d % 6 }
+                CommandSpec::Begin { instance, from: pb, stray: rarely, spare, cause: d % 6 }
             }
-            20 => Want::Replace { plan: pa, spare: pb },
-            21..=32 => Want::Intend { plan: pa, action: pb, foreign: rarely },
-            33..=44 => Want::Resolve { plan: pa, intent: pb, outcome: c % 8 },
-            45..=48 => Want::Place { plan: pa, tried: u64::from(b) * 20 },
-            49 | 50 => Want::Finish(pa),
-            51 => Want::Stick(pa, on),
-            52 => Want::Cleaned(pa),
-            53 => Want::Discover(pa, b),
-            54 if on => Want::Delete(pa, pc),
-            54 => Want::OldLeader(pa),
-            55 => Want::Apply(pa, b),
-            56 => Want::Label(pa, b),
-            57 if d % 3 == 1 => Want::Backup(pa),
-            57 => Want::ByHand(pa, b % 3),
-            58 if d % 3 == 1 => Want::Claim(pa),
-            58 => Want::Clean(pa),
-            59 if d % 3 == 1 => Want::Drill(pa, b),
-            59 => Want::CutAgain(pa),
-            60 if d % 3 == 1 => Want::Pause(pa, on),
-            60 => Want::Stop(pa),
-            61 if d % 4 == 1 => Want::Started(pa),
-            61 if d % 4 == 2 => Want::Lapse(pa),
-            61 => Want::Start(pa),
-            62 if d % 3 == 1 => Want::Restore(pa, on),
-            62 if d % 3 == 2 => Want::Move(pa, on.then_some(pc)),
-            62 => Want::Rename(pa),
-            63 if on => Want::Abort(pa),
-            63 => Want::Expire(pa, c % 5),
-            64 => Want::ConfirmStep { plan: pa, intent: pb },
-            65 => Want::Finalize(pa),
-            _ if d % 3 == 1 => Want::Keep(pa),
-            _ if d % 3 == 2 => Want::ResolveBackup(pa, c % 8),
-            _ => Want::ResolveByHand(pa, c % 8),
+            20 => CommandSpec::Replace { plan: pa, spare: pb },
+            21..=32 => CommandSpec::Intend { plan: pa, action: pb, foreign: rarely },
+            33..=44 => CommandSpec::Resolve { plan: pa, intent: pb, outcome: c % 8 },
+            45..=48 => CommandSpec::Place { plan: pa, tried: u64::from(b) * 20 },
+            49 | 50 => CommandSpec::Finish(pa),
+            51 => CommandSpec::Stick(pa, on),
+            52 => CommandSpec::Cleaned(pa),
+            53 => CommandSpec::Discover(pa, b),
+            54 if on => CommandSpec::Delete(pa, pc),
+            54 => CommandSpec::OldLeader(pa),
+            55 => CommandSpec::Apply(pa, b),
+            56 => CommandSpec::Label(pa, b),
+            57 if d % 3 == 1 => CommandSpec::Backup(pa),
+            57 => CommandSpec::ManualPower(pa, b % 3),
+            58 if d % 3 == 1 => CommandSpec::Claim(pa),
+            58 => CommandSpec::Clean(pa),
+            59 if d % 3 == 1 => CommandSpec::Drill(pa, b),
+            59 => CommandSpec::CutAgain(pa),
+            60 if d % 3 == 1 => CommandSpec::Pause(pa, on),
+            60 => CommandSpec::Stop(pa),
+            61 if d % 4 == 1 => CommandSpec::Started(pa),
+            61 if d % 4 == 2 => CommandSpec::Lapse(pa),
+            61 => CommandSpec::Start(pa),
+            62 if d % 3 == 1 => CommandSpec::Restore(pa, on),
+            62 if d % 3 == 2 => CommandSpec::Move(pa, on.then_some(pc)),
+            62 => CommandSpec::Rename(pa),
+            63 if on => CommandSpec::Abort(pa),
+            63 => CommandSpec::Expire(pa, c % 5),
+            64 => CommandSpec::ConfirmStep { plan: pa, intent: pb },
+            65 => CommandSpec::Finalize(pa),
+            _ if d % 3 == 1 => CommandSpec::Keep(pa),
+            _ if d % 3 == 2 => CommandSpec::ResolveBackup(pa, c % 8),
+            _ => CommandSpec::ResolveManualPower(pa, c % 8),
         }
     }
 }
 
 /// Applies what is wanted to two copies of a state that begins with a described and armed cluster; all must hold after
 /// each entry.
-pub fn check(wants: impl IntoIterator<Item = Want>) -> Result<ClusterState, String> {
+pub fn check(wants: impl IntoIterator<Item = CommandSpec>) -> Result<ClusterState, String> {
     let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
     let mut copy = state.clone();
     for (at, command) in setup().into_iter().enumerate() {
@@ -176,10 +176,10 @@ pub fn check(wants: impl IntoIterator<Item = Want>) -> Result<ClusterState, Stri
         volumes_are_kept_first(&state)?;
         backups_stand_back(&before, &state)?;
         policies_are_selected(&state)?;
-        hands_keep_off(&before, &state)?;
+        manual_power_is_safe(&before, &state)?;
         stopped_stays_stopped(&before, &state, &want)?;
         unproven_stays_off(&before, &state)?;
-        if !matches!(want, Want::Rename(_)) {
+        if !matches!(want, CommandSpec::Rename(_)) {
             time_runs_forward(&before, &state)?;
         }
     }
@@ -194,7 +194,7 @@ pub fn check(wants: impl IntoIterator<Item = Want>) -> Result<ClusterState, Stri
 #[allow(dead_code, reason = "only the fuzz harness has such states")]
 pub fn check_total(
     mut state: ClusterState,
-    wants: impl IntoIterator<Item = Want>,
+    wants: impl IntoIterator<Item = CommandSpec>,
 ) -> Result<ClusterState, String> {
     let mut copy = state.clone();
     // The log of a real cluster ends long before its indexes do.
@@ -210,7 +210,7 @@ pub fn check_total(
 /// A cluster that is described and armed.
 pub fn setup() -> [Command; 3] {
     [
-        Command::Describe(Box::new(documents())),
+        Command::ApplyInventory(Box::new(documents())),
         Command::Arm { reason: "ready".to_owned() },
         Command::TookOver { member: MemberId(1), boot: BootId(1) },
     ]
@@ -301,7 +301,7 @@ fn verdict(number: u8) -> Verdict {
     match number {
         0 => Verdict::Unknown,
         1 => Verdict::Healthy,
-        2 => Verdict::Gray,
+        2 => Verdict::Degraded,
         3 => Verdict::Failed(Cause::Silent),
         _ => Verdict::Failed(Cause::PowerOff),
     }
@@ -310,21 +310,21 @@ fn verdict(number: u8) -> Verdict {
 fn outcome(number: u8, action: &Action) -> Outcome {
     match (number, action) {
         (0..=4, Action::ShutDown { .. } | Action::PowerOff { .. }) => {
-            Outcome::Done(Seen::OffTwice { already: false, took: Millis(1) })
+            Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(1) })
         }
-        (0..=4, Action::PowerOn { .. }) | (5, _) => Outcome::Done(Seen::On),
-        (0..=4, Action::Interrupt { .. }) => Outcome::Done(Seen::Accepted),
+        (0..=4, Action::PowerOn { .. }) | (5, _) => Outcome::Done(Confirmation::On),
+        (0..=4, Action::Interrupt { .. }) => Outcome::Done(Confirmation::Accepted),
         (4, Action::Revoke { .. } | Action::ClosePort { .. }) => {
-            Outcome::Done(Seen::Asked("as wished".to_owned()))
+            Outcome::Done(Confirmation::Asked("as wished".to_owned()))
         }
-        (0..=4, _) => Outcome::Done(Seen::ReadBack("as wished".to_owned())),
+        (0..=4, _) => Outcome::Done(Confirmation::ReadBack("as wished".to_owned())),
         (6, _) => Outcome::Refused(Refusal::LeaseEnded),
-        (_, _) => Outcome::Unknown(Doubt::NoAnswer { waited: Millis(1) }),
+        (_, _) => Outcome::Unknown(UnknownReason::NoAnswer { waited: Millis(1) }),
     }
 }
 
 /// Turns a want into a command on this state.
-pub fn command(state: &ClusterState, want: &Want) -> Command {
+pub fn command(state: &ClusterState, want: &CommandSpec) -> Command {
     let names = |index: &Pick| {
         let first = NODES[index.of(NODES.len())];
         let (first, second) = (name::<NodeId>(first), name(&format!("{first}x")));
@@ -351,8 +351,8 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
         let causes = [
             Cause::Silent,
             Cause::PowerOff,
-            Cause::Gasped,
-            Cause::GrayTooLong,
+            Cause::ReportedDown,
+            Cause::DegradedTooLong,
             Cause::Ordered,
             Cause::DidNotStart,
         ];
@@ -361,10 +361,10 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
         Box::new(Decision {
             shutdown: order.and_then(|order| order.shutdown),
             start: match state.applied.0 % 4 {
-                0 => Start::PowerOn,
-                1 => Start::Kexec,
-                2 => Start::Deploy,
-                _ => Start::PowerCycle,
+                0 => StartMethod::PowerOn,
+                1 => StartMethod::Kexec,
+                2 => StartMethod::Deploy,
+                _ => StartMethod::PowerCycle,
             },
             instance,
             from,
@@ -382,51 +382,55 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
         })
     };
     match want {
-        Want::Arm(true) => Command::Arm { reason: reason() },
-        Want::Arm(false) => Command::Disarm { reason: reason(), until: None },
-        Want::Cordon(at, on) => Command::Cordon { node: node(at), on: *on },
-        Want::Maintain(at, on) => Command::Maintain { node: node(at), reason: on.then(reason), until: None },
-        Want::Evacuate(at) => Command::Evacuate { instance: instance(at), reason: reason() },
-        Want::Drain(at) => Command::Drain { node: node(at), reason: reason(), shutdown: Millis(1000) },
-        Want::Fence(at) => Command::Fence { node: node(at), reason: reason() },
-        Want::ConfirmOff(at) => Command::ConfirmOff { node: node(at), reason: reason() },
-        Want::Cancel(at) => Command::Cancel { plan: plan(at), reason: reason() },
-        Want::Withdraw(at, kind) => Command::Withdraw { request: request(at, kind), reason: reason() },
-        Want::Expire(at, kind) => lead(Step::Expire { request: request(at, kind) }),
-        Want::Stop(at) => Command::Stop { instance: instance(at), reason: reason() },
-        Want::Start(at) => Command::Start { instance: instance(at), reason: reason() },
-        Want::Pause(at, is_stop) => {
+        CommandSpec::Arm(true) => Command::Arm { reason: reason() },
+        CommandSpec::Arm(false) => Command::Disarm { reason: reason(), until: None },
+        CommandSpec::Cordon(at, on) => Command::Cordon { node: node(at), on: *on },
+        CommandSpec::Maintain(at, on) => {
+            Command::Maintain { node: node(at), reason: on.then(reason), until: None }
+        }
+        CommandSpec::Evacuate(at) => Command::Evacuate { instance: instance(at), reason: reason() },
+        CommandSpec::Drain(at) => Command::Drain { node: node(at), reason: reason(), shutdown: Millis(1000) },
+        CommandSpec::Fence(at) => Command::Fence { node: node(at), reason: reason() },
+        CommandSpec::ConfirmOff(at) => Command::ConfirmOff { node: node(at), reason: reason() },
+        CommandSpec::Cancel(at) => Command::Cancel { plan: plan(at), reason: reason() },
+        CommandSpec::Withdraw(at, kind) => Command::Withdraw { request: request(at, kind), reason: reason() },
+        CommandSpec::Expire(at, kind) => lead(Step::ExpireOrder { request: request(at, kind) }),
+        CommandSpec::Stop(at) => Command::Stop { instance: instance(at), reason: reason() },
+        CommandSpec::Start(at) => Command::Start { instance: instance(at), reason: reason() },
+        CommandSpec::Pause(at, is_stop) => {
             let pause = if *is_stop { Pause::ShutDown } else { Pause::Starting };
             Command::Pause { node: node(at), pause, reason: reason(), until: None }
         }
-        Want::Started(at) => lead(Step::Started { node: node(at) }),
-        Want::Lapse(at) => lead(Step::Lapse { node: Some(node(at)) }),
-        Want::Move(at, to) => {
+        CommandSpec::Started(at) => lead(Step::Started { node: node(at) }),
+        CommandSpec::Lapse(at) => lead(Step::Expire { node: Some(node(at)) }),
+        CommandSpec::Move(at, to) => {
             Command::Move { instance: instance(at), to: to.as_ref().map(node), reason: reason() }
         }
-        Want::Restore(at, in_place) => {
+        CommandSpec::Restore(at, in_place) => {
             let newest = state.instances.get(&instance(at)).and_then(|record| record.backups.last());
             let backup = newest.map_or(BackupId(0), |backup| backup.id);
             Command::Restore { instance: instance(at), backup, in_place: *in_place, reason: reason() }
         }
-        Want::Rename(at) => {
+        CommandSpec::Rename(at) => {
             let (old, new) = names(at);
             let to = Box::new(Node { name: new, ..self::node(NODES[at.of(NODES.len())], 1) });
             Command::Rename { node: old, to, reason: reason() }
         }
-        Want::Abort(at) => Command::Abort { plan: plan(at), reason: reason() },
-        Want::ConfirmStep { plan: at, intent } => {
+        CommandSpec::Abort(at) => Command::Abort { plan: plan(at), reason: reason() },
+        CommandSpec::ConfirmStep { plan: at, intent } => {
             let failed = Vec::from_iter(tries(at).iter().filter(|it| !it.is_done()));
             let token = failed.get(intent.of(failed.len().max(1))).map_or(LogIndex(0), |it| it.token);
             Command::ConfirmStep { plan: plan(at), token, reason: reason() }
         }
-        Want::Finalize(at) => lead(Step::Finalize { tokens: tries(at).iter().map(|it| it.token).collect() }),
-        Want::Distrust => Command::Distrust { reason: reason() },
-        Want::Adopt(at, to) => {
+        CommandSpec::Finalize(at) => {
+            lead(Step::Finalize { tokens: tries(at).iter().map(|it| it.token).collect() })
+        }
+        CommandSpec::Distrust => Command::MarkUnverified { reason: reason() },
+        CommandSpec::Adopt(at, to) => {
             Command::Adopt { instance: instance(at), node: node(to), epoch: Epoch(0), reason: reason() }
         }
-        Want::Release(at) => Command::Release { node: node(at), reason: reason() },
-        Want::Delete(what, at) => {
+        CommandSpec::Release(at) => Command::Release { node: node(at), reason: reason() },
+        CommandSpec::Delete(what, at) => {
             let what = match what.of(5) {
                 0 => Object::Provider(name("rack")),
                 1 | 2 => Object::Instance(instance(at)),
@@ -438,8 +442,8 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
                 false => order,
             }
         }
-        Want::TookOver(at) => Command::TookOver { member: MemberId(at.of(3) as u64), boot: BootId(1) },
-        Want::Describe(at, more) => {
+        CommandSpec::TookOver(at) => Command::TookOver { member: MemberId(at.of(3) as u64), boot: BootId(1) },
+        CommandSpec::Describe(at, more) => {
             let which = NODES[at.of(NODES.len())];
             let nodes = vec![Node { name: node(at), ..self::node(which, if *more { 2 } else { 1 }) }];
             // What was deleted comes back, each with what it needs.
@@ -448,35 +452,38 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
                 !state.instances.contains_key(&instance.name) && instance.node.as_str() == which
             };
             let instances = if *more { vec![] } else { instances.into_iter().filter(gone).collect() };
-            Command::Describe(Box::new(Documents { providers, nodes, instances, policies: vec![] }))
+            Command::ApplyInventory(Box::new(Documents { providers, nodes, instances, policies: vec![] }))
         }
-        Want::Judge(at, number) => {
+        CommandSpec::Judge(at, number) => {
             let (verdict, evidence) = (verdict(*number), Evidence::default());
             lead(Step::Judge { node: node(at), verdict, evidence })
         }
-        Want::Begin { instance: which, from, stray, spare, cause } => {
+        CommandSpec::Begin { instance: which, from, stray, spare, cause } => {
             let which = which.as_ref().map(instance);
             let owner = which.as_ref().and_then(|which| state.instances.get(which)).filter(|_| !stray);
             let from = owner.map_or_else(|| node(from), |owner| owner.node.clone());
             lead(Step::Begin(decide(which, from, spare.as_ref().map(node), *cause)))
         }
-        Want::Replace { plan: at, spare } => {
+        CommandSpec::Replace { plan: at, spare } => {
             let (at, next) = (plan(at), node(spare));
             let old = state.plans.get(&at).map(|plan| &plan.decision);
             let from = old.and_then(|old| old.spare.clone()).unwrap_or_else(|| next.clone());
             let decision = decide(old.and_then(|old| old.instance.clone()), from, Some(next), 5);
             lead(Step::Replace { plan: at, decision })
         }
-        Want::Intend { plan: at, action, foreign } => {
+        CommandSpec::Intend { plan: at, action, foreign } => {
             let actions = state.plans.get(&plan(at)).map_or(vec![], |plan| match foreign {
                 false => state.phase_actions(plan).into_iter().chain(state.start_actions(plan)).collect(),
                 true => state.move_actions(plan),
             });
             let spare = || Action::PowerOn { node: name("s1") };
             let chosen = (!actions.is_empty()).then(|| actions[action.of(actions.len())].clone());
-            lead(Step::Operate { owner: Owner::Failover(plan(at)), action: chosen.unwrap_or_else(spare) })
+            lead(Step::Operate {
+                owner: OperationOwner::Failover(plan(at)),
+                action: chosen.unwrap_or_else(spare),
+            })
         }
-        Want::Resolve { plan: at, intent, outcome: number } => {
+        CommandSpec::Resolve { plan: at, intent, outcome: number } => {
             let intents = tries(at);
             match intents.get(intent.of(intents.len().max(1))) {
                 None => Command::Note { text: reason() },
@@ -486,10 +493,10 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
                 }
             }
         }
-        Want::Place { plan: at, tried } => lead(Step::Place { plan: plan(at), tried: Millis(*tried) }),
-        Want::Finish(at) => lead(Step::Finish { plan: plan(at), seen: "a heartbeat".to_owned() }),
-        Want::Stick(at, on) => lead(Step::Stick { plan: plan(at), why: on.then(reason) }),
-        Want::Drill(at, which) => {
+        CommandSpec::Place { plan: at, tried } => lead(Step::Place { plan: plan(at), tried: Millis(*tried) }),
+        CommandSpec::Finish(at) => lead(Step::Finish { plan: plan(at), seen: "a heartbeat".to_owned() }),
+        CommandSpec::Stick(at, on) => lead(Step::MarkStuck { plan: plan(at), why: on.then(reason) }),
+        CommandSpec::Drill(at, which) => {
             let step = |step| lead(Step::Drill { node: node(at), step });
             match which % 4 {
                 0 => Command::Drill { node: node(at), reason: reason() },
@@ -498,15 +505,15 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
                 _ => step(DrillStep::End(DrillResult::Passed(reason()))),
             }
         }
-        Want::Claim(at) => lead(Step::Claim { node: node(at) }),
-        Want::Clean(at) => lead(Step::Clean { node: node(at) }),
-        Want::CutAgain(at) => lead(Step::CutAgain { node: node(at) }),
-        Want::Cleaned(at) => lead(Step::Cleaned { node: node(at) }),
-        Want::Discover(at, cpus) => {
+        CommandSpec::Claim(at) => lead(Step::Claim { node: node(at) }),
+        CommandSpec::Clean(at) => lead(Step::Clean { node: node(at) }),
+        CommandSpec::CutAgain(at) => lead(Step::CutAgain { node: node(at) }),
+        CommandSpec::Cleaned(at) => lead(Step::Cleaned { node: node(at) }),
+        CommandSpec::Discover(at, cpus) => {
             let found = Capabilities { cpus: Some(u32::from(*cpus)), ..Capabilities::default() };
             lead(Step::Discover { node: node(at), found: Box::new(found) })
         }
-        Want::Apply(at, bits) => {
+        CommandSpec::Apply(at, bits) => {
             let labels = labels(*bits);
             let applies = Applies { labels, ..Applies::default() };
             let (_, preset) = Policy::presets().remove(1);
@@ -514,20 +521,21 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
             let name = name(["one", "two", "three"][at.of(3)]);
             Command::SetPolicy { name, policy, check: None, reason: reason() }
         }
-        Want::Label(at, bits) => {
+        CommandSpec::Label(at, bits) => {
             let number = at.of(INSTANCES.len());
             let described = self::instance(INSTANCES[number], NODES[number]);
             let policy = described.policy.clone().filter(|_| bits.is_multiple_of(3));
             let instances = vec![Instance { policy, labels: labels(*bits), ..described }];
-            Command::Describe(Box::new(Documents { instances, ..Documents::default() }))
+            Command::ApplyInventory(Box::new(Documents { instances, ..Documents::default() }))
         }
-        Want::ByHand(at, which) => {
-            let hand = [Hand::PowerOn, Hand::PowerOff, Hand::Interrupt][usize::from(*which)];
-            Command::ByHand { node: node(at), hand, reason: reason() }
+        CommandSpec::ManualPower(at, which) => {
+            let power_action =
+                [PowerAction::PowerOn, PowerAction::PowerOff, PowerAction::Interrupt][usize::from(*which)];
+            Command::ManualPower { node: node(at), action: power_action, reason: reason() }
         }
-        Want::ResolveByHand(at, number) => {
-            let newest = state.nodes.get(&node(at)).and_then(|record| record.errands.last());
-            match newest.map(|by_hand| &by_hand.intent) {
+        CommandSpec::ResolveManualPower(at, number) => {
+            let newest = state.nodes.get(&node(at)).and_then(|record| record.operations.last());
+            match newest.map(|operation| &operation.intent) {
                 None => Command::Note { text: reason() },
                 Some(intent) => {
                     let outcome = outcome(*number, &intent.action);
@@ -535,10 +543,10 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
                 }
             }
         }
-        Want::Backup(at) => {
+        CommandSpec::Backup(at) => {
             Command::Backup { instance: name(INSTANCES[at.of(INSTANCES.len())]), reason: reason() }
         }
-        Want::Keep(at) => {
+        CommandSpec::Keep(at) => {
             let instance: InstanceId = name(INSTANCES[at.of(INSTANCES.len())]);
             let backup = state.instances.get(&instance).and_then(|record| record.backups.last());
             match backup.and_then(|backup| backup.actions.first()) {
@@ -546,7 +554,7 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
                 Some(action) => lead(Step::Keep { instance, action: action.clone() }),
             }
         }
-        Want::ResolveBackup(at, number) => {
+        CommandSpec::ResolveBackup(at, number) => {
             let instance: InstanceId = name(INSTANCES[at.of(INSTANCES.len())]);
             let backup = state.instances.get(&instance).and_then(|record| record.backups.last());
             match backup.and_then(|backup| backup.intents.last()) {
@@ -557,7 +565,7 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
                 }
             }
         }
-        Want::OldLeader(at) => Command::Lead {
+        CommandSpec::OldLeader(at) => Command::Lead {
             leader: LeaderEpoch(leader.0.wrapping_sub(1)),
             step: Step::Cleaned { node: node(at) },
         },

@@ -52,14 +52,16 @@ impl Holder {
             HolderOrder::Release { handover, prepare } => {
                 let lacks =
                     Vec::from_iter(self.has("lacks a unit").then(|| "the unit is not installed".to_owned()));
-                let prepared =
-                    prepare.into_iter().map(|it| (it.instance, Prepared { lacks: lacks.clone() })).collect();
+                let prepared = prepare
+                    .into_iter()
+                    .map(|it| (it.instance, SpareReadiness { lacks: lacks.clone() }))
+                    .collect();
                 self.status = HolderStatus { holding: None, released: handover.map(|it| it.token), prepared };
             }
         }
     }
 
-    fn take(&mut self, Assignment { epoch, service, .. }: &Assignment) {
+    fn take(&mut self, ServiceAssignment { epoch, service, .. }: &ServiceAssignment) {
         let starting = |trouble: Option<&str>| ServiceState::Starting { trouble: trouble.map(str::to_owned) };
         let before = self.status.holding.as_ref().filter(|it| it.epoch == *epoch).and_then(|it| it.reached);
         let (reached, state) = match before {

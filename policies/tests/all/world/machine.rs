@@ -1,6 +1,6 @@
 //! One machine of the world: power, operating system, BMC. Obeys what reaches it; knows nothing of plans.
 
-use super::Ending;
+use super::ScriptedOutcome;
 use super::holder::Holder;
 use super::script::CLOUD;
 use policies::*;
@@ -11,7 +11,7 @@ const BOOT: u64 = 3_000;
 const KEXEC: u64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum SystemState {
     /// Everything runs.
     Beats,
     /// The kernel answers, nothing else does.
@@ -21,7 +21,7 @@ pub(super) enum Life {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bmc {
+pub(super) enum BmcFaultMode {
     Honest,
     /// Says that it has switched off and does not.
     Lies,
@@ -30,8 +30,8 @@ pub(super) enum Bmc {
 
 pub(super) struct Machine {
     pub(super) power: bool,
-    pub(super) life: Life,
-    pub(super) bmc: Bmc,
+    pub(super) life: SystemState,
+    pub(super) bmc: BmcFaultMode,
     /// The only one that its BMC accepts. `None`: any.
     pub(super) password: Option<Sealed>,
     /// What a check of its fence device finds.
@@ -55,7 +55,7 @@ pub(super) struct Machine {
     pub(super) disk_stalled: Option<u64>,
     /// The numbers of the paths that its heartbeats take.
     pub(super) paths: Vec<u8>,
-    pub(super) gasp: Option<LastGasp>,
+    pub(super) gasp: Option<DownReport>,
     pub(super) beaten: u64,
     pub(super) holder: Option<Holder>,
     pub(super) http_fails: bool,
@@ -65,8 +65,8 @@ impl Machine {
     pub(super) fn new(on: bool, has_agent: bool, epoch: Epoch) -> Self {
         Machine {
             power: on,
-            life: if on { Life::Beats } else { Life::Mute },
-            bmc: Bmc::Honest,
+            life: if on { SystemState::Beats } else { SystemState::Mute },
+            bmc: BmcFaultMode::Honest,
             password: None,
             check: DeviceCheck::default(),
             dark_outlets: vec![],
@@ -91,9 +91,9 @@ impl Machine {
     /// which look alike to the engine but carry no epoch.
     pub(super) fn beat(&mut self, now: u64, every: u64) -> Option<Heartbeat> {
         let silent = match (self.has_agent, self.life) {
-            (_, Life::Beats) => self.gasp.is_some(),
-            (false, Life::Kernel) => self.has_service || self.gasp.is_some(),
-            (true, Life::Kernel) | (_, Life::Mute) => true,
+            (_, SystemState::Beats) => self.gasp.is_some(),
+            (false, SystemState::Kernel) => self.has_service || self.gasp.is_some(),
+            (true, SystemState::Kernel) | (_, SystemState::Mute) => true,
         };
         if silent || !self.power || now < self.beaten + every {
             return None;
@@ -111,11 +111,11 @@ impl Machine {
             false => (Epoch(0), BootId(0)),
         };
         let write_age = Some(stalled.unwrap_or(Millis(0))).filter(|_| self.has_agent);
-        Heartbeat { boot, epoch, write_age, last_gasp: self.gasp }
+        Heartbeat { boot, epoch, write_age, down_report: self.gasp }
     }
 
     pub(super) fn kernel_answers(&self) -> bool {
-        self.power && self.life != Life::Mute
+        self.power && self.life != SystemState::Mute
     }
 
     /// As a look, which needs every outlet.
@@ -125,9 +125,11 @@ impl Machine {
 
     fn reported_power(&self) -> Option<Power> {
         match self.bmc {
-            Bmc::Dead => None,
-            Bmc::Lies if self.claims_off => Some(Power::Off),
-            Bmc::Lies | Bmc::Honest => Some(if self.power { Power::On } else { Power::Off }),
+            BmcFaultMode::Dead => None,
+            BmcFaultMode::Lies if self.claims_off => Some(Power::Off),
+            BmcFaultMode::Lies | BmcFaultMode::Honest => {
+                Some(if self.power { Power::On } else { Power::Off })
+            }
         }
     }
 
@@ -148,11 +150,11 @@ impl Machine {
 
     pub(super) fn lose_power(&mut self) {
         self.power = false;
-        self.life = Life::Mute;
+        self.life = SystemState::Mute;
     }
 
     /// How an effect on this machine usually ends.
-    pub(super) fn ending(&self, effect: &Effect, described: &Node) -> Ending {
+    pub(super) fn ending(&self, effect: &Effect, described: &Node) -> ScriptedOutcome {
         let by_power = match effect.action {
             Action::ShutDown { .. }
             | Action::Diagnose { .. }
@@ -178,18 +180,25 @@ impl Machine {
         match (by_power, self.bmc) {
             (true, _) if needs_all_outlets && !self.dark_outlets.is_empty() => {
                 let what = format!("{} does not answer", self.dark_outlets.join(", "));
-                Ending { after: Some(500), outcome: Some(Outcome::Refused(Refusal::Unreachable(what))) }
+                ScriptedOutcome {
+                    after: Some(500),
+                    outcome: Some(Outcome::Refused(Refusal::Unreachable(what))),
+                }
             }
-            (true, Bmc::Lies | Bmc::Honest) if described.fencing.iter().any(is_wrong) => {
+            (true, BmcFaultMode::Lies | BmcFaultMode::Honest) if described.fencing.iter().any(is_wrong) => {
                 let refusal = Refusal::NotAdmitted("wrong password".to_owned());
-                Ending { after: Some(50), outcome: Some(Outcome::Refused(refusal)) }
+                ScriptedOutcome { after: Some(50), outcome: Some(Outcome::Refused(refusal)) }
             }
-            (true, Bmc::Dead) => {
+            (true, BmcFaultMode::Dead) => {
                 let what = format!("the BMC of {} does not answer", effect.action.node());
-                Ending { after: Some(500), outcome: Some(Outcome::Refused(Refusal::Unreachable(what))) }
+                ScriptedOutcome {
+                    after: Some(500),
+                    outcome: Some(Outcome::Refused(Refusal::Unreachable(what))),
+                }
             }
-            (true, Bmc::Lies | Bmc::Honest) | (false, Bmc::Dead | Bmc::Lies | Bmc::Honest) => {
-                Ending::usual(effect)
+            (true, BmcFaultMode::Lies | BmcFaultMode::Honest)
+            | (false, BmcFaultMode::Dead | BmcFaultMode::Lies | BmcFaultMode::Honest) => {
+                ScriptedOutcome::usual(effect)
             }
         }
     }
@@ -197,19 +206,19 @@ impl Machine {
     /// Carries an action out. Returns when and in which life it will have booted, if it boots.
     pub(super) fn obey(&mut self, action: &Action) -> Option<(u64, u64)> {
         match action {
-            Action::PowerOff { .. } if self.bmc == Bmc::Lies => self.claims_off = true,
+            Action::PowerOff { .. } if self.bmc == BmcFaultMode::Lies => self.claims_off = true,
             // A system that hangs does not listen.
-            Action::ShutDown { .. } if self.life != Life::Beats => {}
+            Action::ShutDown { .. } if self.life != SystemState::Beats => {}
             Action::ShutDown { .. } | Action::PowerOff { .. } => self.lose_power(),
             Action::PowerOn { .. } if !self.power => return self.start(),
-            Action::Interrupt { .. } => self.life = Life::Mute,
+            Action::Interrupt { .. } => self.life = SystemState::Mute,
             // A deployment switches it off and on.
             Action::SetBoot { provider, .. } if provider.as_str() == CLOUD => {
                 self.lose_power();
                 return self.start();
             }
             Action::SetBoot { .. } if self.waits_hot() => {
-                self.life = Life::Mute;
+                self.life = SystemState::Mute;
                 self.starts += 1;
                 return self.kexecs.then_some((KEXEC, self.starts));
             }
@@ -239,26 +248,27 @@ impl Machine {
         self.boots.then_some((BOOT, self.starts))
     }
 
-    /// The farewell of a hot spare that starts another kernel.
-    pub(super) fn farewell(&self, action: &Action, now: u64) -> Option<Heartbeat> {
+    /// The clean shutdown notice of a hot spare that starts another kernel.
+    pub(super) fn shutdown_notice(&self, action: &Action, now: u64) -> Option<Heartbeat> {
         let leaves = matches!(action, Action::SetBoot { .. }) && self.waits_hot();
-        leaves.then(|| Heartbeat { last_gasp: Some(LastGasp::Shutdown), ..self.heartbeat(now) })
+        leaves.then(|| Heartbeat { down_report: Some(DownReport::Shutdown), ..self.heartbeat(now) })
     }
 
     fn waits_hot(&self) -> bool {
-        self.power && self.life == Life::Beats && self.epoch == Epoch::STANDBY
+        self.power && self.life == SystemState::Beats && self.epoch == Epoch::STANDBY
     }
 
     pub(super) fn booted(&mut self, life: u64, epoch: Epoch) {
         if self.power && self.starts == life {
-            (self.life, self.gasp, self.epoch) = (Life::Beats, None, self.fixed_epoch.unwrap_or(epoch));
+            (self.life, self.gasp, self.epoch) =
+                (SystemState::Beats, None, self.fixed_epoch.unwrap_or(epoch));
         }
     }
 }
 
-impl Ending {
+impl ScriptedOutcome {
     /// Done, after the time that such a thing takes.
-    pub(super) fn usual(effect: &Effect) -> Ending {
+    pub(super) fn usual(effect: &Effect) -> ScriptedOutcome {
         let after = match effect.action {
             Action::ShutDown { .. } => 8_000,
             Action::Diagnose { .. } => 300,
@@ -278,20 +288,22 @@ impl Ending {
             | Action::AttachVif { .. }
             | Action::SetBoot { .. } => 20,
         };
-        Ending { after: Some(after), outcome: None }
+        ScriptedOutcome { after: Some(after), outcome: None }
     }
 
     /// When and how the effect ends, within its limit.
     pub(super) fn resolve(&self, effect: &Effect, limit: Millis) -> (u64, Outcome) {
-        let too_late = Outcome::Unknown(Doubt::NoAnswer { waited: limit });
-        let wished = match &effect.action {
-            Action::MakeVolume { volume, .. } => Seen::ReadBack(volume.to_string()),
-            Action::Diagnose { .. } => Seen::Diagnosed(["SEL: watchdog 2, hard reset".to_owned()].into()),
-            Action::ShutDown { .. } | Action::PowerOff { .. } => {
-                Seen::OffTwice { already: false, took: Millis(self.after.unwrap_or_default()) }
+        let too_late = Outcome::Unknown(UnknownReason::NoAnswer { waited: limit });
+        let confirmation = match &effect.action {
+            Action::MakeVolume { volume, .. } => Confirmation::ReadBack(volume.to_string()),
+            Action::Diagnose { .. } => {
+                Confirmation::Diagnosed(["SEL: watchdog 2, hard reset".to_owned()].into())
             }
-            Action::PowerOn { .. } => Seen::On,
-            Action::Interrupt { .. } => Seen::Accepted,
+            Action::ShutDown { .. } | Action::PowerOff { .. } => {
+                Confirmation::OffTwice { already: false, took: Millis(self.after.unwrap_or_default()) }
+            }
+            Action::PowerOn { .. } => Confirmation::On,
+            Action::Interrupt { .. } => Confirmation::Accepted,
             Action::Revoke { .. }
             | Action::StopService { .. }
             | Action::StartService { .. }
@@ -303,10 +315,10 @@ impl Ending {
             | Action::Claim { .. }
             | Action::Clean { .. }
             | Action::Restore { .. }
-            | Action::SetBoot { .. } => Seen::ReadBack("as wished".to_owned()),
+            | Action::SetBoot { .. } => Confirmation::ReadBack("as wished".to_owned()),
         };
         match self.after.filter(|after| *after <= limit.0) {
-            Some(after) => (after, self.outcome.clone().unwrap_or(Outcome::Done(wished))),
+            Some(after) => (after, self.outcome.clone().unwrap_or(Outcome::Done(confirmation))),
             None => (limit.0, too_late),
         }
     }

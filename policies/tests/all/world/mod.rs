@@ -7,7 +7,7 @@ mod machine;
 mod script;
 
 use machine::Machine;
-use policies::watch::{Change, Slot, Watch};
+use policies::watch::{Watch, WatchChange, WatchSlot};
 use policies::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -79,7 +79,7 @@ enum Event {
 
 /// How an effect is scripted to end.
 #[derive(Clone)]
-struct Ending {
+struct ScriptedOutcome {
     /// `None`: never; the time limit ends it.
     after: Option<u64>,
     /// `None`: as wished.
@@ -119,7 +119,7 @@ struct World {
     machines: BTreeMap<NodeId, Machine>,
     /// Members inside instances whose node does not run.
     down_inside: BTreeSet<MemberId>,
-    endings: Vec<(String, Ending)>,
+    endings: Vec<(String, ScriptedOutcome)>,
     /// What providers say of the objects whose names begin so; of all others that they are fine.
     findings: Vec<(String, Finding)>,
     /// Questions to providers, which are answered at the next tick.
@@ -245,7 +245,7 @@ impl World {
     /// Time passes; before it does, the reasons at the end of this moment are told.
     fn move_on(&mut self, to: u64) {
         if to > self.now {
-            self.up().into_iter().for_each(|id| self.tell_reasons(id));
+            self.up().into_iter().for_each(|id| self.print_reasons(id));
             self.now = to;
         }
     }
@@ -262,7 +262,7 @@ impl World {
         self.poll_holders();
         for (id, check) in std::mem::take(&mut self.checks) {
             let finding = self.finding(&check);
-            self.feed(id, Input::Checked { check, finding });
+            self.feed(id, Input::ProviderChecked { check, finding });
         }
         for id in self.up() {
             let now = self.clock(id);
@@ -296,14 +296,14 @@ impl World {
             let slot = member.slots.iter().position(|other| other == node);
             let Some(slot) = slot.filter(|_| !member.cut_off.contains(node)).map(slot_of) else { continue };
             let change = member.watch.beat(slot, now.mono, beat);
-            paths.iter().for_each(|path| member.watch.came_by(slot, *path));
+            paths.iter().for_each(|path| member.watch.record_path(slot, *path));
             if let Some(change) = change {
                 self.changed(id, slot, change);
             }
         }
     }
 
-    fn changed(&mut self, id: MemberId, slot: Slot, change: Change) {
+    fn changed(&mut self, id: MemberId, slot: WatchSlot, change: WatchChange) {
         let node = self.members.get(&id).and_then(|member| member.slots.get(slot.0 as usize)).cloned();
         if let Some(node) = node {
             self.feed(id, Input::Changed { node, change });
@@ -337,7 +337,7 @@ impl World {
             }
             // The script says who is elected.
             Output::Resign | Output::Incapable(_) => {}
-            Output::Ask(policies::Ask { node, count, interval, .. }) => {
+            Output::Probe(policies::ProbeRequest { node, count, interval, .. }) => {
                 self.after(u64::from(count) * interval.0, Event::Asked { to: id, node });
             }
             Output::ProbeHttp { node, .. } => self.after(MESSAGE, Event::HttpProbed(id, node)),
@@ -383,10 +383,10 @@ impl World {
                 return script::act(self, &line).map_err(|why| format!("line {number}: {why}"));
             }
             Event::Commit { from, ticket, command, by } => self.commit(from, ticket, command, by),
-            Event::Answered { to, ticket } => self.feed(to, Input::Answered { ticket, index: None }),
+            Event::Answered { to, ticket } => self.feed(to, Input::ProposalDone { ticket, index: None }),
             Event::Asked { to, node } => {
                 let answers = self.kernel_answers(to, &node);
-                self.feed(to, Input::Asked { node, answers });
+                self.feed(to, Input::ProbeDone { node, answers });
             }
             Event::PowerRead { to, node } => {
                 let power = self.machines.get(&node).and_then(Machine::read_power);
@@ -439,7 +439,7 @@ impl World {
             return;
         }
         if by_member && self.log_loses {
-            return self.feed(from, Input::Answered { ticket, index: None });
+            return self.feed(from, Input::ProposalDone { ticket, index: None });
         }
         let index = LogIndex(self.truth.applied.0 + 1);
         let proposal = Proposal { at: self.wall(), by, command };
@@ -470,7 +470,7 @@ impl World {
             self.feed(to, Input::Applied { index, proposal: proposal.clone() });
         }
         if by_member {
-            self.feed(from, Input::Answered { ticket, index: Some(index) });
+            self.feed(from, Input::ProposalDone { ticket, index: Some(index) });
         }
     }
 
@@ -479,8 +479,9 @@ impl World {
         self.say("do", &format!("{action} ({})", effect.token));
         let scripted = self.endings.iter().rev().find(|(prefix, _)| action.starts_with(prefix.as_str()));
         let machine = self.machines.get(effect.action.node()).zip(self.truth.nodes.get(effect.action.node()));
-        let usual =
-            || machine.map_or(Ending::usual(&effect), |(it, record)| it.ending(&effect, &record.node));
+        let usual = || {
+            machine.map_or(ScriptedOutcome::usual(&effect), |(it, record)| it.ending(&effect, &record.node))
+        };
         let ending = scripted.map_or_else(usual, |(_, ending)| ending.clone());
         let (time, outcome) = ending.resolve(&effect, limit);
         if matches!(outcome, Outcome::Done(_)) {
@@ -498,9 +499,10 @@ impl World {
 
     fn strike(&mut self, effect: &Effect) {
         let node = effect.action.node();
-        let farewell = self.machines.get(node).and_then(|it| it.farewell(&effect.action, self.now));
-        if let Some(farewell) = farewell {
-            self.beat(node, &farewell);
+        let shutdown_notice =
+            self.machines.get(node).and_then(|it| it.shutdown_notice(&effect.action, self.now));
+        if let Some(shutdown_notice) = shutdown_notice {
+            self.beat(node, &shutdown_notice);
         }
         let boots = match self.machines.get_mut(effect.action.node()) {
             Some(machine) => machine.obey(&effect.action),
@@ -523,14 +525,14 @@ impl World {
         let end = match &outcome {
             Outcome::Done(_) => "done".to_owned(),
             Outcome::Refused(refusal) => format!("refused [{}] {refusal}", variant(refusal)),
-            Outcome::Unknown(doubt) => format!("unknown: {doubt}"),
+            Outcome::Unknown(reason) => format!("unknown: {reason}"),
         };
         self.say("end", &format!("{} ({}): {end}", effect.action, effect.token));
         if let (Action::Claim { node, provider }, Outcome::Done(_)) = (&effect.action, &outcome)
             && let (Some(record), Some(provider)) =
                 (self.truth.nodes.get(node), self.truth.providers.get(provider))
         {
-            let known_as = record.node.known_to(provider).unwrap_or_default();
+            let known_as = record.node.name_at(provider).unwrap_or_default();
             self.findings.push((format!("node {known_as}"), Finding::Fine));
         }
         self.feed(to, Input::Ended { token: effect.token, outcome });
@@ -544,7 +546,7 @@ impl World {
     }
 
     /// Prints each reason that is new.
-    fn tell_reasons(&mut self, id: MemberId) {
+    fn print_reasons(&mut self, id: MemberId) {
         let Some(member) = self.members.get_mut(&id) else { return };
         let idle = member.engine.not_acting();
         let changed = member.idle != idle;
@@ -604,8 +606,8 @@ impl Member {
     }
 }
 
-fn slot_of(place: usize) -> Slot {
-    Slot(u32::try_from(place).unwrap_or(u32::MAX))
+fn slot_of(place: usize) -> WatchSlot {
+    WatchSlot(u32::try_from(place).unwrap_or(u32::MAX))
 }
 
 fn name_of(subject: &Subject) -> String {
@@ -616,7 +618,11 @@ fn name_of(subject: &Subject) -> String {
     }
 }
 
-/// The name of an enum's variant, as its `Debug` begins.
-fn variant(value: &impl std::fmt::Debug) -> String {
-    format!("{value:?}").chars().take_while(|c| c.is_ascii_alphanumeric()).collect()
+/// The serialized name of an enum's variant, in CamelCase. Unlike the Rust name, it never changes.
+fn variant(value: &impl serde::Serialize) -> String {
+    let name = match serde_json::to_value(value).unwrap() {
+        serde_json::Value::Object(fields) => fields.keys().next().unwrap().clone(),
+        name => name.as_str().unwrap().to_owned(),
+    };
+    name.split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect()
 }

@@ -3,8 +3,8 @@
 mod orders;
 
 use super::holder::{self, Holder};
-use super::machine::{Bmc, Life, Machine};
-use super::{ELECTION, Ending, Event, Member, SETTLED, World, variant};
+use super::machine::{BmcFaultMode, Machine, SystemState};
+use super::{ELECTION, Event, Member, SETTLED, ScriptedOutcome, World, variant};
 use orders::{command, order};
 use policies::*;
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ fn begin(world: &mut World, setup: Documents, armed: bool) {
         world.feed(id, Input::Installed(Box::new(world.truth.clone())));
         world.feed(id, Input::Voters(voters.clone()));
     }
-    operator(world, Command::Describe(Box::new(setup)));
+    operator(world, Command::ApplyInventory(Box::new(setup)));
     if armed {
         operator(world, Command::Arm { reason: "ready".to_owned() });
     }
@@ -137,7 +137,9 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
             machine.has_service = node.probe.http.is_some();
             world.machines.entry(node.name.clone()).or_insert(machine);
             if absent {
-                world.endings.push((format!("absent {name}"), Ending { after: None, outcome: None }));
+                world
+                    .endings
+                    .push((format!("absent {name}"), ScriptedOutcome { after: None, outcome: None }));
             }
             let is_known = documents.providers.iter().any(|known| known.name.as_str() == CLOUD);
             if !is_known && node.fencing.iter().any(|device| device.cloud().is_some()) {
@@ -157,7 +159,7 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
             let is_known = world.truth.instances.contains_key(&instance.name)
                 || world.truth.plans.values().any(|it| has_left(&it.decision));
             if let Some(machine) = world.machines.get_mut(&instance.node).filter(|_| !absent && !is_known) {
-                (machine.power, machine.life, machine.epoch) = (true, Life::Beats, Epoch(1));
+                (machine.power, machine.life, machine.epoch) = (true, SystemState::Beats, Epoch(1));
             }
             documents.instances.push(instance);
         }
@@ -437,7 +439,8 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
         [name, "tells", table @ ..] => {
             let (node, found): (NodeId, Capabilities) = (parse(name)?, toml_table(table)?);
             for id in world.up() {
-                world.feed(id, Input::Found { node: node.clone(), found: Box::new(found.clone()) });
+                world
+                    .feed(id, Input::HardwareReported { node: node.clone(), found: Box::new(found.clone()) });
             }
             Ok(())
         }
@@ -463,26 +466,27 @@ fn restart_all(world: &mut World) -> Result<(), String> {
 fn restore(world: &mut World) -> Result<(), String> {
     let backup = world.backup.take().ok_or("there is no backup")?;
     world.truth = ClusterState { applied: world.truth.applied, ..backup };
-    operator(world, Command::Distrust { reason: "restored from a backup".to_owned() });
+    operator(world, Command::MarkUnverified { reason: "restored from a backup".to_owned() });
     restart_all(world)
 }
 
-fn read_ending(text: &str) -> Result<Ending, String> {
+fn read_ending(text: &str) -> Result<ScriptedOutcome, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
-    let refused = |refusal| Ok(Ending { after: Some(50), outcome: Some(Outcome::Refused(refusal)) });
+    let refused = |refusal| Ok(ScriptedOutcome { after: Some(50), outcome: Some(Outcome::Refused(refusal)) });
     match words.as_slice() {
-        ["hangs"] => Ok(Ending { after: None, outcome: None }),
-        ["takes", time] => Ok(Ending { after: Some(millis(time)?), outcome: None }),
-        ["unprovable", why @ ..] => {
-            Ok(Ending { after: Some(20), outcome: Some(Outcome::Done(Seen::Asked(why.join(" ")))) })
-        }
+        ["hangs"] => Ok(ScriptedOutcome { after: None, outcome: None }),
+        ["takes", time] => Ok(ScriptedOutcome { after: Some(millis(time)?), outcome: None }),
+        ["unprovable", why @ ..] => Ok(ScriptedOutcome {
+            after: Some(20),
+            outcome: Some(Outcome::Done(Confirmation::Asked(why.join(" ")))),
+        }),
         ["stays", reading] => {
-            let doubt = Doubt::NotSeen { waited: Millis(4000), last: (*reading).to_owned() };
-            Ok(Ending { after: Some(4000), outcome: Some(Outcome::Unknown(doubt)) })
+            let reason = UnknownReason::NotSeen { waited: Millis(4000), last: (*reading).to_owned() };
+            Ok(ScriptedOutcome { after: Some(4000), outcome: Some(Outcome::Unknown(reason)) })
         }
         ["fails", rest @ ..] => {
-            let doubt = Doubt::Failed { waited: Millis(4000), last: rest.join(" ") };
-            Ok(Ending { after: Some(4000), outcome: Some(Outcome::Unknown(doubt)) })
+            let reason = UnknownReason::Failed { waited: Millis(4000), last: rest.join(" ") };
+            Ok(ScriptedOutcome { after: Some(4000), outcome: Some(Outcome::Unknown(reason)) })
         }
         ["refused", kind, rest @ ..] => {
             let text = rest.join(" ");
@@ -515,7 +519,7 @@ fn check(world: &mut World, line: &str) -> Result<(), String> {
         "faulty" => Finding::Faulty(text),
         "unclaimed" => Finding::Unclaimed,
         "unprovable" => Finding::Unprovable(text),
-        "nothing" => Finding::CannotTell(text),
+        "nothing" => Finding::Inconclusive(text),
         other => return Err(format!("no finding {other:?}")),
     };
     world.findings.push((object.trim_start_matches("check ").to_owned(), finding));
@@ -638,17 +642,17 @@ fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String
     let Some(machine) = world.machines.get_mut(node) else { return Err(String::new()) };
     let mut gasp = None;
     match what {
-        ["hangs"] => machine.life = Life::Mute,
-        ["agent" | "service", "dies"] => machine.life = Life::Kernel,
-        ["panics"] => gasp = Some(LastGasp::Panic),
-        ["shuts", "down"] => gasp = Some(LastGasp::Shutdown),
+        ["hangs"] => machine.life = SystemState::Mute,
+        ["agent" | "service", "dies"] => machine.life = SystemState::Kernel,
+        ["panics"] => gasp = Some(DownReport::Panic),
+        ["shuts", "down"] => gasp = Some(DownReport::Shutdown),
         ["loses", "power"] => machine.lose_power(),
         ["loses", "power", "with", "its", "bmc"] => {
             machine.lose_power();
-            machine.bmc = Bmc::Dead;
+            machine.bmc = BmcFaultMode::Dead;
         }
         ["returns"] => {
-            (machine.power, machine.life, machine.gasp) = (true, Life::Beats, None);
+            (machine.power, machine.life, machine.gasp) = (true, SystemState::Beats, None);
             let carried = world.truth.instances.values().find(|record| record.node == *node);
             machine.epoch = carried.map_or(machine.epoch, |record| record.epoch);
         }
@@ -657,9 +661,9 @@ fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String
         ["second", "path", "is", "cut"] => machine.paths = vec![0],
         ["second", "path", "works"] => machine.paths = vec![0, 1],
         ["outlet", plug, "is", "dark"] => machine.dark_outlets.push(format!("pdu/{plug}")),
-        ["bmc", "dies"] => machine.bmc = Bmc::Dead,
-        ["bmc", "recovers"] => machine.bmc = Bmc::Honest,
-        ["bmc", "reads", "off"] => (machine.bmc, machine.claims_off) = (Bmc::Lies, true),
+        ["bmc", "dies"] => machine.bmc = BmcFaultMode::Dead,
+        ["bmc", "recovers"] => machine.bmc = BmcFaultMode::Honest,
+        ["bmc", "reads", "off"] => (machine.bmc, machine.claims_off) = (BmcFaultMode::Lies, true),
         ["bmc", "check", "passes"] => machine.check = DeviceCheck::default(),
         ["bmc", "check", "finds", fault] => {
             let fault = serde_json::from_value((*fault).into()).map_err(|e| e.to_string())?;
@@ -675,21 +679,21 @@ fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String
         ["holder", rest @ ..] => machine.holder.as_mut().ok_or("no holder")?.script(rest)?,
         ["http", result @ ("fails" | "works")] => machine.http_fails = *result == "fails",
         ["reboots"] => {
-            (machine.power, machine.life, machine.starts) = (true, Life::Beats, machine.starts + 1);
+            (machine.power, machine.life, machine.starts) = (true, SystemState::Beats, machine.starts + 1);
         }
         ["bmc", "wants", password] => machine.password = Some(Sealed((*password).to_owned())),
-        ["bmc", "lies"] => machine.bmc = Bmc::Lies,
+        ["bmc", "lies"] => machine.bmc = BmcFaultMode::Lies,
         ["will", "not", "boot"] => machine.boots = false,
         ["will", "boot"] => machine.boots = true,
         ["will", "not", "kexec"] => machine.kexecs = false,
-        _ => return Err(variant(&what)),
+        _ => return Err(what.join(" ")),
     }
     if let Some(machine) = world.machines.get_mut(node).filter(|_| gasp.is_some()) {
         machine.gasp = gasp;
         let beat = machine.heartbeat(now);
         world.beat(node, &beat);
         if let Some(machine) = world.machines.get_mut(node) {
-            machine.life = Life::Mute;
+            machine.life = SystemState::Mute;
         }
     }
     Ok(())

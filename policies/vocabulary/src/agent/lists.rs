@@ -3,17 +3,17 @@
 //!
 //! `apply` reads these lists, so a new entry needs a new cluster level.
 
-/// Agents that switch a machine's power and can read it back, without their `fence_`.
+/// Agents that switch a machine's power and can read it back, without the `fence_` prefix.
 pub const POWER_AGENTS: &str = "alom amt amt_ws apc apc_snmp bladecenter cdu cisco_ucs cyberpower_ssh docker drac drac5 \
     eaton_snmp eaton_ssh emerson eps epsr2 hds_cb hpblade ibmblade ibmz idrac ilo ilo2 ilo3 ilo3_ssh ilo4 ilo4_ssh ilo5 ilo5_ssh \
     ilo_moonshot ilo_mp ilo_ssh imm intelmodular ipdu ipmilan ipmilanplus ldom lindypdu lpar netio nutanix_ahv ovm \
     powerman pve raritan raritan_px3 redfish rhevm rsa rsb shelly_gen2 skalar tripplite_snmp vbox virsh vmware_rest \
     vmware_soap vmware_vcloud wti xenapi zvmip";
 
-/// Those of them that members of cluster level 2 refuse.
+/// The power agents that members of cluster level 2 reject.
 pub(super) const SINCE_LEVEL_3: &str = "eaton_ssh epsr2 nutanix_ahv ovm shelly_gen2";
 
-/// Agents whose `get_power_status` says "off" of a machine that is suspended, paused or in a state that they do not know.
+/// Agents whose `get_power_status` reports "off" for a machine that is suspended, paused or in an unknown state.
 pub(super) const SUSPENDED_READS_OFF: &str =
     "amt ibmz lpar nutanix_ahv ovm skalar vbox virsh vmware_rest vmware_soap vmware_vcloud";
 

@@ -21,12 +21,12 @@ fn isolations() -> [(Action, Check); 2] {
 
 #[tokio::test]
 async fn what_cannot_be_proven_is_known_beforehand() {
-    for mood in Mood::ALL {
-        let device = Device::start(Face::Cloud(mood), Script::Obey).await;
+    for variant in CloudVariant::ALL {
+        let device = Device::start(DeviceKind::Cloud(variant), Script::Obey).await;
         for (_, asked) in isolations() {
-            match (found(&device, &asked, PATIENCE).await, mood.isolates()) {
+            match (found(&device, &asked, PATIENCE).await, variant.isolates()) {
                 (Finding::Fine, true) | (Finding::Unprovable(_), false) => {}
-                (finding, _) => panic!("{mood:?}, {asked}: {finding:?}"),
+                (finding, _) => panic!("{variant:?}, {asked}: {finding:?}"),
             }
         }
     }
@@ -40,7 +40,7 @@ async fn check_and_revoke(device: &Device, volume: &str, holder: &str) -> (Findi
     let described = Initiators { active: Some((node.clone(), holder.to_owned())), spares: vec![] };
     let finding = check_against(&backend, &Check::Volume(volume.clone()), &described, deadline).await;
     let revoke = Action::Revoke { node, provider: volume.provider, volume: volume.volume };
-    (finding, carry_out(&backend, &effect(&revoke, 7), Some(holder), &Always, deadline).await)
+    (finding, carry_out(&backend, &effect(&revoke, 7), Some(holder), &AlwaysPermit, deadline).await)
 }
 
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn what_even_a_trusted_back_end_cannot_prove_is_reported_beforehand() {
         [(cloud::SHARED, cloud::ACTIVE, "multi-attach"), (cloud::FREE, cloud::OTHER, "volume connector")]
     {
         let ended = check_and_revoke(&device, volume, holder).await;
-        let (Finding::Unprovable(before), Outcome::Done(Seen::Asked(after))) = &ended else {
+        let (Finding::Unprovable(before), Outcome::Done(Confirmation::Asked(after))) = &ended else {
             panic!("{ended:?}")
         };
         assert!(before.contains(reason) && after.contains(reason), "{ended:?}");
@@ -69,9 +69,9 @@ async fn what_even_a_trusted_back_end_cannot_prove_is_reported_beforehand() {
 #[tokio::test]
 async fn an_attachment_that_outlives_its_detach_is_deleted_only_where_that_proves_nothing() {
     let [(revoke, _), _] = isolations();
-    let untrusted = Device::start(Face::Cloud(Mood::Epoxy), Script::KeepAttachment).await;
-    let outcome = run(&untrusted, &revoke, 7, &Always, PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Done(Seen::Asked(_))), "{outcome:?}");
+    let untrusted = Device::start(DeviceKind::Cloud(CloudVariant::Epoxy), Script::KeepAttachment).await;
+    let outcome = run(&untrusted, &revoke, 7, &AlwaysPermit, PATIENCE).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::Asked(_))), "{outcome:?}");
     let outcome = in_vain(&Device::start(CLOUD, Script::KeepAttachment).await, &revoke).await;
     assert!(matches!(outcome, Outcome::Unknown(_)), "{outcome:?}");
 }
@@ -80,19 +80,19 @@ async fn an_attachment_that_outlives_its_detach_is_deleted_only_where_that_prove
 #[tokio::test]
 async fn the_steps_of_a_failover_succeed_in_order_in_every_mood() {
     let [_, close, attach, vif, snapshot, boot, _, clean, claim] = cloud_actions().try_into().unwrap();
-    for mood in Mood::ALL {
-        let device = Device::start(Face::Cloud(mood), Script::Obey).await;
-        crate::done(run(&device, &claim, 7, &Always, PATIENCE).await);
-        match (check_and_revoke(&device, cloud::HELD, cloud::ACTIVE).await, mood.isolates()) {
+    for variant in CloudVariant::ALL {
+        let device = Device::start(DeviceKind::Cloud(variant), Script::Obey).await;
+        crate::done(run(&device, &claim, 7, &AlwaysPermit, PATIENCE).await);
+        match (check_and_revoke(&device, cloud::HELD, cloud::ACTIVE).await, variant.isolates()) {
             ((Finding::Fine, outcome), true) if is_done(&outcome) => {}
-            ((Finding::Unprovable(_), Outcome::Done(Seen::Asked(_))), false) => {}
-            (ended, _) => panic!("{mood:?}: {ended:?}"),
+            ((Finding::Unprovable(_), Outcome::Done(Confirmation::Asked(_))), false) => {}
+            (ended, _) => panic!("{variant:?}: {ended:?}"),
         }
         for step in [&close, &snapshot, &attach, &vif, &boot, &clean] {
-            let outcome = run(&device, step, 7, &Always, PATIENCE).await;
-            assert!(succeeded(&device, step, &outcome), "{mood:?}, {step}: {outcome:?}");
+            let outcome = run(&device, step, 7, &AlwaysPermit, PATIENCE).await;
+            assert!(succeeded(&device, step, &outcome), "{variant:?}, {step}: {outcome:?}");
         }
-        assert_eq!(device.changes(), 8, "{mood:?}");
+        assert_eq!(device.changes(), 8, "{variant:?}");
     }
 }
 
@@ -102,7 +102,7 @@ async fn a_cloud_that_nobody_vouches_for_proves_no_isolation() {
     let mut kind = cloud_kind(&device.url());
     let ProviderKind::Openstack { trust, .. } = &mut kind else { panic!("{kind:?}") };
     *trust = CloudTrust::default();
-    let backend = Backend::from_config(&kind, b"token", Us::nobody()).unwrap();
+    let backend = Backend::from_config(&kind, b"token", ClusterContext::placeholder()).unwrap();
     for ((action, asked), key) in
         isolations().into_iter().zip(["trust.volume_backends", "trust.port_unbinding"])
     {
@@ -110,8 +110,12 @@ async fn a_cloud_that_nobody_vouches_for_proves_no_isolation() {
         let finding = check(&backend, &asked, deadline).await;
         assert!(matches!(&finding, Finding::Unprovable(why) if why.contains(key)), "{finding:?}");
         let outcome =
-            carry_out(&backend, &effect(&action, 7), Some(known_as(CLOUD, &action)), &Always, deadline).await;
-        assert!(matches!(&outcome, Outcome::Done(Seen::Asked(why)) if why.contains(key)), "{outcome:?}");
+            carry_out(&backend, &effect(&action, 7), Some(known_as(CLOUD, &action)), &AlwaysPermit, deadline)
+                .await;
+        assert!(
+            matches!(&outcome, Outcome::Done(Confirmation::Asked(why)) if why.contains(key)),
+            "{outcome:?}"
+        );
     }
     assert_eq!(device.changes(), 2, "both are requested all the same");
 }
@@ -129,22 +133,22 @@ fn a_trusted_back_end_is_named_without_its_pool() {
 /// Or cleaning that spare would unbind the port under the next one.
 #[tokio::test]
 async fn a_port_that_was_attached_but_never_bound_is_taken_back_too() {
-    let device = Device::start(Face::Cloud(Mood::Caracal), Script::Obey).await;
+    let device = Device::start(DeviceKind::Cloud(CloudVariant::Caracal), Script::Obey).await;
     let [_, (close, _)] = isolations();
     for step in [close.clone(), action(|it| matches!(it, Action::AttachVif { .. })), close] {
-        assert!(is_done(&run(&device, &step, 7, &Always, PATIENCE).await), "{step}");
+        assert!(is_done(&run(&device, &step, 7, &AlwaysPermit, PATIENCE).await), "{step}");
     }
     assert_eq!(device.asked_for()["port"]["binding:profile"], json!({ "ha_from": cloud::NODE }));
 }
 
 #[tokio::test]
 async fn the_configuration_drive_has_the_addresses_on_the_spares_bond() {
-    let device = Device::start(Face::Cloud(Mood::Caracal), Script::Obey).await;
+    let device = Device::start(DeviceKind::Cloud(CloudVariant::Caracal), Script::Obey).await;
     crate::done(
-        run(&device, &action(|it| matches!(it, Action::AttachVif { .. })), 7, &Always, PATIENCE).await,
+        run(&device, &action(|it| matches!(it, Action::AttachVif { .. })), 7, &AlwaysPermit, PATIENCE).await,
     );
     assert!(is_done(
-        &run(&device, &action(|it| matches!(it, Action::SetBoot { .. })), 7, &Always, PATIENCE).await
+        &run(&device, &action(|it| matches!(it, Action::SetBoot { .. })), 7, &AlwaysPermit, PATIENCE).await
     ));
     let network = "88888888-8888-4888-8888-888888888888";
     let expected = json!({

@@ -2,36 +2,36 @@
 //! agents are tested in `fencing`.
 
 use super::*;
-use crate::lossy::{Outage, rows};
+use crate::lossy::{OutagePermit, rows};
 
-fn check_lost(face: Face) {
+fn check_lost(face: DeviceKind) {
     let (_, action) = cases().into_iter().find(|(of, _)| *of == face).unwrap();
     rows(async |member| {
         let device = Device::start(face, Script::Obey).await;
-        let (backend, outage) = (backend(&device), Outage::default());
-        let wish = Wish::new(&action, Some(known_as(face, &action))).unwrap();
-        outage.lose(member, backend.act(&wish, LogIndex(7), &outage, Instant::now() + PATIENCE)).await;
+        let (backend, outage) = (backend(&device), OutagePermit::default());
+        let desired = DesiredState::new(&action, Some(known_as(face, &action))).unwrap();
+        outage.lose(member, backend.act(&desired, LogIndex(7), &outage, Instant::now() + PATIENCE)).await;
         // The device has dealt with whatever arrived before this.
-        backend.look(&wish, Instant::now() + PATIENCE).await.unwrap();
+        backend.look(&desired, Instant::now() + PATIENCE).await.unwrap();
         assert_eq!(device.changes(), 0, "{member:?}");
-        assert!(is_done(&run(&device, &action, 7, &Always, PATIENCE).await), "{member:?}");
+        assert!(is_done(&run(&device, &action, 7, &AlwaysPermit, PATIENCE).await), "{member:?}");
         assert_eq!(device.changes(), 1, "{member:?}");
     });
 }
 
 #[test]
 fn at_the_rack() {
-    check_lost(Face::Rack);
+    check_lost(DeviceKind::Rack);
 }
 
 #[test]
 fn at_a_storage_host() {
-    check_lost(Face::Iscsi);
+    check_lost(DeviceKind::Iscsi);
 }
 
 #[test]
 fn at_a_switch() {
-    check_lost(Face::Ovsdb);
+    check_lost(DeviceKind::Ovsdb);
 }
 
 #[test]
@@ -71,11 +71,15 @@ fn await_end(pid: u32) {
 #[tokio::test]
 async fn a_program_and_its_children_die_when_the_lease_ends_or_the_member_freezes() {
     for (freezes, why) in [(false, "lease expired"), (true, "this member stalled")] {
-        let device = Device::start(Face::Exec, Script::HangOnChange).await;
-        let (wish, permit) =
-            (Wish::new(&actions()[0], Some(INITIATOR)).unwrap(), UntilStarted { device: &device, freezes });
-        let error =
-            backend(&device).act(&wish, LogIndex(7), &permit, Instant::now() + PATIENCE).await.unwrap_err();
+        let device = Device::start(DeviceKind::Exec, Script::HangOnChange).await;
+        let (desired, permit) = (
+            DesiredState::new(&actions()[0], Some(INITIATOR)).unwrap(),
+            UntilStarted { device: &device, freezes },
+        );
+        let error = backend(&device)
+            .act(&desired, LogIndex(7), &permit, Instant::now() + PATIENCE)
+            .await
+            .unwrap_err();
         assert!(matches!(error, provisioning::ProviderError::NoAnswer { .. }), "{error}");
         assert!(vocabulary::causes(&error).contains(why), "{error:?}");
         await_end(device.child().unwrap());

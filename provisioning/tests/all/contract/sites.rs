@@ -2,11 +2,13 @@
 
 use super::*;
 use provisioning::{Initiators, check_against};
-use vocabulary::Seen;
+use vocabulary::Confirmation;
 
-fn isolations() -> impl Iterator<Item = (Face, Action)> {
+fn isolations() -> impl Iterator<Item = (DeviceKind, Action)> {
     let isolates = |action: &Action| matches!(action, Action::Revoke { .. } | Action::ClosePort { .. });
-    cases().into_iter().filter(move |(face, action)| !matches!(face, Face::Cloud(_)) && isolates(action))
+    cases()
+        .into_iter()
+        .filter(move |(face, action)| !matches!(face, DeviceKind::Cloud(_)) && isolates(action))
 }
 
 #[tokio::test]
@@ -15,7 +17,7 @@ async fn what_a_device_cannot_prove_is_told_beforehand_and_recorded_as_asked() {
         let [port, volume, ..] = checks();
         let object = match (face, &action) {
             // The emulated switch is the wire itself.
-            (Face::Rack, Action::ClosePort { .. }) => continue,
+            (DeviceKind::Rack, Action::ClosePort { .. }) => continue,
             (_, Action::ClosePort { .. }) => port,
             _ => volume,
         };
@@ -23,17 +25,20 @@ async fn what_a_device_cannot_prove_is_told_beforehand_and_recorded_as_asked() {
         let finding = found(&device, &object, PATIENCE).await;
         let Finding::Unprovable(why) = finding else { panic!("{face:?} {object}: {finding:?}") };
         for asked in [1, 2] {
-            let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
-            assert!(matches!(&outcome, Outcome::Done(Seen::Asked(it)) if it.ends_with(&why)), "{outcome:?}");
+            let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
+            assert!(
+                matches!(&outcome, Outcome::Done(Confirmation::Asked(it)) if it.ends_with(&why)),
+                "{outcome:?}"
+            );
             assert_eq!(device.changes(), asked, "{face:?} {action}");
         }
-        assert!(face != Face::Exec || why.ends_with("(secret)"), "{why}");
+        assert!(face != DeviceKind::Exec || why.ends_with("(secret)"), "{why}");
     }
 }
 
 #[tokio::test]
 async fn a_volume_held_under_another_name_is_told_beforehand_and_never_reads_revoked() {
-    for face in [Face::Rack, Face::Iscsi] {
+    for face in [DeviceKind::Rack, DeviceKind::Iscsi] {
         let device = Device::start(face, Script::Obey).await;
         let (backend, end) = (backend(&device), Instant::now() + PATIENCE);
         for (name, is_right) in [(INITIATOR, true), ("iqn.node1", false)] {
@@ -45,7 +50,8 @@ async fn a_volume_held_under_another_name_is_told_beforehand_and_never_reads_rev
                 "{finding:?}"
             );
         }
-        let outcome = carry_out(&backend, &effect(&actions()[0], 7), Some("iqn.node1"), &Always, end).await;
+        let outcome =
+            carry_out(&backend, &effect(&actions()[0], 7), Some("iqn.node1"), &AlwaysPermit, end).await;
         assert!(matches!(outcome, Outcome::Refused(Refusal::HeldByOther(_))), "{outcome:?}");
         assert_eq!(device.changes(), 0);
     }
@@ -53,9 +59,9 @@ async fn a_volume_held_under_another_name_is_told_beforehand_and_never_reads_rev
 
 #[tokio::test]
 async fn a_session_under_a_second_name_outlives_the_revoke_and_is_named() {
-    for face in [Face::Rack, Face::Iscsi] {
+    for face in [DeviceKind::Rack, DeviceKind::Iscsi] {
         let outcome = in_vain(&Device::start(face, Script::SecondName).await, &actions()[0]).await;
-        let Outcome::Unknown(Doubt::NotSeen { last, .. }) = &outcome else { panic!("{outcome:?}") };
+        let Outcome::Unknown(UnknownReason::NotSeen { last, .. }) = &outcome else { panic!("{outcome:?}") };
         assert!(last.contains("iqn.firmware"), "{last}");
     }
 }
@@ -65,16 +71,16 @@ async fn an_isolation_with_nothing_to_do_leaves_its_token() {
     for (face, action) in isolations() {
         let device = Device::start(face, Script::Obey).await;
         for token in [7, 9, 9] {
-            assert!(is_done(&run(&device, &action, token, &Always, PATIENCE).await), "{action}");
+            assert!(is_done(&run(&device, &action, token, &AlwaysPermit, PATIENCE).await), "{action}");
         }
         // This program does not tell `newest`; the manual's does, and is tested for it.
-        assert_eq!(device.changes(), if face == Face::Exec { 1 } else { 2 }, "{face:?} {action}");
+        assert_eq!(device.changes(), if face == DeviceKind::Exec { 1 } else { 2 }, "{face:?} {action}");
     }
 }
 
 #[tokio::test]
 async fn a_lease_that_ends_between_parking_and_blocking_leaves_doubt() {
-    let (device, lease) = (Device::start(Face::Ovsdb, Script::Obey).await, Lease(AtomicUsize::new(2)));
+    let (device, lease) = (Device::start(DeviceKind::Ovsdb, Script::Obey).await, Lease(AtomicUsize::new(2)));
     let close = actions().remove(1);
     let wait = time_runs_out(|| device.looks_since() > 1);
     let (outcome, ()) = tokio::join!(run(&device, &close, 7, &lease, PATIENCE), wait);
@@ -83,11 +89,15 @@ async fn a_lease_that_ends_between_parking_and_blocking_leaves_doubt() {
 
 #[tokio::test]
 async fn a_program_is_found_in_a_relative_directory() {
-    let device = Device::start(Face::Exec, Script::Obey).await;
+    let device = Device::start(DeviceKind::Exec, Script::Obey).await;
     // By way of `src`, so that the same path leads nowhere from `/`.
     let up = "../".repeat(std::env::current_dir().unwrap().components().count());
     let programs = std::path::PathBuf::from(format!("src/{up}{}", device.programs().display()));
-    let backend =
-        Backend::from_config(&exec_kind(), b"", Us { programs: &programs, ..Us::nobody() }).unwrap();
+    let backend = Backend::from_config(
+        &exec_kind(),
+        b"",
+        ClusterContext { programs: &programs, ..ClusterContext::placeholder() },
+    )
+    .unwrap();
     assert_eq!(check(&backend, &volume_check(), Instant::now() + PATIENCE).await, Finding::Fine);
 }

@@ -1,7 +1,7 @@
 //! A cloud that follows a script, in one of several moods: Keystone, Ironic, Neutron and Cinder at one address.
 
-use super::mood::{Mood, OURS};
-use super::{Script, Seen};
+use super::mood::{CloudVariant, OURS};
+use super::{DeviceLog, Script};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
@@ -32,25 +32,27 @@ pub(crate) const NIC: &str = "66666666-6666-4666-8666-666666666666";
 const ATTACHMENT: &str = "77777777-7777-4777-8777-777777777777";
 const SOMETHING: &str = "88888888-8888-4888-8888-888888888888";
 
-pub(super) type Cloud = (Script, Mood, Arc<Mutex<Seen>>, SocketAddr);
+pub(super) type Cloud = (Script, CloudVariant, Arc<Mutex<DeviceLog>>, SocketAddr);
 
 pub(super) async fn answer(
-    State((script, mood, seen, address)): State<Cloud>,
+    State((script, variant, seen, address)): State<Cloud>,
     request: Request<Body>,
 ) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     match (&method, uri.path()) {
         (_, "/v3/auth/tokens") => return token(address),
         (_, "/v1/") => {
-            return answered(&json!({ "version": { "min_version": "1.1", "version": mood.versions().0 } }));
+            return answered(
+                &json!({ "version": { "min_version": "1.1", "version": variant.versions().0 } }),
+            );
         }
         (_, "/v3/") => {
             return answered(
-                &json!({ "versions": [{ "id": "v3.0", "min_version": "3.0", "version": mood.versions().1 }] }),
+                &json!({ "versions": [{ "id": "v3.0", "min_version": "3.0", "version": variant.versions().1 }] }),
             );
         }
         (&Method::GET, path) => {
-            return look(script, mood, &seen, path, uri.query().unwrap_or_default()).await;
+            return look(script, variant, &seen, path, uri.query().unwrap_or_default()).await;
         }
         _ => {}
     }
@@ -59,11 +61,11 @@ pub(super) async fn answer(
     let as_service = request.headers().contains_key("x-service-token");
     let path = uri.path().to_owned();
     let made = axum::body::to_bytes(request.into_body(), 10_000).await.unwrap().to_vec();
-    let wish: Value = serde_json::from_slice(&made).unwrap_or_default();
+    let payload: Value = serde_json::from_slice(&made).unwrap_or_default();
     let (what, reply) = match (method.as_str(), path.as_str()) {
         // What Ironic forgets and notes beside the change itself.
         ("DELETE", path) if path.starts_with("/v1/nodes/") => return StatusCode::NO_CONTENT.into_response(),
-        ("POST", _) if wish.get("os-terminate_connection").is_some() => {
+        ("POST", _) if payload.get("os-terminate_connection").is_some() => {
             assert!(as_service, "Cinder would ask Nova");
             seen.lock().unwrap().done.insert("disconnected".to_owned(), vec![]);
             return StatusCode::ACCEPTED.into_response();
@@ -90,7 +92,7 @@ pub(super) async fn answer(
         {
             panic!("Ironic would forget no volume of a node that it has noted as on")
         }
-        ("PATCH", _) => return answered(&node(mood, &seen.lock().unwrap())),
+        ("PATCH", _) => return answered(&node(variant, &seen.lock().unwrap())),
         ("DELETE", path)
             if path.ends_with(ATTACHMENT) && seen.lock().unwrap().done.contains_key("detached") =>
         {
@@ -99,10 +101,12 @@ pub(super) async fn answer(
             }
             return answered(&json!({ "attachments": [] }));
         }
-        (method, path) if path.ends_with(ATTACHMENT) || wish["os-detach"]["attachment_id"] == ATTACHMENT => {
+        (method, path)
+            if path.ends_with(ATTACHMENT) || payload["os-detach"]["attachment_id"] == ATTACHMENT =>
+        {
             assert_eq!(
                 method == "DELETE",
-                mood.has_nova(),
+                variant.has_nova(),
                 "deleting reaches storage only with Nova's connector"
             );
             assert!(as_service, "Cinder would ask Nova");
@@ -122,14 +126,14 @@ pub(super) async fn answer(
         }
         ("POST", "/v1/volume/targets") => ("attached", answered(&target())),
         ("POST", path) if path.ends_with("/vifs") => {
-            if wish[if mood.has_bonds() { "portgroup_uuid" } else { "port_uuid" }] != NIC {
+            if payload[if variant.has_bonds() { "portgroup_uuid" } else { "port_uuid" }] != NIC {
                 return refused(StatusCode::BAD_REQUEST, "not enough free physical ports");
             }
             ("vif", StatusCode::NO_CONTENT.into_response())
         }
         ("POST", "/v3/snapshots") => {
-            let needs_force = mood == Mood::Victoria && wish["snapshot"]["volume_id"] == HELD;
-            assert_eq!(wish["snapshot"].get("force").is_some(), needs_force, "needed before 3.66 only");
+            let needs_force = variant == CloudVariant::Victoria && payload["snapshot"]["volume_id"] == HELD;
+            assert_eq!(payload["snapshot"].get("force").is_some(), needs_force, "needed before 3.66 only");
             ("snapshot", answered(&json!({ "snapshot": snapshot(&made, "creating") })))
         }
         ("POST", "/v1/allocations") => ("claimed", answered(&allocation(&made, "allocating"))),
@@ -167,11 +171,17 @@ pub(super) async fn answer(
 }
 
 /// Whether the fenced node is on, by Ironic's note.
-fn is_on(script: Script, seen: &Seen) -> bool {
+fn is_on(script: Script, seen: &DeviceLog) -> bool {
     matches!(script, Script::ForgotToSwitchOff) && !seen.done.contains_key("off")
 }
 
-async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query: &str) -> Response {
+async fn look(
+    script: Script,
+    variant: CloudVariant,
+    seen: &Mutex<DeviceLog>,
+    path: &str,
+    query: &str,
+) -> Response {
     seen.lock().unwrap().looked_at();
     match script {
         Script::HangOnLook => std::future::pending::<()>().await,
@@ -194,7 +204,7 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
     let by_locked = matches!(script, Script::KeepSessions);
     let holder = match query {
         query if query.contains(HELD) && !has("revoked") => {
-            Some(if mood.has_nova() { SERVER } else { ACTIVE })
+            Some(if variant.has_nova() { SERVER } else { ACTIVE })
         }
         query if query.contains(FREE) && by_other => Some(OTHER),
         _ => None,
@@ -203,7 +213,7 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
         ["v3", "volumes", volume] => {
             let status = if *volume == HELD && !has("revoked") { "in-use" } else { "available" };
             json!({ "volume": { "id": volume, "status": status, "size": 1, "metadata": {},
-                "multiattach": *volume == SHARED, "os-vol-host-attr:host": mood.volume_host() } })
+                "multiattach": *volume == SHARED, "os-vol-host-attr:host": variant.volume_host() } })
         }
         ["v3", "attachments"] => {
             let volume = if query.contains(HELD) { HELD } else { FREE };
@@ -228,7 +238,7 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
             json!({ "ports": if has("closed") { vec![] } else { vec![port(BOUND, NODE)] } })
         }
         ["v2.0", "ports", vif] => {
-            let host = if has("vif") && (mood.binds_before_deployment() || has("boots")) {
+            let host = if has("vif") && (variant.binds_before_deployment() || has("boots")) {
                 NODE
             } else if by_other {
                 OTHER
@@ -246,12 +256,12 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
             json!({ "port": port })
         }
         ["v1", "nodes", of] if *of == OTHER => {
-            let mut node = node(mood, &seen);
+            let mut node = node(variant, &seen);
             (node["uuid"], node["reservation"]) = (json!(OTHER), json!("conductor-1"));
             node
         }
         ["v1", "nodes", of] if *of == FENCED => {
-            let mut node = node(mood, &seen);
+            let mut node = node(variant, &seen);
             let is_clean = has("cleaned");
             node["uuid"] = json!(FENCED);
             node["provision_state"] = json!(if is_clean { "available" } else { "active" });
@@ -261,13 +271,13 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
             node
         }
         ["v1", "nodes", of] if *of == ACTIVE => {
-            let mut node = node(mood, &seen);
+            let mut node = node(variant, &seen);
             (node["uuid"], node["provision_state"]) = (json!(ACTIVE), json!("active"));
-            node["instance_uuid"] = json!(mood.has_nova().then_some(SERVER));
+            node["instance_uuid"] = json!(variant.has_nova().then_some(SERVER));
             node
         }
         ["v1", "nodes", _] => {
-            let mut node = node(mood, &seen);
+            let mut node = node(variant, &seen);
             match script {
                 Script::HeldByOther => node["instance_uuid"] = json!(OTHER),
                 Script::Fails => node["instance_uuid"] = Value::Null,
@@ -278,7 +288,7 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
         ["v1", "allocations", uuid] => {
             let (made, state) = match (seen.done.get("claimed"), script) {
                 (Some(made), Script::Fails) => (made, "error"),
-                (Some(made), _) => (made, if finds_node(mood, made) { "active" } else { "error" }),
+                (Some(made), _) => (made, if finds_node(variant, made) { "active" } else { "error" }),
                 (None, _) if seen.asked_for.is_empty() => {
                     let words = json!({ "error_message": "Allocation could not be found." });
                     return (StatusCode::NOT_FOUND, words.to_string()).into_response();
@@ -289,17 +299,17 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
             assert_eq!(allocation["uuid"], *uuid);
             allocation
         }
-        other => return wiring(mood, other, if query.contains(OTHER) { by_locked } else { has("vif") }),
+        other => return wiring(variant, other, if query.contains(OTHER) { by_locked } else { has("vif") }),
     };
     answered(&body)
 }
 
 /// A node's NICs and their network.
-fn wiring(mood: Mood, path: &[&str], has_vif: bool) -> Response {
+fn wiring(variant: CloudVariant, path: &[&str], has_vif: bool) -> Response {
     let nic = json!({ "uuid": NIC, "node_uuid": NODE, "address": "52:54:00:00:00:01", "pxe_enabled": true,
         "mode": "802.3ad", "internal_info": { "tenant_vif_port_id": has_vif.then_some(LOOSE) } });
     let member = |uuid, address| json!({ "uuid": uuid, "node_uuid": NODE, "address": address, "pxe_enabled": true, "portgroup_uuid": NIC });
-    answered(&match (path, mood.has_bonds()) {
+    answered(&match (path, variant.has_bonds()) {
         (["v1", "ports", _], true) => return refused(StatusCode::NOT_FOUND, "Port could not be found."),
         (["v1", "ports", _], false) | (["v1", "portgroups", _], true) => nic,
         (["v1", "ports"], false) => json!({ "ports": [nic] }),
@@ -323,8 +333,8 @@ fn refused(status: StatusCode, why: &str) -> Response {
     (status, json!({ "error_message": why }).to_string()).into_response()
 }
 
-fn finds_node(mood: Mood, wish: &[u8]) -> bool {
-    mood.allocates_for(serde_json::from_slice::<Value>(wish).unwrap()["owner"].as_str())
+fn finds_node(variant: CloudVariant, payload: &[u8]) -> bool {
+    variant.allocates_for(serde_json::from_slice::<Value>(payload).unwrap()["owner"].as_str())
 }
 
 fn answered(body: &Value) -> Response {
@@ -344,21 +354,21 @@ fn token(address: SocketAddr) -> Response {
 }
 
 /// A node that is free, or runs what it was told to.
-fn node(mood: Mood, seen: &Seen) -> Value {
+fn node(variant: CloudVariant, seen: &DeviceLog) -> Value {
     let (state, extra) = match seen.done.contains_key("boots") {
         true => ("active", json!({ "ha_boots": "web e2" })),
         false => ("available", json!({})),
     };
-    let claim = seen.done.get("claimed").filter(|made| state == "available" && finds_node(mood, made));
-    let [owner, lessee] = mood.projects();
+    let claim = seen.done.get("claimed").filter(|made| state == "available" && finds_node(variant, made));
+    let [owner, lessee] = variant.projects();
     let claim = claim.map(|made| allocation(made, "active")["uuid"].clone());
     json!({ "uuid": NODE, "driver": "redfish", "provision_state": state, "maintenance": false, "extra": extra,
         "instance_uuid": claim, "resource_class": "metal", "owner": owner, "lessee": lessee,
-        "network_interface": mood.network_interface(), "storage_interface": "cinder" })
+        "network_interface": variant.network_interface(), "storage_interface": "cinder" })
 }
 
-fn allocation(wish: &[u8], state: &str) -> Value {
-    let mut allocation: Value = serde_json::from_slice(wish).unwrap();
+fn allocation(payload: &[u8], state: &str) -> Value {
+    let mut allocation: Value = serde_json::from_slice(payload).unwrap();
     allocation["state"] = json!(state);
     allocation["last_error"] =
         json!((state == "error").then_some("none of the requested nodes are available"));
@@ -375,8 +385,8 @@ fn target() -> Value {
     json!({ "uuid": SOMETHING, "node_uuid": NODE, "volume_type": "iscsi", "boot_index": 0, "volume_id": FREE })
 }
 
-fn snapshot(wish: &[u8], status: &str) -> Value {
-    let wish: Value = serde_json::from_slice(wish).unwrap();
-    let wish = &wish["snapshot"];
-    json!({ "id": SOMETHING, "volume_id": wish["volume_id"], "name": wish["name"], "status": status })
+fn snapshot(payload: &[u8], status: &str) -> Value {
+    let payload: Value = serde_json::from_slice(payload).unwrap();
+    let payload = &payload["snapshot"];
+    json!({ "id": SOMETHING, "volume_id": payload["volume_id"], "name": payload["name"], "status": status })
 }

@@ -1,6 +1,6 @@
 //! A site's own program (`docs/drivers/exec.md`) in plain shell, that keeps its state in files beside itself.
 
-use super::{Device, Face, Script};
+use super::{Device, DeviceKind, Script};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -27,11 +27,11 @@ pub(super) fn device(script: Option<Script>) -> Device {
     if let Some(script) = script {
         // Linux runs no file that is open for writing, and a child that another test forks meanwhile would inherit ours.
         let (source, file) = (programs.path().join("source"), programs.path().join("device"));
-        fs::write(&source, [BEGIN, &manners(script)].concat()).unwrap();
+        fs::write(&source, [BEGIN, &behavior_script(script)].concat()).unwrap();
         assert!(Command::new("install").args([source, file]).status().unwrap().success());
     }
     Device {
-        face: Face::Exec,
+        face: DeviceKind::Exec,
         url: String::new(),
         seen: Arc::default(),
         task: None,
@@ -40,7 +40,7 @@ pub(super) fn device(script: Option<Script>) -> Device {
     }
 }
 
-fn manners(script: Script) -> String {
+fn behavior_script(script: Script) -> String {
     let case = |look: &str, act: &str| {
         let check = "echo '{\"finding\":\"fine\"}'";
         format!("case $op in look) {look} ;; act) {act} ;; check) {check} ;; esac\n")
@@ -106,7 +106,7 @@ impl Device {
     }
 
     /// Every request so far, a line each.
-    pub(crate) fn told(&self) -> String {
+    pub(crate) fn requests(&self) -> String {
         self.kept("told")
     }
 
@@ -122,8 +122,8 @@ impl Device {
 
     /// Questions of this kind so far, and how many of them came after the first `act`.
     pub(super) fn counted(&self, op: &str) -> (usize, usize) {
-        let (told, op) = (self.told(), format!("\"op\":\"{op}\""));
+        let (requests, op) = (self.requests(), format!("\"op\":\"{op}\""));
         let count = |text: &str| text.matches(&op).count();
-        (count(&told), told.split_once("\"op\":\"act\"").map_or(0, |(_, after)| count(after)))
+        (count(&requests), requests.split_once("\"op\":\"act\"").map_or(0, |(_, after)| count(after)))
     }
 }

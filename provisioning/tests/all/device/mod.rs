@@ -12,8 +12,8 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use provisioning::rack::{
-    BootChange, BootState, Conflict, ImageState, Link, NotThere, PortChange, PortSetting, PortState,
-    SnapshotChange, SnapshotState, VolumeChange, VolumeState,
+    BootChange, BootState, Conflict, ImageState, NotFoundResponse, PortChange, PortLinkState, PortSetting,
+    PortState, SnapshotChange, SnapshotState, VolumeChange, VolumeState,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,13 +23,13 @@ use tokio::task::JoinHandle;
 use vocabulary::LogIndex;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Face {
+pub(crate) enum DeviceKind {
     Rack,
     Ovsdb,
     Exec,
     /// A storage host: the rack's words, for volumes only.
     Iscsi,
-    Cloud(mood::Mood),
+    Cloud(mood::CloudVariant),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +78,7 @@ pub(crate) enum Script {
 }
 
 #[derive(Default)]
-struct Seen {
+struct DeviceLog {
     changes: usize,
     looks: usize,
     /// Those after the first change.
@@ -90,7 +90,7 @@ struct Seen {
     late: Option<(usize, String, Vec<u8>)>,
 }
 
-impl Seen {
+impl DeviceLog {
     fn looked_at(&mut self) {
         self.looks += 1;
         self.looks_since += usize::from(self.changes > 0);
@@ -98,9 +98,9 @@ impl Seen {
 }
 
 pub(crate) struct Device {
-    face: Face,
+    face: DeviceKind,
     url: String,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<DeviceLog>>,
     task: Option<JoinHandle<()>>,
     /// The port at which nobody listens.
     _port: Option<TcpSocket>,
@@ -109,32 +109,38 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    pub(crate) async fn start(face: Face, script: Script) -> Device {
-        if face == Face::Exec {
+    pub(crate) async fn start(face: DeviceKind, script: Script) -> Device {
+        if face == DeviceKind::Exec {
             return exec::device(Some(script));
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = url(face, listener.local_addr().unwrap());
-        let seen: Arc<Mutex<Seen>> = Arc::default();
+        let seen: Arc<Mutex<DeviceLog>> = Arc::default();
         let task = match face {
-            Face::Rack | Face::Iscsi => {
+            DeviceKind::Rack | DeviceKind::Iscsi => {
                 let app = Router::new().fallback(answer).with_state((script, seen.clone()));
                 tokio::spawn(async move { axum::serve(listener, app).await.unwrap() })
             }
-            Face::Cloud(mood) => {
+            DeviceKind::Cloud(behavior) => {
                 let address = listener.local_addr().unwrap();
-                let app =
-                    Router::new().fallback(cloud::answer).with_state((script, mood, seen.clone(), address));
+                let app = Router::new().fallback(cloud::answer).with_state((
+                    script,
+                    behavior,
+                    seen.clone(),
+                    address,
+                ));
                 tokio::spawn(async move { axum::serve(listener, app).await.unwrap() })
             }
-            Face::Ovsdb | Face::Exec => tokio::spawn(ovsdb::serve(listener, script, seen.clone())),
+            DeviceKind::Ovsdb | DeviceKind::Exec => {
+                tokio::spawn(ovsdb::serve(listener, script, seen.clone()))
+            }
         };
         Device { face, url, seen, task: Some(task), _port: None, programs: None }
     }
 
     /// An address at which nobody listens.
-    pub(crate) fn gone(face: Face) -> Device {
-        if face == Face::Exec {
+    pub(crate) fn gone(face: DeviceKind) -> Device {
+        if face == DeviceKind::Exec {
             return exec::device(None);
         }
         let port = TcpSocket::new_v4().unwrap();
@@ -143,7 +149,7 @@ impl Device {
         Device { face, url, seen: Arc::default(), task: None, _port: Some(port), programs: None }
     }
 
-    pub(crate) fn face(&self) -> Face {
+    pub(crate) fn face(&self) -> DeviceKind {
         self.face
     }
 
@@ -153,7 +159,7 @@ impl Device {
 
     /// Requests for a change so far.
     pub(crate) fn changes(&self) -> usize {
-        if self.face == Face::Exec {
+        if self.face == DeviceKind::Exec {
             return self.counted("act").0;
         }
         self.seen.lock().unwrap().changes
@@ -166,7 +172,7 @@ impl Device {
 
     /// Requests for a reading so far.
     pub(crate) fn looks(&self) -> usize {
-        if self.face == Face::Exec {
+        if self.face == DeviceKind::Exec {
             return self.counted("look").0;
         }
         self.seen.lock().unwrap().looks
@@ -174,17 +180,17 @@ impl Device {
 
     /// Those after the first request for a change.
     pub(crate) fn looks_since(&self) -> usize {
-        if self.face == Face::Exec {
+        if self.face == DeviceKind::Exec {
             return self.counted("look").1;
         }
         self.seen.lock().unwrap().looks_since
     }
 }
 
-fn url(face: Face, address: SocketAddr) -> String {
+fn url(face: DeviceKind, address: SocketAddr) -> String {
     let scheme = match face {
-        Face::Rack | Face::Iscsi | Face::Cloud(_) => "http",
-        Face::Ovsdb | Face::Exec => "tcp",
+        DeviceKind::Rack | DeviceKind::Iscsi | DeviceKind::Cloud(_) => "http",
+        DeviceKind::Ovsdb | DeviceKind::Exec => "tcp",
     };
     format!("{scheme}://{address}")
 }
@@ -198,7 +204,7 @@ impl Drop for Device {
 }
 
 async fn answer(
-    State((script, seen)): State<(Script, Arc<Mutex<Seen>>)>,
+    State((script, seen)): State<(Script, Arc<Mutex<DeviceLog>>)>,
     request: Request<Body>,
 ) -> Response {
     let path = request.uri().path().to_owned();
@@ -242,7 +248,7 @@ async fn answer(
     StatusCode::OK.into_response()
 }
 
-fn done(seen: &Mutex<Seen>, path: String, body: Vec<u8>) {
+fn done(seen: &Mutex<DeviceLog>, path: String, body: Vec<u8>) {
     seen.lock().unwrap().done.insert(path, body);
 }
 
@@ -260,7 +266,7 @@ fn token(path: &str, body: &[u8]) -> LogIndex {
     }
 }
 
-async fn look(script: Script, seen: &Mutex<Seen>, path: &str) -> Response {
+async fn look(script: Script, seen: &Mutex<DeviceLog>, path: &str) -> Response {
     seen.lock().unwrap().looked_at();
     if matches!(script, Script::HangOnLook) {
         std::future::pending::<()>().await;
@@ -273,7 +279,7 @@ async fn look(script: Script, seen: &Mutex<Seen>, path: &str) -> Response {
     }
     if matches!(script, Script::HasNothing) {
         let error = format!("there is no {}", path.rsplit('/').next().unwrap());
-        return (StatusCode::NOT_FOUND, Json(NotThere { error })).into_response();
+        return (StatusCode::NOT_FOUND, Json(NotFoundResponse { error })).into_response();
     }
     let mut seen = seen.lock().unwrap();
     if let Some((looks, path, body)) = seen.late.take() {
@@ -329,7 +335,7 @@ fn port_state(script: Script, port: &str, change: Option<&Vec<u8>>) -> PortState
         ("sw1%2F4", None) => PortSetting::Closed,
         other => panic!("{other:?}"),
     };
-    let link = matches!(script, Script::NoLink).then_some(Link::Down);
+    let link = matches!(script, Script::NoLink).then_some(PortLinkState::Down);
     PortState { setting, newest: change.map_or(LogIndex(0), |body| token("/v1/ports/", body)), link }
 }
 

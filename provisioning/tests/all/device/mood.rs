@@ -7,7 +7,7 @@ const THEIRS: &str = "shop";
 pub(crate) const LIO: &str = "storage@lio";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mood {
+pub(crate) enum CloudVariant {
     /// 2025.2, set up for isolation: `neutron`, LIO, nodes of our own project.
     Flamingo,
     /// 2025.1 with its defaults: `flat`, LVM with tgtadm; nodes of another project.
@@ -18,22 +18,23 @@ pub(crate) enum Mood {
     Victoria,
 }
 
-impl Mood {
-    pub(crate) const ALL: [Mood; 4] = [Mood::Flamingo, Mood::Epoxy, Mood::Caracal, Mood::Victoria];
+impl CloudVariant {
+    pub(crate) const ALL: [CloudVariant; 4] =
+        [CloudVariant::Flamingo, CloudVariant::Epoxy, CloudVariant::Caracal, CloudVariant::Victoria];
 
     /// The newest API versions of Ironic and Cinder.
     pub(super) fn versions(self) -> (&'static str, &'static str) {
         match self {
-            Mood::Flamingo => ("1.101", "3.71"),
-            Mood::Epoxy => ("1.96", "3.71"),
-            Mood::Caracal => ("1.90", "3.71"),
-            Mood::Victoria => ("1.68", "3.62"),
+            CloudVariant::Flamingo => ("1.101", "3.71"),
+            CloudVariant::Epoxy => ("1.96", "3.71"),
+            CloudVariant::Caracal => ("1.90", "3.71"),
+            CloudVariant::Victoria => ("1.68", "3.62"),
         }
     }
 
     /// Whether a node that has lost its attachments and bindings is really cut off.
     pub(crate) fn isolates(self) -> bool {
-        matches!(self, Mood::Flamingo | Mood::Caracal)
+        matches!(self, CloudVariant::Flamingo | CloudVariant::Caracal)
     }
 
     pub(super) fn network_interface(self) -> &'static str {
@@ -42,37 +43,37 @@ impl Mood {
 
     pub(super) fn volume_host(self) -> Option<String> {
         match self {
-            Mood::Flamingo | Mood::Caracal => Some(format!("{LIO}#pool")),
-            Mood::Epoxy => Some("storage@lvm#lvm".to_owned()),
-            Mood::Victoria => None,
+            CloudVariant::Flamingo | CloudVariant::Caracal => Some(format!("{LIO}#pool")),
+            CloudVariant::Epoxy => Some("storage@lvm#lvm".to_owned()),
+            CloudVariant::Victoria => None,
         }
     }
 
     /// Owner and lessee of the nodes.
     pub(super) fn projects(self) -> [Option<&'static str>; 2] {
         match self {
-            Mood::Flamingo => [Some(OURS), None],
-            Mood::Epoxy => [Some(THEIRS), None],
-            Mood::Caracal => [None, Some(THEIRS)],
-            Mood::Victoria => [None, None],
+            CloudVariant::Flamingo => [Some(OURS), None],
+            CloudVariant::Epoxy => [Some(THEIRS), None],
+            CloudVariant::Caracal => [None, Some(THEIRS)],
+            CloudVariant::Victoria => [None, None],
         }
     }
 
     /// Whether an allocation that names this owner finds the node (ironic/api/controllers/v1/allocation.py).
     pub(super) fn allocates_for(self, owner: Option<&str>) -> bool {
-        let owner = owner.or((self != Mood::Victoria).then_some(OURS));
+        let owner = owner.or((self != CloudVariant::Victoria).then_some(OURS));
         owner.is_none() || self.projects().contains(&owner)
     }
 
     pub(super) fn binds_before_deployment(self) -> bool {
-        self == Mood::Flamingo
+        self == CloudVariant::Flamingo
     }
 
     pub(super) fn has_nova(self) -> bool {
-        self == Mood::Caracal
+        self == CloudVariant::Caracal
     }
 
     pub(super) fn has_bonds(self) -> bool {
-        self == Mood::Caracal
+        self == CloudVariant::Caracal
     }
 }

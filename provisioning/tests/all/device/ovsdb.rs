@@ -1,6 +1,6 @@
 //! A switch's database (RFC 7047) as far as the provider uses it: two ports, `sw1/3` open and `sw1/4` parked.
 
-use super::{Script, Seen};
+use super::{DeviceLog, Script};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ struct Database {
     late: Option<(usize, String, Value)>,
 }
 
-pub(super) async fn serve(listener: TcpListener, script: Script, seen: Arc<Mutex<Seen>>) {
+pub(super) async fn serve(listener: TcpListener, script: Script, seen: Arc<Mutex<DeviceLog>>) {
     let port = |tag: u16, protected: bool| {
         let ids = match script {
             Script::SeenToken(newest) => json!([["ha-token", newest.0.to_string()], ["owner", "somebody"]]),
@@ -36,7 +36,12 @@ pub(super) async fn serve(listener: TcpListener, script: Script, seen: Arc<Mutex
     }
 }
 
-async fn talk(mut stream: TcpStream, script: Script, seen: Arc<Mutex<Seen>>, database: Arc<Mutex<Database>>) {
+async fn talk(
+    mut stream: TcpStream,
+    script: Script,
+    seen: Arc<Mutex<DeviceLog>>,
+    database: Arc<Mutex<Database>>,
+) {
     let mut read = vec![];
     loop {
         let mut values = serde_json::Deserializer::from_slice(&read).into_iter::<Value>();

@@ -6,20 +6,20 @@ use provisioning::Provider;
 use std::os::unix::fs::FileExt;
 use vocabulary::{Bytes, Chap};
 
-impl Side {
-    async fn as_it_is(bed: &Bed, name: &str) -> Side {
+impl PlanNode {
+    async fn as_it_is(bed: &LiveFixture, name: &str) -> PlanNode {
         let node = bed.raw("GET", 385, &format!("/v1/nodes/{name}"), Value::Null).await;
         let uuid = node["uuid"].as_str().unwrap();
-        Side { name: name.parse().unwrap(), uuid: uuid.parse().unwrap(), nic: uuid.parse().unwrap() }
+        PlanNode { name: name.parse().unwrap(), uuid: uuid.parse().unwrap(), nic: uuid.parse().unwrap() }
     }
 
-    async fn make(&self, bed: &Bed, name: &str) -> Outcome {
+    async fn make(&self, bed: &LiveFixture, name: &str) -> Outcome {
         let (node, provider, volume) = (self.name.clone(), "cloud".parse().unwrap(), name.parse().unwrap());
         bed.does(Action::MakeVolume { node, provider, volume, size: Bytes(600 << 20) }, &self.uuid).await
     }
 
     /// What the leader would tell its guard, as libiscsi writes it.
-    async fn url(&self, bed: &Bed, volume: &VolumeId) -> Option<String> {
+    async fn url(&self, bed: &LiveFixture, volume: &VolumeId) -> Option<String> {
         let volume = volume.as_str().parse().unwrap();
         let login = bed.provider.login(&volume, self.uuid.as_str(), within(PATIENCE)).await.ok()?;
         let account = login.chap.map(|Chap { user, secret }| format!("{user}%{secret}@")).unwrap_or_default();
@@ -44,15 +44,15 @@ fn backdate_snapshots(volume: &VolumeId) {
 
 #[track_caller]
 fn read_back(outcome: Outcome) -> String {
-    let Outcome::Done(Seen::ReadBack(reading)) = outcome else { panic!("{outcome:?}") };
+    let Outcome::Done(Confirmation::ReadBack(reading)) = outcome else { panic!("{outcome:?}") };
     reading
 }
 
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn volume_for_a_disk_is_made_once_restored_and_moved() {
-    let bed = Bed::new().await;
-    let (old, spare) = (Side::as_it_is(&bed, "rf1").await, Side::as_it_is(&bed, "rf2").await);
+    let bed = LiveFixture::new().await;
+    let (old, spare) = (PlanNode::as_it_is(&bed, "rf1").await, PlanNode::as_it_is(&bed, "rf2").await);
     let name = new_name("web");
     let volume: VolumeId = read_back(old.make(&bed, &name).await).parse().unwrap();
     assert_eq!(read_back(old.make(&bed, &name).await), volume.as_str());
@@ -86,7 +86,7 @@ async fn volume_for_a_disk_is_made_once_restored_and_moved() {
             plan: None,
             action: Action::Restore { node, provider, volume, name },
         };
-        carry_out(&bed.provider, &effect, Some(spare.uuid.as_str()), &Always, within(PATIENCE)).await
+        carry_out(&bed.provider, &effect, Some(spare.uuid.as_str()), &AlwaysPermit, within(PATIENCE)).await
     };
     let held = restore(2, 10).await;
     assert!(matches!(held, Outcome::Refused(Refusal::HeldByOther(_))), "{held:?}");
@@ -113,13 +113,13 @@ async fn volume_for_a_disk_is_made_once_restored_and_moved() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn volume_for_a_disk_that_was_left_half_attached_is_finished_and_its_secret_told() {
-    let bed = Bed::new().await;
-    let (side, name) = (Side::as_it_is(&bed, "rf1").await, new_name("db"));
+    let bed = LiveFixture::new().await;
+    let (side, name) = (PlanNode::as_it_is(&bed, "rf1").await, new_name("db"));
     let volume = bed.new_volume("tgtadm").await;
     let ours = json!({ "volume": { "name": name, "metadata": { "ha_disk_copy": "nobody" } } });
     bed.raw("PUT", 776, &format!("/v3/volumes/{volume}"), ours).await;
     let (volumes, holder) = (bed.cloud.volumes(), Some(side.uuid.as_str()));
-    volumes.create_attachment(&volume, holder, None, &Always, within(PATIENCE)).await.unwrap();
+    volumes.create_attachment(&volume, holder, None, &AlwaysPermit, within(PATIENCE)).await.unwrap();
 
     assert_eq!(read_back(side.make(&bed, &name).await), volume.as_str());
     assert_eq!(volumes.attachments(&volume, within(PATIENCE)).await.unwrap().len(), 1);

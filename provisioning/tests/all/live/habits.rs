@@ -3,7 +3,7 @@
 use super::*;
 use vocabulary::{SwitchPort, Volume};
 
-pub(super) fn revoke(volume: &VolumeId, side: &Side) -> Action {
+pub(super) fn revoke(volume: &VolumeId, side: &PlanNode) -> Action {
     Action::Revoke {
         node: side.name.clone(),
         provider: "cloud".parse().unwrap(),
@@ -12,7 +12,12 @@ pub(super) fn revoke(volume: &VolumeId, side: &Side) -> Action {
 }
 
 /// Attaches with Ironic's three calls (ironic/common/cinder.py). Returns the URL to log in at, with the CHAP secret.
-pub(super) async fn attach_as_ironic(bed: &Bed, volume: &VolumeId, name: &str, instance: &str) -> String {
+pub(super) async fn attach_as_ironic(
+    bed: &LiveFixture,
+    volume: &VolumeId,
+    name: &str,
+    instance: &str,
+) -> String {
     let act = async |body| bed.raw("POST", 776, &format!("/v3/volumes/{volume}/action"), body).await;
     act(json!({ "os-reserve": {} })).await;
     let url = connect(bed, volume, name, instance).await;
@@ -21,7 +26,7 @@ pub(super) async fn attach_as_ironic(bed: &Bed, volume: &VolumeId, name: &str, i
 }
 
 /// Exports the volume to this initiator and returns the URL.
-pub(super) async fn connect(bed: &Bed, volume: &VolumeId, name: &str, host: &str) -> String {
+pub(super) async fn connect(bed: &LiveFixture, volume: &VolumeId, name: &str, host: &str) -> String {
     let connector = json!({ "initiator": format!("iqn.2026-01.test:{name}"), "host": host });
     let body = json!({ "os-initialize_connection": { "connector": connector } });
     let answer = bed.raw("POST", 776, &format!("/v3/volumes/{volume}/action"), body).await;
@@ -31,7 +36,7 @@ pub(super) async fn connect(bed: &Bed, volume: &VolumeId, name: &str, host: &str
     format!("iscsi://{user}%{secret}@{portal}/{target}/{}", data["target_lun"])
 }
 
-pub(super) fn logs_in(side: &Side, url: &str) -> bool {
+pub(super) fn logs_in(side: &PlanNode, url: &str) -> bool {
     let initiator = format!("iqn.2026-01.test:{}", side.name);
     std::process::Command::new("iscsi-inq").args(["-i", &initiator, url]).output().unwrap().status.success()
 }
@@ -39,8 +44,8 @@ pub(super) fn logs_in(side: &Side, url: &str) -> bool {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn with_tgtadm_a_detached_node_is_out_only_until_the_spare_is_attached() {
-    let bed = Bed::new().await;
-    let (old, volume) = (Side::fresh(&bed, "san1").await, bed.new_volume("tgtadm").await);
+    let bed = LiveFixture::new().await;
+    let (old, volume) = (PlanNode::fresh(&bed, "san1").await, bed.new_volume("tgtadm").await);
     let asked = Check::Volume(Volume {
         provider: "cloud".parse().unwrap(),
         volume: volume.as_str().parse().unwrap(),
@@ -57,7 +62,7 @@ async fn with_tgtadm_a_detached_node_is_out_only_until_the_spare_is_attached() {
     let spare = "22222222-2222-4222-8222-222222222222";
     attach_as_ironic(&bed, &volume, "spare", spare).await;
     assert!(logs_in(&old, &url), "the old secret opens the new export, so this back end proves nothing");
-    bed.cloud.volumes().detach(&attachment, &Always, within(PATIENCE)).await.unwrap();
+    bed.cloud.volumes().detach(&attachment, &AlwaysPermit, within(PATIENCE)).await.unwrap();
     assert!(logs_in(&old, &url), "a late copy leaves the spare's export alone");
     assert_eq!(bed.holders(&volume).await, [spare.to_owned()].into());
 }
@@ -65,8 +70,8 @@ async fn with_tgtadm_a_detached_node_is_out_only_until_the_spare_is_attached() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_volume_that_nova_attached_for_the_nodes_server_is_revoked() {
-    let bed = Bed::new().await;
-    let (old, volume) = (Side::fresh(&bed, "san2").await, bed.new_volume("filetgt").await);
+    let bed = LiveFixture::new().await;
+    let (old, volume) = (PlanNode::fresh(&bed, "san2").await, bed.new_volume("filetgt").await);
     let server = "abababab-abab-4bab-8bab-abababababab";
     bed.attach(&volume, old.name.as_str(), server).await;
     let url = format!("iscsi://{}/iqn.2010-10.org.openstack:volume-{volume}/1", address(260));
@@ -84,14 +89,14 @@ async fn a_volume_that_nova_attached_for_the_nodes_server_is_revoked() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_port_moves_unproven_from_a_flat_node_without_an_owner_to_a_bond() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let (flat, bond, vif) =
-        tokio::join!(Side::fresh(&bed, "flat1"), Side::fresh(&bed, "bond1"), bed.new_port());
+        tokio::join!(PlanNode::fresh(&bed, "flat1"), PlanNode::fresh(&bed, "bond1"), bed.new_port());
     let provider = || "cloud".parse().unwrap();
     let claim = bed.does(Action::Claim { node: flat.name.clone(), provider: provider() }, &flat.uuid).await;
     assert!(matches!(&claim, Outcome::Refused(why) if why.to_string().contains("--owner")), "{claim:?}");
 
-    let found = async |side: &Side| {
+    let found = async |side: &PlanNode| {
         let port = SwitchPort { provider: provider(), port: side.nic.to_string() };
         check(&bed.provider, &Check::Port(port), within(PATIENCE)).await
     };
@@ -100,7 +105,7 @@ async fn a_port_moves_unproven_from_a_flat_node_without_an_owner_to_a_bond() {
     crate::done(bed.does(flat.attach_vif(&vif), &flat.uuid).await);
     assert_unproven(&bed.does(flat.close(), &flat.uuid).await, "network_interface=flat");
     crate::done(bed.does(bond.attach_vif(&vif), &bond.uuid).await);
-    bed.cloud.baremetal().detach_vif(&bond.uuid, &vif, &Always, within(PATIENCE)).await.unwrap();
+    bed.cloud.baremetal().detach_vif(&bond.uuid, &vif, &AlwaysPermit, within(PATIENCE)).await.unwrap();
     bed.raw("DELETE", 696, &format!("/v2.0/ports/{vif}"), Value::Null).await;
 }
 
@@ -108,7 +113,7 @@ async fn a_port_moves_unproven_from_a_flat_node_without_an_owner_to_a_bond() {
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn neutron_reports_a_port_as_unbound_although_its_switch_failed() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let path = format!("/v2.0/ports/{}", bed.new_port().await);
     let link = json!({ "switch_info": "broken", "switch_id": "52:54:00:00:00:02", "port_id": "Ethernet1" });
     let bind = json!({ "port": { "binding:host_id": "somewhere", "binding:profile": { "local_link_information": [link] } } });

@@ -50,17 +50,17 @@ enum Access {
 use Access::{KeepsWriting, LockedOut, WritesAfterNewLogin};
 
 /// The node that is to be cut off. It remembers the target and its CHAP secret.
-struct Old {
+struct OldNode {
     name: &'static str,
     url: String,
     session: Writer,
 }
 
-impl Old {
-    fn start(name: &'static str, url: String) -> Old {
+impl OldNode {
+    fn start(name: &'static str, url: String) -> OldNode {
         let mut session = Writer::start(name, &url);
         assert!(session.writes(), "{name} cannot write to begin with");
-        Old { name, url, session }
+        OldNode { name, url, session }
     }
 
     fn access(&mut self) -> Access {
@@ -73,7 +73,7 @@ impl Old {
         }
     }
 
-    async fn access_beside_spare(&mut self, bed: &Bed, volume: &VolumeId) -> Access {
+    async fn access_beside_spare(&mut self, bed: &LiveFixture, volume: &VolumeId) -> Access {
         let url = attach_as_ironic(bed, volume, SPARE_NAME, SPARE).await;
         assert!(Writer::start(SPARE_NAME, &url).writes(), "the spare cannot write");
         self.access()
@@ -83,7 +83,7 @@ impl Old {
 #[tokio::test]
 #[ignore = "needs real services: make test-lvm"]
 async fn which_call_ends_access_depends_on_the_target_helper() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let (volumes, instance) = (bed.cloud.volumes(), "11111111-1111-4111-8111-111111111111");
     for (kind, expected) in [
         ("lvm-tgtadm", [KeepsWriting, KeepsWriting, LockedOut, WritesAfterNewLogin]),
@@ -91,8 +91,8 @@ async fn which_call_ends_access_depends_on_the_target_helper() {
     ] {
         let volume = bed.new_volume(kind).await;
         let attachment = async || volumes.attachments(&volume, within(PATIENCE)).await.unwrap().remove(0);
-        let mut old = Old::start(OLD, attach_as_ironic(&bed, &volume, OLD, instance).await);
-        volumes.delete_attachment(&attachment().await.id, &Always, within(PATIENCE)).await.unwrap();
+        let mut old = OldNode::start(OLD, attach_as_ironic(&bed, &volume, OLD, instance).await);
+        volumes.delete_attachment(&attachment().await.id, &AlwaysPermit, within(PATIENCE)).await.unwrap();
         let deleted = old.access();
 
         attach_as_ironic(&bed, &volume, OLD, instance).await;
@@ -100,7 +100,7 @@ async fn which_call_ends_access_depends_on_the_target_helper() {
         let end = json!({ "os-terminate_connection": { "connector": { "initiator": iqn(OLD) } } });
         bed.raw("POST", 776, &format!("/v3/volumes/{volume}/action"), end).await;
         let terminated = old.access();
-        volumes.detach(&attachment().await, &Always, within(PATIENCE)).await.unwrap();
+        volumes.detach(&attachment().await, &AlwaysPermit, within(PATIENCE)).await.unwrap();
         let detached = old.access();
         let reused = old.access_beside_spare(&bed, &volume).await;
         assert_eq!([deleted, terminated, detached, reused], expected, "{kind}");
@@ -110,13 +110,13 @@ async fn which_call_ends_access_depends_on_the_target_helper() {
 #[tokio::test]
 #[ignore = "needs real services: make test-lvm"]
 async fn a_revoke_is_proven_only_if_the_old_node_stays_out() {
-    let bed = Bed::new().await;
-    let side = Side::fresh(&bed, "san1").await;
+    let bed = LiveFixture::new().await;
+    let side = PlanNode::fresh(&bed, "san1").await;
     let connectors =
         bed.cloud.baremetal().volume_connectors(Some(&side.uuid), within(PATIENCE)).await.unwrap();
     let rename = json!([{ "op": "replace", "path": "/connector_id", "value": iqn(OLD) }]);
     bed.raw("PATCH", 385, &format!("/v1/volume/connectors/{}", connectors[0].uuid), rename).await;
-    for (kind, name, doubt, expected) in [
+    for (kind, name, caveat, expected) in [
         ("lvm-tgtadm", OLD, Some("storage@lvm-tgtadm"), [LockedOut, WritesAfterNewLogin]),
         ("lvm-lioadm", OLD, None, [LockedOut, LockedOut]),
         ("lvm-lioadm", RENAMED, None, [LockedOut, LockedOut]),
@@ -124,10 +124,10 @@ async fn a_revoke_is_proven_only_if_the_old_node_stays_out() {
         ("lvm-lioadm-multi", RENAMED, Some("multi-attach"), [KeepsWriting, KeepsWriting]),
     ] {
         let volume = bed.new_volume(kind).await;
-        let mut old = Old::start(name, attach_as_ironic(&bed, &volume, name, side.uuid.as_str()).await);
+        let mut old = OldNode::start(name, attach_as_ironic(&bed, &volume, name, side.uuid.as_str()).await);
         let outcome = bed.does(revoke(&volume, &side), &side.uuid).await;
         assert_eq!([old.access(), old.access_beside_spare(&bed, &volume).await], expected, "{kind}, {name}");
-        match doubt {
+        match caveat {
             Some(reason) => assert_unproven(&outcome, reason),
             None => assert!(is_done(&outcome), "{kind}, {name}: {outcome:?}"),
         }
@@ -137,7 +137,7 @@ async fn a_revoke_is_proven_only_if_the_old_node_stays_out() {
     let volume = bed.new_volume("lvm-lioadm").await;
     let (server, node) = ("abababab-abab-4bab-8bab-abababababab", format!("/v1/nodes/{}", side.uuid));
     bed.attach(&volume, OLD, server).await;
-    let mut old = Old::start(OLD, connect(&bed, &volume, OLD, server).await);
+    let mut old = OldNode::start(OLD, connect(&bed, &volume, OLD, server).await);
     bed.raw("PATCH", 385, &node, json!([{ "op": "add", "path": "/instance_uuid", "value": server }])).await;
     let outcome = bed.does(revoke(&volume, &side), &side.uuid).await;
     bed.raw("PATCH", 385, &node, json!([{ "op": "remove", "path": "/instance_uuid" }])).await;

@@ -1,14 +1,14 @@
 //! A spare gets its port and is deployed by Ironic 29.0 (2025.1), which binds late and writes no network data.
 //! `chaos-tests/openstack/older-ironic` records the real service; every test run plays the recording.
 
-use crate::live::Bed;
+use crate::live::LiveFixture;
 use crate::support::player::Player;
 use crate::support::recorder::Recorder;
 use crate::support::within;
 use crate::testbed::{self, address};
-use crate::{Always, done};
+use crate::{AlwaysPermit, done};
 use openstack::ProvisionState;
-use provisioning::{Backend, Provider, Us, Wish, carry_out};
+use provisioning::{Backend, ClusterContext, DesiredState, Provider, carry_out};
 use vocabulary::{
     Action, CloudAccess, CloudTrust, Deployment, Effect, Epoch, LogIndex, ProviderKind, Sealed,
 };
@@ -24,15 +24,17 @@ async fn take_over(keystone: String, [holder, port, vif, image]: [String; 4]) {
         deployments: [("web".to_owned(), deployment)].into(),
         trust: CloudTrust::default(),
     };
-    let cloud = Backend::from_config(&kind, testbed::PASSWORD.as_bytes(), Us::nobody()).unwrap();
+    let cloud =
+        Backend::from_config(&kind, testbed::PASSWORD.as_bytes(), ClusterContext::placeholder()).unwrap();
     let (node, token) = (|| "rf2".parse().unwrap(), LogIndex(7));
     let action = Action::AttachVif { node: node(), provider: "cloud".parse().unwrap(), port, vif };
     let attached =
-        carry_out(&cloud, &Effect { token, plan: None, action }, Some(&holder), &Always, within(60)).await;
+        carry_out(&cloud, &Effect { token, plan: None, action }, Some(&holder), &AlwaysPermit, within(60))
+            .await;
     assert_eq!(done(attached), "attached; the deployment will bind it");
     let (instance, image) = ("web".parse().unwrap(), "web".to_owned());
-    let boots = Wish::Boots { node: node(), holder: Some(holder), instance, image, epoch: Epoch(2) };
-    cloud.act(&boots, token, &Always, within(60)).await.unwrap();
+    let boots = DesiredState::Boots { node: node(), holder: Some(holder), instance, image, epoch: Epoch(2) };
+    cloud.act(&boots, token, &AlwaysPermit, within(60)).await.unwrap();
 }
 
 #[tokio::test]
@@ -45,7 +47,7 @@ async fn a_spare_is_deployed_although_its_port_is_not_bound_yet() {
 #[tokio::test]
 #[ignore = "needs Ironic 29.0: chaos-tests/openstack/older-ironic"]
 async fn record() {
-    let bed = Bed::new().await;
+    let bed = LiveFixture::new().await;
     let ((node, nic), port) = (bed.fresh("rf2").await, bed.new_port().await);
     let services = [("keystone", testbed::KEYSTONE), ("baremetal", 385), ("network", 696), ("volume", 776)];
     let recorder = Recorder::new(&services.map(|(name, offset)| (name, address(offset)))).await;

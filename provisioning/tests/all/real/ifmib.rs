@@ -1,35 +1,35 @@
 //! The provider `agent` with Debian's `fence_ifmib` against `snmpd`.
 
 use crate::snmpd::{PORT, READ_WRITE, Snmpd};
-use crate::{Always, PATIENCE, done};
-use fence_agents::Installed;
-use provisioning::agent::Ports;
+use crate::{AlwaysPermit, PATIENCE, done};
+use fence_agents::InstalledAgents;
+use provisioning::agent::AgentPorts;
 use tokio::time::Instant;
 use vocabulary::*;
 
-fn ports(snmpd: &Snmpd, vlan: &str) -> Ports {
+fn ports(snmpd: &Snmpd, vlan: &str) -> AgentPorts {
     let text = format!(
         "name = 'sw'\nkind = 'agent'\nagent = 'fence_ifmib'\nparameters = {{ {} }}\nsecrets.community = '{READ_WRITE}'\n{vlan}",
         snmpd.parameters()
     );
     let ProviderKind::Agent(switch) = toml::from_str::<Provider>(&text).unwrap().kind else { panic!() };
-    let agent =
-        Installed::default().agent(&switch.device, Switches::Port, |it| Ok(it.0.clone().into_bytes().into()));
-    Ports::new(agent.unwrap(), switch)
+    let agent = InstalledAgents::default()
+        .agent(&switch.device, SwitchTarget::Port, |it| Ok(it.0.clone().into_bytes().into()));
+    AgentPorts::new(agent.unwrap(), switch)
 }
 
 /// Opens the port into the VLAN, or closes it.
-async fn set(ports: &Ports, port: &str, vlan: Option<u16>) -> Outcome {
+async fn set(ports: &AgentPorts, port: &str, vlan: Option<u16>) -> Outcome {
     let (node, provider, port) = ("n1".parse().unwrap(), "sw".parse().unwrap(), port.to_owned());
     let action = match vlan {
         Some(vlan) => Action::OpenPort { node, provider, port, vlan, tagged: [].into(), mac: None },
         None => Action::ClosePort { node, provider, port },
     };
     let effect = Effect { token: LogIndex(7), plan: None, action };
-    provisioning::carry_out(ports, &effect, None, &Always, Instant::now() + PATIENCE).await
+    provisioning::carry_out(ports, &effect, None, &AlwaysPermit, Instant::now() + PATIENCE).await
 }
 
-async fn check(ports: &Ports, port: &str) -> Finding {
+async fn check(ports: &AgentPorts, port: &str) -> Finding {
     let check = Check::Port(SwitchPort { provider: "sw".parse().unwrap(), port: port.to_owned() });
     provisioning::check(ports, &check, Instant::now() + PATIENCE).await
 }
@@ -54,7 +54,7 @@ async fn a_port_that_was_never_seen_on_proves_nothing_and_is_told_beforehand() {
     let snmpd = Snmpd::start();
     snmpd.set(PORT, 2, false);
     let (ethernet, storage) = (ports(&snmpd, "vlan = 10"), ports(&snmpd, ""));
-    assert!(matches!(set(&ethernet, "7", None).await, Outcome::Done(Seen::Asked(_))));
+    assert!(matches!(set(&ethernet, "7", None).await, Outcome::Done(Confirmation::Asked(_))));
     assert!(matches!(check(&ethernet, "7").await, Finding::Absent(why) if why.contains("lists no port 7")));
     assert_eq!(check(&ethernet, "eth1").await, Finding::Fine);
     assert!(matches!(check(&ethernet, "eth2").await, Finding::Unprovable(_)));

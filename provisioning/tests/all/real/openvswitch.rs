@@ -1,8 +1,8 @@
 //! The `ovsdb` provider against the real Open vSwitch: `ovsdb-server` and `ovs-vswitchd` (userspace datapath), over TCP and TLS.
 
 use crate::own_address::own_address;
-use crate::{Always, PATIENCE, done};
-use provisioning::{Backend, Us, carry_out, check};
+use crate::{AlwaysPermit, PATIENCE, done};
+use provisioning::{Backend, ClusterContext, carry_out, check};
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
@@ -12,8 +12,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::Instant;
 use vocabulary::{
-    Action, Check, Effect, Finding, LogIndex, Outcome, OvsdbTls, PlanId, ProviderKind, Refusal, Sealed, Seen,
-    SwitchPort,
+    Action, Check, Confirmation, Effect, Finding, LogIndex, Outcome, OvsdbTls, PlanId, ProviderKind, Refusal,
+    Sealed, SwitchPort,
 };
 
 const PARK: u16 = 4000;
@@ -132,7 +132,7 @@ impl Switch {
 
     fn plain(&self) -> Backend {
         let kind = ProviderKind::Ovsdb { url: format!("tcp://{}", self.tcp), park_vlan: PARK, tls: None };
-        Backend::from_config(&kind, b"", Us::nobody()).unwrap()
+        Backend::from_config(&kind, b"", ClusterContext::placeholder()).unwrap()
     }
 
     /// Over TLS, trusting the authority in this file.
@@ -142,7 +142,7 @@ impl Switch {
         let tls = OvsdbTls { ca: read(ca), certificate: read("ours-cert.pem"), key: Sealed(String::new()) };
         let kind =
             ProviderKind::Ovsdb { url: format!("ssl://{}", self.ssl), park_vlan: PARK, tls: Some(tls) };
-        Backend::from_config(&kind, key.as_bytes(), Us::nobody()).unwrap()
+        Backend::from_config(&kind, key.as_bytes(), ClusterContext::placeholder()).unwrap()
     }
 }
 
@@ -201,7 +201,7 @@ pub(super) fn open(port: &str, vlan: u16) -> Action {
 
 async fn carry(backend: &Backend, action: &Action, token: u64) -> Outcome {
     let effect = Effect { token: LogIndex(token), plan: Some(PlanId(1)), action: action.clone() };
-    carry_out(backend, &effect, None, &Always, Instant::now() + PATIENCE).await
+    carry_out(backend, &effect, None, &AlwaysPermit, Instant::now() + PATIENCE).await
 }
 
 #[tokio::test]
@@ -278,7 +278,7 @@ async fn a_switch_whose_daemon_is_dead_has_closed_nothing() {
     daemon.wait().unwrap();
     let effect = Effect { token: LogIndex(7), plan: Some(PlanId(1)), action: close("p1") };
     let deadline = Instant::now() + Duration::from_secs(1);
-    let outcome = carry_out(&switch.plain(), &effect, None, &Always, deadline).await;
+    let outcome = carry_out(&switch.plain(), &effect, None, &AlwaysPermit, deadline).await;
     let Outcome::Unknown(why) = outcome else { panic!("{outcome:?}") };
     assert!(why.to_string().contains("not yet applied by the switch"), "{why}");
 }
@@ -293,7 +293,7 @@ async fn only_asked(switch: &Switch, port: &str, why: &str) {
     let finding = found(switch, port).await;
     assert!(matches!(&finding, Finding::Unprovable(it) if it.contains(why)), "{finding:?}");
     let outcome = carry(&switch.plain(), &close(port), 7).await;
-    assert!(matches!(&outcome, Outcome::Done(Seen::Asked(it)) if it.contains(why)), "{outcome:?}");
+    assert!(matches!(&outcome, Outcome::Done(Confirmation::Asked(it)) if it.contains(why)), "{outcome:?}");
 }
 
 #[tokio::test]

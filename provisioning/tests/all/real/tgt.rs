@@ -5,12 +5,12 @@ mod made;
 mod proofs;
 
 use crate::own_address::own_address;
-use crate::{Always, PATIENCE, done};
+use crate::{AlwaysPermit, PATIENCE, done};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use provisioning::storage::Config;
-use provisioning::storage::show::{self, Target};
-use provisioning::{Backend, Us, carry_out, check};
+use provisioning::storage::show::{self, TgtTarget};
+use provisioning::{Backend, ClusterContext, carry_out, check};
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
@@ -21,8 +21,8 @@ use std::time::{Duration, Instant as Clock};
 use tempfile::TempDir;
 use tokio::time::Instant;
 use vocabulary::{
-    Action, BackupId, Check, Doubt, Effect, Finding, LogIndex, Outcome, PlanId, ProviderKind, Refusal,
-    Sealed, SnapshotName, Volume,
+    Action, BackupId, Check, Effect, Finding, LogIndex, Outcome, PlanId, ProviderKind, Refusal, Sealed,
+    SnapshotName, UnknownReason, Volume,
 };
 
 const TOKEN: &str = "a-token-for-tests-only";
@@ -214,7 +214,7 @@ impl Host {
     }
 
     /// The volume's target, by tgt itself.
-    fn target(&self) -> Option<Target> {
+    fn target(&self) -> Option<TgtTarget> {
         let shown = self.tgtadm(&["--mode", "target", "--op", "show"]).unwrap();
         let mut targets = show::targets(&shown).unwrap();
         assert_eq!(targets.remove(0).name, OTHER);
@@ -233,7 +233,7 @@ impl Host {
     fn backend_with(&self, ca: &str, token: &str) -> Backend {
         let url = format!("https://{}", self.api);
         let kind = ProviderKind::Iscsi { url, ca: Some(ca.to_owned()), token: Sealed(String::new()) };
-        Backend::from_config(&kind, token.as_bytes(), Us::nobody()).unwrap()
+        Backend::from_config(&kind, token.as_bytes(), ClusterContext::placeholder()).unwrap()
     }
 
     async fn carry(&self, action: &Action, initiator: &str, token: u64) -> Outcome {
@@ -242,7 +242,7 @@ impl Host {
 
     async fn carry_for(&self, action: &Action, initiator: &str, token: u64, time: Duration) -> Outcome {
         let effect = Effect { token: LogIndex(token), plan: Some(PlanId(1)), action: action.clone() };
-        carry_out(&self.backend(), &effect, Some(initiator), &Always, Instant::now() + time).await
+        carry_out(&self.backend(), &effect, Some(initiator), &AlwaysPermit, Instant::now() + time).await
     }
 
     /// A login from which nothing more is wanted: how tgt refuses it.
@@ -430,7 +430,7 @@ async fn after_a_restart_of_tgtd_the_holder_has_access_and_the_old_node_has_not(
     done(host.carry(&attach(), N2, 7).await);
     host.tgtd = None;
     let finding = host.asked().await;
-    assert!(matches!(finding, Finding::CannotTell(_)), "{finding:?}");
+    assert!(matches!(finding, Finding::Inconclusive(_)), "{finding:?}");
     let unknown = host.carry_for(&revoke(), N2, 8, Duration::from_secs(2)).await;
     assert!(matches!(unknown, Outcome::Refused(Refusal::Unreachable(_))), "never revoked: {unknown:?}");
     host.start_tgtd();
@@ -456,7 +456,7 @@ async fn of_a_tgtd_that_hangs_nobody_can_tell() {
     let tgtd = host.tgtd.as_ref().unwrap();
     tgtd.signal(Signal::SIGSTOP);
     let finding = host.asked().await;
-    assert!(matches!(&finding, Finding::CannotTell(why) if why.contains("did not answer")), "{finding:?}");
+    assert!(matches!(&finding, Finding::Inconclusive(why) if why.contains("did not answer")), "{finding:?}");
     tgtd.signal(Signal::SIGCONT);
     assert_eq!(host.asked().await, Finding::Fine);
     done(host.carry(&revoke(), N1, 6).await);
@@ -539,7 +539,7 @@ async fn what_somebody_else_lets_in_is_put_out() {
         .unwrap();
     let finding = host.asked().await;
     assert!(
-        matches!(&finding, Finding::CannotTell(why) if why.contains("iqn.2026-01.lab:old")),
+        matches!(&finding, Finding::Inconclusive(why) if why.contains("iqn.2026-01.lab:old")),
         "{finding:?}"
     );
     let unknown = host.carry_for(&revoke(), N1, 7, Duration::from_secs(2)).await;
@@ -555,7 +555,7 @@ async fn only_the_right_authority_and_token_will_do() {
     assert_eq!(ask(&host.backend(), "v9").await, Finding::Absent("there is no volume v9".to_owned()));
     let other = rcgen::generate_simple_self_signed(vec![host.api.ip().to_string()]).unwrap().cert.pem();
     for backend in [host.backend_with(&other, TOKEN), host.backend_with(&host.ca, "wrong")] {
-        assert!(matches!(ask(&backend, "v1").await, Finding::CannotTell(_)));
+        assert!(matches!(ask(&backend, "v1").await, Finding::Inconclusive(_)));
     }
     let unknown = host.carry(&attach(), "iqn.2026-01.lab:n9", 5).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = unknown else { panic!("{unknown:?}") };
@@ -659,7 +659,10 @@ async fn a_snapshot_that_fails_or_hangs_leaves_nothing_and_holds_nothing_up() {
     assert_eq!(host.snapshots(), [""; 0]);
     host.snapshots_first("[ $1 != create ] || { echo $$ >\"${0%/*}/pid\"; sleep 3600; }");
     let slow = host.carry_for(&snapshot(3), N2, 5, Duration::from_secs(2)).await;
-    assert!(matches!(slow, Outcome::Unknown(Doubt::NoAnswer { .. } | Doubt::NotSeen { .. })), "{slow:?}");
+    assert!(
+        matches!(slow, Outcome::Unknown(UnknownReason::NoAnswer { .. } | UnknownReason::NotSeen { .. })),
+        "{slow:?}"
+    );
     done(host.carry(&attach(), N2, 6).await);
     assert_eq!(host.login_node("n2"), Ok(()));
     let pid = fs::read_to_string(host.programs.as_ref().unwrap().path().join("pid")).unwrap();
@@ -762,7 +765,7 @@ async fn whether_snapshots_can_be_made_is_said_beforehand() {
     host.snapshots_first("echo 'no such pool' >&2; exit 1");
     assert!(checked().contains("no such pool"), "{}", checked());
     let finding = ask(&host).await;
-    assert!(matches!(&finding, Finding::CannotTell(why) if why.contains("no such pool")), "{finding:?}");
+    assert!(matches!(&finding, Finding::Inconclusive(why) if why.contains("no such pool")), "{finding:?}");
 }
 
 #[test]

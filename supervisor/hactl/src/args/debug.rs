@@ -1,4 +1,4 @@
-//! The verbs that help to report a fault.
+//! Arguments of `hactl debug`.
 
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -9,11 +9,11 @@ pub(crate) enum DebugVerb {
     #[command(
         after_help = "Example:\n  hactl debug bundle\n  hactl debug bundle INC-4711.tar.gz --events 5000"
     )]
-    Bundle(Bundling),
+    Bundle(BundleArgs),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Bundling {
+pub(crate) struct BundleArgs {
     /// Archive to write (default: named after the cluster and the time).
     #[arg(value_name = "FILE.tar.gz")]
     pub(crate) file: Option<PathBuf>,

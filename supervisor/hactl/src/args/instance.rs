@@ -1,6 +1,6 @@
-//! The verbs about instances.
+//! Arguments of `hactl instance`.
 
-use super::{Force, NodeConsole, PowerOn, PowerOrder, Wait, Watch, Writing, Yes};
+use super::{Force, NodeConsole, PowerOn, PowerOrder, Wait, Watch, WriteOptions, Yes};
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -204,7 +204,7 @@ pub(crate) struct InstanceAdd {
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) label: Vec<String>,
     #[command(flatten)]
-    pub(crate) writing: Writing,
+    pub(crate) writing: WriteOptions,
 }
 
 #[derive(Debug, Args)]
@@ -216,7 +216,7 @@ pub(crate) struct InstanceSet {
     #[arg(required = true, value_name = "KEY=VALUE")]
     pub(crate) changes: Vec<String>,
     #[command(flatten)]
-    pub(crate) writing: Writing,
+    pub(crate) writing: WriteOptions,
 }
 
 #[derive(Debug, Args)]
@@ -250,10 +250,10 @@ pub(crate) struct ColdStart {
     #[arg(long)]
     pub(crate) reason: String,
     /// Pause between two nodes, to spare the power supply and the boot service.
-    #[arg(long, value_name = "TIME", value_parser = super::length, default_value = "2s")]
+    #[arg(long, value_name = "TIME", value_parser = super::parse_duration, default_value = "2s")]
     pub(crate) pause: Duration,
     /// How long a group may take to come up; later groups are then not started.
-    #[arg(long, value_name = "TIME", value_parser = super::length, default_value = "10m")]
+    #[arg(long, value_name = "TIME", value_parser = super::parse_duration, default_value = "10m")]
     pub(crate) boot_time: Duration,
     /// Print the order and change nothing.
     #[arg(long)]

@@ -5,7 +5,7 @@ use clap::Args;
 use std::path::PathBuf;
 
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct Writing {
+pub(crate) struct WriteOptions {
     /// Show which keys would be added, changed and removed, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -17,7 +17,7 @@ pub(crate) struct Writing {
 #[command(
     after_help = "Example:\n  hactl export > inventory.toml\n  hactl export node/db-1 instance -o yaml"
 )]
-pub(crate) struct Export {
+pub(crate) struct ExportArgs {
     /// Only these kinds (provider, node, instance, policy) or objects.
     #[arg(value_name = "KIND[/NAME]")]
     pub(crate) only: Vec<String>,
@@ -30,7 +30,7 @@ pub(crate) struct Export {
 #[command(
     after_help = "Example:\n  hactl import servers.csv --dry-run\n  hactl import servers.csv --column 'Mgmt IP=bmc.address'\n  hactl import hosts.ini --limit databases --default bmc.user=ha --default bmc.password=-\n  hactl import servers.csv --where Status=active --where 'Rack!=r9'\n  pcs stonith config | hactl import - --dry-run"
 )]
-pub(crate) struct Import {
+pub(crate) struct ImportArgs {
     /// CSV, an Ansible or Bifrost inventory, instackenv.json, Metal3 BareMetalHosts, Ironic's node list, the output of
     /// `pcs stonith config`, or documents as for `apply`; `-` is standard input.
     pub(crate) file: PathBuf,
@@ -50,7 +50,7 @@ pub(crate) struct Import {
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
-    pub(crate) writing: Writing,
+    pub(crate) writing: WriteOptions,
 }
 
 #[derive(Debug, Args)]
@@ -65,5 +65,5 @@ pub(crate) struct NodeSet {
     #[arg(required = true, value_name = "KEY=VALUE")]
     pub(crate) changes: Vec<String>,
     #[command(flatten)]
-    pub(crate) writing: Writing,
+    pub(crate) writing: WriteOptions,
 }

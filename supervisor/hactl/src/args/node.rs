@@ -1,4 +1,4 @@
-//! What the verbs of `hactl node` take.
+//! Arguments of `hactl node`.
 
 use super::{Force, NewNode, Wait, Yes};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
@@ -47,10 +47,10 @@ pub(crate) enum PowerVerb {
     Off(PowerOrder),
 }
 
-// Both are also for instances.
+// `PowerOn` and `PowerOrder` are also used for instances.
 #[derive(Debug, Args)]
 pub(crate) struct PowerOn {
-    /// Its name.
+    /// Node or instance name.
     pub(crate) name: String,
     /// Reason, recorded in the event log.
     #[arg(long)]
@@ -61,7 +61,7 @@ pub(crate) struct PowerOn {
 
 #[derive(Debug, Args)]
 pub(crate) struct PowerOrder {
-    /// Its name.
+    /// Node or instance name.
     pub(crate) name: String,
     /// Reason, recorded in the event log.
     #[arg(long)]

@@ -1,4 +1,4 @@
-//! What the verbs of `hactl openstack` take.
+//! Arguments of `hactl openstack`.
 
 use super::Force;
 use clap::Subcommand;

@@ -1,4 +1,4 @@
-//! The verbs about pending orders.
+//! Arguments of `hactl order`.
 
 use super::Watch;
 use clap::Subcommand;

@@ -1,6 +1,6 @@
-//! The verbs about policies.
+//! Arguments of `hactl policy`.
 
-use super::{Force, Watch, length};
+use super::{Force, Watch, parse_duration};
 use clap::Subcommand;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -120,10 +120,10 @@ pub(crate) enum PolicyVerb {
         #[arg(long)]
         name: Option<policies::PolicyId>,
         /// How far back to start, e.g. 12h, 30d.
-        #[arg(long, value_parser = length, default_value = "30d")]
+        #[arg(long, value_parser = parse_duration, default_value = "30d")]
         since: Duration,
         /// Assumed failover duration, e.g. 90s (default: this cluster's median).
-        #[arg(long, value_parser = length)]
+        #[arg(long, value_parser = parse_duration)]
         failover_takes: Option<Duration>,
     },
     /// Create a policy, change its keys, or replace it from a file.

@@ -1,11 +1,11 @@
-//! What says that a verb is carried out as a tenant of a cloud.
+//! Options for running a command as an OpenStack tenant.
 
 use super::GLOBAL;
 use clap::Args;
 
-/// As whom, if not as the context says.
+/// A tenant login that replaces the context's credentials.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct AsTenant {
+pub(crate) struct TenantOptions {
     /// Log in as an OpenStack tenant, with this cloud from clouds.yaml.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "NAME")]
     pub(crate) os_cloud: Option<String>,

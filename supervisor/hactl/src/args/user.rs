@@ -1,4 +1,4 @@
-//! The verbs about users.
+//! Arguments of `hactl user`.
 
 use clap::{Args, Subcommand, ValueEnum};
 use policies::access::Role;

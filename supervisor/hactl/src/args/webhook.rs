@@ -1,7 +1,7 @@
-//! The verbs about the cluster's webhook.
+//! Arguments of `hactl webhook`.
 
 use clap::{Subcommand, ValueEnum};
-use policies::webhook::Format;
+use policies::webhook::WebhookFormat;
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum WebhookVerb {
@@ -10,7 +10,7 @@ pub(crate) enum WebhookVerb {
         after_help = "Example:\n  hactl webhook set\n  hactl webhook set --format alertmanager --token"
     )]
     Set {
-        /// What the receiver expects (default: told by the URL, otherwise json).
+        /// What the receiver expects (default: detected from the URL, otherwise json).
         #[arg(long, value_enum)]
         format: Option<FormatName>,
         /// Also read a bearer token, after the URL.
@@ -42,14 +42,14 @@ pub(crate) enum FormatName {
     Alertmanager,
 }
 
-impl From<FormatName> for Format {
-    fn from(name: FormatName) -> Format {
+impl From<FormatName> for WebhookFormat {
+    fn from(name: FormatName) -> WebhookFormat {
         match name {
-            FormatName::Json => Format::Json,
-            FormatName::Slack => Format::Slack,
-            FormatName::Teams => Format::Teams,
-            FormatName::GoogleChat => Format::GoogleChat,
-            FormatName::Alertmanager => Format::Alertmanager,
+            FormatName::Json => WebhookFormat::Json,
+            FormatName::Slack => WebhookFormat::Slack,
+            FormatName::Teams => WebhookFormat::Teams,
+            FormatName::GoogleChat => WebhookFormat::GoogleChat,
+            FormatName::Alertmanager => WebhookFormat::Alertmanager,
         }
     }
 }

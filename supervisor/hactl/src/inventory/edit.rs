@@ -1,13 +1,13 @@
 //! Sets and removes single keys of a node or an instance. Errors name keys and never a secret, even one under a mistyped key.
 
-use super::formats::explained;
+use super::formats::explain_parse_error;
 use super::parts;
 use policies::{FenceDevice, Instance, Node};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// Tables whose keys are the operator's own, and may hold dots.
+/// Tables with user-defined keys, which may contain dots.
 const FREE_TABLES: [&str; 6] = ["labels", "domains", "parameters", "secrets", "links", "needs"];
 const TABLE_LISTS: [&str; 10] =
     ["fencing", "devices", "ports", "disks", "nics", "gpus", "volumes", "networks", "mounts", "addresses"];
@@ -17,7 +17,7 @@ const BOOLEANS: [&str; 2] = ["console", "bmc_watchdog"];
 /// The longest key is `fencing.1.devices.1.secrets.NAME`.
 const STEPS_MAX: usize = 6;
 
-pub(super) struct Edit {
+pub(super) struct KeyEdit {
     pub(super) key: String,
     /// `None` removes the key.
     pub(super) value: Option<String>,
@@ -27,9 +27,9 @@ pub(super) fn is_secret(key: &str) -> bool {
     matches!(steps(key).as_slice(), [.., "password" | "agent_key"] | [.., "secrets", _])
 }
 
-/// The value of a secret is left for the caller to read.
-pub(super) fn parse(arguments: &[String]) -> Result<Vec<Edit>, String> {
-    let mut edits: Vec<Edit> = vec![];
+/// Parses `KEY=VALUE` and `KEY-` arguments. The caller reads the values of secrets.
+pub(super) fn parse(arguments: &[String]) -> Result<Vec<KeyEdit>, String> {
+    let mut edits: Vec<KeyEdit> = vec![];
     for (number, argument) in (1usize..).zip(arguments) {
         let (key, value) = match (argument.split_once('='), argument.strip_suffix('-')) {
             (Some((key, value)), _) => (key, Some(value)),
@@ -53,19 +53,19 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<Edit>, String> {
         if edits.iter().any(|edit| edit.key == key) {
             return Err(format!("{key} is given twice; keep one"));
         }
-        edits.push(Edit { key: key.to_owned(), value: value.map(str::to_owned) });
+        edits.push(KeyEdit { key: key.to_owned(), value: value.map(str::to_owned) });
     }
     Ok(edits)
 }
 
-pub(super) fn edited(node: &Node, edits: &[Edit]) -> Result<Node, String> {
+pub(super) fn edited(node: &Node, edits: &[KeyEdit]) -> Result<Node, String> {
     if edits.iter().any(|edit| edit.key == "name") {
         return Err(format!("its name is not set here; use `hactl node rename {} NEW`", node.name));
     }
     changed(node, &format!("node/{}", node.name), edits, |key| full_key(node, key))
 }
 
-pub(super) fn edited_instance(instance: &Instance, edits: &[Edit]) -> Result<Instance, String> {
+pub(super) fn edited_instance(instance: &Instance, edits: &[KeyEdit]) -> Result<Instance, String> {
     if edits.iter().any(|edit| edit.key == "name") {
         return Err("an instance cannot be renamed; delete it and add a new one".to_owned());
     }
@@ -78,25 +78,26 @@ pub(super) fn edited_instance(instance: &Instance, edits: &[Edit]) -> Result<Ins
 fn changed<T: Serialize + DeserializeOwned>(
     object: &T,
     name: &str,
-    edits: &[Edit],
+    edits: &[KeyEdit],
     full_key: impl Fn(&str) -> String,
 ) -> Result<T, String> {
     let mut document = serde_json::to_value(object).map_err(|error| error.to_string())?;
-    for Edit { key, value } in edits {
+    for KeyEdit { key, value } in edits {
         let path = full_key(key);
         let steps = steps(&path);
-        let slot = slot(&mut document, &steps).map_err(|why| format!("{key}: {why}"))?;
+        let slot = slot(&mut document, &steps).map_err(|reason| format!("{key}: {reason}"))?;
         *slot = match value {
-            Some(text) => typed(&steps, text).map_err(|why| format!("{key}: {why}"))?,
+            Some(text) => parse_value(&steps, text).map_err(|reason| format!("{key}: {reason}"))?,
             None if slot.is_null() => {
                 return Err(format!("{key} is not set; `hactl export {name}` shows its keys"));
             }
             None => Value::Null,
         };
     }
-    // Only at the end, so that all numbers in one command mean the lists as they were.
+    // Prune last, so that all indexes in one command refer to the original lists.
     prune(&mut document);
-    serde_json::from_slice(document.to_string().as_bytes()).map_err(|error| explained(&error.to_string()))
+    serde_json::from_slice(document.to_string().as_bytes())
+        .map_err(|error| explain_parse_error(&error.to_string()))
 }
 
 /// The value of a key as text, if the node has it.
@@ -109,7 +110,7 @@ pub(super) fn get(node: &Node, key: &str) -> Option<String> {
     }
 }
 
-/// Spells out `bmc`: the first fencing level that has a BMC, or a new level.
+/// Expands the `bmc` prefix to the first fencing level that has a BMC, or to a new level.
 fn full_key(node: &Node, key: &str) -> String {
     let Some(rest) = key.strip_prefix("bmc").filter(|rest| rest.is_empty() || rest.starts_with('.')) else {
         return key.to_owned();
@@ -136,7 +137,7 @@ fn steps(mut key: &str) -> Vec<&str> {
     steps
 }
 
-/// The place of a key, created as null if it is not there.
+/// Returns the value at a key path, inserting null if it is absent.
 fn slot<'a>(mut value: &'a mut Value, steps: &[&str]) -> Result<&'a mut Value, String> {
     let mut parent = "";
     for step in steps {
@@ -167,12 +168,12 @@ fn slot<'a>(mut value: &'a mut Value, steps: &[&str]) -> Result<&'a mut Value, S
 }
 
 /// The key decides the type, so that a rack called `12` or a serial number with leading zeros stays text.
-fn typed(steps: &[&str], text: &str) -> Result<Value, String> {
+fn parse_value(steps: &[&str], text: &str) -> Result<Value, String> {
     Ok(match steps {
         ["volumes"] => json!(parts::volumes(text)?),
         ["mounts"] => json!(parts::mounts(text)?),
         ["addresses"] => json!(parts::addresses(text)?),
-        ["units"] => parts::words(text).collect(),
+        ["units"] => parts::split_list(text).collect(),
         ["check"] => json!(parts::check(text)?),
         ["check", _] => {
             return Err("write check=tcp:PORT, check=postgresql:PORT, check=URL or check=UNIT".to_owned());
@@ -192,7 +193,7 @@ fn typed(steps: &[&str], text: &str) -> Result<Value, String> {
     })
 }
 
-/// A Redfish system's id, which other tools write as its path.
+/// Returns the id of a Redfish system. Also accepts its path, which other tools use.
 pub(super) fn redfish_system(text: &str) -> Result<&str, &'static str> {
     let (parent, id) =
         text.trim_end_matches('/').rsplit_once('/').unwrap_or(("Systems", text.trim_end_matches('/')));
@@ -251,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_mistake_is_named_without_the_secret() {
-        for (arguments, why) in [
+        for (arguments, reason) in [
             ("bmc.password=hunter2", "write bmc.password=-"),
             ("fencing.4.devices.1.secrets.community=hunter2", "is a secret"),
             ("bmc.password=- hunter2", "change 2 has no `=`"),
@@ -263,8 +264,8 @@ mod tests {
             ("labels.a=1 labels.a=2", "twice"),
             ("name=n2", "hactl node rename n1 NEW"),
         ] {
-            let said = set(arguments).unwrap_err();
-            assert!(said.contains(why) && !said.contains("hunter2"), "{arguments}: {said}");
+            let message = set(arguments).unwrap_err();
+            assert!(message.contains(reason) && !message.contains("hunter2"), "{arguments}: {message}");
         }
     }
 

@@ -1,5 +1,5 @@
 //! Reads a file as text, and documents in TOML, YAML or JSON. The content decides the format, so pipes work like files.
-//! Errors never quote a line, for it may hold a password.
+//! Errors never quote a line, because it may contain a password.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use policies::Documents;
@@ -11,10 +11,10 @@ use std::path::Path;
 use supervisor::document;
 use supervisor::files::FILE_BYTES_MAX;
 
-/// Enough for 10,000 nodes with their instances; it stops aliases that expand without end.
+/// Enough for 10,000 nodes with their instances. Stops unbounded alias expansion.
 const YAML_EVENTS_MAX: usize = 4_000_000;
 
-pub(super) struct Text {
+pub(super) struct InputText {
     pub(super) file: String,
     pub(super) text: String,
     pub(super) encoding: &'static Encoding,
@@ -27,9 +27,9 @@ pub(super) enum Syntax {
     Json,
 }
 
-impl Text {
+impl InputText {
     /// A file, or standard input for `-`.
-    pub(super) fn read(path: &Path) -> Result<Text, String> {
+    pub(super) fn read(path: &Path) -> Result<InputText, String> {
         let mut bytes = vec![];
         let mut fill = |source: &mut dyn Read| source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
         let (file, read) = match path == Path::new("-") {
@@ -41,11 +41,11 @@ impl Text {
         if read.map_err(|error| format!("cannot open {file}: {error}"))? as u64 > FILE_BYTES_MAX {
             return Err(format!("{file} is larger than {} MiB; split it", FILE_BYTES_MAX >> 20));
         }
-        Text::decode(file, &bytes)
+        InputText::decode(file, &bytes)
     }
 
-    pub(super) fn decode(file: String, bytes: &[u8]) -> Result<Text, String> {
-        let without_mark = match bytes {
+    pub(super) fn decode(file: String, bytes: &[u8]) -> Result<InputText, String> {
+        let fallback_encoding = match bytes {
             [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
                 return Err(format!(
                     "{file} is a workbook or an archive; save the sheet as CSV and import that"
@@ -56,19 +56,19 @@ impl Text {
             _ if str::from_utf8(bytes).is_ok() => UTF_8,
             _ => WINDOWS_1252,
         };
-        let (text, encoding, is_damaged) = without_mark.decode(bytes);
+        let (text, encoding, is_damaged) = fallback_encoding.decode(bytes);
         if is_damaged || text.contains('\0') {
             return Err(format!("{file} is not text in a known encoding; save it as UTF-8"));
         }
-        Ok(Text { file, text: text.into_owned(), encoding })
+        Ok(InputText { file, text: text.into_owned(), encoding })
     }
 
-    /// Nothing in a file says which 8-bit code page it has, so only its ASCII is certain.
+    /// Whether the encoding is Unicode. An 8-bit file does not declare its code page, so only its ASCII is reliable.
     pub(super) fn is_unicode(&self) -> bool {
         self.encoding != WINDOWS_1252
     }
 
-    /// Lines without their margins, blank lines and comments.
+    /// Returns the trimmed lines, without blank lines and comments.
     pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
         self.text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
     }
@@ -116,7 +116,7 @@ impl Text {
         })
     }
 
-    /// Each document of a YAML stream. `no`, `007` and `1_0` stay text.
+    /// Parses each document of a YAML stream. `no`, `007` and `1_0` stay strings.
     pub(super) fn yaml<T: DeserializeOwned>(&self) -> Result<Vec<T>, String> {
         let options = serde_saphyr::options! {
             with_snippet: false,
@@ -136,11 +136,11 @@ impl Text {
     }
 
     fn error(&self, line: u64, message: &str) -> String {
-        format!("{}:{line}: {}", self.file, explained(message))
+        format!("{}:{line}: {}", self.file, explain_parse_error(message))
     }
 }
 
-/// Writes each object by itself: the time that the toml crate takes grows with the square of the tables in one document.
+/// Serializes each object separately, because the toml crate's time is quadratic in the number of tables per document.
 pub(crate) fn toml_text(
     Documents { providers, nodes, instances, policies }: &Documents,
 ) -> Result<String, toml::ser::Error> {
@@ -154,8 +154,8 @@ pub(crate) fn toml_text(
     Ok(all.chain(each("policy", policies)).collect::<Result<Vec<_>, _>>()?.join("\n"))
 }
 
-/// A parser's message without its position and without a value of the wrong type, with the key that was probably meant.
-pub(super) fn explained(message: &str) -> String {
+/// Strips the position and any mistyped value from a parser message, and suggests a correction for an unknown key.
+pub(super) fn explain_parse_error(message: &str) -> String {
     let message = message.rsplit_once(" at line ").map_or(message, |(message, _)| message);
     if message.contains("non-finite float") {
         return "a value looks like a number that is too large; put it in quotes".to_owned();
@@ -168,7 +168,7 @@ pub(super) fn explained(message: &str) -> String {
     let keys =
         expected.trim_start_matches("one of ").split([' ', ',', '`']).filter(|key| !["", "or"].contains(key));
     match document::unknown_key(message).and_then(|key| document::nearest(key, keys)) {
-        Some(meant) => format!("{message}; did you mean `{meant}`?"),
+        Some(suggestion) => format!("{message}; did you mean `{suggestion}`?"),
         None => message.to_owned(),
     }
 }
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Documents, String> {
-        Text::decode("f".to_owned(), text.as_bytes())?.documents()
+        InputText::decode("f".to_owned(), text.as_bytes())?.documents()
     }
 
     #[test]
@@ -213,7 +213,7 @@ mod tests {
                 "node:\n- name: a\n  fencing:\n  - driver: ipmi\n    address: b\n    user: u\n    password: {password}\n"
             )
         };
-        for (text, why) in [
+        for (text, expected_error) in [
             ("node:\n- name: a\n  agentkey: 4711\n".to_owned(), "did you mean `agent_key`?"),
             ("{\"node\": [\n{\"agent_key\": 4711}]}".to_owned(), "f:2: a value has the wrong type"),
             ("[[node]]\nagent_key = 4711".to_owned(), "put it in quotes"),
@@ -223,8 +223,8 @@ mod tests {
             (yaml("1e4711"), "f:"),
             (yaml("'4711"), "f:"),
         ] {
-            let said = read(&text).unwrap_err();
-            assert!(said.contains(why) && !said.contains("4711"), "{text}: {said}");
+            let message = read(&text).unwrap_err();
+            assert!(message.contains(expected_error) && !message.contains("4711"), "{text}: {message}");
         }
     }
 }

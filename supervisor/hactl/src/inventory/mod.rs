@@ -1,4 +1,4 @@
-//! The verbs that read and change the inventory: `apply`, `export`, `import`, `node set`, and `instance add` and `set`.
+//! The commands that read and change the inventory: `apply`, `export`, `import`, `node set`, `instance add` and `instance set`.
 
 mod edit;
 mod formats;
@@ -10,140 +10,148 @@ pub(crate) mod probe;
 pub(crate) use formats::toml_text;
 pub(crate) use parts::allow_options;
 
-use crate::args::{Export, NodeSet, Writing};
+use crate::args::{ExportArgs, NodeSet, WriteOptions};
 use crate::render;
-use crate::run::{Done, Failure, Session, segment};
-use edit::Edit;
+use crate::run::{CliError, CliResult, Session, segment};
+use edit::KeyEdit;
 use policies::{Documents, NodeId, first_of};
 use reqwest::Method;
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::path::Path;
 use std::process::ExitCode;
-use supervisor::api::answers::{Described, ObjectChange};
-use supervisor::api::{Amending, Applying, Code, DryRun};
+use supervisor::api::answers::{ApplyResponse, ObjectChange};
+use supervisor::api::{AmendRequest, ApplyRequest, DryRunResponse, ErrorCode};
 use supervisor::client::ClientError;
 use supervisor::files::FILE_BYTES_MAX;
 
-/// Fewer nodes and instances are applied in a moment.
+/// Minimum number of nodes and instances for which progress is shown. Fewer are applied almost instantly.
 const PROGRESS_FROM: usize = 1000;
 const PROGRESS_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
-/// Names or mistakes that a message lists before it counts the rest.
+/// Maximum number of names or errors listed in a message; the rest are counted.
 const LISTED_MAX: usize = 20;
 
-/// The request that a dry run stands for. Only `apply` keeps an agent key that a document leaves out.
+/// The request that a dry run simulates. Only `apply` keeps an agent key that a document omits.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Route {
+enum ApplyMode {
     Apply,
     Amend,
 }
 
 impl Session {
-    pub(crate) async fn apply(&self, file: &Path, writing: Writing) -> Done {
-        let documents = formats::Text::read(file).and_then(|text| text.documents());
+    pub(crate) async fn apply(&self, file: &Path, writing: WriteOptions) -> CliResult {
+        let documents = formats::InputText::read(file).and_then(|text| text.documents());
         self.replace(documents.map_err(usage)?, writing).await
     }
 
-    pub(crate) async fn export(&self, Export { only, sealed }: Export) -> Done {
+    pub(crate) async fn export(&self, ExportArgs { only, sealed }: ExportArgs) -> CliResult {
         let documents = self.exported(&only.join(","), sealed).await?;
-        // A document, not a screen: it must read back as it is.
-        if self.printer.is_for_people() {
-            crate::output::say(&toml_text(&documents).map_err(|error| Failure::local("write TOML", &error))?)
+        // Bypass screen formatting: the document must parse back unchanged.
+        if self.printer.is_human_readable() {
+            crate::output::print_stdout(
+                &toml_text(&documents).map_err(|error| CliError::local("write TOML", &error))?,
+            )
         } else {
             self.print(&documents, |_| String::new())
         }
     }
 
-    pub(crate) async fn set_node(&self, NodeSet { name, changes, writing }: NodeSet) -> Done {
+    pub(crate) async fn set_node(&self, NodeSet { name, changes, writing }: NodeSet) -> CliResult {
         let name = name.parse::<NodeId>().map_err(usage)?;
         let edits = edits(&changes)?;
         let before = self.exported(&format!("node/{name}"), true).await?;
         let nodes = before.nodes.iter().map(|node| edit::edited(node, &edits));
         let nodes =
-            nodes.collect::<Result<Vec<_>, _>>().map_err(|why| usage(format!("node/{name}: {why}")))?;
-        tell(&probe::warning(&nodes))?;
-        self.amend(Amending { before, documents: Documents { nodes, ..Documents::default() } }, writing).await
+            nodes.collect::<Result<Vec<_>, _>>().map_err(|reason| usage(format!("node/{name}: {reason}")))?;
+        print_stderr(&probe::warning(&nodes))?;
+        self.amend(AmendRequest { before, documents: Documents { nodes, ..Documents::default() } }, writing)
+            .await
     }
 
-    pub(crate) async fn exported(&self, only: &str, sealed: bool) -> Result<Documents, Failure> {
+    pub(crate) async fn exported(&self, only: &str, sealed: bool) -> Result<Documents, CliError> {
         let path = format!("/v1/export?only={}&sealed={sealed}", segment(only));
         self.client.get(&path).await.map_err(with_upgrade_hint)
     }
 
-    async fn replace(&self, documents: Documents, writing: Writing) -> Done {
+    async fn replace(&self, documents: Documents, writing: WriteOptions) -> CliResult {
         if documents == Documents::default() {
-            tell("warning: the file contains no objects; check that it is the right one\n")?;
+            print_stderr("warning: the file contains no objects; check that it is the right one\n")?;
         }
-        tell(&probe::warning(&documents.nodes))?;
+        print_stderr(&probe::warning(&documents.nodes))?;
         if writing.dry_run {
-            return self.print_dry_run(documents, Route::Apply, writing).await;
+            return self.print_dry_run(documents, ApplyMode::Apply, writing).await;
         }
-        let (total, applying) = (documents.nodes.len() + documents.instances.len(), Applying { documents });
-        let described: Described = tokio::select! {
+        let (total, applying) =
+            (documents.nodes.len() + documents.instances.len(), ApplyRequest { documents });
+        let applied: ApplyResponse = tokio::select! {
             done = self.order_gated(Method::POST, "/v1/apply", &applying, writing.force.force) => done?,
             Err(failure) = self.show_progress(total), if total >= PROGRESS_FROM => return Err(failure),
         };
-        let done = self.print(&described, |described| render::described(described, &self.printer.screen()));
-        tell(&render::removed_keys(&described.objects))?;
-        tell(&replaced_keys(&described))?;
+        let done = self.print(&applied, |applied| render::applied(applied, &self.printer.screen()));
+        print_stderr(&render::removed_keys(&applied.objects))?;
+        print_stderr(&replaced_keys(&applied))?;
         done
     }
 
-    /// Ends when the leader does not say: the `apply` itself reports what is wrong, and an older release has no such route.
-    async fn show_progress(&self, total: usize) -> Result<(), Failure> {
-        tell(&format!("checking {total} nodes and instances\n"))?;
+    /// Stops silently if the request fails: `apply` reports errors itself, and older releases lack this route.
+    async fn show_progress(&self, total: usize) -> Result<(), CliError> {
+        print_stderr(&format!("checking {total} nodes and instances\n"))?;
         let mut shown = 0;
         while let Ok(stored) = self.client.get::<usize>("/v1/apply/progress").await {
             if stored > std::mem::replace(&mut shown, stored) {
-                tell(&format!("stored {stored} of {total}\n"))?;
+                print_stderr(&format!("stored {stored} of {total}\n"))?;
             }
             tokio::time::sleep(PROGRESS_EVERY).await;
         }
         Ok(())
     }
 
-    async fn amend(&self, amending: Amending, writing: Writing) -> Done {
+    async fn amend(&self, amending: AmendRequest, writing: WriteOptions) -> CliResult {
         if writing.dry_run {
-            return self.print_dry_run(amending.documents, Route::Amend, writing).await;
+            return self.print_dry_run(amending.documents, ApplyMode::Amend, writing).await;
         }
-        let described: Described =
+        let applied: ApplyResponse =
             self.order_gated(Method::POST, "/v1/amend", &amending, writing.force.force).await?;
-        let done =
-            self.print(&described, |described| render::diff(&described.objects, "", &self.printer.screen()));
-        tell(&replaced_keys(&described))?;
+        let done = self.print(&applied, |applied| render::diff(&applied.objects, "", &self.printer.screen()));
+        print_stderr(&replaced_keys(&applied))?;
         done
     }
 
-    async fn dry_run(&self, documents: Documents, route: Route, force: bool) -> Result<DryRun, Failure> {
-        let path = format!("/v1/apply/dry-run?force={force}&amend={}", route == Route::Amend);
-        self.client.order(Method::POST, &path, &Applying { documents }).await.map_err(with_upgrade_hint)
+    async fn dry_run(
+        &self,
+        documents: Documents,
+        mode: ApplyMode,
+        force: bool,
+    ) -> Result<DryRunResponse, CliError> {
+        let path = format!("/v1/apply/dry-run?force={force}&amend={}", mode == ApplyMode::Amend);
+        self.client.order(Method::POST, &path, &ApplyRequest { documents }).await.map_err(with_upgrade_hint)
     }
 
-    async fn print_dry_run(&self, documents: Documents, route: Route, writing: Writing) -> Done {
-        let tried = self.dry_run(documents, route, writing.force.force).await?;
-        self.print(&tried, |tried| render::diff(&tried.objects, " (dry run)", &self.printer.screen()))?;
-        tried.refused.map_or(Ok(ExitCode::SUCCESS), |problem| Err(ClientError::Refused(problem).into()))
+    async fn print_dry_run(&self, documents: Documents, mode: ApplyMode, writing: WriteOptions) -> CliResult {
+        let preview = self.dry_run(documents, mode, writing.force.force).await?;
+        self.print(&preview, |preview| render::diff(&preview.objects, " (dry run)", &self.printer.screen()))?;
+        preview.refused.map_or(Ok(ExitCode::SUCCESS), |problem| Err(ClientError::Refused(problem).into()))
     }
 }
 
-/// Empty unless the documents have replaced an agent's key.
-fn replaced_keys(described: &Described) -> String {
+/// Returns a warning if an agent key was replaced, otherwise an empty string.
+fn replaced_keys(applied: &ApplyResponse) -> String {
     let is_replaced = |it: &&ObjectChange| {
         it.keys.iter().any(|it| it.key == "agent_key" && it.old.is_some() && it.new.is_some())
     };
-    listed(described.objects.iter().filter(is_replaced).map(|it| &it.object)).map_or(String::new(), |nodes| {
+    listed(applied.objects.iter().filter(is_replaced).map(|it| &it.object)).map_or(String::new(), |nodes| {
         format!("warning: {nodes}: agent_key was replaced, so an agent with the old key is no longer heard. To keep a key that came from joining, leave agent_key out.\n")
     })
 }
 
-/// `None` if there are no names.
+/// Joins up to `LISTED_MAX` names. Returns `None` if there are none.
 fn listed(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<String> {
     let names = first_of(names.into_iter().map(|name| name.to_string()), LISTED_MAX);
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-pub(crate) fn with_upgrade_hint(mut error: ClientError) -> Failure {
+pub(crate) fn with_upgrade_hint(mut error: ClientError) -> CliError {
     if let ClientError::Refused(problem) = &mut error
-        && problem.code == Code::NotThere
+        && problem.code == ErrorCode::NotThere
         && problem.error.contains(" /v1/")
     {
         problem.hint =
@@ -153,9 +161,9 @@ pub(crate) fn with_upgrade_hint(mut error: ClientError) -> Failure {
 }
 
 /// Parses `KEY=VALUE` arguments, then reads their secrets in order.
-fn edits(arguments: &[String]) -> Result<Vec<Edit>, Failure> {
+fn edits(arguments: &[String]) -> Result<Vec<KeyEdit>, CliError> {
     let mut edits = edit::parse(arguments).map_err(usage)?;
-    for Edit { key, value } in &mut edits {
+    for KeyEdit { key, value } in &mut edits {
         if let Some(value) = value.as_mut().filter(|_| edit::is_secret(key)) {
             *value = read_secret(&format!("{key}: "))?;
             if value.is_empty() {
@@ -168,28 +176,28 @@ fn edits(arguments: &[String]) -> Result<Vec<Edit>, Failure> {
     Ok(edits)
 }
 
-pub(crate) fn read_secret(prompt: &str) -> Result<String, Failure> {
+pub(crate) fn read_secret(prompt: &str) -> Result<String, CliError> {
     if std::io::stdin().is_terminal() {
         return rpassword::prompt_password(prompt)
-            .map_err(|error| Failure::local("read from the terminal", &error));
+            .map_err(|error| CliError::local("read from the terminal", &error));
     }
     let mut line = String::new();
     let read = std::io::stdin().lock().take(FILE_BYTES_MAX).read_line(&mut line);
-    read.map_err(|error| Failure::local("read standard input", &error))?;
+    read.map_err(|error| CliError::local("read standard input", &error))?;
     Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Writes to standard error.
-pub(crate) fn tell(text: &str) -> Result<(), Failure> {
+pub(crate) fn print_stderr(text: &str) -> Result<(), CliError> {
     write!(std::io::stderr(), "{}", printable(text))
-        .map_err(|error| Failure::local("write to standard error", &error))
+        .map_err(|error| CliError::local("write to standard error", &error))
 }
 
-fn usage(why: impl std::fmt::Display) -> Failure {
-    Failure::Usage(printable(&format!("{why}")))
+fn usage(reason: impl std::fmt::Display) -> CliError {
+    CliError::Usage(printable(&format!("{reason}")))
 }
 
-/// Text from a file must not steer the terminal.
+/// Replaces control characters, so that text from a file cannot control the terminal.
 fn printable(text: &str) -> String {
     text.replace(|c: char| c.is_control() && c != '\n', " ")
 }

@@ -1,4 +1,4 @@
-//! An instance's volumes, mounts, addresses and check as people type them: in options, in `instance set` and in a sheet's cells.
+//! Parses an instance's volumes, mounts, addresses and check from options, `instance set` and spreadsheet cells.
 //!
 //! Each text may hold a list, separated by commas, semicolons or spaces. `KEY=VALUE` belongs to the item before it.
 
@@ -6,7 +6,7 @@ use policies::{Address, Instance, Mount, ServiceCheck, Volume};
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(|it: char| it == ',' || it == ';' || it.is_whitespace()).filter(|word| !word.is_empty())
 }
 
@@ -14,7 +14,7 @@ fn parse<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: T::Err| error.to_string())
 }
 
-/// `nas/orders`.
+/// Parses volumes such as `nas/orders`.
 pub(super) fn volumes(text: &str) -> Result<Vec<Volume>, String> {
     let volume = |word: &str| {
         let (provider, volume) = word
@@ -22,13 +22,13 @@ pub(super) fn volumes(text: &str) -> Result<Vec<Volume>, String> {
             .ok_or_else(|| format!("{word:?} is not PROVIDER/VOLUME, as in nas/orders"))?;
         Ok(Volume { provider: parse(provider)?, volume: parse(volume)? })
     };
-    words(text).map(volume).collect()
+    split_list(text).map(volume).collect()
 }
 
-/// `192.0.2.50/24,link=lan,vlan=7,gateway=192.0.2.1`.
+/// Parses addresses such as `192.0.2.50/24,link=lan,vlan=7,gateway=192.0.2.1`.
 pub(super) fn addresses(text: &str) -> Result<Vec<Address>, String> {
     let mut all: Vec<Address> = vec![];
-    for word in words(text) {
+    for word in split_list(text) {
         let invalid = |what: &str| format!("{word:?} is not {what}");
         match (word.split_once('='), all.last_mut()) {
             (None, _) => all.push(Address { address: word.parse()?, link: None, vlan: None, gateway: None }),
@@ -45,10 +45,10 @@ pub(super) fn addresses(text: &str) -> Result<Vec<Address>, String> {
     Ok(all)
 }
 
-/// `orders:/srv/orders,type=xfs,partition=1,options=noatime,discard`. Options reach to the next mount.
+/// Parses mounts such as `orders:/srv/orders,type=xfs,partition=1,options=noatime,discard`. Options extend to the next mount.
 pub(super) fn mounts(text: &str) -> Result<Vec<Mount>, String> {
     let mut all: Vec<Mount> = vec![];
-    for word in words(text) {
+    for word in split_list(text) {
         let invalid = |what: &str| format!("{word:?} is not {what}");
         if let Some((volume, path)) = word.split_once(":/").filter(|(volume, _)| !volume.contains('=')) {
             let (volume, path) = (parse(volume)?, format!("/{path}").parse()?);
@@ -70,7 +70,7 @@ pub(super) fn mounts(text: &str) -> Result<Vec<Mount>, String> {
     Ok(all)
 }
 
-/// `tcp:443`, `postgresql:5432`, a URL, or a unit.
+/// Parses `tcp:443`, `postgresql:5432`, a URL or a unit.
 pub(super) fn check(text: &str) -> Result<ServiceCheck, String> {
     let hint = || {
         format!(
@@ -82,7 +82,7 @@ pub(super) fn check(text: &str) -> Result<ServiceCheck, String> {
         Some(("postgresql", port)) => port.parse().map(ServiceCheck::Postgresql).map_err(|_| hint()),
         Some(_) if text.contains("://") => policies::HttpUrl::try_from(text.to_owned())
             .map(ServiceCheck::Http)
-            .map_err(|why| why.to_string()),
+            .map_err(|error| error.to_string()),
         Some(_) | None => text.parse().map(ServiceCheck::Unit).map_err(|_| hint()),
     }
 }
@@ -108,18 +108,18 @@ pub(crate) fn allow_options(instances: &[Instance]) -> String {
 mod tests {
     use super::*;
 
-    fn shown<T: ToString>(items: Result<Vec<T>, String>) -> Vec<String> {
+    fn to_strings<T: ToString>(items: Result<Vec<T>, String>) -> Vec<String> {
         items.unwrap().iter().map(ToString::to_string).collect()
     }
 
     #[test]
     fn keys_belong_to_the_item_before_them() {
         assert_eq!(
-            shown(addresses("192.0.2.50/24,link=lan,vlan=7,gateway=192.0.2.1; 2001:db8::50/64")),
+            to_strings(addresses("192.0.2.50/24,link=lan,vlan=7,gateway=192.0.2.1; 2001:db8::50/64")),
             ["192.0.2.50/24 on lan vlan 7 via 192.0.2.1", "2001:db8::50/64"]
         );
         assert_eq!(
-            shown(mounts("a:/srv/a,options=noatime,vers=4.2,type=nfs,b:/srv/b partition=2")),
+            to_strings(mounts("a:/srv/a,options=noatime,vers=4.2,type=nfs,b:/srv/b partition=2")),
             ["a at /srv/a type nfs (noatime,vers=4.2)", "b partition 2 at /srv/b"]
         );
     }
@@ -128,7 +128,7 @@ mod tests {
     fn a_check_is_known_by_its_beginning() {
         let checks = ["tcp:443", "postgresql:5432", "http://192.0.2.5:80/up", "tcp-check.service"];
         assert_eq!(
-            shown(checks.into_iter().map(check).collect()),
+            to_strings(checks.into_iter().map(check).collect()),
             ["TCP port 443", "PostgreSQL on port 5432", "GET http://192.0.2.5:80/up", "tcp-check.service"]
         );
     }

@@ -1,23 +1,23 @@
-//! Finds probes that reach a BMC. A BMC answers whatever its server does, so a hung server would stay healthy.
+//! Finds probes that point at a BMC. A BMC replies regardless of its server's state, so a hung server would look healthy.
 //!
-//! Addresses are compared as written. Names are not looked up, for the members may resolve them differently.
+//! Addresses are compared as written. Names are not resolved, because the members may resolve them differently.
 
 use policies::{FenceDevice, Node, Probe};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-pub(crate) const WHY: &str = "a BMC answers even when its server hangs";
+pub(crate) const REASON: &str = "a BMC answers even when its server hangs";
 /// Where a BMC itself listens: SSH, HTTP, HTTPS and IPMI.
 const BMC_PORTS: [u16; 4] = [22, 80, 443, 623];
 
 /// A host and port. Without a port it is the whole host.
-struct Endpoint {
+struct ProbeEndpoint {
     host: String,
     port: Option<u16>,
 }
 
-impl Endpoint {
-    fn new(address: &str) -> Endpoint {
+impl ProbeEndpoint {
+    fn new(address: &str) -> ProbeEndpoint {
         let address = address.split_once("://").map_or(address, |(_, rest)| rest);
         let address = address.split('/').next().unwrap_or_default();
         let split = address.rsplit_once(':').filter(|_| address.parse::<IpAddr>().is_err());
@@ -26,7 +26,7 @@ impl Endpoint {
         let host = host.trim_matches(['[', ']', '.']);
         let host =
             host.parse::<IpAddr>().map_or_else(|_| host.to_lowercase(), |ip| ip.to_canonical().to_string());
-        Endpoint { host, port }
+        ProbeEndpoint { host, port }
     }
 
     fn has_usual_port(&self) -> bool {
@@ -34,35 +34,41 @@ impl Endpoint {
     }
 }
 
-fn bmcs(node: &Node) -> impl Iterator<Item = Endpoint> {
+fn bmcs(node: &Node) -> impl Iterator<Item = ProbeEndpoint> {
     node.fencing.iter().flat_map(|device| match device.bmc().unwrap_or(device) {
         FenceDevice::Ipmi { address, .. } | FenceDevice::Redfish { url: address, .. } => {
-            vec![Endpoint::new(address)]
+            vec![ProbeEndpoint::new(address)]
         }
-        // One with a plug is shared, and may be a hypervisor that is a node itself.
+        // A device with a plug is shared, and may be a hypervisor that is itself a node.
         FenceDevice::Agent { devices } => {
             let own = devices.iter().filter(|it| !it.parameters.contains_key("plug"));
-            own.filter_map(|it| it.parameters.get("ip")).map(|ip| Endpoint::new(ip)).collect()
+            own.filter_map(|it| it.parameters.get("ip")).map(|ip| ProbeEndpoint::new(ip)).collect()
         }
         FenceDevice::Ironic { .. } => vec![],
     })
 }
 
-/// The hosts that are BMCs. One with an unusual port is left out: it may be a server that runs virtual BMCs.
+/// The hosts that are BMCs. A host with an unusual port is excluded, because it may be a server that runs virtual BMCs.
 #[derive(Default)]
 pub(crate) struct BmcHosts(BTreeSet<String>);
 
 impl BmcHosts {
     pub(crate) fn of<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> BmcHosts {
         BmcHosts(
-            nodes.into_iter().flat_map(bmcs).filter(Endpoint::has_usual_port).map(|bmc| bmc.host).collect(),
+            nodes
+                .into_iter()
+                .flat_map(bmcs)
+                .filter(ProbeEndpoint::has_usual_port)
+                .map(|bmc| bmc.host)
+                .collect(),
         )
     }
 
-    /// Whether this probe reaches one of them, or the node's own BMC. Two unusual ports of one host are taken as forwarded.
+    /// Whether the probe reaches one of these hosts or the node's own BMC. Two different unusual ports on one host are assumed to be
+    /// port forwards.
     pub(crate) fn is_reached(&self, node: &Node, probe: &str) -> bool {
-        let probe = Endpoint::new(probe);
-        let is_same = |bmc: Endpoint| {
+        let probe = ProbeEndpoint::new(probe);
+        let is_same = |bmc: ProbeEndpoint| {
             bmc.host == probe.host
                 && (bmc.has_usual_port() || probe.has_usual_port() || bmc.port == probe.port)
         };
@@ -76,12 +82,12 @@ impl BmcHosts {
     }
 }
 
-/// Empty unless one of the nodes is probed at a BMC.
+/// Returns a warning if a node's probe points at a BMC, otherwise an empty string.
 pub(super) fn warning(nodes: &[Node]) -> String {
     let bmcs = BmcHosts::of(nodes);
     let probed = super::listed(nodes.iter().filter(|node| bmcs.is_probed(node)).map(|node| &node.name));
     probed.map_or(String::new(), |nodes| {
-        format!("warning: {nodes}: the probe is a BMC's address, and {WHY}; give `probe` the server's own address\n")
+        format!("warning: {nodes}: the probe is a BMC's address, and {REASON}; give `probe` the server's own address\n")
     })
 }
 

@@ -1,23 +1,23 @@
-//! What would happen: the plan of a policy, the coverage of losses.
+//! Renders what-if output: policy previews, lint findings and coverage.
 
 use super::{Screen, Tone, counted};
 use policies::problems::Problem;
 use policies::{
-    After, Changed, Checked, Concession, Cover, Coverage, Fate, InstanceId, Loss, LossTold, NodeId, PolicyId,
-    Preview, Unable, first_of, given_up,
+    After, BeforeAfter, CheckResult, Cover, Coverage, FenceDecision, InstanceId, LintFinding, Loss,
+    LossSummary, NodeId, PolicyId, Preview, Relaxation, first_of, format_relaxations,
 };
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use supervisor::api::answers::{InstanceLine, PolicyDetail};
 
-/// Instances that one note names; `hactl coverage` lists all.
+/// Maximum number of instances named in one note; `hactl coverage` lists all.
 const NAMED_MAX: usize = 5;
 
-/// `hactl policy plan`: what a change would change now.
+/// `hactl policy plan`: the immediate effects of a policy change.
 pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -> String {
     let Preview { version, new, changes, instances, protected, verdicts, fences, covers, losses, unable } =
         preview;
-    if preview.is_nothing() {
+    if preview.is_noop() {
         return format!("Policy {name} already has these values; nothing would change.\n");
     }
     let mut text = match new {
@@ -33,11 +33,14 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
         }
     };
     part("Keys", changes.iter().map(ToString::to_string).collect());
-    part("Instances that another policy would protect", both(protected, ToString::to_string));
-    part("Nodes whose health would change", both(verdicts, ToString::to_string));
-    part("Nodes whose fencing would change", both(fences, |fate| fate_told(fate, screen)));
-    part("Instances whose spare would change", both(covers, |cover| cover_told(cover, screen)));
-    part("Failure domains whose coverage would change", both(losses, |loss| loss_told(loss, screen)));
+    part("Instances that another policy would protect", change_lines(protected, ToString::to_string));
+    part("Nodes whose health would change", change_lines(verdicts, ToString::to_string));
+    part("Nodes whose fencing would change", change_lines(fences, |fate| format_fate(fate, screen)));
+    part("Instances whose spare would change", change_lines(covers, |cover| format_cover(cover, screen)));
+    part(
+        "Failure domains whose coverage would change",
+        change_lines(losses, |loss| format_loss(loss, screen)),
+    );
     part("Not supported by providers", unable.iter().map(ToString::to_string).collect());
     if protected.is_empty()
         && verdicts.is_empty()
@@ -51,20 +54,21 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     screen.fit(&text)
 }
 
-/// `hactl policy lint`: what policies want and providers cannot do.
-pub(crate) fn policy_lint(unable: &[Unable], screen: &Screen) -> String {
+/// `hactl policy lint`: features that policies need and providers lack.
+pub(crate) fn policy_lint(unable: &[LintFinding], screen: &Screen) -> String {
     if unable.is_empty() {
         return "No problems found.\n".to_owned();
     }
-    unable.iter().map(|it| format!("{}\n", screen.tint(Tone::Careful, &it.to_string()))).collect()
+    unable.iter().map(|it| format!("{}\n", screen.tint(Tone::Warning, &it.to_string()))).collect()
 }
 
-const UNTOLD_NAMED_MAX: usize = 8;
+const POWER_ON_ONLY_NAMED_MAX: usize = 8;
 
-/// One line for all instances whose spare would not be told what to become.
-pub(crate) fn untold_warning(coverage: &Coverage) -> Option<String> {
-    let Problem { text, next, .. } = Problem::untold(coverage.untold.first()?);
-    let names = policies::first_of(coverage.untold.iter().map(ToString::to_string), UNTOLD_NAMED_MAX);
+/// Returns one warning for all instances whose spare would not learn which instance to run.
+pub(crate) fn power_on_only_warning(coverage: &Coverage) -> Option<String> {
+    let Problem { text, next, .. } = Problem::power_on_only(coverage.power_on_only.first()?);
+    let names =
+        policies::first_of(coverage.power_on_only.iter().map(ToString::to_string), POWER_ON_ONLY_NAMED_MAX);
     Some(format!("warning: instance/{}: {text}. Next: {}", names.join(", "), next?))
 }
 
@@ -88,36 +92,42 @@ pub(crate) fn isolation_notes(
     policies.iter().filter(|it| it.policy.fencing.isolation_alone != After::Never).filter_map(note).collect()
 }
 
-fn both<K: Display, T>(changed: &BTreeMap<K, Changed<T>>, told: impl Fn(&T) -> String) -> Vec<String> {
-    let line =
-        |(key, pair): (&K, &Changed<T>)| format!("{key}: {} -> {}", told(&pair.before), told(&pair.after));
+fn change_lines<K: Display, T>(
+    changed: &BTreeMap<K, BeforeAfter<T>>,
+    format_value: impl Fn(&T) -> String,
+) -> Vec<String> {
+    let line = |(key, pair): (&K, &BeforeAfter<T>)| {
+        format!("{key}: {} -> {}", format_value(&pair.before), format_value(&pair.after))
+    };
     changed.iter().map(line).collect()
 }
 
-fn fate_told(fate: &Fate, screen: &Screen) -> String {
+fn format_fate(fate: &FenceDecision, screen: &Screen) -> String {
     match fate {
-        Fate::LeftAlone => "no action".to_owned(),
-        Fate::Fenced { spare: None } => screen.tint(Tone::Bad, "fenced"),
-        Fate::Fenced { spare: Some(spare) } => screen.tint(Tone::Bad, &format!("fenced, {spare} takes over")),
-        Fate::Withheld(why) => screen.tint(Tone::Careful, &format!("not fenced ({why})")),
+        FenceDecision::LeftAlone => "no action".to_owned(),
+        FenceDecision::Fenced { spare: None } => screen.tint(Tone::Bad, "fenced"),
+        FenceDecision::Fenced { spare: Some(spare) } => {
+            screen.tint(Tone::Bad, &format!("fenced, {spare} takes over"))
+        }
+        FenceDecision::Withheld(reason) => screen.tint(Tone::Warning, &format!("not fenced ({reason})")),
     }
 }
 
-fn cover_told(cover: &Cover, screen: &Screen) -> String {
+fn format_cover(cover: &Cover, screen: &Screen) -> String {
     match cover {
         Cover::Spare(node) => screen.tint(Tone::Good, node.as_str()),
-        Cover::Lesser { spare, gives_up } => lesser(spare, gives_up, screen),
-        Cover::Moving(plan) => screen.tint(Tone::Careful, &format!("failover {plan} in progress")),
-        Cover::Uncovered(why) => screen.tint(Tone::Bad, &format!("none ({why})")),
+        Cover::Lesser { spare, gives_up } => format_relaxed_spare(spare, gives_up, screen),
+        Cover::Moving(plan) => screen.tint(Tone::Warning, &format!("failover {plan} in progress")),
+        Cover::Uncovered(reason) => screen.tint(Tone::Bad, &format!("none ({reason})")),
     }
 }
 
-fn lesser(spare: &NodeId, gives_up: &[Concession], screen: &Screen) -> String {
-    screen.tint(Tone::Careful, &format!("{spare} (gives up {})", given_up(gives_up)))
+fn format_relaxed_spare(spare: &NodeId, gives_up: &[Relaxation], screen: &Screen) -> String {
+    screen.tint(Tone::Warning, &format!("{spare} (gives up {})", format_relaxations(gives_up)))
 }
 
-fn loss_told(loss: &LossTold, screen: &Screen) -> String {
-    let LossTold { covered, of, held } = loss;
+fn format_loss(loss: &LossSummary, screen: &Screen) -> String {
+    let LossSummary { covered, of, held } = loss;
     match held {
         Some(held) => screen.tint(Tone::Bad, &format!("no, automatic fencing would stop ({held})")),
         None if covered == of => screen.tint(Tone::Good, &format!("yes ({})", counted(*of, "instance"))),
@@ -125,20 +135,23 @@ fn loss_told(loss: &LossTold, screen: &Screen) -> String {
     }
 }
 
-/// `hactl coverage`: who would take over from whom, and which failure domains may be lost.
+/// `hactl coverage`: each instance's spare, and which failure domain losses are covered.
 pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
-    let row = |(name, cover): (&InstanceId, &Cover)| vec![name.to_string(), cover_told(cover, screen)];
+    let row = |(name, cover): (&InstanceId, &Cover)| vec![name.to_string(), format_cover(cover, screen)];
     let stopped =
         coverage.stopped.iter().map(|name| vec![name.to_string(), "not needed (stopped)".to_owned()]);
     let instances = coverage.instances.iter().map(row).chain(stopped).collect();
     let mut text = screen.table(&["INSTANCE", "SPARE"], instances, "No instances yet.");
     if !coverage.losses.is_empty() {
-        let row =
-            |(domain, loss): (&String, &Loss)| vec![domain.clone(), loss_told(&LossTold::of(loss), screen)];
+        let row = |(domain, loss): (&String, &Loss)| {
+            vec![domain.clone(), format_loss(&LossSummary::of(loss), screen)]
+        };
         let losses = coverage.losses.iter().map(row).collect();
         text.push_str(&format!("\n{}", screen.table(&["LOSS OF", "COVERED"], losses, "")));
     }
-    text.extend(untold_warning(coverage).map(|line| format!("\n{}\n", screen.tint(Tone::Careful, &line))));
+    text.extend(
+        power_on_only_warning(coverage).map(|line| format!("\n{}\n", screen.tint(Tone::Warning, &line))),
+    );
     if !coverage.needs_power_off.is_empty() {
         let title = "These fail over only once their node is seen off, because nothing else takes away";
         text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, title)));
@@ -149,7 +162,7 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
     if !coverage.last_resorts.is_empty() {
         text.push_str(&format!(
             "\n{}\n",
-            screen.tint(Tone::Careful, "Instances with only last-resort spares")
+            screen.tint(Tone::Warning, "Instances with only last-resort spares")
         ));
         for (name, it) in &coverage.last_resorts {
             text.push_str(&format!("  {name}: {it}\n    Next:  {}\n", it.next_step()));
@@ -169,7 +182,7 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
             "\n{}\n",
             screen.tint(Tone::Strong, "Problems with ports, volumes and boot images")
         ));
-        let line = |checked: &Checked| format!("  {}\n", super::checked(checked, screen));
+        let line = |checked: &CheckResult| format!("  {}\n", super::checked(checked, screen));
         text.extend(coverage.troubles.iter().map(line));
     }
     screen.fit(&text)
@@ -177,10 +190,10 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
 
 /// `hactl coverage --losing rack/r1`.
 pub(crate) fn losing(domain: &str, loss: &Loss, screen: &Screen) -> String {
-    let mut text = format!("Covered if {domain} is lost: {}\n", loss_told(&LossTold::of(loss), screen));
+    let mut text = format!("Covered if {domain} is lost: {}\n", format_loss(&LossSummary::of(loss), screen));
     let spare = |name: &InstanceId, spare: &Option<NodeId>| match (spare, loss.gives_up.get(name)) {
         (Some(spare), None) => screen.tint(Tone::Good, spare.as_str()),
-        (Some(spare), Some(gives_up)) => lesser(spare, gives_up, screen),
+        (Some(spare), Some(gives_up)) => format_relaxed_spare(spare, gives_up, screen),
         (None, _) => screen.tint(Tone::Bad, "no spare left"),
     };
     let rows = loss.spares.iter().map(|(name, node)| vec![name.to_string(), spare(name, node)]).collect();

@@ -1,4 +1,4 @@
-//! One thing in full: a node, an instance, a failover, a policy, an explanation, an event.
+//! Detail views of a single node, instance, failover, policy, explanation or event.
 
 use super::layout::one_line;
 use super::{Screen, Tone, counted, failovers, or_dash};
@@ -6,32 +6,32 @@ use crate::archive::BundleContents;
 use crate::context::ContextDetail;
 use policies::problems::ABORT_EFFECT;
 use policies::{
-    Action, Backup, Because, BootDevice, Condition, Errand, Event, FenceDevice, Intent, NodeRecord, Order,
-    Outcome, Pause, Power, ServiceHealth,
+    Action, Backup, BootDevice, Event, FenceDevice, Intent, NodeOperation, NodeRecord, Order, Outcome, Pause,
+    Power, SelectionReason, ServiceCondition, ServiceHealth,
 };
 use std::collections::BTreeMap;
 use supervisor::api::answers::{
-    Change, Committed, Described, FailoverDetail, InstanceDetail, NodeDetail, NodePower, PolicyDetail,
+    ApplyResponse, ChangeKind, Committed, FailoverDetail, InstanceDetail, NodeDetail, NodePower, PolicyDetail,
 };
 use supervisor::api::explain::{Explanation, outcome_text};
-use supervisor::api::{Became, EffectivePolicy, OtherPolicy, PolicyVersion, progress};
+use supervisor::api::{EffectivePolicy, OtherPolicy, PolicyVersion, VersionStatus, progress};
 use supervisor::time;
 
-/// Errands of each kind that `hactl node show` shows, the newest; `-o json` has all that are kept.
-const ERRANDS_SHOWN_MAX: usize = 5;
+/// Maximum number of node operations of each kind in `hactl node show`, newest first. `-o json` has all stored ones.
+const OPERATIONS_SHOWN_MAX: usize = 5;
 
 const LABEL_WIDTH: usize = 13;
-/// Keeps events aligned that are printed one at a time, unless their names are long.
+/// Keeps events aligned when they are printed one at a time, unless their subjects are long.
 const SUBJECT_WIDTH_MIN: usize = 18;
 
 /// A screen of `Name  value` lines; a value of several lines is indented under its name.
-struct Sheet {
+struct DetailView {
     text: String,
 }
 
-impl Sheet {
+impl DetailView {
     fn new() -> Self {
-        Sheet { text: String::new() }
+        DetailView { text: String::new() }
     }
 
     fn line(&mut self, name: &str, value: impl AsRef<str>) {
@@ -52,22 +52,22 @@ impl Sheet {
     }
 }
 
-/// `hactl context show`: paths, never what is in them.
+/// `hactl context show`. Shows file paths, never file contents.
 pub(crate) fn context(detail: &ContextDetail, screen: &Screen) -> String {
-    let mut sheet = Sheet::new();
+    let mut view = DetailView::new();
     let name = detail.name.clone().unwrap_or_else(|| "(unnamed)".to_owned());
-    sheet.line("Context", screen.tint(Tone::Strong, &name));
-    sheet.line("File", detail.file.display().to_string());
-    sheet.line("Current", if detail.current { "yes" } else { "no" });
-    sheet.lines("Endpoints", detail.endpoints.clone());
-    sheet.line("CA", detail.ca.display().to_string());
+    view.line("Context", screen.tint(Tone::Strong, &name));
+    view.line("File", detail.file.display().to_string());
+    view.line("Current", if detail.current { "yes" } else { "no" });
+    view.lines("Endpoints", detail.endpoints.clone());
+    view.line("CA", detail.ca.display().to_string());
     for (name, path) in [("Certificate", &detail.cert), ("Key", &detail.key), ("Token", &detail.token_file)] {
-        sheet.lines(name, path.iter().map(|path| path.display().to_string()));
+        view.lines(name, path.iter().map(|path| path.display().to_string()));
     }
-    screen.fit(&sheet.text)
+    screen.fit(&view.text)
 }
 
-/// `hactl debug bundle`: what is in the archive, and what is not.
+/// `hactl debug bundle`: the included and the missing parts.
 pub(crate) fn bundle(contents: &BundleContents) -> String {
     let file = contents.file.display();
     let mut text = format!("{file}: {} parts, {}\n", contents.parts.len(), size(contents.bytes));
@@ -79,7 +79,7 @@ pub(crate) fn bundle(contents: &BundleContents) -> String {
     text
 }
 
-/// Bytes as people read them, in powers of 1024.
+/// Formats a byte count in binary units.
 fn size(bytes: u64) -> String {
     match bytes {
         0..1024 => format!("{bytes} B"),
@@ -91,19 +91,19 @@ fn size(bytes: u64) -> String {
 /// `hactl node show`.
 pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     let record = &detail.record;
-    let described = &record.node;
-    let mut sheet = Sheet::new();
-    sheet.line("Node", screen.tint(Tone::Strong, &described.name.to_string()));
-    sheet.line("State", record.state.to_string() + if record.cordoned { ", cordoned" } else { "" });
-    sheet.line("Health", record.verdict.to_string());
-    sheet.line("Instance", or_dash(detail.instance.as_ref().map(ToString::to_string)));
-    sheet.line("Policy", or_dash(detail.policy.as_ref().map(ToString::to_string)));
+    let config = &record.node;
+    let mut view = DetailView::new();
+    view.line("Node", screen.tint(Tone::Strong, &config.name.to_string()));
+    view.line("State", record.state.to_string() + if record.cordoned { ", cordoned" } else { "" });
+    view.line("Health", record.verdict.to_string());
+    view.line("Instance", or_dash(detail.instance.as_ref().map(ToString::to_string)));
+    view.line("Policy", or_dash(detail.policy.as_ref().map(ToString::to_string)));
     if let Some(order) = &record.maintenance {
-        sheet.line("Maintenance", format!("{}: {}, {}", order.by, order.reason, screen.at(order.at)));
-        sheet.lines("Until", order.until.map(|until| screen.deadline(until)));
+        view.line("Maintenance", format!("{}: {}, {}", order.by, order.reason, screen.at(order.at)));
+        view.lines("Until", order.until.map(|until| screen.deadline(until)));
     }
     if let Some(disk) = &record.old_disk {
-        let name = &described.name;
+        let name = &config.name;
         let next = match disk.offered_to {
             Some(to) => format!(
                 "{to} may read it (NBD, port {}); to stop: hactl node power off {name}",
@@ -111,82 +111,82 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
             ),
             None => format!("to read it: hactl node offer-disk {name} --to ADDRESS"),
         };
-        sheet.lines("Old disk", [disk.to_string(), next]);
+        view.lines("Old disk", [disk.to_string(), next]);
     }
-    sheet.lines("Domains", pairs(&described.domains));
-    sheet.lines("Labels", pairs(&described.labels));
-    sheet.lines("Declared", described.capabilities.lines());
-    sheet.lines("Found", record.found.iter().flat_map(|found| found.lines()));
+    view.lines("Domains", pairs(&config.domains));
+    view.lines("Labels", pairs(&config.labels));
+    view.lines("Declared", config.capabilities.lines());
+    view.lines("Found", record.found.iter().flat_map(|found| found.lines()));
     if let Some(mismatch) = record.mismatch() {
-        sheet.line("Mismatch", screen.tint(Tone::Bad, &mismatch));
+        view.line("Mismatch", screen.tint(Tone::Bad, &mismatch));
     }
     let no_guid = "no GUID set, so the BMC cannot be verified as this node's";
-    sheet.line(
+    view.line(
         "Identity",
-        described.identity.guid.as_deref().map_or(no_guid.to_owned(), |guid| format!("GUID {guid}")),
+        config.identity.guid.as_deref().map_or(no_guid.to_owned(), |guid| format!("GUID {guid}")),
     );
-    if let Some(serial) = &described.identity.serial {
-        sheet.line("Serial", serial.clone());
+    if let Some(serial) = &config.identity.serial {
+        view.line("Serial", serial.clone());
     }
-    let levels = described.fencing.iter().zip(1..);
+    let levels = config.fencing.iter().zip(1..);
     let levels: Vec<String> =
         levels.map(|(device, level)| format!("level {level}: {}", self::device(device))).collect();
     let none = vec!["no fence device".to_owned()];
-    sheet.lines("Fencing", if levels.is_empty() { none } else { levels });
-    sheet.lines("Fence check", detail.view.fence.iter().map(|it| super::fence::readiness(it, screen)));
-    sheet.lines("Drill", record.drill.iter().map(|it| format!("{}, {}", screen.at(it.order.at), it.stage)));
-    sheet.lines("Ports", described.ports.iter().map(|port| format!("{} at {}", port.port, port.provider)));
-    sheet.lines("Checked", detail.checks.iter().map(|checked| super::checked(checked, screen)));
-    sheet.line("Initiator", or_dash(described.initiator.clone()));
-    if !described.boot_macs.is_empty() {
-        let macs: Vec<String> = described.boot_macs.iter().map(ToString::to_string).collect();
-        sheet.line("Boot MACs", macs.join(" "));
+    view.lines("Fencing", if levels.is_empty() { none } else { levels });
+    view.lines("Fence check", detail.view.fence.iter().map(|it| super::fence::readiness(it, screen)));
+    view.lines("Drill", record.drill.iter().map(|it| format!("{}, {}", screen.at(it.order.at), it.stage)));
+    view.lines("Ports", config.ports.iter().map(|port| format!("{} at {}", port.port, port.provider)));
+    view.lines("Checked", detail.checks.iter().map(|checked| super::checked(checked, screen)));
+    view.line("Initiator", or_dash(config.initiator.clone()));
+    if !config.boot_macs.is_empty() {
+        let macs: Vec<String> = config.boot_macs.iter().map(ToString::to_string).collect();
+        view.line("Boot MACs", macs.join(" "));
     }
-    sheet.lines(
+    view.lines(
         "Probe",
-        described
+        config
             .probe
             .tcp
             .iter()
             .map(|to| format!("TCP {to}"))
-            .chain(described.probe.icmp.iter().map(|to| format!("ICMP {to}")))
-            .chain(described.probe.bmc_watchdog.then(|| "BMC watchdog".to_owned()))
-            .chain(described.probe.http.iter().map(|to| format!("HTTP {to}"))),
+            .chain(config.probe.icmp.iter().map(|to| format!("ICMP {to}")))
+            .chain(config.probe.bmc_watchdog.then(|| "BMC watchdog".to_owned()))
+            .chain(config.probe.http.iter().map(|to| format!("HTTP {to}"))),
     );
-    sheet.line(
-        "Agent",
-        if described.agent_key.is_some() { "key set" } else { "none; monitored by probes only" },
-    );
-    sheet.lines(
+    view.line("Agent", if config.agent_key.is_some() { "key set" } else { "none; monitored by probes only" });
+    view.lines(
         "Agent's name",
         record.agent_name.as_ref().map(|name| format!("{name}, until it joins again")),
     );
-    holder(&mut sheet, record, screen);
+    holder(&mut view, record, screen);
     for (label, manual) in [("Manual", true), ("Automatic", false)] {
-        let errands = record.errands.iter().rev().filter(|it| it.is_manual() == manual);
-        sheet.lines(label, errands.take(ERRANDS_SHOWN_MAX).map(|done| errand(done, screen)));
+        let operations = record.operations.iter().rev().filter(|it| it.is_manual() == manual);
+        view.lines(label, operations.take(OPERATIONS_SHOWN_MAX).map(|done| node_operation(done, screen)));
     }
-    sheet.lines("Seen", detail.view.sights.iter().map(|(member, sight)| format!("{member}: {sight}")));
+    view.lines(
+        "Seen",
+        detail.view.observations.iter().map(|(member, observation)| format!("{member}: {observation}")),
+    );
     if let Some((power, age)) = detail.view.power {
         let read = match power {
             Some(Power::On) => "on",
             Some(Power::Off) => "off",
             None => "no answer",
         };
-        sheet.line("Power", format!("{read}, {} ago", time::length(age)));
+        view.line("Power", format!("{read}, {} ago", time::length(age)));
     }
     let committed = record.withheld.as_slice();
     let waiting = if detail.view.waiting.is_empty() { committed } else { &detail.view.waiting };
-    sheet.lines("Waiting", waiting.iter().map(ToString::to_string));
-    screen.fit(&sheet.text)
+    view.lines("Waiting", waiting.iter().map(ToString::to_string));
+    screen.fit(&view.text)
 }
 
-/// What the node has to do with members and services.
-fn holder(sheet: &mut Sheet, record: &NodeRecord, screen: &Screen) {
+/// Adds the lines about the node's HTTP probe, member, links and held services.
+fn holder(view: &mut DetailView, record: &NodeRecord, screen: &Screen) {
     let failing = |since| screen.tint(Tone::Bad, &format!("failing since {}", screen.at(since)));
-    sheet.lines("HTTP probe", record.http_failing.map(failing));
-    sheet.lines("Member", record.node.member.map(|member| member.0.to_string()));
-    sheet.lines("Links", record.node.links.iter().map(|(link, interface)| format!("{link}={interface}")));
+    view.lines("HTTP probe", record.http_failing.map(failing));
+    view.lines("Member", record.node.member.map(|member| member.0.to_string()));
+    view.lines("Links", record.node.links.iter().map(|(link, interface)| format!("{link}={interface}")));
     let Some(holder) = &record.holder else { return };
     let has = record.holding().map_or_else(
         || "holds nothing".to_owned(),
@@ -198,24 +198,24 @@ fn holder(sheet: &mut Sheet, record: &NodeRecord, screen: &Screen) {
             &format!("silent; see `systemctl status ha-agent-hold` there\nlast report: {has}"),
         )
     };
-    sheet.line("Holder", if holder.is_silent { silent() } else { has.clone() });
+    view.line("Holder", if holder.is_silent { silent() } else { has.clone() });
     let prepared = holder.status.prepared.iter().flat_map(|(name, it)| match it.lacks.as_slice() {
         [] => vec![format!("{name}: ready")],
-        lacks => lacks.iter().map(|why| format!("{name}: {}", one_line(why))).collect(),
+        lacks => lacks.iter().map(|reason| format!("{name}: {}", one_line(reason))).collect(),
     });
-    sheet.lines("Spare for", prepared);
-    sheet.lines("Not released", record.leftovers.as_deref().map(ToString::to_string));
+    view.lines("Spare for", prepared);
+    view.lines("Not released", record.leftovers.as_deref().map(ToString::to_string));
 }
 
 fn service(health: &ServiceHealth, screen: &Screen) -> Vec<String> {
     let tone = match health.condition {
-        Condition::Running => Tone::Good,
-        Condition::Failed => Tone::Bad,
-        Condition::Starting
-        | Condition::Restarting
-        | Condition::Stopping
-        | Condition::Stopped
-        | Condition::Unknown => Tone::Careful,
+        ServiceCondition::Running => Tone::Good,
+        ServiceCondition::Failed => Tone::Bad,
+        ServiceCondition::Starting
+        | ServiceCondition::Restarting
+        | ServiceCondition::Stopping
+        | ServiceCondition::Stopped
+        | ServiceCondition::Unknown => Tone::Warning,
     };
     let since = health.since.map(|at| format!(" since {}", screen.at(at))).unwrap_or_default();
     let mut lines = vec![screen.tint(tone, &health.condition.to_string()) + &since];
@@ -247,56 +247,56 @@ fn device(device: &FenceDevice) -> String {
     }
 }
 
-fn errand(done: &Errand, screen: &Screen) -> String {
-    let Errand { order: Order { by, reason, .. }, intent } = done;
+fn node_operation(done: &NodeOperation, screen: &Screen) -> String {
+    let NodeOperation { order: Order { by, reason, .. }, intent } = done;
     let end = intent.end.as_ref().map_or("in progress".to_owned(), |(outcome, _)| outcome_text(outcome));
     format!("{}  {} - {end}; {by}: {reason}", screen.at(intent.at), intent.action)
 }
 
 /// `hactl node power status`.
 pub(crate) fn power(power: &NodePower, screen: &Screen) -> String {
-    let mut sheet = Sheet::new();
-    sheet.line("Node", screen.tint(Tone::Strong, &power.name.to_string()));
-    for (level, said) in power.levels.iter().enumerate() {
-        let read = said.power.as_deref().unwrap_or("not read");
-        let tone = if said.trouble.is_some() { Tone::Bad } else { Tone::Strong };
-        let guid = said.guid.as_ref().map_or(String::new(), |guid| format!(", GUID {guid}"));
-        let trouble = said.trouble.as_ref().map_or(String::new(), |trouble| format!("\n{trouble}"));
-        let value = format!("{} at {}{guid}{trouble}", screen.tint(tone, read), said.device);
-        sheet.line(&format!("Level {}", level + 1), value);
+    let mut view = DetailView::new();
+    view.line("Node", screen.tint(Tone::Strong, &power.name.to_string()));
+    for (level, reading) in power.levels.iter().enumerate() {
+        let read = reading.power.as_deref().unwrap_or("not read");
+        let tone = if reading.trouble.is_some() { Tone::Bad } else { Tone::Strong };
+        let guid = reading.guid.as_ref().map_or(String::new(), |guid| format!(", GUID {guid}"));
+        let trouble = reading.trouble.as_ref().map_or(String::new(), |trouble| format!("\n{trouble}"));
+        let value = format!("{} at {}{guid}{trouble}", screen.tint(tone, read), reading.device);
+        view.line(&format!("Level {}", level + 1), value);
     }
     if power.levels.is_empty() {
-        sheet.line("Power", "unknown: no fence device");
+        view.line("Power", "unknown: no fence device");
     }
-    screen.fit(&sheet.text)
+    screen.fit(&view.text)
 }
 
 /// `hactl instance show`.
 pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     let record = &detail.record;
-    let described = &record.instance;
-    let mut sheet = Sheet::new();
-    sheet.line("Instance", screen.tint(Tone::Strong, &described.name.to_string()));
-    sheet.line("Node", record.node.to_string());
-    sheet.line(
+    let config = &record.instance;
+    let mut view = DetailView::new();
+    view.line("Instance", screen.tint(Tone::Strong, &config.name.to_string()));
+    view.line("Node", record.node.to_string());
+    view.line(
         if detail.line.service.is_some() { "Node health" } else { "Health" },
         detail.line.verdict.to_string(),
     );
-    sheet.lines("Service", detail.line.service.iter().flat_map(|health| service(health, screen)));
+    view.lines("Service", detail.line.service.iter().flat_map(|health| service(health, screen)));
     if let Some(Order { by, reason, at, pause, .. }) = &record.pause {
         let label = if *pause == Some(Pause::ShutDown) { "Stopped by" } else { "Started by" };
-        sheet.line(label, format!("{by}: {reason}, {}", screen.at(*at)));
+        view.line(label, format!("{by}: {reason}, {}", screen.at(*at)));
     }
-    sheet.line("Epoch", record.epoch.to_string());
+    view.line("Epoch", record.epoch.to_string());
     let because = detail.because.as_ref().map(|because| format!(" ({because})")).unwrap_or_default();
-    sheet.line("Policy", format!("{}{because}", record.policy));
-    sheet.lines("Tenant", described.tenant.iter().map(ToString::to_string));
-    sheet.lines("Labels", pairs(&described.labels));
-    sheet.lines(
+    view.line("Policy", format!("{}{because}", record.policy));
+    view.lines("Tenant", config.tenant.iter().map(ToString::to_string));
+    view.lines("Labels", pairs(&config.labels));
+    view.lines(
         "Volumes",
-        described.volumes.iter().map(|volume| format!("{} at {}", volume.volume, volume.provider)),
+        config.volumes.iter().map(|volume| format!("{} at {}", volume.volume, volume.provider)),
     );
-    sheet.lines(
+    view.lines(
         "Disk copy",
         record.copy.iter().flat_map(|copy| {
             let place = format!("{} on {} at {}", copy.size, copy.volume.volume, copy.volume.provider);
@@ -308,59 +308,59 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
                 .chain(copy.trouble.iter().map(|why| screen.tint(Tone::Bad, why)))
         }),
     );
-    sheet.lines("Mounts", described.mounts.iter().map(ToString::to_string));
-    sheet.lines("Addresses", described.addresses.iter().map(ToString::to_string));
-    sheet.lines("Units", described.units.iter().map(ToString::to_string));
-    sheet.lines("Check", described.check.iter().map(ToString::to_string));
-    sheet.lines("Networks", described.networks.iter().map(ToString::to_string));
-    sheet.lines("Boot", described.boot.iter().map(|boot| format!("{} from {}", boot.image, boot.provider)));
-    sheet.lines("Member", described.member.iter().map(|member| member.0.to_string()));
-    sheet.lines("Checked", detail.checks.iter().map(|checked| super::checked(checked, screen)));
-    sheet.lines("Needs", pairs(&described.needs));
-    sheet.lines("Requires", described.requires.lines());
+    view.lines("Mounts", config.mounts.iter().map(ToString::to_string));
+    view.lines("Addresses", config.addresses.iter().map(ToString::to_string));
+    view.lines("Units", config.units.iter().map(ToString::to_string));
+    view.lines("Check", config.check.iter().map(ToString::to_string));
+    view.lines("Networks", config.networks.iter().map(ToString::to_string));
+    view.lines("Boot", config.boot.iter().map(|boot| format!("{} from {}", boot.image, boot.provider)));
+    view.lines("Member", config.member.iter().map(|member| member.0.to_string()));
+    view.lines("Checked", detail.checks.iter().map(|checked| super::checked(checked, screen)));
+    view.lines("Needs", pairs(&config.needs));
+    view.lines("Requires", config.requires.lines());
     if let Some(order) = &record.evacuate {
         let Order { by, reason, at, .. } = &order.order;
         let label = if order.destination.is_some() { "Move" } else { "Evacuate" };
-        sheet.line(label, format!("{by}: {reason}, {}", screen.at(*at)));
-        sheet.lines(
+        view.line(label, format!("{by}: {reason}, {}", screen.at(*at)));
+        view.lines(
             "Expires",
             order.order.until.filter(|_| detail.line.failover.is_none()).map(|at| screen.deadline(at)),
         );
         let place = if order.in_place { "in place" } else { "on a spare" };
-        sheet.lines("Restore", order.restore.iter().map(|backup| format!("from backup {backup}, {place}")));
+        view.lines("Restore", order.restore.iter().map(|backup| format!("from backup {backup}, {place}")));
     }
-    sheet.lines("Waiting", detail.line.waiting.clone());
-    sheet.lines("Backups", record.backups.iter().rev().map(|backup| self::backup(backup, screen)));
+    view.lines("Waiting", detail.line.waiting.clone());
+    view.lines("Backups", record.backups.iter().rev().map(|backup| self::backup(backup, screen)));
     if !detail.failovers.is_empty() {
-        sheet.lines("Failovers", [failovers(&detail.failovers, &screen.inset(LABEL_WIDTH))]);
+        view.lines("Failovers", [failovers(&detail.failovers, &screen.inset(LABEL_WIDTH))]);
     }
-    screen.fit(&sheet.text)
+    screen.fit(&view.text)
 }
 
 /// `hactl failover show`.
 pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
     let plan = &detail.plan;
     let decision = &plan.decision;
-    let mut sheet = Sheet::new();
-    sheet.line("Failover", screen.tint(Tone::Strong, &plan.id.to_string()));
-    sheet.line("Began", screen.at(plan.at));
-    sheet.line("Instance", or_dash(decision.instance.as_ref().map(ToString::to_string)));
-    sheet.line("From", format!("{}: {}", decision.from, decision.cause_text()));
-    sheet.line("To", or_dash(decision.spare.as_ref().map(ToString::to_string)));
-    sheet.lines("Data", decision.rollback.iter().map(ToString::to_string));
-    sheet.line("Phase", plan.phase.to_string());
+    let mut view = DetailView::new();
+    view.line("Failover", screen.tint(Tone::Strong, &plan.id.to_string()));
+    view.line("Began", screen.at(plan.at));
+    view.line("Instance", or_dash(decision.instance.as_ref().map(ToString::to_string)));
+    view.line("From", format!("{}: {}", decision.from, decision.cause_text()));
+    view.line("To", or_dash(decision.spare.as_ref().map(ToString::to_string)));
+    view.lines("Data", decision.rollback.iter().map(ToString::to_string));
+    view.line("Phase", plan.phase.to_string());
     if let Some(stuck) = &plan.stuck {
-        sheet.line("Stuck", screen.tint(Tone::Bad, stuck));
+        view.line("Stuck", screen.tint(Tone::Bad, stuck));
     }
-    sheet.lines("Waiting", detail.waiting.clone());
-    sheet.lines("Ways out", ways_out(detail));
-    sheet.line("Epoch", plan.epoch.to_string());
-    sheet.line("Policy", format!("{} at version {}", decision.policy.0, decision.policy.1));
-    sheet.lines("Proof", plan.proof.iter().map(ToString::to_string));
+    view.lines("Waiting", detail.waiting.clone());
+    view.lines("Ways out", remedies(detail));
+    view.line("Epoch", plan.epoch.to_string());
+    view.line("Policy", format!("{} at version {}", decision.policy.0, decision.policy.1));
+    view.lines("Proof", plan.proof.iter().map(ToString::to_string));
     let phases = progress::timeline(plan).into_iter().map(|(at, stage)| {
         format!("{}  {:>8}  {stage}", time::clock(at, &screen.zone), after(at.since(plan.at)))
     });
-    sheet.lines("Phases", phases);
+    view.lines("Phases", phases);
     let steps = plan.intents.iter().map(|intent| {
         let end = match &intent.end {
             Some((outcome, at)) => {
@@ -371,14 +371,14 @@ pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
         let begun = after(intent.at.since(plan.at));
         format!("{}  {begun:>8}  {} - {end}", time::clock(intent.at, &screen.zone), intent.action)
     });
-    sheet.lines("Steps", steps);
-    sheet.lines("Snapshots", plan.intents.iter().filter_map(snapshot));
-    sheet.lines("BMC report", plan.intents.iter().flat_map(Intent::told).cloned());
-    screen.fit(&sheet.text)
+    view.lines("Steps", steps);
+    view.lines("Snapshots", plan.intents.iter().filter_map(snapshot));
+    view.lines("BMC report", plan.intents.iter().flat_map(Intent::diagnosis).cloned());
+    screen.fit(&view.text)
 }
 
-/// Of a failover that is stuck or has a failing step, the safest first.
-fn ways_out(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail) -> Vec<String> {
+/// Lists the remedies for a failover that is stuck or has a failing step, safest first.
+fn remedies(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail) -> Vec<String> {
     if !can_abort || plan.stuck.is_none() && confirmable.is_empty() {
         return vec![];
     }
@@ -396,24 +396,24 @@ fn ways_out(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail
     ways
 }
 
-/// One backup, and what was kept of each volume.
+/// Formats one backup, with the snapshot of each volume.
 fn backup(backup: &Backup, screen: &Screen) -> String {
     let Order { by, reason, at, .. } = &backup.order;
-    let (kept, of) = (backup.kept(), backup.actions.len());
+    let (saved, of) = (backup.completed(), backup.actions.len());
     let state = if backup.is_over() { "" } else { ", in progress" };
     let head =
-        format!("{}  {}: {kept} of {of} volumes saved{state}; {by}: {reason}", screen.at(*at), backup.id);
+        format!("{}  {}: {saved} of {of} volumes saved{state}; {by}: {reason}", screen.at(*at), backup.id);
     let ends = backup.intents.iter().filter_map(snapshot).map(|line| format!("  {line}"));
     std::iter::once(head).chain(ends).collect::<Vec<_>>().join("\n")
 }
 
-/// What was kept of a volume, or why nothing.
+/// Formats a volume's snapshot, or the reason why there is none.
 fn snapshot(intent: &Intent) -> Option<String> {
     let Action::Snapshot { provider, volume, name, .. } = &intent.action else { return None };
     let what = match &intent.end {
         Some((Outcome::Done(_), _)) => name.to_string(),
         Some((Outcome::Refused(refusal), _)) => format!("none, {refusal}"),
-        Some((Outcome::Unknown(doubt), _)) => format!("{name} may exist, {doubt}"),
+        Some((Outcome::Unknown(reason), _)) => format!("{name} may exist, {reason}"),
         None => format!("{name} is in progress"),
     };
     Some(format!("{volume} at {provider}: {what}"))
@@ -423,14 +423,14 @@ fn after(length: policies::Millis) -> String {
     format!("+{}.{:03}", length.0 / 1000, length.0 % 1000)
 }
 
-/// `hactl policy get`: a document that `hactl policy set NAME -f` takes back.
+/// `hactl policy get`: a document that `hactl policy set NAME -f` accepts.
 ///
 /// # Errors
 /// If the policy cannot be written as TOML, which the tests of `policies` rule out.
 pub(crate) fn policy(detail: &PolicyDetail) -> Result<String, toml::ser::Error> {
-    let body = toml::to_string(&detail.policy)?;
+    let document = toml::to_string(&detail.policy)?;
     Ok(format!(
-        "# policy {}, version {}, by {}, protects {}\n{body}",
+        "# policy {}, version {}, by {}, protects {}\n{document}",
         detail.name,
         detail.version,
         detail.order.by,
@@ -438,7 +438,7 @@ pub(crate) fn policy(detail: &PolicyDetail) -> Result<String, toml::ser::Error> 
     ))
 }
 
-/// `hactl policy effective`: why it is this policy, and then its document.
+/// `hactl policy effective`: why this policy applies, followed by its document.
 ///
 /// # Errors
 /// As [`policy`].
@@ -450,8 +450,8 @@ pub(crate) fn effective_policy(effective: &EffectivePolicy) -> Result<String, to
     let other_if_named =
         |other: &OtherPolicy| format!("# overridden: {}, which applies to {}\n", other.name, other.applies);
     let others: String = match because {
-        Because::Named => others.iter().map(other_if_named).collect(),
-        Because::Applies(_) | Because::Default => others.iter().map(other).collect(),
+        SelectionReason::Named => others.iter().map(other_if_named).collect(),
+        SelectionReason::Applies(_) | SelectionReason::Default => others.iter().map(other).collect(),
     };
     Ok(format!("# {instance} is protected by policy {}: {because}\n{others}{}", detail.name, policy(detail)?))
 }
@@ -461,9 +461,9 @@ pub(crate) fn policy_history(versions: &[PolicyVersion], screen: &Screen) -> Str
     let mut text = String::new();
     for version in versions {
         let became = match version.became {
-            Became::InForce => screen.tint(Tone::Good, "current"),
-            Became::Replaced => "replaced".to_owned(),
-            Became::Deleted => screen.tint(Tone::Careful, "deleted"),
+            VersionStatus::InForce => screen.tint(Tone::Good, "current"),
+            VersionStatus::Replaced => "replaced".to_owned(),
+            VersionStatus::Deleted => screen.tint(Tone::Warning, "deleted"),
         };
         let Order { by, reason, at, .. } = &version.order;
         let when = match version.version.0 {
@@ -484,9 +484,9 @@ pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String 
     let mut text = format!("{}\n", screen.tint(Tone::Strong, &explanation.answer));
     match explanation.waiting.as_slice() {
         [] => text.push_str("Nothing is pending.\n"),
-        [one] => text.push_str(&format!("{} {one}\n", screen.tint(Tone::Careful, "Waiting:"))),
+        [one] => text.push_str(&format!("{} {one}\n", screen.tint(Tone::Warning, "Waiting:"))),
         many => {
-            text.push_str(&format!("{}\n", screen.tint(Tone::Careful, "Waiting:")));
+            text.push_str(&format!("{}\n", screen.tint(Tone::Warning, "Waiting:")));
             text.extend(many.iter().map(|reason| format!("  {reason}\n")));
         }
     }
@@ -528,7 +528,7 @@ pub(crate) fn events(events: &[Event], screen: &Screen) -> String {
     events.iter().map(line).collect()
 }
 
-/// Answer to an order.
+/// Formats the response to an order.
 pub(crate) fn committed(committed: &Committed) -> String {
     match committed.events.as_slice() {
         [] => format!("committed at {}\n", committed.index),
@@ -536,13 +536,13 @@ pub(crate) fn committed(committed: &Committed) -> String {
     }
 }
 
-/// Answer to `hactl apply`: one line for each object, as `kubectl` prints them.
-pub(crate) fn described(described: &Described, screen: &Screen) -> String {
+/// Formats the response to `hactl apply`: one line per object, like `kubectl`.
+pub(crate) fn applied(described: &ApplyResponse, screen: &Screen) -> String {
     let line = |object: &supervisor::api::answers::ObjectChange| {
         let change = match object.change {
-            Change::Created => screen.tint(Tone::Good, "created"),
-            Change::Configured => screen.tint(Tone::Careful, "configured"),
-            Change::Unchanged => "unchanged".to_owned(),
+            ChangeKind::Created => screen.tint(Tone::Good, "created"),
+            ChangeKind::Configured => screen.tint(Tone::Warning, "configured"),
+            ChangeKind::Unchanged => "unchanged".to_owned(),
         };
         format!("{} {change}\n", object.object)
     };

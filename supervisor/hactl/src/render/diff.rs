@@ -1,20 +1,20 @@
-//! What documents change, key by key.
+//! Renders inventory changes key by key.
 
-use super::{Screen, Tone, described, table};
+use super::{Screen, Tone, applied, table};
 use supervisor::api::KeyChange;
-use supervisor::api::answers::{Described, ObjectChange};
+use supervisor::api::answers::{ApplyResponse, ObjectChange};
 
 pub(crate) fn diff(objects: &[ObjectChange], suffix: &str, screen: &Screen) -> String {
     let line = |KeyChange { key, old, new }: &KeyChange| {
         let (tone, text) = match (old, new) {
-            (Some(old), Some(new)) => (Tone::Careful, format!("~ {key} = {old} -> {new}")),
+            (Some(old), Some(new)) => (Tone::Warning, format!("~ {key} = {old} -> {new}")),
             (Some(old), None) => (Tone::Bad, format!("- {key} = {old}")),
             (None, new) => (Tone::Good, format!("+ {key} = {}", new.as_deref().unwrap_or_default())),
         };
         format!("  {}\n", screen.tint(tone, &text.replace(char::is_control, " ")))
     };
     let object = |object: &ObjectChange| {
-        let head = described(&Described { objects: vec![object.clone()], index: None }, screen);
+        let head = applied(&ApplyResponse { objects: vec![object.clone()], index: None }, screen);
         format!("{}{suffix}\n{}", head.trim_end(), object.keys.iter().map(line).collect::<String>())
     };
     objects.iter().map(object).collect()

@@ -18,7 +18,7 @@ pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
         let mut lines = steps(level, check.guid.is_some());
         for finding in &level.findings {
             let (label, tone) =
-                if finding.blocks { ("Fault", Tone::Bad) } else { ("Warning", Tone::Careful) };
+                if finding.blocks { ("Fault", Tone::Bad) } else { ("Warning", Tone::Warning) };
             lines.push((label, screen.tint(tone, &finding.fault.to_string())));
             lines.extend([("Detail", finding.detail.clone()), ("Fix", finding.fault.fix().to_owned())]);
         }
@@ -26,13 +26,13 @@ pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
     }
     let (tone, verdict) = match (fenceable, levels.iter().all(|level| level.findings.is_empty())) {
         (true, true) => (Tone::Good, "can be fenced"),
-        (true, false) => (Tone::Careful, "can be fenced, but needs the fixes above"),
+        (true, false) => (Tone::Warning, "can be fenced, but needs the fixes above"),
         (false, _) => (Tone::Bad, "cannot be fenced"),
     };
     screen.fit(&(text + &screen.tint(tone, &format!("{name} {verdict}."))))
 }
 
-/// What was read; nothing if the device could not be.
+/// Returns the check's results as label and value; empty if the device could not be read.
 fn steps(level: &DeviceCheck, has_guid: bool) -> Vec<(&'static str, String)> {
     let power = match level.power {
         Some(Power::On) => "on",

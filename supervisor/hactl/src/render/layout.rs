@@ -1,11 +1,11 @@
-//! Aligns and wraps text by the columns that it takes on a terminal, where a colour takes none.
+//! Aligns and wraps text by its display width, ignoring colour codes.
 //!
-//! Nothing is ever cut off, and nothing is wrapped for a pipe: there one row stays one line.
+//! Text is never truncated. Piped output is never wrapped, so each row stays on one line.
 
 use super::Screen;
 use unicode_width::UnicodeWidthStr;
 
-/// Everything that `Screen::tint` writes.
+/// All escape sequences that `Screen::tint` writes.
 const COLOURS: [&str; 5] = ["\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"];
 /// Sentences in a narrower column than this are hard to read.
 const PROSE_WIDTH_MIN: usize = 28;
@@ -18,13 +18,13 @@ fn width(text: &str) -> usize {
     if text.contains('\x1b') { uncoloured(text).width() } else { text.width() }
 }
 
-/// Spells out control characters other than colours, so that a typed reason cannot move the cursor or forge a row.
+/// Escapes control characters other than colours, so that user input cannot move the cursor or forge a row.
 pub(super) fn one_line(text: &str) -> String {
     let is_colour =
         |at| text.get(at..).is_some_and(|rest: &str| COLOURS.iter().any(|it| rest.starts_with(it)));
     let mut line = String::new();
     for (at, char) in text.char_indices() {
-        if policies::text::steers(char) && !is_colour(at) {
+        if policies::text::is_unsafe_char(char) && !is_colour(at) {
             line.extend(char.escape_default());
         } else {
             line.push(char);
@@ -33,8 +33,8 @@ pub(super) fn one_line(text: &str) -> String {
     line
 }
 
-/// The same for a whole screen, as the last step before a terminal.
-pub(crate) fn harmless(text: &str) -> String {
+/// Applies `one_line` to every line. This is the last step before text reaches a terminal.
+pub(crate) fn sanitize(text: &str) -> String {
     text.split('\n').map(one_line).collect::<Vec<_>>().join("\n")
 }
 
@@ -65,7 +65,7 @@ impl Screen {
         text.lines().map(fit).collect()
     }
 
-    /// A table within the terminal's width: the last column wraps, and columns without room go below their row.
+    /// Formats a table to fit the terminal: the last column wraps, and columns that do not fit go below their row.
     pub(super) fn table(&self, headers: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
         if rows.is_empty() {
             self.fit(none)
@@ -74,13 +74,13 @@ impl Screen {
         }
     }
 
-    /// The screen that is left beside a margin.
+    /// Returns a screen that is narrower by `margin`.
     pub(super) fn inset(&self, margin: usize) -> Screen {
         Screen { width: self.width.map(|width| width.saturating_sub(margin)), ..self.clone() }
     }
 }
 
-/// Columns without borders, one line a row however long; a note instead of an empty table.
+/// Formats a borderless table without wrapping. Returns `none` if there are no rows.
 pub(super) fn table(headers: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
     if rows.is_empty() { format!("{none}\n") } else { arrange(headers, rows, usize::MAX) }
 }
@@ -94,8 +94,9 @@ fn arrange(headers: &[&str], mut rows: Vec<Vec<String>>, max: usize) -> String {
     let start = |at: usize, gap: usize| widths.iter().take(at).map(|width| width + gap).sum::<usize>();
     let gap = if start(widths.len(), 3).saturating_sub(3) <= max { 3 } else { 2 };
     let can_be_last = |at: &usize| {
-        let words = column(*at).flat_map(|cell| cell.split(' ')).map(width);
-        start(at + 1, gap) - gap <= max || start(*at, gap) + words.fold(PROSE_WIDTH_MIN, usize::max) <= max
+        let word_widths = column(*at).flat_map(|cell| cell.split(' ')).map(width);
+        start(at + 1, gap) - gap <= max
+            || start(*at, gap) + word_widths.fold(PROSE_WIDTH_MIN, usize::max) <= max
     };
     let last = (0..widths.len()).rfind(can_be_last).unwrap_or(0);
     let mut text = String::new();

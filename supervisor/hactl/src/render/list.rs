@@ -1,17 +1,17 @@
-//! Lists: one line for each thing, the same columns always. `-o wide` has more of them, before the last ones.
+//! List views: one line per object, with fixed columns. `-o wide` inserts more before the last ones.
 
 use super::{Screen, Tone, or_dash};
 use crate::context::ContextDetail;
 use policies::Outcome;
-use policies::{After, Condition, Millis, NodeState, OWNERS_ORDER, Phase, ServiceHealth, Verdict};
+use policies::{After, Millis, NodeState, OWNERS_ORDER, Phase, ServiceCondition, ServiceHealth, Verdict};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use supervisor::api::OperationLine;
-use supervisor::api::answers::{FailoverLine, InstanceLine, MemberLine, Members, NodeLine, PolicyDetail};
+use supervisor::api::answers::{FailoverLine, InstanceLine, MemberLine, MemberList, NodeLine, PolicyDetail};
 use supervisor::api::facts::state_word;
 use supervisor::time;
 
-/// The columns of a list. The last ones may hold sentences, so the wide ones stand before them.
+/// Assembles a list's columns. The last ones may contain sentences, so the wide ones come before them.
 pub(super) fn columns<T>(screen: &Screen, first: Vec<T>, wide: Vec<T>, last: Vec<T>) -> Vec<T> {
     let wide = if screen.wide { wide } else { vec![] };
     first.into_iter().chain(wide).chain(last).collect()
@@ -28,7 +28,7 @@ pub(crate) fn nodes(nodes: &[NodeLine], screen: &Screen) -> String {
             state.push_str(",maintenance");
         }
         let power = match node.power.as_deref() {
-            Some("no answer") => screen.tint(Tone::Careful, "no answer"),
+            Some("no answer") => screen.tint(Tone::Warning, "no answer"),
             read => or_dash(read.map(str::to_owned)),
         };
         let instance = or_dash(node.instance.as_ref().map(ToString::to_string));
@@ -51,7 +51,7 @@ fn node_wide(node: &NodeLine, screen: &Screen) -> Vec<String> {
     };
     vec![
         or_dash(plan),
-        // Zero: nobody has judged it, or the member is older than this column.
+        // Zero means that there is no verdict yet, or that the member's release predates this column.
         or_dash((node.judged.0 > 0).then(|| time::ago(node.judged, screen.now))),
         if node.agent { "yes" } else { "no" }.to_owned(),
         or_dash(Some(node.fencing.join(","))),
@@ -96,7 +96,7 @@ pub(crate) fn failovers(failovers: &[FailoverLine], screen: &Screen) -> String {
             _ if failover.phase == Phase::Failed => screen.tint(Tone::Bad, "failed"),
             (Some(_), false) => screen.tint(Tone::Bad, &format!("{},stuck", failover.phase)),
             (Some(_) | None, true) => failover.phase.to_string(),
-            (None, false) => screen.tint(Tone::Careful, &failover.phase.to_string()),
+            (None, false) => screen.tint(Tone::Warning, &failover.phase.to_string()),
         };
         let until = if failover.phase.is_over() { failover.entered } else { screen.now };
         let first = vec![
@@ -109,7 +109,7 @@ pub(crate) fn failovers(failovers: &[FailoverLine], screen: &Screen) -> String {
             time::ago(failover.at, screen.now),
         ];
         let entered = time::ago(failover.entered, screen.now);
-        // What a human has to do comes first; the rest of the reasons repeat it in other words.
+        // Prefer the reason that needs operator action; the other reasons only repeat it.
         let waiting = failover.stuck.clone().unwrap_or_else(|| failover.waiting.join("; "));
         let mut last =
             vec![if failover.by_owner { OWNERS_ORDER.to_owned() } else { failover.cause.to_string() }];
@@ -126,8 +126,8 @@ pub(crate) fn failovers(failovers: &[FailoverLine], screen: &Screen) -> String {
 pub(crate) fn operations(operations: &[OperationLine], screen: &Screen) -> String {
     let row = |OperationLine { owner, by, reason, intent }: &OperationLine| {
         let result = match &intent.end {
-            None => screen.tint(Tone::Careful, "open"),
-            Some(_) if intent.is_unproven() => screen.tint(Tone::Careful, "unverified"),
+            None => screen.tint(Tone::Warning, "open"),
+            Some(_) if intent.is_unproven() => screen.tint(Tone::Warning, "unverified"),
             Some(_) if intent.is_done() => "done".to_owned(),
             Some((Outcome::Refused(_), _)) => screen.tint(Tone::Bad, "refused"),
             Some(_) => screen.tint(Tone::Bad, "unknown"),
@@ -146,7 +146,7 @@ pub(crate) fn operations(operations: &[OperationLine], screen: &Screen) -> Strin
 }
 
 /// `hactl member list`.
-pub(crate) fn members(members: &Members, screen: &Screen) -> String {
+pub(crate) fn members(members: &MemberList, screen: &Screen) -> String {
     let row = |member: &MemberLine| {
         let role = match (member.leader, member.voter) {
             (true, _) => screen.tint(Tone::Strong, "leader"),
@@ -158,7 +158,7 @@ pub(crate) fn members(members: &Members, screen: &Screen) -> String {
             (false, Some(age)) => format!("{} ago", time::length(Millis(age))),
             // Learners send no reports.
             (false, None) if !member.voter => or_dash(None),
-            (false, None) => screen.tint(Tone::Careful, "never"),
+            (false, None) => screen.tint(Tone::Warning, "never"),
         };
         let first = vec![
             member.id.0.to_string(),
@@ -173,7 +173,7 @@ pub(crate) fn members(members: &Members, screen: &Screen) -> String {
             true => "quorum".to_owned(),
             false => screen.tint(Tone::Bad, "no quorum"),
         };
-        columns(screen, first, vec![without], vec![or_dash(member.doubt.clone())])
+        columns(screen, first, vec![without], vec![or_dash(member.abstention.clone())])
     };
     let first = vec!["ID", "ROLE", "DOMAIN", "ADDRESS", "API", "REPORT", "BEHIND"];
     let headers = columns(screen, first, vec!["WITHOUT-IT"], vec!["PROBLEM"]);
@@ -258,21 +258,20 @@ pub(super) fn health(
         (None, _) | (_, Verdict::Failed(_)) if pause == Some(policies::Pause::ShutDown) => {
             "stopped".to_owned()
         }
-        (Some(Condition::Stopped), _) => "stopped".to_owned(),
-        (Some(Condition::Failed), _) => screen.tint(Tone::Bad, "service-failed"),
-        (None | Some(Condition::Running), _) | (_, Verdict::Unknown | Verdict::Gray | Verdict::Failed(_)) => {
-            verdict(node, screen)
-        }
-        (Some(condition), Verdict::Healthy) => screen.tint(Tone::Careful, &format!("service-{condition}")),
+        (Some(ServiceCondition::Stopped), _) => "stopped".to_owned(),
+        (Some(ServiceCondition::Failed), _) => screen.tint(Tone::Bad, "service-failed"),
+        (None | Some(ServiceCondition::Running), _)
+        | (_, Verdict::Unknown | Verdict::Degraded | Verdict::Failed(_)) => verdict(node, screen),
+        (Some(condition), Verdict::Healthy) => screen.tint(Tone::Warning, &format!("service-{condition}")),
     }
 }
 
-/// The belief in its colour; the cause is told by `explain`.
+/// Formats the verdict in its colour. `hactl explain` shows the cause.
 pub(super) fn verdict(verdict: &Verdict, screen: &Screen) -> String {
     match verdict {
         Verdict::Unknown => "unknown".to_owned(),
         Verdict::Healthy => screen.tint(Tone::Good, "healthy"),
-        Verdict::Gray => screen.tint(Tone::Careful, "gray"),
+        Verdict::Degraded => screen.tint(Tone::Warning, "gray"),
         Verdict::Failed(_) => screen.tint(Tone::Bad, "failed"),
     }
 }

@@ -1,6 +1,6 @@
-//! `hactl watch`: the whole terminal as one view of the cluster, a function of what the API answered and of the time.
+//! Renders the full-screen view of `hactl watch`, as a pure function of the API responses and the time.
 //!
-//! What it never does: hide trouble for lack of space. What does not fit is counted, and the history gives way first.
+//! Problems are never hidden for lack of space: the event history shrinks first, and items that do not fit are counted.
 
 use super::{Screen, Tone, status, table};
 use policies::{Event, Verdict, Wall};
@@ -8,50 +8,50 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
-use supervisor::api::answers::{FailoverLine, NodeLine, Status};
+use supervisor::api::answers::{ClusterStatus, FailoverLine, NodeLine};
 use supervisor::api::facts::state_word;
-use supervisor::api::overview::Placement;
+use supervisor::api::overview::InstancePlacement;
 use supervisor::time;
 
-/// Lines for trouble and for failovers, each, on a screen of 24; on higher ones they get a quarter.
+/// Lines each for the problem and failover sections on a 24-line screen. On taller screens each gets a quarter.
 const SECTION_LINES_MIN: usize = 4;
-/// The word for a node's state is at most so wide.
+/// Maximum width of a node state's name.
 const STATE_WIDTH: usize = 12;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Live {
-    pub status: Status,
+pub(crate) struct LiveView {
+    pub status: ClusterStatus,
     pub nodes: Vec<NodeLine>,
     /// The newest events, oldest first.
     pub events: Vec<Event>,
-    /// Why nothing newer is shown, if so.
-    pub trouble: Option<String>,
+    /// The error that makes this view stale, if any.
+    pub refresh_error: Option<String>,
 }
 
-/// Fills the area. `None`: nothing was answered yet.
-pub(crate) fn live(live: Option<&Live>, screen: &Screen, area: Rect, buffer: &mut Buffer) {
+/// Draws the view into `area`. `live` is `None` until the first response arrives.
+pub(crate) fn live(live: Option<&LiveView>, screen: &Screen, area: Rect, buffer: &mut Buffer) {
     let height = usize::from(area.height);
     let mut lines = match live {
-        Some(live) => body(live, screen, height.saturating_sub(1), usize::from(area.width)),
+        Some(live) => sections(live, screen, height.saturating_sub(1), usize::from(area.width)),
         None => vec![Line::from("Connecting to the cluster ...")],
     };
     lines.truncate(height.saturating_sub(1));
     lines.resize(height.saturating_sub(1), Line::default());
-    lines.push(foot(screen, usize::from(area.width)));
+    lines.push(footer(screen, usize::from(area.width)));
     for (y, line) in (area.top()..area.bottom()).zip(&lines) {
         buffer.set_line(area.left(), y, line, area.width);
     }
 }
 
-fn body(live: &Live, screen: &Screen, height: usize, width: usize) -> Vec<Line<'static>> {
+fn sections(live: &LiveView, screen: &Screen, height: usize, width: usize) -> Vec<Line<'static>> {
     let section_max = SECTION_LINES_MIN.max(height / 4);
     let mut lines = vec![title(&live.status, screen)];
-    lines.extend(doubts(live, screen));
+    lines.extend(banners(live, screen));
     lines.extend(nodes(live, screen, width));
-    lines.extend(under_way(&live.status, screen, section_max));
+    lines.extend(active_failovers(&live.status, screen, section_max));
     lines.extend(attention(&live.status, screen, section_max));
     lines.extend(instances(&live.status, screen, height.saturating_sub(lines.len()) / 2));
-    // The history gets what is left, and at least its newest line.
+    // The event history gets the remaining lines, and at least one.
     let left = height.saturating_sub(lines.len() + 1).max(1);
     lines.push(heading("Events", screen));
     let newest = live.events.iter().skip(live.events.len().saturating_sub(left));
@@ -69,16 +69,16 @@ fn body(live: &Live, screen: &Screen, height: usize, width: usize) -> Vec<Line<'
 }
 
 /// Where instances run, unprotected ones first, in at most `room` lines.
-fn instances(status: &Status, screen: &Screen, room: usize) -> Vec<Line<'static>> {
+fn instances(status: &ClusterStatus, screen: &Screen, room: usize) -> Vec<Line<'static>> {
     // The heading and the count of the rest take a line each.
     let (Some(overview), Some(max)) = (&status.overview, room.checked_sub(2)) else { return vec![] };
-    let row = |it: &Placement| {
+    let row = |it: &InstancePlacement| {
         let about = format!("instance/{}", it.instance);
         let protection = match overview.unprotected.iter().find(|gap| gap.about == about) {
             Some(gap) => format!("not protected: {}", gap.what),
             None => it.spare.iter().map(|spare| format!("spare: {spare}")).collect(),
         };
-        let service = it.service.as_ref().filter(|it| it.condition != policies::Condition::Running);
+        let service = it.service.as_ref().filter(|it| it.condition != policies::ServiceCondition::Running);
         let service = service.map(|it| format!(", service {}", it.condition)).unwrap_or_default();
         vec![it.instance.to_string(), format!("on {}{service}", it.node), protection]
     };
@@ -90,8 +90,8 @@ fn instances(status: &Status, screen: &Screen, room: usize) -> Vec<Line<'static>
     lines
 }
 
-/// How to leave, and a clock that shows that the screen lives.
-fn foot(screen: &Screen, width: usize) -> Line<'static> {
+/// The quit hint, and a clock that shows that the screen is updating.
+fn footer(screen: &Screen, width: usize) -> Line<'static> {
     let (keys, clock) = ("q quits", seconds(screen.now, screen));
     let gap = width.saturating_sub(keys.len());
     Line::from(Span::styled(format!("{keys}{clock:>gap$}"), Style::new().add_modifier(Modifier::DIM)))
@@ -101,11 +101,11 @@ fn seconds(at: Wall, screen: &Screen) -> String {
     time::clock(at, &screen.zone).split('.').next().unwrap_or_default().to_owned()
 }
 
-/// Cluster, switch and members.
-fn title(status: &Status, screen: &Screen) -> Line<'static> {
+/// The cluster's name, armed state and members.
+fn title(status: &ClusterStatus, screen: &Screen) -> Line<'static> {
     let (armed, tone) = match status.armed.armed {
         true => ("armed", Tone::Good),
-        false => ("disarmed", Tone::Careful),
+        false => ("disarmed", Tone::Warning),
     };
     let plain = Screen { colour: false, ..screen.clone() };
     let members = status::members(status, &plain);
@@ -117,61 +117,61 @@ fn title(status: &Status, screen: &Screen) -> Line<'static> {
     ])
 }
 
-/// What everything below is to be read with.
-fn doubts(live: &Live, screen: &Screen) -> Vec<Line<'static>> {
+/// Warnings that qualify everything below, such as stale data.
+fn banners(live: &LiveView, screen: &Screen) -> Vec<Line<'static>> {
     let status = &live.status;
     let local = status.local.then(|| status::stale_notice(status, &Screen { width: None, ..screen.clone() }));
     let local = local.and_then(|notice| notice.lines().next().map(str::to_owned));
-    let old = live.trouble.as_ref().map(|why| format!("Stale: {why}"));
-    let acting = status.not_acting.as_ref().map(|why| format!("Not acting: {why}"));
-    let judging = status.not_judging.as_ref().map(|why| format!("Failure detection suspended: {why}"));
-    let said = [old, local, acting, judging].into_iter().flatten();
-    said.map(|text| Line::from(Span::styled(text, style(Tone::Bad, screen)))).collect()
+    let old = live.refresh_error.as_ref().map(|reason| format!("Stale: {reason}"));
+    let acting = status.not_acting.as_ref().map(|reason| format!("Not acting: {reason}"));
+    let judging = status.not_judging.as_ref().map(|reason| format!("Failure detection suspended: {reason}"));
+    let messages = [old, local, acting, judging].into_iter().flatten();
+    messages.map(|text| Line::from(Span::styled(text, style(Tone::Bad, screen)))).collect()
 }
 
-/// One line for each state that nodes are in, the sick ones first.
-fn nodes(live: &Live, screen: &Screen, width: usize) -> Vec<Line<'static>> {
+/// One line per node state, with unhealthy nodes first.
+fn nodes(live: &LiveView, screen: &Screen, width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![heading(&format!("Nodes {}", live.nodes.len()), screen)];
     for word in ["active", "fencing", "quarantined", "cleaning", "reserved", "spare"] {
-        let mut there: Vec<&NodeLine> =
+        let mut in_state: Vec<&NodeLine> =
             live.nodes.iter().filter(|node| state_word(&node.state) == word).collect();
-        if there.is_empty() {
+        if in_state.is_empty() {
             continue;
         }
-        there.sort_by_key(|node| is_well(node));
-        lines.push(names(word, &there, screen, width));
+        in_state.sort_by_key(|node| is_normal(node));
+        lines.push(names(word, &in_state, screen, width));
     }
     lines
 }
 
-fn is_well(node: &NodeLine) -> bool {
+fn is_normal(node: &NodeLine) -> bool {
     match node.verdict {
         Verdict::Healthy | Verdict::Unknown => !node.maintenance && !node.cordoned,
-        Verdict::Gray | Verdict::Failed(_) => false,
+        Verdict::Degraded | Verdict::Failed(_) => false,
     }
 }
 
 /// As many names as fit, and how many more there are.
-fn names(word: &str, there: &[&NodeLine], screen: &Screen, width: usize) -> Line<'static> {
-    let mut spans = vec![Span::raw(format!("  {word:<STATE_WIDTH$}{:>4} ", there.len()))];
+fn names(word: &str, in_state: &[&NodeLine], screen: &Screen, width: usize) -> Line<'static> {
+    let mut spans = vec![Span::raw(format!("  {word:<STATE_WIDTH$}{:>4} ", in_state.len()))];
     let mut left = width.saturating_sub(STATE_WIDTH + 7);
-    for (at, node) in there.iter().enumerate() {
+    for (at, node) in in_state.iter().enumerate() {
         let tone = match node.verdict {
             Verdict::Healthy => Some(Tone::Good),
             Verdict::Unknown => None,
-            Verdict::Gray => Some(Tone::Careful),
+            Verdict::Degraded => Some(Tone::Warning),
             Verdict::Failed(_) => Some(Tone::Bad),
         };
         let mark = match (&node.verdict, node.maintenance, node.cordoned) {
             (Verdict::Failed(_), _, _) => ":failed",
-            (Verdict::Gray, _, _) => ":gray",
+            (Verdict::Degraded, _, _) => ":gray",
             (Verdict::Unknown | Verdict::Healthy, true, _) => ":maintenance",
             (Verdict::Unknown | Verdict::Healthy, false, true) => ":cordoned",
             (Verdict::Unknown | Verdict::Healthy, false, false) => "",
         };
         let name = format!(" {}{mark}", node.name);
-        let more = format!(" +{}", there.len() - at);
-        let is_last = at + 1 == there.len();
+        let more = format!(" +{}", in_state.len() - at);
+        let is_last = at + 1 == in_state.len();
         if name.len() + if is_last { 0 } else { more.len() } > left {
             spans.push(Span::raw(more));
             break;
@@ -182,7 +182,7 @@ fn names(word: &str, there: &[&NodeLine], screen: &Screen, width: usize) -> Line
     Line::from(spans)
 }
 
-fn under_way(status: &Status, screen: &Screen, max: usize) -> Vec<Line<'static>> {
+fn active_failovers(status: &ClusterStatus, screen: &Screen, max: usize) -> Vec<Line<'static>> {
     let mut lines = vec![heading("Failovers in progress", screen)];
     if status.failovers.is_empty() {
         lines.push(Line::from("  none"));
@@ -191,14 +191,14 @@ fn under_way(status: &Status, screen: &Screen, max: usize) -> Vec<Line<'static>>
     let shown = || status.failovers.iter().take(max);
     let table = table(&[""; 5], shown().map(|failover| row(failover, screen)).collect(), "");
     lines.extend(table.lines().skip(1).zip(shown()).map(|(row, failover)| {
-        let tone = if failover.stuck.is_some() { Tone::Bad } else { Tone::Careful };
+        let tone = if failover.stuck.is_some() { Tone::Bad } else { Tone::Warning };
         Line::from(Span::styled(format!("  {row}"), style(tone, screen)))
     }));
     lines.extend(more(status.failovers.len(), max, "hactl failover list"));
     lines
 }
 
-/// What moves where, how far it is, and the best reason there is: what a human has to do, what it waits for, or the cause.
+/// Formats a failover's instance, nodes, phase and most useful reason: why it is stuck, what it waits for, or its cause.
 fn row(failover: &FailoverLine, screen: &Screen) -> Vec<String> {
     let what = match (&failover.instance, &failover.spare) {
         (Some(instance), Some(spare)) => format!("{instance}: {} to {spare}", failover.from),
@@ -213,7 +213,7 @@ fn row(failover: &FailoverLine, screen: &Screen) -> Vec<String> {
     vec![failover.id.to_string(), what, phase, time::length(screen.now.since(failover.at)), reason]
 }
 
-fn attention(status: &Status, screen: &Screen, max: usize) -> Vec<Line<'static>> {
+fn attention(status: &ClusterStatus, screen: &Screen, max: usize) -> Vec<Line<'static>> {
     let mut lines = vec![heading("Needs attention", screen)];
     if status.attention.is_empty() {
         lines.push(Line::from("  nothing"));
@@ -235,13 +235,13 @@ fn heading(text: &str, screen: &Screen) -> Line<'static> {
     Line::from(Span::styled(text.to_owned(), style(Tone::Strong, screen)))
 }
 
-/// The colours of the other screens; without colours only what is strong is marked.
+/// Uses the same colours as the other screens. Without colours, only `Tone::Strong` is styled.
 fn style(tone: Tone, screen: &Screen) -> Style {
     let colour = match tone {
         Tone::Strong => return Style::new().add_modifier(Modifier::BOLD),
         Tone::Good => Color::Green,
         Tone::Bad => Color::Red,
-        Tone::Careful => Color::Yellow,
+        Tone::Warning => Color::Yellow,
     };
     if screen.colour { Style::new().fg(colour) } else { Style::new() }
 }
@@ -254,33 +254,38 @@ mod tests {
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
-    fn drawn(shown: Option<&Live>, screen: &Screen, width: u16, height: u16) -> Terminal<TestBackend> {
+    fn drawn(shown: Option<&LiveView>, screen: &Screen, width: u16, height: u16) -> Terminal<TestBackend> {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
         terminal.draw(|frame| live(shown, screen, frame.area(), frame.buffer_mut())).unwrap();
         terminal
     }
 
-    fn text(shown: &Live, width: u16, height: u16) -> String {
+    fn text(shown: &LiveView, width: u16, height: u16) -> String {
         drawn(Some(shown), &screen(), width, height).backend().to_string()
     }
 
-    fn shown() -> Live {
-        let story = mid_failover();
-        Live { status: status_of(&story), nodes: story.facts().nodes(), events: story.events, trouble: None }
+    fn sample_view() -> LiveView {
+        let fixture = mid_failover();
+        LiveView {
+            status: status_of(&fixture),
+            nodes: fixture.facts().nodes(),
+            events: fixture.events,
+            refresh_error: None,
+        }
     }
 
     #[test]
     fn a_failover_fits_a_terminal_of_80_by_24() {
-        golden("watch_80x24", &text(&shown(), 80, 24));
-        golden("watch_120x40", &text(&shown(), 120, 40));
+        golden("watch_80x24", &text(&sample_view(), 80, 24));
+        golden("watch_120x40", &text(&sample_view(), 120, 40));
     }
 
     #[test]
     fn trouble_is_not_pushed_out_by_much_else() {
-        let mut shown = shown();
+        let mut shown = sample_view();
         let (node, event) = (shown.nodes[2].clone(), shown.events[0].clone());
         for number in 10..200 {
-            let verdict = if number == 150 { Verdict::Gray } else { Verdict::Healthy };
+            let verdict = if number == 150 { Verdict::Degraded } else { Verdict::Healthy };
             shown.nodes.push(NodeLine {
                 name: name(&format!("n{number}")),
                 cordoned: false,
@@ -291,14 +296,14 @@ mod tests {
             shown.status.attention.push(shown.status.attention[0].clone());
             shown.status.failovers.push(shown.status.failovers[0].clone());
         }
-        shown.trouble = Some("no member can be reached: 10.2.0.1:7201: connection refused".into());
+        shown.refresh_error = Some("no member can be reached: 10.2.0.1:7201: connection refused".into());
         shown.status.local = true;
         golden("watch_crowded_80x24", &text(&shown, 80, 24));
     }
 
     #[test]
     fn a_quiet_cluster_and_no_answer_yet() {
-        let mut shown = shown();
+        let mut shown = sample_view();
         shown.status.failovers.clear();
         shown.status.attention.clear();
         shown.events.truncate(2);
@@ -310,7 +315,7 @@ mod tests {
     #[test]
     fn colours_are_left_out_if_they_are_not_wanted() {
         let colours = |colour| {
-            let terminal = drawn(Some(&shown()), &Screen { colour, ..screen() }, 80, 24);
+            let terminal = drawn(Some(&sample_view()), &Screen { colour, ..screen() }, 80, 24);
             terminal.backend().buffer().content.iter().filter(|cell| cell.fg != Color::Reset).count()
         };
         assert_eq!(colours(false), 0);
@@ -319,7 +324,7 @@ mod tests {
 
     #[test]
     fn any_size_is_filled_and_none_panics() {
-        let shown = shown();
+        let shown = sample_view();
         for (width, height) in (1..90).step_by(7).zip(1..50) {
             text(&shown, width, height);
             text(&shown, height, width);

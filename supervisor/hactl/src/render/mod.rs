@@ -1,7 +1,7 @@
-//! What `hactl` prints: screens as pure functions of what the API answered and of the time.
+//! Renders `hactl`'s output, as pure functions of the API responses and the time.
 //!
-//! Why it exists: an operator decides by these lines at three in the morning, so each screen is compared with a text
-//! in `testdata/`. What it never does: ask for the time, for the terminal or for the cluster.
+//! Operators rely on this output during incidents, so each screen is compared with a golden file in `testdata/`. This module never
+//! accesses the clock, the terminal or the cluster.
 
 mod beforehand;
 mod detail;
@@ -18,19 +18,21 @@ mod stock;
 mod users;
 mod webhook;
 
-pub(crate) use beforehand::{coverage, isolation_notes, losing, policy_lint, policy_plan, untold_warning};
+pub(crate) use beforehand::{
+    coverage, isolation_notes, losing, policy_lint, policy_plan, power_on_only_warning,
+};
 pub(crate) use detail::{
-    bundle, committed, context, described, effective_policy, events, explanation, failover, instance, node,
+    applied, bundle, committed, context, effective_policy, events, explanation, failover, instance, node,
     policy, policy_history, power,
 };
 pub(crate) use diff::{diff, import_columns, removed_keys};
 pub(crate) use fence::node_check;
 pub(crate) use inventory::{drift, import};
-pub(crate) use layout::harmless;
+pub(crate) use layout::sanitize;
 pub(crate) use list::{contexts, failovers, instances, members, nodes, operations, policies};
-pub(crate) use live::{Live, live};
+pub(crate) use live::{LiveView, live};
 pub(crate) use orders::{comparison, orders};
-pub(crate) use replay::{Replayed, replayed};
+pub(crate) use replay::{ReplayOutput, replay_report};
 pub(crate) use status::{check, stale_notice, status};
 pub(crate) use stock::{providers, spares};
 pub(crate) use users::users;
@@ -38,15 +40,15 @@ pub(crate) use webhook::{webhook_tests, webhooks};
 
 use jiff::tz::TimeZone;
 use layout::table;
-use policies::plural::counted;
-use policies::{Checked, Finding, Wall};
+use policies::counted;
+use policies::{CheckResult, Finding, Wall};
 use supervisor::time;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Screen {
-    /// The reader's clock.
+    /// The current time on the user's machine.
     pub now: Wall,
-    /// The reader's time zone.
+    /// The user's time zone.
     pub zone: TimeZone,
     /// Colours are shown on terminals only.
     pub colour: bool,
@@ -60,17 +62,17 @@ pub(crate) struct Screen {
 enum Tone {
     Good,
     Bad,
-    Careful,
+    Warning,
     Strong,
 }
 
 impl Screen {
-    /// The text in its colour (ECMA-48 SGR), or plain.
+    /// Wraps the text in colour codes (ECMA-48 SGR) if colours are on.
     fn tint(&self, tone: Tone, text: &str) -> String {
         let code = match tone {
             Tone::Good => "32",
             Tone::Bad => "31",
-            Tone::Careful => "33",
+            Tone::Warning => "33",
             Tone::Strong => "1",
         };
         if self.colour { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
@@ -85,20 +87,20 @@ impl Screen {
     }
 }
 
-/// What a provider says of one object, and how fresh that is.
-fn checked(checked: &Checked, screen: &Screen) -> String {
-    let Checked { check, finding, age, lasting } = checked;
+/// Formats a provider's finding for one object, with its age.
+fn checked(checked: &CheckResult, screen: &Screen) -> String {
+    let CheckResult { check, finding, age, lasting } = checked;
     let age = time::length(*age);
     let (tone, since) = match finding {
         Finding::Fine => (Tone::Good, String::new()),
         Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed => (Tone::Bad, String::new()),
-        Finding::Unprovable(_) => (Tone::Careful, String::new()),
-        Finding::CannotTell(_) => (Tone::Careful, format!(", unchanged for {}", time::length(*lasting))),
+        Finding::Unprovable(_) => (Tone::Warning, String::new()),
+        Finding::Inconclusive(_) => (Tone::Warning, format!(", unchanged for {}", time::length(*lasting))),
     };
     format!("{check}: {} ({age} ago{since})", screen.tint(tone, &finding.to_string()))
 }
 
-/// `-` for what is not there, so that columns stay aligned for `awk`.
+/// Returns `-` for a missing value, so that columns stay aligned for `awk`.
 fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }

@@ -2,7 +2,7 @@
 
 use super::layout::one_line;
 use super::{Screen, Tone, or_dash};
-use supervisor::api::{Comparison, OrderLine};
+use supervisor::api::{OrderLine, VerifyResponse};
 use supervisor::time;
 
 pub(crate) fn orders(orders: &[OrderLine], screen: &Screen) -> String {
@@ -17,9 +17,14 @@ pub(crate) fn orders(orders: &[OrderLine], screen: &Screen) -> String {
     screen.table(&headers, orders.iter().map(row).collect(), "No orders are pending.")
 }
 
-pub(crate) fn comparison(Comparison { unverified, differences }: &Comparison, screen: &Screen) -> String {
+pub(crate) fn comparison(
+    VerifyResponse { unverified, differences }: &VerifyResponse,
+    screen: &Screen,
+) -> String {
     let mut text = String::new();
-    text.extend(unverified.iter().map(|why| format!("The records may be out of date: {}.\n", one_line(why))));
+    text.extend(
+        unverified.iter().map(|reason| format!("The records may be out of date: {}.\n", one_line(reason))),
+    );
     for it in differences {
         text.push_str(&format!("  {}: {}\n", screen.tint(Tone::Strong, &it.about), one_line(&it.what)));
         text.extend(it.next.iter().map(|next| format!("    Next:  {next}\n")));

@@ -1,37 +1,37 @@
 //! What a candidate policy would have done, as `hactl policy replay` prints it.
 
 use super::{Screen, Tone};
-use policies::replay::{Doings, Fence, Replay, Row};
+use policies::replay::{Actions, Replay, ReplayDifference, ReplayFence};
 use policies::{MemberId, Millis, Wall};
 use serde::{Deserialize, Serialize};
 use supervisor::time::{length, local};
 
-/// Rows that a screen shows; the other forms of output have them all.
+/// Maximum number of table rows. JSON and YAML output contain all.
 const ROWS_MAX: usize = 40;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Replayed {
-    /// Where the candidate is from.
+pub(crate) struct ReplayOutput {
+    /// The source of the candidate policy.
     pub candidate: String,
     /// Members whose record is missing, and why.
     pub missing: Vec<(MemberId, String)>,
     pub failover_takes: Millis,
-    /// Of how many failovers that is the median; 0: it was given or assumed.
+    /// The number of failovers that `failover_takes` is the median of; 0 if it was given or assumed.
     pub failovers_measured: usize,
     pub replay: Replay,
 }
 
-pub(crate) fn replayed(replayed: &Replayed, screen: &Screen) -> String {
-    let Replayed { replay, candidate, .. } = replayed;
+pub(crate) fn replay_report(output: &ReplayOutput, screen: &Screen) -> String {
+    let ReplayOutput { replay, candidate, .. } = output;
     let span = length(replay.until.since(replay.since));
     let (from, to) = (local(replay.since, &screen.zone), local(replay.until, &screen.zone));
     let mut text = format!(
         "Replay of {candidate} in place of policy {}, from {from} to {to} ({span})\n\n",
         replay.policy
     );
-    text.push_str(&members(replayed, screen));
+    text.push_str(&members(output, screen));
     text.push('\n');
-    text.push_str(&doings(&replay.in_force, &replay.candidate, screen));
+    text.push_str(&actions_table(&replay.in_force, &replay.candidate, screen));
     text.push('\n');
     let rows = replay.differences.iter().take(ROWS_MAX).map(|row| cells(row, screen)).collect();
     let headers = ["DIFFERENCE", "NODE", "TROUBLE SINCE", "CURRENT", "CANDIDATE", "RECOVERED", "DOWNTIME"];
@@ -40,7 +40,7 @@ pub(crate) fn replayed(replayed: &Replayed, screen: &Screen) -> String {
         text.push_str(&format!("... and {more} more; use -o json to see all\n"));
     }
     if replay.differs() {
-        text.push_str(&by_node(replayed));
+        text.push_str(&by_node(output));
     }
     let (really, found) = replay.really_fenced;
     if really > 0 {
@@ -54,47 +54,47 @@ pub(crate) fn replayed(replayed: &Replayed, screen: &Screen) -> String {
     screen.fit(&text)
 }
 
-fn members(replayed: &Replayed, screen: &Screen) -> String {
-    let kept = replayed.replay.members.iter().map(|member| {
+fn members(output: &ReplayOutput, screen: &Screen) -> String {
+    let rows = output.replay.members.iter().map(|member| {
         vec![
             member.member.to_string(),
             member.records.to_string(),
             local(member.from, &screen.zone),
             length(member.blind),
-            length(member.doubted),
+            length(member.abstained),
         ]
     });
     let mut text = screen.table(
         &["MEMBER", "RECORDS", "FROM", "NOT RECORDED", "UNRELIABLE"],
-        kept.collect(),
+        rows.collect(),
         "No member has a record.",
     );
-    for (member, why) in &replayed.missing {
-        text.push_str(&screen.tint(Tone::Bad, &format!("{member}: records unavailable: {why}")));
+    for (member, reason) in &output.missing {
+        text.push_str(&screen.tint(Tone::Bad, &format!("{member}: records unavailable: {reason}")));
         text.push('\n');
     }
     text
 }
 
-fn doings(in_force: &Doings, candidate: &Doings, screen: &Screen) -> String {
-    let line = |who: &str, doings: &Doings| {
-        let back = |fence: &&Fence| fence.back_after.is_some() && !fence.really;
-        let came_back = doings.fences.iter().filter(back).count();
-        let for_good = doings.braked.iter().filter(|braked| !braked.fenced_later).count();
+fn actions_table(in_force: &Actions, candidate: &Actions, screen: &Screen) -> String {
+    let line = |who: &str, actions: &Actions| {
+        let back = |fence: &&ReplayFence| fence.back_after.is_some() && !fence.really;
+        let came_back = actions.fences.iter().filter(back).count();
+        let never_fenced = actions.braked.iter().filter(|braked| !braked.fenced_later).count();
         vec![
             who.to_owned(),
-            doings.fences.len().to_string(),
+            actions.fences.len().to_string(),
             came_back.to_string(),
-            doings.braked.len().to_string(),
-            for_good.to_string(),
+            actions.braked.len().to_string(),
+            never_fenced.to_string(),
         ]
     };
     let headers = ["", "FENCES", "UNNECESSARY", "HELD BY A LIMIT", "NEVER FENCED"];
     screen.table(&headers, vec![line("current", in_force), line("candidate", candidate)], "")
 }
 
-fn cells(row: &Row, screen: &Screen) -> Vec<String> {
-    let after = |fence: &Option<Fence>| match fence {
+fn cells(row: &ReplayDifference, screen: &Screen) -> Vec<String> {
+    let after = |fence: &Option<ReplayFence>| match fence {
         Some(fence) => {
             let assumed = if fence.assumed { " (assumed)" } else { "" };
             format!("after {}{assumed}", short(fence.at.since(row.trouble_since)))
@@ -117,16 +117,16 @@ fn cells(row: &Row, screen: &Screen) -> Vec<String> {
     ]
 }
 
-fn by_node(replayed: &Replayed) -> String {
-    let replay = &replayed.replay;
-    let source = match replayed.failovers_measured {
+fn by_node(output: &ReplayOutput) -> String {
+    let replay = &output.replay;
+    let source = match output.failovers_measured {
         0 => "as given or assumed".to_owned(),
         count => format!("the median of {count}"),
     };
     let mut text = format!(
         "\nChange in downtime: {}, if a failover takes {} ({source})\n",
         signed(replay.downtime_ms),
-        length(replayed.failover_takes)
+        length(output.failover_takes)
     );
     let mut nodes: Vec<_> = replay.downtime_by_node_ms.iter().collect();
     nodes.sort_by_key(|(_, downtime)| std::cmp::Reverse(downtime.unsigned_abs()));
@@ -136,7 +136,7 @@ fn by_node(replayed: &Replayed) -> String {
     text
 }
 
-/// With milliseconds while they matter: `1.200s`, `2m 5s`.
+/// Formats a duration, with milliseconds if it is under a minute: `1.200s`, `2m 5s`.
 fn short(span: Millis) -> String {
     match span.0 {
         0..60_000 => format!("{}.{:03}s", span.0 / 1000, span.0 % 1000),
@@ -144,7 +144,7 @@ fn short(span: Millis) -> String {
     }
 }
 
-/// `+` is lost, `-` is won.
+/// Formats a change in downtime: `+` is more downtime, `-` is less.
 fn signed(downtime_ms: i64) -> String {
     let sign = if downtime_ms < 0 { '-' } else { '+' };
     format!("{sign}{}", short(Millis(downtime_ms.unsigned_abs())))

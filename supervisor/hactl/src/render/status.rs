@@ -1,24 +1,24 @@
-//! `hactl status`: what is down, is everything protected, what to do; then where instances run and the last failovers.
+//! `hactl status`: outages, protection and next steps, followed by instance placement and recent failovers.
 
 use super::layout::one_line;
 use super::list::health;
 use super::{Screen, Tone, counted, failovers, or_dash};
-use policies::problems::{Code, Impact, Severity};
+use policies::problems::{Impact, ProblemCode, Severity};
 use policies::{Millis, first_of};
 use std::collections::{BTreeMap, BTreeSet};
-use supervisor::api::answers::{Attention, MemberLine, ProblemLine, Status};
-use supervisor::api::overview::{Overview, Placement};
-use supervisor::metrics::word;
+use supervisor::api::answers::{AttentionItem, ClusterStatus, MemberLine, ProblemLine};
+use supervisor::api::overview::{InstancePlacement, Overview};
+use supervisor::metrics::variant_name;
 use supervisor::time;
 
-/// Problems that are shown without `-o wide`; the rest is counted.
+/// Maximum number of problems shown without `-o wide`; the rest are counted.
 const ATTENTION_MAX: usize = 8;
 
-/// Objects that are named before one sentence; the rest is counted.
+/// Maximum number of objects named for one message; the rest are counted.
 const NAMED_MAX: usize = 8;
 
 /// `hactl status`.
-pub(crate) fn status(status: &Status, screen: &Screen) -> String {
+pub(crate) fn status(status: &ClusterStatus, screen: &Screen) -> String {
     let (overview, problems) = &contents(status);
     let (tone, headline, next) = headline(status, overview, problems);
     let mut text = format!("{}\n", screen.tint(tone, &headline));
@@ -26,14 +26,17 @@ pub(crate) fn status(status: &Status, screen: &Screen) -> String {
         text.push_str(&format!("{}\n", age(status, screen)));
     }
     text.extend(next.map(|next| format!("Next:  {next}\n")));
-    // The headline or the last lines say these.
-    let said = [Code::NotActing, Code::NotJudging, Code::Disarmed].map(|code| word(&code));
-    let (notes, faults): (Vec<_>, Vec<_>) =
-        problems.iter().filter(|it| !said.contains(&it.code)).partition(|it| it.severity == Severity::Info);
+    // The headline or the footer already reports these.
+    let already_reported = [ProblemCode::NotActing, ProblemCode::NotJudging, ProblemCode::Disarmed]
+        .map(|code| variant_name(&code));
+    let (notes, faults): (Vec<_>, Vec<_>) = problems
+        .iter()
+        .filter(|it| !already_reported.contains(&it.code))
+        .partition(|it| it.severity == Severity::Info);
     if faults.is_empty() && matches!(tone, Tone::Good | Tone::Strong) {
         text.push_str("Nothing needs attention.\n");
     }
-    text.push_str(&section(&screen.tint(Tone::Careful, "Needs attention"), &faults, screen));
+    text.push_str(&section(&screen.tint(Tone::Warning, "Needs attention"), &faults, screen));
     text.push_str(&section(&screen.tint(Tone::Strong, "Planned work and notes"), &notes, screen));
     text.push_str(&placements(status, &overview.placements, screen));
     let recent = [status.failovers.as_slice(), &overview.finished].concat();
@@ -51,8 +54,8 @@ pub(crate) fn status(status: &Status, screen: &Screen) -> String {
     screen.fit(&text)
 }
 
-/// `hactl status --check`: the exit code of a monitoring plug-in, and its output, of which the first line stands alone.
-pub(crate) fn check(status: &Status) -> (u8, String) {
+/// `hactl status --check`: the exit code and output of a monitoring plug-in. The first line is self-contained.
+pub(crate) fn check(status: &ClusterStatus) -> (u8, String) {
     let (overview, problems) = &contents(status);
     let count = |severity| problems.iter().filter(|it| it.severity == severity).count();
     let (critical, warning) = (count(Severity::Critical), count(Severity::Warning));
@@ -63,7 +66,7 @@ pub(crate) fn check(status: &Status) -> (u8, String) {
         (0, 0) if status.coverage.is_none() => (3, "UNKNOWN"),
         (0, 0) => (0, "OK"),
     };
-    // A bar would begin the performance data.
+    // A `|` would start the performance data.
     let plain = |text: &str| one_line(text).replace('|', "/");
     let headline = plain(&headline(status, overview, problems).1);
     let mut text = format!("{result} - {headline} | critical={critical} warning={warning}\n");
@@ -74,51 +77,67 @@ pub(crate) fn check(status: &Status) -> (u8, String) {
     (code, text)
 }
 
-fn contents(status: &Status) -> (Overview, Vec<ProblemLine>) {
+fn contents(status: &ClusterStatus) -> (Overview, Vec<ProblemLine>) {
     let overview = status.overview.clone().unwrap_or_else(|| older_overview(status));
     let problems = status.problems.clone().unwrap_or_else(|| older_problems(status, &overview));
     (overview, problems)
 }
 
 /// A member of the first release only names the instances that would not fail over.
-fn older_overview(status: &Status) -> Overview {
+fn older_overview(status: &ClusterStatus) -> Overview {
     let uncovered = status.coverage.iter().flat_map(|it| &it.instances_uncovered);
     let moving = status.failovers.iter().filter_map(|it| it.instance.as_ref());
     let gap = |name| line(format!("instance/{name}"), "not protected", "hactl coverage");
     Overview { unprotected: uncovered.chain(moving).map(gap).collect(), ..Overview::default() }
 }
 
-/// Members of older releases have no list of problems, and tell no severity.
-fn older_problems(status: &Status, overview: &Overview) -> Vec<ProblemLine> {
+/// Members on older releases report neither a problem list nor severities.
+fn older_problems(status: &ClusterStatus, overview: &Overview) -> Vec<ProblemLine> {
     let problem = |code, severity, line| ProblemLine { code, severity, line, instance: None, impact: None };
     let of_cluster = |code, severity, what: Option<&str>, next| {
-        Some(problem(word(&code), severity, line("cluster".to_owned(), what?, next)))
+        Some(problem(variant_name(&code), severity, line("cluster".to_owned(), what?, next)))
     };
     let is_unverified = status.attention.iter().any(|it| it.about == "cluster");
     let arm = if is_unverified { "hactl verify" } else { "hactl arm --reason TEXT" };
     let cluster = [
-        of_cluster(Code::NotActing, Severity::Critical, status.not_acting.as_deref(), "hactl member list"),
-        of_cluster(Code::NotJudging, Severity::Critical, status.not_judging.as_deref(), "hactl member list"),
-        of_cluster(Code::Disarmed, Severity::Warning, (!status.armed.armed).then_some("disarmed"), arm),
+        of_cluster(
+            ProblemCode::NotActing,
+            Severity::Critical,
+            status.not_acting.as_deref(),
+            "hactl member list",
+        ),
+        of_cluster(
+            ProblemCode::NotJudging,
+            Severity::Critical,
+            status.not_judging.as_deref(),
+            "hactl member list",
+        ),
+        of_cluster(
+            ProblemCode::Disarmed,
+            Severity::Warning,
+            (!status.armed.armed).then_some("disarmed"),
+            arm,
+        ),
     ];
-    let is_new = |gap: &&Attention| !status.attention.iter().any(|it| it.about == gap.about);
+    let is_new = |gap: &&AttentionItem| !status.attention.iter().any(|it| it.about == gap.about);
     let others = status.attention.iter().chain(overview.unprotected.iter().filter(is_new));
     let others = others.map(|it| problem(String::new(), Severity::Warning, it.clone()));
     cluster.into_iter().flatten().chain(others).collect()
 }
 
-fn line(about: String, what: &str, next: &str) -> Attention {
-    Attention { about, what: what.to_owned(), next: Some(next.to_owned()) }
+fn line(about: String, what: &str, next: &str) -> AttentionItem {
+    AttentionItem { about, what: what.to_owned(), next: Some(next.to_owned()) }
 }
 
 /// Which instances are down, whether the others are protected and, if the whole cluster is at fault, what to do.
 fn headline<'a>(
-    status: &Status,
+    status: &ClusterStatus,
     overview: &Overview,
     problems: &'a [ProblemLine],
 ) -> (Tone, String, Option<&'a str>) {
     let (tone, protection, next) = protection(status, overview, problems);
-    let (unknown, starting) = (word(&Code::ServiceUnknown), word(&Code::ServiceStarting));
+    let (unknown, starting) =
+        (variant_name(&ProblemCode::ServiceUnknown), variant_name(&ProblemCode::ServiceStarting));
     let kind = |it: &ProblemLine| match it.impact {
         Some(Impact::Down) if it.severity == Severity::Info => Some((3, "DOWN FOR PLANNED WORK")),
         Some(Impact::Down) => Some((0, "DOWN")),
@@ -138,24 +157,24 @@ fn headline<'a>(
     if outages.is_empty() {
         return (tone, protection, next);
     }
-    let outages = outages.iter().map(|((_, words), names)| {
-        format!("{words}: {}; ", first_of(names.iter().map(ToString::to_string), NAMED_MAX).join(", "))
+    let outages = outages.iter().map(|((_, label), names)| {
+        format!("{label}: {}; ", first_of(names.iter().map(ToString::to_string), NAMED_MAX).join(", "))
     });
     let rest = match protection.split_once(": ") {
-        Some((words, count)) if words.starts_with("PROTECTED") => count,
+        Some((label, count)) if label.starts_with("PROTECTED") => count,
         _ => &protection,
     };
-    (if is_unplanned { Tone::Bad } else { Tone::Careful }, String::from_iter(outages) + rest, next)
+    (if is_unplanned { Tone::Bad } else { Tone::Warning }, String::from_iter(outages) + rest, next)
 }
 
 fn protection<'a>(
-    status: &Status,
+    status: &ClusterStatus,
     overview: &Overview,
     problems: &'a [ProblemLine],
 ) -> (Tone, String, Option<&'a str>) {
-    let unable = |why: &str, next| (Tone::Bad, format!("NOT PROTECTED: {why}"), next);
+    let not_protected = |reason: &str, next| (Tone::Bad, format!("NOT PROTECTED: {reason}"), next);
     let next = |code| {
-        let code = word(&code);
+        let code = variant_name(&code);
         problems.iter().find(|it| it.code == code)?.line.next.as_deref()
     };
     let (all, unprotected) =
@@ -165,47 +184,50 @@ fn protection<'a>(
     ready.extend((overview.stopped > 0).then(|| format!(", {} stopped", overview.stopped)));
     if status.local {
         let next = "start or reconnect a majority of the voters; see hactl member list";
-        unable("no quorum, so nothing can fail over", Some(next))
-    } else if let Some(why) = &status.not_acting {
-        unable(why, next(Code::NotActing))
-    } else if let Some(why) = &status.not_judging {
-        unable(&format!("failure detection is suspended: {why}"), next(Code::NotJudging))
+        not_protected("no quorum, so nothing can fail over", Some(next))
+    } else if let Some(reason) = &status.not_acting {
+        not_protected(reason, next(ProblemCode::NotActing))
+    } else if let Some(reason) = &status.not_judging {
+        not_protected(&format!("failure detection is suspended: {reason}"), next(ProblemCode::NotJudging))
     } else if status.instances == 0 {
         (Tone::Strong, "No instances to protect yet".to_owned(), Some("hactl apply -f FILE"))
     } else if !status.armed.armed {
-        unable("the cluster is disarmed", next(Code::Unverified).or(next(Code::Disarmed)))
+        not_protected(
+            "the cluster is disarmed",
+            next(ProblemCode::Unverified).or(next(ProblemCode::Disarmed)),
+        )
     } else if status.coverage.is_none() {
-        unable("the leader has not checked the spares yet", Some("hactl status --watch"))
+        not_protected("the leader has not checked the spares yet", Some("hactl status --watch"))
     } else if all == 0 {
         (Tone::Strong, "STOPPED: every instance is stopped".to_owned(), None)
     } else if unprotected >= all {
-        unable(&ready, None)
+        not_protected(&ready, None)
     } else if unprotected > 0 {
         (Tone::Bad, format!("PARTLY PROTECTED: {ready}"), None)
     } else if problems.iter().all(|it| it.severity == Severity::Info) {
         (Tone::Good, format!("PROTECTED: {ready}"), None)
     } else {
-        (Tone::Careful, format!("PROTECTED, with warnings: {ready}"), None)
+        (Tone::Warning, format!("PROTECTED, with warnings: {ready}"), None)
     }
 }
 
-/// The warning above any screen that no quorum has confirmed.
-pub(crate) fn stale_notice(status: &Status, screen: &Screen) -> String {
+/// The warning shown above data that no quorum has confirmed.
+pub(crate) fn stale_notice(status: &ClusterStatus, screen: &Screen) -> String {
     screen.fit(&format!("No quorum. {}", age(status, screen)))
 }
 
-fn age(status: &Status, screen: &Screen) -> String {
-    let heard = match status.majority_age() {
+fn age(status: &ClusterStatus, screen: &Screen) -> String {
+    let last_contact = match status.majority_age() {
         Some(age) => format!("last reached a majority {} ago", time::length(age)),
         None => "has not reached a majority since it started".to_owned(),
     };
     let last = status.overview.as_ref().and_then(|it| it.last_event_at);
     let last = last.map(|at| format!("\nLast recorded change: {}.", screen.at(at))).unwrap_or_default();
-    format!("Stale data from member {}, which {heard}.{last}", status.answered_by.0)
+    format!("Stale data from member {}, which {last_contact}.{last}", status.answered_by.0)
 }
 
-fn placements(status: &Status, placements: &[Placement], screen: &Screen) -> String {
-    let row = |it: &Placement| {
+fn placements(status: &ClusterStatus, placements: &[InstancePlacement], screen: &Screen) -> String {
+    let row = |it: &InstancePlacement| {
         let spare = it.spare.as_ref().filter(|_| !status.local).map(ToString::to_string);
         vec![
             it.instance.to_string(),
@@ -223,7 +245,7 @@ fn placements(status: &Status, placements: &[Placement], screen: &Screen) -> Str
     }
 }
 
-fn armed(status: &Status, screen: &Screen) -> String {
+fn armed(status: &ClusterStatus, screen: &Screen) -> String {
     let order = &status.armed.order;
     let by = match order.at.0 {
         0 => order.reason.clone(),
@@ -234,12 +256,12 @@ fn armed(status: &Status, screen: &Screen) -> String {
         false => {
             let until =
                 order.until.map_or_else(String::new, |until| format!(", re-arms {}", screen.deadline(until)));
-            format!("{} ({by}{until})", screen.tint(Tone::Careful, "no, monitoring only"))
+            format!("{} ({by}{until})", screen.tint(Tone::Warning, "no, monitoring only"))
         }
     }
 }
 
-pub(super) fn members(status: &Status, screen: &Screen) -> String {
+pub(super) fn members(status: &ClusterStatus, screen: &Screen) -> String {
     let voters = status.members.iter().filter(|member| member.voter).count();
     let learners = status.members.len() - voters;
     let leader = status.members.iter().find(|member| member.leader);
@@ -256,9 +278,9 @@ pub(super) fn members(status: &Status, screen: &Screen) -> String {
     let newest = status.members.iter().filter_map(|member| member.supports_level).max();
     for member in status.members.iter().filter(|it| it.supports_level.is_some() && it.supports_level < newest)
     {
-        text.push_str(&screen.tint(Tone::Careful, &format!(", member {} not upgraded", member.id.0)));
+        text.push_str(&screen.tint(Tone::Warning, &format!(", member {} not upgraded", member.id.0)));
     }
-    let late = |member: &&MemberLine| member.voter && !member.is_heard_by(status.answered_by);
+    let late = |member: &&MemberLine| member.voter && !member.is_reachable_from(status.answered_by);
     for member in status.members.iter().filter(late) {
         let since = match member.report_age_ms {
             Some(age) => format!("silent for {}", time::length(Millis(age))),
@@ -269,7 +291,7 @@ pub(super) fn members(status: &Status, screen: &Screen) -> String {
     text
 }
 
-fn nodes(status: &Status, screen: &Screen) -> String {
+fn nodes(status: &ClusterStatus, screen: &Screen) -> String {
     let order = ["active", "spare", "reserved", "fencing", "quarantined", "cleaning"];
     let count = |word: &str| status.nodes.get(word).copied().unwrap_or(0);
     let all: u64 = status.nodes.values().sum();
@@ -279,7 +301,7 @@ fn nodes(status: &Status, screen: &Screen) -> String {
             "spare" if count(word) == 0 => Some(screen.tint(Tone::Bad, &text)),
             "active" | "spare" => Some(text),
             _ if count(word) == 0 => None,
-            _ => Some(screen.tint(Tone::Careful, &text)),
+            _ => Some(screen.tint(Tone::Warning, &text)),
         }
     };
     format!("{all}: {}", order.iter().filter_map(part).collect::<Vec<_>>().join(", "))
@@ -304,10 +326,10 @@ fn section(title: &str, problems: &[&ProblemLine], screen: &Screen) -> String {
     text
 }
 
-/// Each sentence once, in the order in which it is said first, with all that it is about.
-fn grouped<'a>(problems: &[&'a ProblemLine]) -> Vec<(&'a Attention, Vec<&'a str>)> {
+/// Groups problems by message, in order of first appearance, each with its affected objects.
+fn grouped<'a>(problems: &[&'a ProblemLine]) -> Vec<(&'a AttentionItem, Vec<&'a str>)> {
     let mut places: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut groups: Vec<(&Attention, Vec<&str>)> = vec![];
+    let mut groups: Vec<(&AttentionItem, Vec<&str>)> = vec![];
     for item in problems.iter().map(|it| &it.line) {
         let place = *places.entry(&item.what).or_insert(groups.len());
         match groups.get_mut(place) {
@@ -318,7 +340,7 @@ fn grouped<'a>(problems: &[&'a ProblemLine]) -> Vec<(&'a Attention, Vec<&'a str>
     groups
 }
 
-/// `node/n3, n4, n7`: the kind once.
+/// Joins object names without repeating the kind: `node/n3, n4, n7`.
 fn named(about: &[&str]) -> String {
     let mut kind = "";
     let mut names: Vec<String> = vec![];

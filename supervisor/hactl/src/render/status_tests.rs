@@ -1,46 +1,46 @@
-//! What the first line of the status promises, and how screens look on a narrow colour terminal.
+//! Tests for the status headline and for layout on a narrow colour terminal.
 
 use super::tests::{golden, members, screen, status_alone, status_of, status_with};
 use super::*;
 use crate::story::*;
 use policies::*;
-use supervisor::api::answers::{Members, Status};
+use supervisor::api::answers::{ClusterStatus, MemberList};
 
 /// `web` runs on n1, and n2 would take over.
 fn cover() -> Coverage {
     Coverage { instances: [(name("web"), Cover::Spare(name("n2")))].into(), ..Coverage::default() }
 }
 
-fn with(story: &Story, coverage: &Coverage) -> Status {
-    status_with(story, vec![members().remove(0)], coverage)
+fn with(fixture: &ClusterFixture, coverage: &Coverage) -> ClusterStatus {
+    status_with(fixture, vec![members().remove(0)], coverage)
 }
 
-fn covered(story: &Story) -> Status {
-    with(story, &cover())
+fn covered(fixture: &ClusterFixture) -> ClusterStatus {
+    with(fixture, &cover())
 }
 
 #[test]
 fn protected_is_said_only_if_nothing_stands_in_the_way() {
-    let good = covered(&calm());
+    let good = covered(&healthy());
     golden("status_protected", &status(&good, &screen()));
     assert!(
-        status(&status_with(&calm(), members(), &cover()), &screen())
+        status(&status_with(&healthy(), members(), &cover()), &screen())
             .starts_with("PROTECTED, with warnings: ")
     );
-    let (mut disarmed, mut idle) = (calm(), calm());
-    disarmed.then(9, "admin", Command::Disarm { reason: "test".into(), until: None });
+    let (mut disarmed, mut idle) = (healthy(), healthy());
+    disarmed.apply(9, "admin", Command::Disarm { reason: "test".into(), until: None });
     idle.view.not_acting = Some(Waiting::TakingOver);
-    let older = |status| Status { problems: None, ..status };
-    let mut first_release = Status { overview: None, ..older(good.clone()) };
+    let older = |status| ClusterStatus { problems: None, ..status };
+    let mut first_release = ClusterStatus { overview: None, ..older(good.clone()) };
     first_release.coverage.as_mut().unwrap().instances_uncovered = vec![name("web")];
     for found in [
-        Status { local: true, ..good.clone() },
-        Status { coverage: None, ..good.clone() },
+        ClusterStatus { local: true, ..good.clone() },
+        ClusterStatus { coverage: None, ..good.clone() },
         covered(&disarmed),
         covered(&idle),
         older(covered(&disarmed)),
         older(covered(&idle)),
-        older(Status { not_judging: Some("deaf".into()), ..good }),
+        older(ClusterStatus { not_judging: Some("deaf".into()), ..good }),
         older(covered(&mid_failover())),
         first_release,
     ] {
@@ -53,88 +53,99 @@ fn protected_is_said_only_if_nothing_stands_in_the_way() {
 
 #[test]
 fn a_check_names_what_is_down_and_ignores_planned_work() {
-    let result = |status: &Status| {
+    let result = |status: &ClusterStatus| {
         let (code, text) = check(status);
         (code, text.lines().next().unwrap().to_owned())
     };
-    let says = |code, line: &str| (code, line.to_owned());
-    let mut story = calm();
+    let expected = |code, line: &str| (code, line.to_owned());
+    let mut fixture = healthy();
     assert_eq!(
-        result(&covered(&story)),
-        says(0, "OK - PROTECTED: 1 of 1 instance can fail over | critical=0 warning=0")
+        result(&covered(&fixture)),
+        expected(0, "OK - PROTECTED: 1 of 1 instance can fail over | critical=0 warning=0")
     );
-    assert_eq!(result(&status_alone(&story)).0, 1, "nothing tells the spare what to run");
-    assert_eq!(result(&Status { local: true, ..covered(&story) }).0, 2);
+    assert_eq!(result(&status_alone(&fixture)).0, 1, "nothing tells the spare what to run");
+    assert_eq!(result(&ClusterStatus { local: true, ..covered(&fixture) }).0, 2);
     let (verdict, evidence) = (Verdict::Failed(Cause::Silent), Evidence::default());
-    story.leads(8, Step::Judge { node: name("n1"), verdict, evidence });
+    fixture.apply_step(8, Step::Judge { node: name("n1"), verdict, evidence });
     let rest = "web; NOT PROTECTED: 0 of 1 instance can fail over";
-    assert_eq!(result(&covered(&story)), says(2, &format!("CRITICAL - DOWN: {rest} | critical=1 warning=0")));
-    story.then(9, "admin", Command::Maintain { node: name("n1"), reason: Some("fans".into()), until: None });
     assert_eq!(
-        result(&covered(&story)),
-        says(0, &format!("OK - DOWN FOR PLANNED WORK: {rest} | critical=0 warning=0"))
+        result(&covered(&fixture)),
+        expected(2, &format!("CRITICAL - DOWN: {rest} | critical=1 warning=0"))
+    );
+    fixture.apply(
+        9,
+        "admin",
+        Command::Maintain { node: name("n1"), reason: Some("fans".into()), until: None },
+    );
+    assert_eq!(
+        result(&covered(&fixture)),
+        expected(0, &format!("OK - DOWN FOR PLANNED WORK: {rest} | critical=0 warning=0"))
     );
 }
 
 #[test]
 fn a_stopped_instance_is_shown_and_needs_no_attention() {
-    let mut story = held();
-    story.then(9, "admin", Command::Stop { instance: name("orders"), reason: "mains work".into() });
-    story.report(10, "n1", HolderStatus::default());
-    let covers = coverage(&Coverage::of(&story.state, &story.view), &screen());
-    golden("status_stopped", &format!("{}\n{covers}", status(&status_alone(&story), &screen())));
+    let mut fixture = held();
+    fixture.apply(9, "admin", Command::Stop { instance: name("orders"), reason: "mains work".into() });
+    fixture.report(10, "n1", HolderStatus::default());
+    let covers = coverage(&Coverage::of(&fixture.state, &fixture.view), &screen());
+    golden("status_stopped", &format!("{}\n{covers}", status(&status_alone(&fixture), &screen())));
 }
 
 #[test]
 fn an_untold_instance_is_not_protected_in_silence() {
-    let text = status(&with(&calm(), &Coverage { untold: [name("web")].into(), ..cover() }), &screen());
+    let text =
+        status(&with(&healthy(), &Coverage { power_on_only: [name("web")].into(), ..cover() }), &screen());
     assert!(text.starts_with("PROTECTED, with warnings") && text.contains("docs/services.md"), "{text}");
 }
 
 #[test]
 fn a_last_resort_spare_and_a_coming_hold_have_a_next_step() {
     let last_resorts = [(name("web"), LastResort { spare: name("n2"), risk: Risk::DrillFailed })].into();
-    let (mut story, coverage) = (calm(), Coverage { last_resorts, ..cover() });
-    assert!(!status(&with(&story, &coverage), &screen()).contains("spare drill"), "level 1 would refuse it");
-    story.state.level = Level::PROOFS;
-    let text = status(&with(&story, &coverage), &screen());
+    let (mut fixture, coverage) = (healthy(), Coverage { last_resorts, ..cover() });
+    assert!(
+        !status(&with(&fixture, &coverage), &screen()).contains("spare drill"),
+        "level 1 would refuse it"
+    );
+    fixture.state.level = Level::PROOFS;
+    let text = status(&with(&fixture, &coverage), &screen());
     assert!(text.starts_with("PROTECTED, with warnings") && text.contains("hactl spare drill n2"), "{text}");
     let hold = Waiting::WouldHold { place: "the cluster".into(), max: 1, failed: vec!["n3".into()] };
     let instances = [(name("web"), Cover::Uncovered(hold))].into();
-    let text = status(&with(&calm(), &Coverage { instances, ..cover() }), &screen());
+    let text = status(&with(&healthy(), &Coverage { instances, ..cover() }), &screen());
     assert!(text.starts_with("NOT PROTECTED") && text.contains("hactl node maintenance on"), "{text}");
 }
 
 #[test]
 fn of_many_instances_the_unprotected_come_first_and_a_finished_failover_stays_in_sight() {
-    let mut story = mid_failover();
-    story.state.plans.get_mut(&PlanId(9)).unwrap().phase = Phase::Done;
-    story.state.nodes.get_mut(&name("n1")).unwrap().state = NodeState::Active { instance: name("web") };
+    let mut fixture = mid_failover();
+    fixture.state.plans.get_mut(&PlanId(9)).unwrap().phase = Phase::Done;
+    fixture.state.nodes.get_mut(&name("n1")).unwrap().state = NodeState::Active { instance: name("web") };
     let record =
-        InstanceRecord { node: name("n3"), ..story.state.instances[&name::<InstanceId>("web")].clone() };
-    story.state.instances.extend((10..30).map(|it| (name(&format!("db-{it}")), record.clone())));
-    golden("status_many", &status(&Status { failovers: vec![], ..covered(&story) }, &screen()));
+        InstanceRecord { node: name("n3"), ..fixture.state.instances[&name::<InstanceId>("web")].clone() };
+    fixture.state.instances.extend((10..30).map(|it| (name(&format!("db-{it}")), record.clone())));
+    golden("status_many", &status(&ClusterStatus { failovers: vec![], ..covered(&fixture) }, &screen()));
 }
 
 #[test]
 fn screens_fit_80_columns_and_colours_move_nothing() {
-    let mut story = mid_failover();
-    story.view.nodes.entry(name("n2")).or_default().waiting = vec![Waiting::NeverHeard];
-    let facts = story.facts();
+    let mut fixture = mid_failover();
+    fixture.view.nodes.entry(name("n2")).or_default().waiting = vec![Waiting::NeverHeard];
+    let facts = fixture.facts();
     let all = |colour| {
         let screen = &Screen { colour, width: Some(80), ..screen() };
         [
-            status(&status_of(&story), screen),
+            status(&status_of(&fixture), screen),
             nodes(&facts.nodes(), screen),
             instances(&facts.instances(), screen),
             spares(&facts.spares(&spare_uses(facts.state, facts.view)), screen),
             super::members(
-                &Members { answered_by: MemberId(1), members: members(), invitations: vec![] },
+                &MemberList { answered_by: MemberId(1), members: members(), invitations: vec![] },
                 screen,
             ),
             instance(&facts.instance(&name("web")).unwrap(), screen),
             failover(&facts.failover(PlanId(9)).unwrap(), screen),
-            events(&story.events[story.events.len() - 2..], screen),
+            events(&fixture.events[fixture.events.len() - 2..], screen),
         ]
         .join("\n")
     };

@@ -1,12 +1,12 @@
-//! What stands ready: `hactl spare list` and `hactl provider list`.
+//! `hactl spare list` and `hactl provider list`.
 
 use super::list::{columns, pairs};
 use super::{Screen, Tone, or_dash};
-use policies::{LastTakeover, Start};
+use policies::{LastTakeover, StartMethod};
 use supervisor::api::{HolderState, ProviderLine, SpareLine};
 use supervisor::time::length;
 
-/// Instances that are named in a row; the rest is counted.
+/// Maximum number of instances named in a row; the rest are counted.
 const COVERS_MAX: usize = 3;
 
 /// `hactl spare list`.
@@ -14,20 +14,20 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
     let row = |spare: &SpareLine| {
         let state = match (spare.cordoned, spare.maintenance) {
             (false, false) if spare.holder.is_some() && spare.fits == 0 && !spare.misses.is_empty() => {
-                screen.tint(Tone::Careful, "unfit")
+                screen.tint(Tone::Warning, "unfit")
             }
             (false, false) => screen.tint(Tone::Good, "ready"),
-            (true, false) => screen.tint(Tone::Careful, "cordoned"),
-            (false, true) => screen.tint(Tone::Careful, "maintenance"),
-            (true, true) => screen.tint(Tone::Careful, "cordoned,maintenance"),
+            (true, false) => screen.tint(Tone::Warning, "cordoned"),
+            (false, true) => screen.tint(Tone::Warning, "maintenance"),
+            (true, true) => screen.tint(Tone::Warning, "cordoned,maintenance"),
         };
         let power = match spare.power.as_deref() {
             _ if spare.waits_hot => screen.tint(Tone::Good, "hot"),
             Some("no answer") => screen.tint(Tone::Bad, "no answer"),
             _ if spare.holder == Some(HolderState::Warm) => screen.tint(Tone::Good, "warm"),
             Some("off") if spare.holder == Some(HolderState::Cold) => "cold".to_owned(),
-            // It would not boot what it takes over.
-            Some("on") => screen.tint(Tone::Careful, "on"),
+            // A spare that is already on would not boot the instance that it takes over.
+            Some("on") => screen.tint(Tone::Warning, "on"),
             read => or_dash(read.map(str::to_owned)),
         };
         let more = spare.covers.len().saturating_sub(COVERS_MAX);
@@ -57,10 +57,10 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
 
 fn takeover(LastTakeover { start, took }: LastTakeover) -> String {
     match start {
-        Start::Warm => format!("{} warm", length(took)),
-        Start::Kexec => format!("{} hot", length(took)),
-        Start::PowerOn | Start::PowerCycle => format!("{} cold", length(took)),
-        Start::Deploy => format!("{} deployed", length(took)),
+        StartMethod::Warm => format!("{} warm", length(took)),
+        StartMethod::Kexec => format!("{} hot", length(took)),
+        StartMethod::PowerOn | StartMethod::PowerCycle => format!("{} cold", length(took)),
+        StartMethod::Deploy => format!("{} deployed", length(took)),
     }
 }
 

@@ -6,12 +6,13 @@ use crate::story::*;
 use policies::*;
 use std::path::Path;
 use supervisor::api::answers::{
-    Attention, Committed, Described, LevelPower, MemberLine, Members, NodePower, ProblemLine, Status,
+    ApplyResponse, AttentionItem, ClusterStatus, Committed, LevelPower, MemberLine, MemberList, NodePower,
+    ProblemLine,
 };
 use supervisor::api::explain::explain;
 use supervisor::api::facts::Facts;
 
-impl Story {
+impl ClusterFixture {
     pub(crate) fn facts(&self) -> Facts<'_> {
         Facts { state: &self.state, view: &self.view, now: NOW }
     }
@@ -32,24 +33,28 @@ pub(crate) fn members() -> Vec<MemberLine> {
         supports_level: Some(if id == 3 { 1 } else { 2 }),
         report_age_ms: age,
         behind: (id > 1).then_some(if id == 4 { 1200 } else { 0 }),
-        doubt: (id == 3)
+        abstention: (id == 3)
             .then(|| "no contact with 3 of 3 nodes; the member's own network may be at fault".into()),
     };
     vec![member(1, None), member(2, Some(400)), member(3, Some(4200)), member(4, None)]
 }
 
-pub(crate) fn status_of(story: &Story) -> Status {
-    status_with(story, members(), &Coverage::of(&story.state, &story.view))
+pub(crate) fn status_of(fixture: &ClusterFixture) -> ClusterStatus {
+    status_with(fixture, members(), &Coverage::of(&fixture.state, &fixture.view))
 }
 
-pub(crate) fn status_with(story: &Story, members: Vec<MemberLine>, coverage: &Coverage) -> Status {
-    let status = story.facts().status(members, vec![], Some(coverage), Some(Wall(NOW.0 - 50_000)));
-    Status { cluster: "demo".into(), answered_by: MemberId(1), ..status }
+pub(crate) fn status_with(
+    fixture: &ClusterFixture,
+    members: Vec<MemberLine>,
+    coverage: &Coverage,
+) -> ClusterStatus {
+    let status = fixture.facts().status(members, vec![], Some(coverage), Some(Wall(NOW.0 - 50_000)));
+    ClusterStatus { cluster: "demo".into(), answered_by: MemberId(1), ..status }
 }
 
-/// Of a cluster with one member.
-pub(crate) fn status_alone(story: &Story) -> Status {
-    status_with(story, vec![members().remove(0)], &Coverage::of(&story.state, &story.view))
+/// The status of a single-member cluster.
+pub(crate) fn status_alone(fixture: &ClusterFixture) -> ClusterStatus {
+    status_with(fixture, vec![members().remove(0)], &Coverage::of(&fixture.state, &fixture.view))
 }
 
 /// Compares with `testdata/NAME.txt`; with `UPDATE_EXPECT=1` writes it.
@@ -68,8 +73,8 @@ pub(crate) fn golden(name: &str, found: &str) {
 
 #[test]
 fn status_says_on_one_screen_what_is_wrong() {
-    let story = mid_failover();
-    golden("status", &status(&status_of(&story), &screen()));
+    let fixture = mid_failover();
+    golden("status", &status(&status_of(&fixture), &screen()));
 }
 
 #[test]
@@ -77,7 +82,7 @@ fn status_says_each_sentence_once() {
     let mut found = status_of(&mid_failover());
     let mut add = |about: String, what: &str| {
         let (line, severity) =
-            (Attention { about, what: what.into(), next: None }, problems::Severity::Warning);
+            (AttentionItem { about, what: what.into(), next: None }, problems::Severity::Warning);
         let problem = ProblemLine { code: "later".into(), severity, line, instance: None, impact: None };
         found.problems.get_or_insert_default().push(problem);
     };
@@ -93,31 +98,31 @@ fn status_says_each_sentence_once() {
 
 #[test]
 fn what_stands_ready() {
-    let mut story = mid_failover();
-    let mut spare = node_described(4);
+    let mut fixture = mid_failover();
+    let mut spare = configured_node(4);
     spare.identity.serial = Some("CZJ0123456".into());
     let has = "cpus = 64\nmemory = \"384GiB\"\ndisks = [{ type = \"nvme\", size = \"3.84TB\", count = 4 }]\n";
     spare.capabilities = toml::from_str(has).unwrap();
-    story.then(
+    fixture.apply(
         92,
         "admin",
-        Command::Describe(Box::new(Documents { nodes: vec![spare], ..Documents::default() })),
+        Command::ApplyInventory(Box::new(Documents { nodes: vec![spare], ..Documents::default() })),
     );
-    story.state.nodes.get_mut(&name("n3")).unwrap().strikes = vec![Wall(BEGIN)];
-    let n4 = story.state.nodes.get_mut(&name("n4")).unwrap();
-    n4.takeover = Some(LastTakeover { start: Start::Kexec, took: Millis(4_300) });
-    let hot = Sight::Alive { epoch: Epoch::STANDBY, write_stale: None, few_paths: None };
-    story.view.nodes.insert(
+    fixture.state.nodes.get_mut(&name("n3")).unwrap().strikes = vec![Wall(BEGIN)];
+    let n4 = fixture.state.nodes.get_mut(&name("n4")).unwrap();
+    n4.takeover = Some(LastTakeover { start: StartMethod::Kexec, took: Millis(4_300) });
+    let hot = Observation::Alive { epoch: Epoch::STANDBY, write_stale: None, few_paths: None };
+    fixture.view.nodes.insert(
         name("n4"),
         NodeView {
             probe_faults: Default::default(),
             power: Some((Some(Power::On), Millis(900))),
-            sights: [(MemberId(1), hot)].into(),
+            observations: [(MemberId(1), hot)].into(),
             ..NodeView::default()
         },
     );
-    let uses = spare_uses(&story.state, &story.view);
-    let (facts, wide) = (story.facts(), Screen { wide: true, ..screen() });
+    let uses = spare_uses(&fixture.state, &fixture.view);
+    let (facts, wide) = (fixture.facts(), Screen { wide: true, ..screen() });
     golden("spare_list", &spares(&facts.spares(&uses), &screen()));
     golden("spare_list_wide", &spares(&facts.spares(&uses), &wide));
     golden("provider_list", &providers(&facts.providers(), &screen()));
@@ -126,21 +131,21 @@ fn what_stands_ready() {
 
 #[test]
 fn what_is_done_by_hand() {
-    let mut story = mid_failover();
-    let order = |hand, reason: &str| {
+    let mut fixture = mid_failover();
+    let order = |power_action, reason: &str| {
         let (node, reason) = (name("n3"), reason.to_owned());
-        Command::ByHand { node, hand, reason }
+        Command::ManualPower { node, action: power_action, reason }
     };
-    let token = story.then(91, "admin", order(Hand::PowerOff, "new DIMMs"));
-    let outcome = Outcome::Done(Seen::OffTwice { already: false, took: Millis(340) });
-    story.leads(92, Step::Resolve { token, outcome });
-    story.then(94, "admin", order(Hand::PowerOn, "DIMMs are in"));
-    golden("operations", &operations(&supervisor::api::OperationLine::newest(&story.state, 4), &screen()));
-    let mut drilled = story.facts().node(&name("n3")).unwrap();
-    drilled.record.errands.iter_mut().for_each(|errand| errand.order.by = Order::CLUSTER.to_owned());
+    let token = fixture.apply(91, "admin", order(PowerAction::PowerOff, "new DIMMs"));
+    let outcome = Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(340) });
+    fixture.apply_step(92, Step::Resolve { token, outcome });
+    fixture.apply(94, "admin", order(PowerAction::PowerOn, "DIMMs are in"));
+    golden("operations", &operations(&supervisor::api::OperationLine::newest(&fixture.state, 4), &screen()));
+    let mut drilled = fixture.facts().node(&name("n3")).unwrap();
+    drilled.record.operations.iter_mut().for_each(|operation| operation.order.by = Order::CLUSTER.to_owned());
     let shown = node(&drilled, &screen());
     assert!(shown.contains("Automatic") && !shown.contains("Manual"), "{shown}");
-    golden("node_show_by_hand", &node(&story.facts().node(&name("n3")).unwrap(), &screen()));
+    golden("node_show_by_hand", &node(&fixture.facts().node(&name("n3")).unwrap(), &screen()));
     let level = |device: &str, power: Option<&str>, guid: Option<&str>, trouble: Option<&str>| {
         let text = |text: Option<&str>| text.map(ToOwned::to_owned);
         LevelPower { device: device.into(), power: text(power), guid: text(guid), trouble: text(trouble) }
@@ -156,9 +161,9 @@ fn what_is_done_by_hand() {
 
 #[test]
 fn status_without_a_quorum_says_so_first() {
-    let mut story = mid_failover();
-    story.view.not_acting = Some(Waiting::NotLeader { leader: None });
-    let mut found = status_of(&story);
+    let mut fixture = mid_failover();
+    fixture.view.not_acting = Some(Waiting::NotLeader { leader: None });
+    let mut found = status_of(&fixture);
     found.local = true;
     found.members[1].report_age_ms = Some(9000);
     golden("status_no_quorum", &status(&found, &screen()));
@@ -168,40 +173,40 @@ fn status_without_a_quorum_says_so_first() {
 
 #[test]
 fn status_says_that_members_doubt_themselves_and_what_only_people_can_know() {
-    let mut story = mid_failover();
-    assert_eq!(status_of(&story).not_judging, None, "two of three voters are sure");
-    let doubt = story.view.members[&MemberId(3)].doubt.clone();
-    story.view.members.get_mut(&MemberId(2)).unwrap().doubt = doubt;
-    golden("status_doubt", &status(&status_of(&story), &screen()));
+    let mut fixture = mid_failover();
+    assert_eq!(status_of(&fixture).not_judging, None, "two of three voters are sure");
+    let abstention = fixture.view.members[&MemberId(3)].abstention.clone();
+    fixture.view.members.get_mut(&MemberId(2)).unwrap().abstention = abstention;
+    golden("status_doubt", &status(&status_of(&fixture), &screen()));
 }
 
 #[test]
 fn a_new_cluster_says_what_it_lacks() {
-    let mut story = Story::default();
-    story.then(0, "admin", Command::Describe(Box::new(documents())));
-    golden("status_quiet", &status(&status_alone(&story), &screen()));
+    let mut fixture = ClusterFixture::default();
+    fixture.apply(0, "admin", Command::ApplyInventory(Box::new(documents())));
+    golden("status_quiet", &status(&status_alone(&fixture), &screen()));
 }
 
 #[test]
 fn lists() {
-    let story = mid_failover();
-    let (facts, screen) = (story.facts(), screen());
+    let fixture = mid_failover();
+    let (facts, screen) = (fixture.facts(), screen());
     golden("node_list", &nodes(&facts.nodes(), &screen));
     golden("instance_list", &instances(&facts.instances(), &screen));
     golden("failover_list", &failovers(&facts.failovers(), &screen));
     golden("policy_list", &policies(&facts.policies(), &screen));
-    let members = Members { answered_by: MemberId(1), members: members(), invitations: vec![] };
+    let members = MemberList { answered_by: MemberId(1), members: members(), invitations: vec![] };
     golden("member_list", &super::members(&members, &screen));
     assert_eq!(failovers(&[], &screen), "No failovers yet.\n");
 }
 
 #[test]
 fn wide_lists_have_more_columns() {
-    let mut story = mid_failover();
+    let mut fixture = mid_failover();
     let settled = "name = \"db\"\nnode = \"n2\"\npolicy = \"cautious\"\nneeds = { cpu = \"epyc\" }\n\
                    boot = { provider = \"rack\", image = \"db-7\" }\nnetworks = [{ vlan = 7 }, { vlan = 8 }]\n\
                    tenant = \"acme\"\nlabels = { tier = \"gold\", zone = \"a\" }\n";
-    story.state.instances.insert(
+    fixture.state.instances.insert(
         name("db"),
         InstanceRecord {
             copy: None,
@@ -216,12 +221,12 @@ fn wide_lists_have_more_columns() {
             backups: vec![],
         },
     );
-    let (facts, screen) = (story.facts(), Screen { wide: true, ..screen() });
+    let (facts, screen) = (fixture.facts(), Screen { wide: true, ..screen() });
     golden("node_list_wide", &nodes(&facts.nodes(), &screen));
     golden("instance_list_wide", &instances(&facts.instances(), &screen));
     golden("failover_list_wide", &failovers(&facts.failovers(), &screen));
     golden("policy_list_wide", &policies(&facts.policies(), &screen));
-    let members = Members { answered_by: MemberId(1), members: members(), invitations: vec![] };
+    let members = MemberList { answered_by: MemberId(1), members: members(), invitations: vec![] };
     golden("member_list_wide", &super::members(&members, &screen));
 }
 
@@ -262,7 +267,7 @@ fn a_bundle_says_what_is_in_it() {
             part("events.json", 3_500_000),
             part("members/m1/metrics.txt", 20_000),
         ],
-        missing: vec![crate::archive::Missing {
+        missing: vec![crate::archive::MissingPart {
             name: "members/m3/members.json".into(),
             why: "no member can be reached: 10.2.0.3:7201: connection refused".into(),
         }],
@@ -272,33 +277,33 @@ fn a_bundle_says_what_is_in_it() {
 
 #[test]
 fn details() {
-    let story = mid_failover();
-    let (facts, screen) = (story.facts(), screen());
+    let fixture = mid_failover();
+    let (facts, screen) = (fixture.facts(), screen());
     golden("node_show", &node(&facts.node(&name("n1")).unwrap(), &screen));
     golden("instance_show", &instance(&facts.instance(&name("web")).unwrap(), &screen));
     let id = facts.failovers()[0].id;
     golden("failover_show", &failover(&facts.failover(id).unwrap(), &screen));
     let text = policy(&facts.policy(&name("quick")).unwrap()).unwrap();
-    assert_eq!(toml::from_str::<Policy>(&text).unwrap(), story.state.policies[&name("quick")].policy);
+    assert_eq!(toml::from_str::<Policy>(&text).unwrap(), fixture.state.policies[&name("quick")].policy);
 }
 
-/// A memory module and a port are gone; the disks are more than was declared.
+/// A memory module and a port are missing; the disks exceed what was declared.
 #[test]
 fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
-    let mut story = mid_failover();
-    let mut documents = Documents { nodes: vec![node_described(3)], ..Documents::default() };
+    let mut fixture = mid_failover();
+    let mut documents = Documents { nodes: vec![configured_node(3)], ..Documents::default() };
     let declared = "cpu_arch = \"x86_64\"\ncpu_model = \"EPYC\"\ncpus = 64\nmemory = \"384GiB\"\nboot_mode = \"uefi\"\n\
                     bios_profile = \"low-latency\"\ntraits = [\"CUSTOM_FPGA\", \"CUSTOM_TPM\"]\nfirmware = \"2.19\"\n\
                     disks = [{ type = \"nvme\", size = \"3.84TB\", count = 4 }]\nresource_class = \"baremetal.gold\"\n\
                     nics = [{ speed = \"25Gbps\", count = 2, rdma = \"roce\" }, { speed = \"1Gbps\" }]\n\
                     gpus = [{ pci = \"10de:2330\" }]\n";
     documents.nodes[0].capabilities = toml::from_str(declared).unwrap();
-    story.then(92, "admin", Command::Describe(Box::new(documents)));
+    fixture.apply(92, "admin", Command::ApplyInventory(Box::new(documents)));
     let found = "cpu_arch = \"x86_64\"\ncpu_model = \"AMD EPYC 9354\"\ncpus = 64\nmemory = \"352GiB\"\nboot_mode = \"uefi\"\n\
                  disks = [{ type = \"nvme\", size = \"3.84TB\", count = 5 }]\nfirmware = \"2.19\"\n\
                  nics = [{ speed = \"25Gbps\", rdma = \"roce\" }, { speed = \"1Gbps\" }]\ngpus = [{ pci = \"10de:2330\" }]\n";
     let found = Box::new(toml::from_str(found).unwrap());
-    story.leads(93, Step::Discover { node: name("n3"), found });
+    fixture.apply_step(93, Step::Discover { node: name("n3"), found });
     let instance = InstanceRecord {
         copy: None,
         was_moved: false,
@@ -316,11 +321,11 @@ fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
         policy: name("quick"),
         backups: vec![],
     };
-    story.state.instances.insert(name("db"), instance);
-    let (facts, screen) = (story.facts(), screen());
+    fixture.state.instances.insert(name("db"), instance);
+    let (facts, screen) = (fixture.facts(), screen());
     golden("node_show_hardware", &node(&facts.node(&name("n3")).unwrap(), &screen));
     golden("instance_show_requires", &super::instance(&facts.instance(&name("db")).unwrap(), &screen));
-    let attention = status_of(&story).attention;
+    let attention = status_of(&fixture).attention;
     assert!(
         attention.iter().any(|line| format!("{line:?}").contains("hardware differs from the inventory")),
         "{attention:?}"
@@ -329,42 +334,46 @@ fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
 
 #[test]
 fn the_past_of_a_policy() {
-    let mut story = mid_failover();
+    let mut fixture = mid_failover();
     let set = |changes: &[(&str, &str)], reason: &str| Command::SetPolicy {
         name: name("mine"),
         policy: Box::new(Policy::presets().remove(0).1.with(changes.iter().copied()).unwrap()),
         check: None,
         reason: reason.into(),
     };
-    story.then(96, "admin", set(&[], "for the database"));
+    fixture.apply(96, "admin", set(&[], "for the database"));
     let changes = [("detection.suspect_after", "3s"), ("detection.members_min", "2")];
-    story.then(97, "token/deploy", set(&changes, "INC-4711"));
-    let history = |story: &Story| {
+    fixture.apply(97, "token/deploy", set(&changes, "INC-4711"));
+    let history = |fixture: &ClusterFixture| {
         let now = Screen { now: Wall(BEGIN + 200_000), ..screen() };
-        policy_history(&story.facts().policy_versions(&name("mine")), &now)
+        policy_history(&fixture.facts().policy_versions(&name("mine")), &now)
     };
-    golden("policy_history", &history(&story));
+    golden("policy_history", &history(&fixture));
     let delete = Command::DeletePolicy { name: name("mine"), check: None, reason: "nobody uses it".into() };
-    story.then(98, "admin", delete);
-    golden("policy_history_deleted", &history(&story));
+    fixture.apply(98, "admin", delete);
+    golden("policy_history_deleted", &history(&fixture));
 }
 
 #[test]
 fn a_policy_says_why_it_is_the_one() {
-    let mut story = mid_failover();
+    let mut fixture = mid_failover();
     let set = |which: &str, changes: &[(&str, &str)]| Command::SetPolicy {
         name: name(which),
         policy: Box::new(Policy::presets().remove(0).1.with(changes.iter().copied()).unwrap()),
         check: None,
         reason: "by tier".into(),
     };
-    story.then(96, "admin", set("gold", &[("applies.labels", "tier=gold")]));
-    story.then(97, "admin", set("acme", &[("applies.labels", "tier=gold"), ("applies.tenants", "acme,foo")]));
+    fixture.apply(96, "admin", set("gold", &[("applies.labels", "tier=gold")]));
+    fixture.apply(
+        97,
+        "admin",
+        set("acme", &[("applies.labels", "tier=gold"), ("applies.tenants", "acme,foo")]),
+    );
     let text =
         "[[instance]]\nname = \"db\"\nnode = \"n3\"\ntenant = \"acme\"\nlabels = { tier = \"gold\" }\n";
-    story.then(98, "admin", Command::Describe(Box::new(toml::from_str(text).unwrap())));
+    fixture.apply(98, "admin", Command::ApplyInventory(Box::new(toml::from_str(text).unwrap())));
     let effective = |instance: &str| {
-        let text = effective_policy(&story.facts().effective_policy(&name(instance)).unwrap()).unwrap();
+        let text = effective_policy(&fixture.facts().effective_policy(&name(instance)).unwrap()).unwrap();
         text.lines()
             .take_while(|line| line.starts_with('#'))
             .map(|line| format!("{line}\n"))
@@ -373,25 +382,25 @@ fn a_policy_says_why_it_is_the_one() {
     golden("policy_effective", &(effective("db") + &effective("web")));
     golden(
         "instance_show_selected",
-        &super::instance(&story.facts().instance(&name("db")).unwrap(), &screen()),
+        &super::instance(&fixture.facts().instance(&name("db")).unwrap(), &screen()),
     );
 }
 
 #[test]
 fn what_would_happen() {
-    let story = mid_failover();
+    let fixture = mid_failover();
     let (db, web): (InstanceId, InstanceId) = (name("db"), name("web"));
     let missing = vec![(name("n2"), "label pool=gold is missing (by the policy)".to_owned())];
     let gap = Cover::Uncovered(Waiting::NoFittingSpare { missing });
     let mail: InstanceId = name("mail");
     let spares =
         [(db.clone(), Some(name("n2"))), (mail.clone(), Some(name("n3"))), (web.clone(), None)].into();
-    let gives_up = vec![Concession::Strikes, Concession::DiffersIn];
+    let gives_up = vec![Relaxation::Strikes, Relaxation::DiffersIn];
     let short = Loss { spares, gives_up: [(mail.clone(), gives_up.clone())].into(), held: None };
     let coverage = Coverage {
         fences: [].into(),
         needs_power_off: [].into(),
-        untold: [].into(),
+        power_on_only: [].into(),
         stopped: [].into(),
         last_resorts: [(db.clone(), LastResort { spare: name("n2"), risk: Risk::DrillFailed })].into(),
         instances: [
@@ -405,96 +414,103 @@ fn what_would_happen() {
             ("rack/r1".to_owned(), short.clone()),
             (
                 "rack/r3".to_owned(),
-                Loss { held: Some(Held::Doubt { silent: 4, watched: 7 }), ..short.clone() },
+                Loss { held: Some(HoldReason::Abstention { silent: 4, watched: 7 }), ..short.clone() },
             ),
         ]
         .into(),
         troubles: vec![
             checked(port("sw1/9"), Finding::Absent("there is no port sw1/9".into())),
-            checked(image("web-7"), Finding::CannotTell("look for image web-7 at rack: no answer".into())),
+            checked(image("web-7"), Finding::Inconclusive("look for image web-7 at rack: no answer".into())),
         ],
     };
     golden("coverage", &super::coverage(&coverage, &screen()));
     golden("coverage_losing", &losing("rack/r1", &short, &screen()));
     let before = Cover::Spare(name("n2"));
-    let held = Held::Brake {
+    let held = HoldReason::Brake {
         policy: name("quick"),
         key: "brakes.hold_above_failed_per_domain".into(),
         failed: 2,
         max: 1,
     };
-    let quick = &story.state.policies[&name("quick")].policy;
+    let quick = &fixture.state.policies[&name("quick")].policy;
     let changes = [("detection.members_min", "1"), ("brakes.hold_above_failed_per_domain", "1")];
     let preview = Preview {
         version: LogIndex(4711),
         new: false,
         changes: quick.with(changes).unwrap().changes_since(quick),
         instances: 2,
-        protected: [(web.clone(), Changed { before: name("cautious"), after: name("quick") })].into(),
-        verdicts: [(name("n3"), Changed { before: Verdict::Healthy, after: Verdict::Failed(Cause::Silent) })]
-            .into(),
-        fences: [(name("n3"), Changed { before: Fate::LeftAlone, after: Fate::Fenced { spare: None } })]
-            .into(),
-        covers: [(web, Changed { before, after: gap })].into(),
+        protected: [(web.clone(), BeforeAfter { before: name("cautious"), after: name("quick") })].into(),
+        verdicts: [(
+            name("n3"),
+            BeforeAfter { before: Verdict::Healthy, after: Verdict::Failed(Cause::Silent) },
+        )]
+        .into(),
+        fences: [(
+            name("n3"),
+            BeforeAfter { before: FenceDecision::LeftAlone, after: FenceDecision::Fenced { spare: None } },
+        )]
+        .into(),
+        covers: [(web, BeforeAfter { before, after: gap })].into(),
         losses: [(
             "rack/r3".to_owned(),
-            Changed {
-                before: LossTold { covered: 1, of: 1, held: None },
-                after: LossTold { covered: 1, of: 1, held: Some(held) },
+            BeforeAfter {
+                before: LossSummary { covered: 1, of: 1, held: None },
+                after: LossSummary { covered: 1, of: 1, held: Some(held) },
             },
         )]
         .into(),
-        unable: vec![unable("a switch has no volumes")],
+        unable: vec![lint_finding("a switch has no volumes")],
     };
     golden("policy_plan", &policy_plan(&name("quick"), &preview, &screen()));
 }
 
-fn unable(why: &str) -> Unable {
+fn lint_finding(reason: &str) -> LintFinding {
     let check = Check::Backup(Volume { provider: name("rack"), volume: name("vol-web") });
-    Unable { policy: name("quick"), instance: name("web"), check, why: why.into() }
+    LintFinding { policy: name("quick"), instance: name("web"), check, why: reason.into() }
 }
 
 #[test]
 fn what_storage_cannot_do_is_told() {
-    let why = ["it keeps a volume only while nobody has it (`snapshot_in_use`)", "status unknown: no answer"];
-    golden("policy_lint", &super::policy_lint(&why.map(unable), &screen()));
+    let reason =
+        ["it keeps a volume only while nobody has it (`snapshot_in_use`)", "status unknown: no answer"];
+    golden("policy_lint", &super::policy_lint(&reason.map(lint_finding), &screen()));
     golden("policy_lint_nothing", &super::policy_lint(&[], &screen()));
 }
 
 #[test]
 fn a_backup_says_what_was_kept_of_each_volume_or_why_nothing() {
-    let mut story = calm();
-    let quick = &story.state.policies[&name::<PolicyId>("quick")].policy;
+    let mut fixture = healthy();
+    let quick = &fixture.state.policies[&name::<PolicyId>("quick")].policy;
     let policy = Box::new(quick.with([("backups.kept", "3")]).unwrap());
     let reason = "before upgrades".to_owned();
-    story.then(92, "admin", Command::SetPolicy { name: name("quick"), policy, check: None, reason });
+    fixture.apply(92, "admin", Command::SetPolicy { name: name("quick"), policy, check: None, reason });
     let more = ["vol-db", "vol-log"].map(|volume| Volume { provider: name("rack"), volume: name(volume) });
-    let web = story.state.instances.get_mut(&name::<InstanceId>("web")).unwrap();
+    let web = fixture.state.instances.get_mut(&name::<InstanceId>("web")).unwrap();
     std::sync::Arc::make_mut(&mut web.instance).volumes.extend(more);
-    let back_up = |story: &mut Story, at| {
+    let back_up = |fixture: &mut ClusterFixture, at| {
         let reason = "before the upgrade".to_owned();
-        story.then(at, "ann", Command::Backup { instance: name("web"), reason })
+        fixture.apply(at, "ann", Command::Backup { instance: name("web"), reason })
     };
-    back_up(&mut story, 93);
-    let actions = story.state.instances[&name::<InstanceId>("web")].backups[0].actions.clone();
+    back_up(&mut fixture, 93);
+    let actions = fixture.state.instances[&name::<InstanceId>("web")].backups[0].actions.clone();
     let refused =
         Refusal::DeviceRefused("iqn.n1 has the volume, and this storage host keeps none in use".into());
     let mut ends = [
-        Outcome::Done(Seen::ReadBack("ha-b24".into())),
+        Outcome::Done(Confirmation::ReadBack("ha-b24".into())),
         Outcome::Refused(refused),
-        Outcome::Unknown(Doubt::NoAnswer { waited: Millis(120_000) }),
+        Outcome::Unknown(UnknownReason::NoAnswer { waited: Millis(120_000) }),
     ]
     .into_iter();
     for action in actions {
-        let token = story.leads(93, Step::Keep { instance: name("web"), action });
-        story.leads(95, Step::Resolve { token, outcome: ends.next().unwrap() });
+        let token = fixture.apply_step(93, Step::Keep { instance: name("web"), action });
+        fixture.apply_step(95, Step::Resolve { token, outcome: ends.next().unwrap() });
     }
-    back_up(&mut story, 96);
-    let action = story.state.instances[&name::<InstanceId>("web")].backups[1].actions[0].clone();
-    story.leads(96, Step::Keep { instance: name("web"), action });
-    let detail = story.facts().instance(&name("web")).unwrap();
+    back_up(&mut fixture, 96);
+    let action = fixture.state.instances[&name::<InstanceId>("web")].backups[1].actions[0].clone();
+    fixture.apply_step(96, Step::Keep { instance: name("web"), action });
+    let detail = fixture.facts().instance(&name("web")).unwrap();
     golden("instance_show_backups", &super::instance(&detail, &screen()));
-    golden("explain_backup", &explanation(&explain(story.facts(), "instance/web").unwrap(), &screen()));
+    golden("explain_backup", &explanation(&explain(fixture.facts(), "instance/web").unwrap(), &screen()));
 }
 
 fn port(port: &str) -> Check {
@@ -505,136 +521,142 @@ fn image(image: &str) -> Check {
     Check::Boot(Boot { provider: name("rack"), image: image.into() })
 }
 
-fn checked(check: Check, finding: Finding) -> Checked {
-    Checked { check: check.into(), finding, age: Millis(12_000), lasting: Millis(425_000) }
+fn checked(check: Check, finding: Finding) -> CheckResult {
+    CheckResult { check: check.into(), finding, age: Millis(12_000), lasting: Millis(425_000) }
 }
 
 #[test]
 fn what_providers_say_beforehand_is_shown_with_the_node_and_the_instance() {
-    let mut story = mid_failover();
-    let ports = story.state.nodes[&name::<NodeId>("n2")].node.ports.clone();
-    let volumes = story.state.instances[&name::<InstanceId>("web")].instance.volumes.clone();
+    let mut fixture = mid_failover();
+    let ports = fixture.state.nodes[&name::<NodeId>("n2")].node.ports.clone();
+    let volumes = fixture.state.instances[&name::<InstanceId>("web")].instance.volumes.clone();
     let fine = ports.into_iter().map(Check::Port).chain(volumes.into_iter().map(Check::Volume));
-    story.view.checks = fine.map(|check| checked(check, Finding::Fine)).collect();
-    story.view.checks.push(checked(port("of another node"), Finding::Fine));
+    fixture.view.checks = fine.map(|check| checked(check, Finding::Fine)).collect();
+    fixture.view.checks.push(checked(port("of another node"), Finding::Fine));
     let volume = Volume { provider: name("rack"), volume: name("vol-web") };
     let cannot =
         Finding::Absent("this storage host cannot make snapshots: it has no `snapshot_program`".into());
-    story.view.checks.push(checked(Check::Snapshot(volume), cannot));
-    let why = "look for port sw1/2 at rack: cannot connect: Connection refused";
-    story.view.checks[0].finding = Finding::CannotTell(why.into());
-    let (facts, screen) = (story.facts(), screen());
+    fixture.view.checks.push(checked(Check::Snapshot(volume), cannot));
+    let reason = "look for port sw1/2 at rack: cannot connect: Connection refused";
+    fixture.view.checks[0].finding = Finding::Inconclusive(reason.into());
+    let (facts, screen) = (fixture.facts(), screen());
     golden("node_show_checked", &node(&facts.node(&name("n2")).unwrap(), &screen));
     golden("instance_show_checked", &super::instance(&facts.instance(&name("web")).unwrap(), &screen));
 }
 
 #[test]
 fn a_failover_says_what_was_kept_of_each_volume_or_why_nothing() {
-    let mut story = mid_failover();
-    let quick = &story.state.policies[&name::<PolicyId>("quick")].policy;
+    let mut fixture = mid_failover();
+    let quick = &fixture.state.policies[&name::<PolicyId>("quick")].policy;
     let policy = Box::new(quick.with([("takeover.snapshot_max", "2s")]).unwrap());
     let reason = "data first".to_owned();
-    story.then(92, "admin", Command::SetPolicy { name: name("quick"), policy, check: None, reason });
+    fixture.apply(92, "admin", Command::SetPolicy { name: name("quick"), policy, check: None, reason });
     let more = ["vol-db", "vol-log"].map(|volume| Volume { provider: name("rack"), volume: name(volume) });
-    let web = story.state.instances.get_mut(&name::<InstanceId>("web")).unwrap();
+    let web = fixture.state.instances.get_mut(&name::<InstanceId>("web")).unwrap();
     std::sync::Arc::make_mut(&mut web.instance).volumes.extend(more);
-    let plan = story.facts().failovers()[0].id;
-    let read_back = || Outcome::Done(Seen::ReadBack("snapshots ha-f3 ha-f9, token i24".into()));
-    let isolate = story.state.phase_actions(&story.state.plans[&plan]);
+    let plan = fixture.facts().failovers()[0].id;
+    let read_back = || Outcome::Done(Confirmation::ReadBack("snapshots ha-f3 ha-f9, token i24".into()));
+    let isolate = fixture.state.phase_actions(&fixture.state.plans[&plan]);
     let isolate = isolate.into_iter().filter(|action| match action {
         Action::ClosePort { .. } => true,
         Action::Revoke { volume, .. } => volume.as_str() != "vol-web",
         _ => false,
     });
     for action in isolate {
-        let token = story.leads(92, Step::Intend { plan, action });
-        story.leads(93, Step::Resolve { token, outcome: read_back() });
+        let token = fixture.apply_step(92, Step::Intend { plan, action });
+        fixture.apply_step(93, Step::Resolve { token, outcome: read_back() });
     }
-    story.leads(93, Step::Place { plan, tried: Millis(33_000) });
+    fixture.apply_step(93, Step::Place { plan, tried: Millis(33_000) });
     let refused = Refusal::NotConfigured("this storage host cannot make snapshots".into());
-    let mut ends =
-        [read_back(), Outcome::Refused(refused), Outcome::Unknown(Doubt::NoAnswer { waited: Millis(2000) })]
-            .into_iter();
-    for action in story.state.snapshot_actions(&story.state.plans[&plan]) {
-        let token = story.leads(93, Step::Intend { plan, action });
-        story.leads(95, Step::Resolve { token, outcome: ends.next().unwrap() });
+    let mut ends = [
+        read_back(),
+        Outcome::Refused(refused),
+        Outcome::Unknown(UnknownReason::NoAnswer { waited: Millis(2000) }),
+    ]
+    .into_iter();
+    for action in fixture.state.snapshot_actions(&fixture.state.plans[&plan]) {
+        let token = fixture.apply_step(93, Step::Intend { plan, action });
+        fixture.apply_step(95, Step::Resolve { token, outcome: ends.next().unwrap() });
     }
     assert_eq!(ends.next(), None);
-    golden("failover_show_snapshots", &failover(&story.facts().failover(plan).unwrap(), &screen()));
+    golden("failover_show_snapshots", &failover(&fixture.facts().failover(plan).unwrap(), &screen()));
 }
 
 #[test]
 fn explanations_answer_the_five_questions() {
-    let story = mid_failover();
-    let told = |target: &str| explanation(&explain(story.facts(), target).unwrap(), &screen());
-    golden("explain_node", &told("n1"));
-    golden("explain_spare", &told("node/n2"));
-    golden("explain_instance", &told("instance/web"));
-    let id = story.facts().failovers()[0].id;
-    golden("explain_failover", &told(&id.to_string()));
-    assert_eq!(told(&id.to_string()), told(&format!("failover/{id}")));
-    let error = explain(story.facts(), "n9").unwrap_err();
+    let fixture = mid_failover();
+    let explain_text = |target: &str| explanation(&explain(fixture.facts(), target).unwrap(), &screen());
+    golden("explain_node", &explain_text("n1"));
+    golden("explain_spare", &explain_text("node/n2"));
+    golden("explain_instance", &explain_text("instance/web"));
+    let id = fixture.facts().failovers()[0].id;
+    golden("explain_failover", &explain_text(&id.to_string()));
+    assert_eq!(explain_text(&id.to_string()), explain_text(&format!("failover/{id}")));
+    let error = explain(fixture.facts(), "n9").unwrap_err();
     assert_eq!(error.to_string(), "there is no node, instance or failover \"n9\"");
 }
 
 #[test]
 fn the_history_is_one_line_an_event() {
-    let story = mid_failover();
-    golden("events", &super::events(&story.events, &screen()));
+    let fixture = mid_failover();
+    golden("events", &super::events(&fixture.events, &screen()));
 }
 
 #[test]
 fn answers_to_orders() {
-    let mut story = mid_failover();
-    let index =
-        story.then(91, "admin", Command::Disarm { reason: "maintenance of the switch".into(), until: None });
-    let events = story.events.iter().filter(|event| event.index == index).cloned().collect();
+    let mut fixture = mid_failover();
+    let index = fixture.apply(
+        91,
+        "admin",
+        Command::Disarm { reason: "maintenance of the switch".into(), until: None },
+    );
+    let events = fixture.events.iter().filter(|event| event.index == index).cloned().collect();
     assert_eq!(
         committed(&Committed { index, events }),
         "admin disarmed the cluster: maintenance of the switch\n"
     );
     let mut documents = documents();
     documents.nodes[1].probe.tcp = None;
-    documents.nodes.push(node_described(4));
-    let objects = supervisor::api::compare::compare(&story.state, &mut documents);
+    documents.nodes.push(configured_node(4));
+    let objects = supervisor::api::compare::compare(&fixture.state, &mut documents);
     assert_eq!(documents.nodes.len(), 2);
-    golden("apply", &described(&Described { objects, index: Some(index) }, &screen()));
+    golden("apply", &applied(&ApplyResponse { objects, index: Some(index) }, &screen()));
 }
 
 #[test]
 fn colours_are_for_terminals() {
-    let story = mid_failover();
+    let fixture = mid_failover();
     let coloured = Screen { colour: true, ..screen() };
-    let plain = status(&status_of(&story), &screen());
-    let found = status(&status_of(&story), &coloured);
+    let plain = status(&status_of(&fixture), &screen());
+    let found = status(&status_of(&fixture), &coloured);
     assert!(!plain.contains('\x1b') && found.contains("\x1b[32myes\x1b[0m"));
 }
 
 #[test]
 fn a_replay_shows_what_would_be_different_and_what_nobody_knows() {
-    use policies::flight::{Duty, Fact, Record, Sign, Standing};
-    use policies::replay::{Trial, in_order, replay};
-    let at = |at: u64, fact| Record { at: Wall(BEGIN + at), fact };
+    use policies::flight::{Fact, FlightEntry, NodeFact, NodeProfile, NodeRole};
+    use policies::replay::{ReplayParams, in_order, replay};
+    let at = |at: u64, fact| FlightEntry { at: Wall(BEGIN + at), fact };
     let sign = |ms, node: &str, sign| at(ms, Fact::Node(name(node), sign));
     let tape = |member: u64| {
         let begin = Fact::Began { boot: BootId(1), lost: 0, domain: "room".into() };
         let mut records = vec![at(0, begin)];
         for node in ["n1", "n2", "n3"] {
-            let duty = Duty::Protected(name("cautious"));
-            let standing = Standing { duty, has_probe: true, has_agent: true, domains: [].into() };
-            records.push(sign(1, node, Sign::Stands(standing)));
-            records.push(sign(2, node, Sign::Heard { epoch: Epoch(1) }));
+            let duty = NodeRole::Protected(name("cautious"));
+            let standing = NodeProfile { role: duty, has_probe: true, has_agent: true, domains: [].into() };
+            records.push(sign(1, node, NodeFact::Profile(standing)));
+            records.push(sign(2, node, NodeFact::Alive { epoch: Epoch(1) }));
         }
-        records.push(sign(21_200, "n1", Sign::Gap { lasting: Millis(1200) }));
+        records.push(sign(21_200, "n1", NodeFact::Gap { lasting: Millis(1200) }));
         records.extend((1..6).map(|mark| at(mark * 10_000, Fact::Mark)));
-        records.push(sign(62_000, "n2", Sign::Silent { lasting: Millis(2000) }));
-        records.push(sign(62_200, "n2", Sign::Asked(Some(false))));
+        records.push(sign(62_000, "n2", NodeFact::Silent { lasting: Millis(2000) }));
+        records.push(sign(62_200, "n2", NodeFact::Probed(Some(false))));
         records.push(at(70_000, Fact::Mark));
         records.sort_by_key(|record| record.at);
         (MemberId(member), records.into_iter())
     };
     let in_force: std::collections::BTreeMap<PolicyId, Policy> = Policy::presets().into_iter().collect();
-    let trial = Trial {
+    let trial = ReplayParams {
         candidate: in_force[&name::<PolicyId>("cautious")].with([("detection.suspect_after", "1s")]).unwrap(),
         in_force,
         name: name("cautious"),
@@ -646,6 +668,7 @@ fn a_replay_shows_what_would_be_different_and_what_nobody_knows() {
     let missing =
         vec![(MemberId(3), "no member can be reached: 10.0.0.3:7201: Connection refused".to_owned())];
     let candidate = "mine.toml".to_owned();
-    let all = Replayed { candidate, missing, failover_takes: Millis(90_000), failovers_measured: 4, replay };
-    golden("policy_replay", &replayed(&all, &screen()));
+    let all =
+        ReplayOutput { candidate, missing, failover_takes: Millis(90_000), failovers_measured: 4, replay };
+    golden("policy_replay", &replay_report(&all, &screen()));
 }

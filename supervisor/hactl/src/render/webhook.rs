@@ -1,11 +1,11 @@
 //! `hactl webhook show` and `test`.
 
 use super::Screen;
-use policies::webhook::Format;
-use supervisor::api::{WebhookLine, WebhookTested, Webhooks};
+use policies::webhook::WebhookFormat;
+use supervisor::api::{TestWebhookResponse, WebhookLine, WebhookList};
 use supervisor::time;
 
-pub(crate) fn webhooks(webhooks: &Webhooks, screen: &Screen) -> String {
+pub(crate) fn webhooks(webhooks: &WebhookList, screen: &Screen) -> String {
     let cluster = match &webhooks.cluster {
         None => "The cluster has no webhook; set one with `hactl webhook set`.\n".to_owned(),
         Some(WebhookLine { format, has_token, by, at }) => {
@@ -20,10 +20,10 @@ pub(crate) fn webhooks(webhooks: &Webhooks, screen: &Screen) -> String {
     }
 }
 
-pub(crate) fn webhook_tests(tests: &[WebhookTested], format: Format) -> String {
-    let line = |it: &WebhookTested| {
+pub(crate) fn webhook_tests(tests: &[TestWebhookResponse], format: WebhookFormat) -> String {
+    let line = |it: &TestWebhookResponse| {
         format!("{}: {}\n", it.member, it.error.as_deref().unwrap_or("the webhook accepted a test notice"))
     };
     let note = "Look at the channel: a Teams workflow accepts a request before it runs.\n";
-    tests.iter().map(line).chain((format == Format::Teams).then(|| note.to_owned())).collect()
+    tests.iter().map(line).chain((format == WebhookFormat::Teams).then(|| note.to_owned())).collect()
 }

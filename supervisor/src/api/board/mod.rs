@@ -1,7 +1,7 @@
-//! The cluster as people look at it: one word for each node and instance, reasons as codes, one entry for each problem.
+//! The web console's view of the cluster: one condition per node and instance, reasons as codes, and one entry per problem.
 //!
-//! Why it exists: an answer made of one board is of one log index, and many open pages share the cost of its coverage.
-//! What it never does: decide. A tenant's board is made of the tenant's part of the state, like every answer.
+//! A dashboard reflects a single log index and is cached, so open pages share the cost of computing coverage. It makes no decisions.
+//! Like every response, a tenant's dashboard is built from the tenant's part of the state.
 
 mod problems;
 pub(super) mod refusals;
@@ -11,90 +11,91 @@ pub(super) mod summary;
 
 use super::facts::Facts;
 use super::{ApiState, Problem, tenant};
-use crate::auth::{Caller, Reach};
+use crate::auth::{Caller, Scope};
 use policies::{ClusterState, Cover, Coverage, InstanceId, LogIndex, NodeId, TenantId, View, Waiting};
-use rows::Condition;
-pub(super) use rows::Why;
+pub(super) use rows::CodedReason;
+use rows::RowCondition;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// Beliefs change without a log entry. A board is used for this many times the time that it took to make, so pages cost a
-/// twentieth of a core between entries, but for no longer than [`AGE_MAX`].
-const USED_TIMES_COST: u32 = 20;
+/// The view can change without a log entry, so a cached dashboard expires after this multiple of its build time, or after [`AGE_MAX`]
+/// if that is shorter. Between log entries, open pages then cost 5% of a core.
+const TTL_PER_BUILD_TIME: u32 = 20;
 const AGE_MAX: Duration = Duration::from_secs(5);
 
-/// Whoever types does not wait for new beliefs. Open pages have them made every 5 s.
+/// A search accepts an older dashboard, so that typing does not wait for a rebuild. Open pages trigger a rebuild every 5 s.
 const AGE_FOR_SEARCH_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(super) struct Boards {
-    newest: RwLock<Option<Made>>,
-    making: Arc<Mutex<()>>,
+pub(super) struct DashboardCache {
+    newest: RwLock<Option<CachedDashboard>>,
+    build_lock: Arc<Mutex<()>>,
 }
 
-struct Made {
-    board: Arc<Board>,
-    at: Instant,
-    used_for: Duration,
+struct CachedDashboard {
+    dashboard: Arc<Dashboard>,
+    built_at: Instant,
+    ttl: Duration,
 }
 
-impl Boards {
-    /// The newest board, if it is of this entry and still used, or younger than `patience`.
-    fn usable(&self, applied: LogIndex, patience: Duration) -> Option<Arc<Board>> {
+impl DashboardCache {
+    /// Returns the cached dashboard if it is at log index `applied` and is younger than its TTL or than `age_max`.
+    fn usable(&self, applied: LogIndex, age_max: Duration) -> Option<Arc<Dashboard>> {
         let newest = self.newest.read().unwrap_or_else(PoisonError::into_inner);
-        let is_usable =
-            |it: &&Made| it.board.state.applied == applied && it.at.elapsed() < it.used_for.max(patience);
-        newest.as_ref().filter(is_usable).map(|made| Arc::clone(&made.board))
+        let is_usable = |it: &&CachedDashboard| {
+            it.dashboard.state.applied == applied && it.built_at.elapsed() < it.ttl.max(age_max)
+        };
+        newest.as_ref().filter(is_usable).map(|cached| Arc::clone(&cached.dashboard))
     }
 
-    fn make(&self, state: &ApiState) -> Arc<Board> {
+    fn build(&self, state: &ApiState) -> Arc<Dashboard> {
         let (began, view) = (Instant::now(), state.view.borrow().clone());
-        let board = Arc::new(Board::whole(state.store.read(Clone::clone), view));
-        let used_for = (began.elapsed() * USED_TIMES_COST).min(AGE_MAX);
-        let made = Made { board: Arc::clone(&board), at: Instant::now(), used_for };
-        // The old one is freed outside the lock.
-        let old = self.newest.write().unwrap_or_else(PoisonError::into_inner).replace(made);
+        let dashboard = Arc::new(Dashboard::for_cluster(state.store.read(Clone::clone), view));
+        let ttl = (began.elapsed() * TTL_PER_BUILD_TIME).min(AGE_MAX);
+        let cached = CachedDashboard { dashboard: Arc::clone(&dashboard), built_at: Instant::now(), ttl };
+        // Drop the old dashboard outside the lock.
+        let old = self.newest.write().unwrap_or_else(PoisonError::into_inner).replace(cached);
         drop(old);
-        board
+        dashboard
     }
 }
 
-struct Board {
+struct Dashboard {
     state: ClusterState,
     view: Arc<View>,
-    /// Empty on a tenant's board.
+    /// Empty for a tenant.
     coverage: Coverage,
-    /// The spare, which a tenant is not told, or why there is none. Instances that are moving have no entry.
+    /// Each instance's spare (hidden from tenants), or the reason why it has none. Instances that are moving have no entry.
     covers: Covers,
-    /// Those in trouble first, then by name.
-    nodes: Vec<Entry<NodeId>>,
-    instances: Vec<Entry<InstanceId>>,
-    /// How many instances would fail over by themselves.
+    /// Unhealthy entries first, then by name.
+    nodes: Vec<SearchEntry<NodeId>>,
+    instances: Vec<SearchEntry<InstanceId>>,
+    /// Number of instances that would fail over automatically.
     protected: usize,
 }
 
 type Covers = BTreeMap<InstanceId, Result<Option<NodeId>, Waiting>>;
 
-struct Entry<Id> {
+struct SearchEntry<Id> {
     name: Id,
-    condition: Condition,
-    /// What a search looks at, in lower case.
+    condition: RowCondition,
+    /// The searchable text, in lower case.
     text: String,
-    /// Lists are sorted by it. As `next` of a page it keeps its place when its row is gone.
-    place: String,
+    /// Sort key. It is also the page cursor (`next`), which stays valid if its row is deleted.
+    sort_key: String,
 }
 
-impl<Id: std::fmt::Display> Entry<Id> {
-    fn new(name: Id, condition: Condition, words: &[String]) -> Entry<Id> {
-        let place = format!("{:02}-{}", condition.rank(), counted_order(&name.to_string()));
-        Entry { name, condition, text: words.join(" ").to_lowercase(), place }
+impl<Id: std::fmt::Display> SearchEntry<Id> {
+    fn new(name: Id, condition: RowCondition, terms: &[String]) -> SearchEntry<Id> {
+        let sort_key = format!("{:02}-{}", condition.rank(), natural_sort_key(&name.to_string()));
+        SearchEntry { name, condition, text: terms.join(" ").to_lowercase(), sort_key }
     }
 }
 
-/// A key by which `web-3` comes before `web-10`: each number has its length before it.
-fn counted_order(name: &str) -> String {
+/// Returns a key that sorts `web-3` before `web-10`, by prefixing each number with its length.
+fn natural_sort_key(name: &str) -> String {
     let mut key = String::with_capacity(name.len() + 4);
     let mut rest = name;
     while let Some(first) = rest.chars().next() {
@@ -110,61 +111,66 @@ fn counted_order(name: &str) -> String {
     key
 }
 
-impl Board {
-    async fn of(state: &ApiState, caller: &Caller, patience: Duration) -> Result<Arc<Board>, Problem> {
-        let failed = |error| Problem::broken(format!("cannot compute the overview: {error}"));
+impl Dashboard {
+    async fn of(state: &ApiState, caller: &Caller, age_max: Duration) -> Result<Arc<Dashboard>, Problem> {
+        let failed = |error| Problem::internal(format!("cannot compute the overview: {error}"));
         let usable =
-            move |state: &ApiState| state.kept.boards.usable(state.store.read(|it| it.applied), patience);
-        let board = match usable(state) {
-            Some(board) => board,
+            move |state: &ApiState| state.cache.dashboards.usable(state.store.read(|it| it.applied), age_max);
+        let dashboard = match usable(state) {
+            Some(dashboard) => dashboard,
             None => {
-                // The task holds the lock, so a board is kept even if its request is dropped.
-                let (alone, state) =
-                    (Arc::clone(&state.kept.boards.making).lock_owned().await, state.clone());
+                // The task owns the lock, so the dashboard is cached even if the request is dropped.
+                let (guard, state) =
+                    (Arc::clone(&state.cache.dashboards.build_lock).lock_owned().await, state.clone());
                 let make = move || {
-                    let _alone = alone;
-                    usable(&state).unwrap_or_else(|| state.kept.boards.make(&state))
+                    let _guard = guard;
+                    usable(&state).unwrap_or_else(|| state.cache.dashboards.build(&state))
                 };
                 tokio::task::spawn_blocking(make).await.map_err(failed)?
             }
         };
-        match caller.reach.clone() {
-            Reach::Cluster => Ok(board),
-            Reach::Tenant { tenant, .. } => {
-                tokio::task::spawn_blocking(move || Arc::new(board.part(&tenant))).await.map_err(failed)
+        match caller.scope.clone() {
+            Scope::Cluster => Ok(dashboard),
+            Scope::Tenant { tenant, .. } => {
+                tokio::task::spawn_blocking(move || Arc::new(dashboard.for_tenant(&tenant)))
+                    .await
+                    .map_err(failed)
             }
         }
     }
 
-    fn whole(state: ClusterState, view: Arc<View>) -> Board {
+    fn for_cluster(state: ClusterState, view: Arc<View>) -> Dashboard {
         let coverage = Coverage::of(&state, &view);
         let covers = coverage.instances.iter().filter_map(|(name, cover)| match cover {
             Cover::Spare(spare) | Cover::Lesser { spare, .. } => {
                 Some((name.clone(), Ok(Some(spare.clone()))))
             }
-            Cover::Uncovered(why) => Some((name.clone(), Err(why.shortened()))),
+            Cover::Uncovered(reason) => Some((name.clone(), Err(reason.shortened()))),
             Cover::Moving(_) => None,
         });
-        Board::new(state, view, covers.collect(), coverage)
+        Dashboard::new(state, view, covers.collect(), coverage)
     }
 
-    fn part(&self, tenant: &TenantId) -> Board {
+    fn for_tenant(&self, tenant: &TenantId) -> Dashboard {
         let (state, view) = tenant::part(&self.state, &self.view, tenant);
         let covers = state.instances.keys().filter_map(|name| {
-            Some((name.clone(), self.covers.get(name)?.clone().map(|_| None).map_err(tenant::without_others)))
+            Some((name.clone(), self.covers.get(name)?.clone().map(|_| None).map_err(tenant::redact_reason)))
         });
         let covers = covers.collect();
-        Board::new(state, Arc::new(view), covers, Coverage::default())
+        Dashboard::new(state, Arc::new(view), covers, Coverage::default())
     }
 
-    fn new(state: ClusterState, view: Arc<View>, covers: Covers, coverage: Coverage) -> Board {
+    fn new(state: ClusterState, view: Arc<View>, covers: Covers, coverage: Coverage) -> Dashboard {
         let mut nodes: Vec<_> = state.nodes.values().map(|record| rows::node_entry(&state, record)).collect();
         let mut instances: Vec<_> =
             state.instances.values().map(|it| rows::instance_entry(&state, it)).collect();
-        nodes.sort_by(|one, other| one.place.cmp(&other.place));
-        instances.sort_by(|one, other| one.place.cmp(&other.place));
-        let board = Board { state, view, coverage, covers, nodes, instances, protected: 0 };
-        Board { protected: board.instances.iter().filter(|entry| board.is_protected(entry)).count(), ..board }
+        nodes.sort_by(|one, other| one.sort_key.cmp(&other.sort_key));
+        instances.sort_by(|one, other| one.sort_key.cmp(&other.sort_key));
+        let dashboard = Dashboard { state, view, coverage, covers, nodes, instances, protected: 0 };
+        Dashboard {
+            protected: dashboard.instances.iter().filter(|entry| dashboard.is_protected(entry)).count(),
+            ..dashboard
+        }
     }
 
     fn facts(&self) -> Facts<'_> {

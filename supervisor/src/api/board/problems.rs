@@ -1,23 +1,24 @@
-//! The list of problems for the console: those with one cause are one entry, however many objects they touch.
+//! The console's problem list. Problems with the same cause are grouped into one entry.
 
-use super::Board;
-use super::rows::{Why, failover_row, last_heard};
-use policies::problems::{Code, Impact, Problem, Remedy, Severity, Subject};
+use super::Dashboard;
+use super::rows::{CodedReason, failover_row, last_heartbeat};
+use policies::problems::{Impact, Problem, ProblemCode, ProblemSubject, Remedy, Severity};
 use policies::{InstanceId, NodeId, NodeRecord, PlanId, Wall};
 use serde::Serialize;
 use std::collections::HashMap;
 use std::mem::discriminant;
 use utoipa::ToSchema;
 
-/// Objects that one entry names; `count` says how many there are.
+/// Maximum number of objects listed in one entry; `count` has the total.
 const NAMED_MAX: usize = 10;
 
-/// Problems with one cause.
+/// A group of problems with the same cause.
 #[derive(Clone, Debug, Serialize, ToSchema)]
-pub(in crate::api) struct Concern {
+#[schema(as = Concern)]
+pub(in crate::api) struct Issue {
     /// The code in the list of problems; docs/monitoring.md explains each.
     #[schema(value_type = String)]
-    problem: Code,
+    problem: ProblemCode,
     /// Its class: `not_acting`, `unverified`, `not_judging`, `failover_stuck`, `down`, `disarmed`, `failover_running`, `degraded`,
     /// `unseen`, `unprotected`, `member_silent`, `member`, `warning`, `starting` or `fenced`.
     code: &'static str,
@@ -29,23 +30,24 @@ pub(in crate::api) struct Concern {
     impact: Option<Impact>,
     #[schema(value_type = Option<u64>)]
     since: Option<Wall>,
-    /// The first few of what it touches.
-    about: Vec<Touched>,
-    /// How many that are in all.
+    /// The first few affected objects.
+    about: Vec<AffectedObject>,
+    /// Total number of affected objects.
     count: usize,
-    /// What is wrong, of the first of them. So are `reason`, `orders` and `next`.
+    /// Description of the first problem. `reason`, `orders` and `next` also refer to the first.
     text: String,
-    reason: Why,
-    /// Failure domains that all of several nodes share, such as `rack/r1`.
+    reason: CodedReason,
+    /// Failure domains shared by all affected nodes, such as `rack/r1`; empty unless there are several.
     common: Vec<String>,
-    /// The last word of the route that carries out `next`: `arm`, `approve`, `confirm-off`, `evacuate`, `release`, `start`.
+    /// The last path segment of the route that performs `next`: `arm`, `approve`, `confirm-off`, `evacuate`, `release`, `start`.
     orders: Vec<&'static str>,
     /// The next step.
     next: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
-struct Touched {
+#[schema(as = Touched)]
+struct AffectedObject {
     /// Such as `node/n1` or `user/anna`.
     subject: String,
     #[schema(value_type = Option<String>)]
@@ -57,24 +59,24 @@ struct Touched {
     member: Option<u64>,
 }
 
-/// The classes are older than the list's codes, and clients know them.
+/// Maps a problem to its coarser class, which existing clients depend on.
 fn class(problem: &Problem) -> &'static str {
     match problem.code {
-        Code::NotActing => "not_acting",
-        Code::Unverified => "unverified",
-        Code::NotJudging => "not_judging",
-        Code::FailoverStuck => "failover_stuck",
-        Code::InstanceDown => "down",
-        Code::Disarmed => "disarmed",
-        Code::FailoverRunning => "failover_running",
-        Code::Degraded => "degraded",
-        Code::NeverHeard => "unseen",
-        Code::Starting => "starting",
-        Code::Quarantined => "fenced",
-        Code::MemberSilent | Code::MemberUnheard => "member_silent",
+        ProblemCode::NotActing => "not_acting",
+        ProblemCode::Unverified => "unverified",
+        ProblemCode::NotJudging => "not_judging",
+        ProblemCode::FailoverStuck => "failover_stuck",
+        ProblemCode::InstanceDown => "down",
+        ProblemCode::Disarmed => "disarmed",
+        ProblemCode::FailoverRunning => "failover_running",
+        ProblemCode::Degraded => "degraded",
+        ProblemCode::NeverHeard => "unseen",
+        ProblemCode::Starting => "starting",
+        ProblemCode::Quarantined => "fenced",
+        ProblemCode::MemberSilent | ProblemCode::MemberUnheard => "member_silent",
         _ if problem.impact == Some(Impact::Down) => "down",
         _ if problem.impact == Some(Impact::Unprotected) => "unprotected",
-        _ if matches!(problem.subject, Subject::Member(_)) => "member",
+        _ if matches!(problem.subject, ProblemSubject::Member(_)) => "member",
         _ => "warning",
     }
 }
@@ -91,10 +93,10 @@ fn route(remedy: &Remedy) -> Option<&'static str> {
     }
 }
 
-impl Concern {
-    fn new(problem: &Problem) -> Concern {
+impl Issue {
+    fn new(problem: &Problem) -> Issue {
         let (code, text) = (class(problem), problem.text.clone());
-        Concern {
+        Issue {
             problem: problem.code,
             code,
             severity: problem.severity,
@@ -102,7 +104,10 @@ impl Concern {
             since: None,
             about: vec![],
             count: 0,
-            reason: problem.reason.as_ref().map_or_else(|| Why::sentence(code, text.clone()), Why::of),
+            reason: problem
+                .reason
+                .as_ref()
+                .map_or_else(|| CodedReason::from_text(code, text.clone()), CodedReason::of),
             text,
             common: vec![],
             orders: problem.next.iter().filter_map(|advice| route(&advice.remedy)).collect(),
@@ -120,29 +125,32 @@ impl Concern {
         }
         self.since = self.since.into_iter().chain(since).min();
         self.count += 1;
-        if self.about.len() < NAMED_MAX && problem.subject != Subject::Cluster {
-            self.about.push(Touched {
+        if self.about.len() < NAMED_MAX && problem.subject != ProblemSubject::Cluster {
+            self.about.push(AffectedObject {
                 subject: problem.subject.to_string(),
                 instance: problem.instance.clone(),
                 node: problem.node.clone(),
-                failover: if let Subject::Failover(id) = problem.subject { Some(id) } else { None },
-                member: if let Subject::Member(id) = problem.subject { Some(id.0) } else { None },
+                failover: if let ProblemSubject::Failover(id) = problem.subject { Some(id) } else { None },
+                member: if let ProblemSubject::Member(id) = problem.subject { Some(id.0) } else { None },
             });
         }
     }
 }
 
-impl Board {
-    /// In the order of the list.
-    pub(super) fn concerns(&self, problems: &[Problem]) -> Vec<Concern> {
-        let (mut all, mut places) = (Vec::<Concern>::new(), HashMap::new());
+impl Dashboard {
+    /// Groups `problems` by cause, keeping their order.
+    pub(super) fn issues(&self, problems: &[Problem]) -> Vec<Issue> {
+        let (mut all, mut positions) = (Vec::<Issue>::new(), HashMap::new());
         for problem in problems {
             let cause = match (&problem.subject, &problem.reason) {
-                (Subject::Failover(_) | Subject::Member(_), _) => {
+                (ProblemSubject::Failover(_) | ProblemSubject::Member(_), _) => {
                     format!("{} {}", problem.subject, problem.text)
                 }
                 (_, Some(_))
-                    if matches!(problem.code, Code::InstanceDown | Code::Unprotected | Code::Degraded) =>
+                    if matches!(
+                        problem.code,
+                        ProblemCode::InstanceDown | ProblemCode::Unprotected | ProblemCode::Degraded
+                    ) =>
                 {
                     String::new()
                 }
@@ -155,26 +163,28 @@ impl Board {
                 problem.reason.as_ref().map(discriminant),
                 cause,
             );
-            let place = *places.entry(key).or_insert(all.len());
-            if place == all.len() {
-                all.push(Concern::new(problem));
+            let position = *positions.entry(key).or_insert(all.len());
+            if position == all.len() {
+                all.push(Issue::new(problem));
             }
             let node = problem.node.as_ref().and_then(|name| self.state.nodes.get(name));
-            if let Some(concern) = all.get_mut(place) {
-                concern.add(problem, node, self.since(problem, node));
+            if let Some(issue) = all.get_mut(position) {
+                issue.add(problem, node, self.since(problem, node));
             }
         }
-        all.iter_mut().filter(|concern| concern.count < 2).for_each(|concern| concern.common.clear());
+        all.iter_mut().filter(|issue| issue.count < 2).for_each(|issue| issue.common.clear());
         all
     }
 
     /// An outage counts from the last heartbeat, as on the other pages.
     fn since(&self, problem: &Problem, node: Option<&NodeRecord>) -> Option<Wall> {
         match (&problem.subject, problem.code) {
-            (Subject::Failover(id), _) => {
+            (ProblemSubject::Failover(id), _) => {
                 Some(failover_row(&self.state, &self.view, self.state.plans.get(id)?).down_since)
             }
-            (_, Code::InstanceDown | Code::Degraded) => node.map(|it| last_heard(&it.evidence, it.judged)),
+            (_, ProblemCode::InstanceDown | ProblemCode::Degraded) => {
+                node.map(|it| last_heartbeat(&it.evidence, it.judged))
+            }
             _ => problem.since,
         }
     }

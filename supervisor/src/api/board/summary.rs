@@ -1,29 +1,30 @@
-//! The first page in one answer.
+//! All data for the console's overview page, in one response.
 
-use super::problems::Concern;
-use super::rows::{Condition, FailoverRow, failover_row};
+use super::problems::Issue;
+use super::rows::{FailoverRow, RowCondition, failover_row};
 use super::search::counts;
-use super::{Board, counted_order};
+use super::{Dashboard, natural_sort_key};
 use crate::api::answers::MemberLine;
 use crate::api::{ApiState, Problem, members};
 use crate::auth::Caller;
 use axum::extract::State;
 use axum::{Extension, Json};
 use policies::problems::{MemberFault, problems};
-use policies::{Armed, Held, LogIndex, MemberId, Wall};
+use policies::{Armed, HoldReason, LogIndex, MemberId, Wall};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use utoipa::ToSchema;
 
-/// With these limits the answer is a few kilobytes for a cluster of any size.
+/// These limits keep the response at a few kilobytes for a cluster of any size.
 const PROBLEMS_MAX: usize = 30;
 const LOSSES_MAX: usize = 8;
 const FAILOVERS_MAX: usize = 5;
 
 /// The whole cluster at one log index.
 #[derive(Debug, Serialize, ToSchema)]
-pub(in crate::api) struct Summary {
+#[schema(as = Summary)]
+pub(in crate::api) struct OverviewResponse {
     #[schema(value_type = u64)]
     index: LogIndex,
     /// The responding member's time, in milliseconds since 1970.
@@ -34,53 +35,54 @@ pub(in crate::api) struct Summary {
     #[schema(value_type = Object)]
     armed: Armed,
     members: Vec<MemberLine>,
-    /// How many are in each condition.
-    nodes: BTreeMap<Condition, usize>,
-    instances: BTreeMap<Condition, usize>,
+    /// Number of objects in each condition.
+    nodes: BTreeMap<RowCondition, usize>,
+    instances: BTreeMap<RowCondition, usize>,
     /// Instances that have a spare.
     covered: usize,
-    /// The first few, the worst first.
-    problems: Vec<Concern>,
+    /// The first few problems, most severe first.
+    problems: Vec<Issue>,
     problems_total: usize,
-    /// The first few failure domains, those that are not covered first.
+    /// The first few failure domains, uncovered ones first.
     losses: Vec<LossRow>,
     losses_total: usize,
     losses_covered: usize,
-    /// The last few, newest first.
+    /// The most recent failovers, newest first.
     failovers: Vec<FailoverRow>,
 }
 
-/// What the loss of a failure domain would do.
+/// The effect of losing a failure domain.
 #[derive(Debug, Serialize, ToSchema)]
 struct LossRow {
     /// Such as `rack/r1`.
     domain: String,
     instances: usize,
     without_spare: usize,
-    /// Why nothing would be moved at all.
+    /// Why no instance would fail over at all.
     #[schema(value_type = Option<Object>)]
-    held: Option<Held>,
+    held: Option<HoldReason>,
 }
 
-/// Returns health, problems, coverage and recent failovers, all of one log index.
-#[utoipa::path(get, path = "/v1/overview", params(("local" = Option<bool>, Query)), responses((status = 200, body = Summary)))]
+/// Returns health, problems, coverage and recent failovers, all at the same log index.
+#[utoipa::path(get, path = "/v1/overview", params(("local" = Option<bool>, Query)), responses((status = 200, body = OverviewResponse)))]
 pub(in crate::api) async fn overview(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
-) -> Result<Json<Summary>, Problem> {
-    let board = Board::of(&state, &caller, Duration::ZERO).await?;
-    let summary =
-        move || board.summary(members::lines(&state), members::faults(&state, &board.state, &board.view));
+) -> Result<Json<OverviewResponse>, Problem> {
+    let dashboard = Dashboard::of(&state, &caller, Duration::ZERO).await?;
+    let summary = move || {
+        dashboard.summary(members::lines(&state), members::faults(&state, &dashboard.state, &dashboard.view))
+    };
     let summary = tokio::task::spawn_blocking(summary).await;
-    summary.map(Json).map_err(|error| Problem::broken(format!("cannot compute the overview: {error}")))
+    summary.map(Json).map_err(|error| Problem::internal(format!("cannot compute the overview: {error}")))
 }
 
-impl Board {
-    pub(super) fn summary(&self, members: Vec<MemberLine>, faults: Vec<MemberFault>) -> Summary {
+impl Dashboard {
+    pub(super) fn summary(&self, members: Vec<MemberLine>, faults: Vec<MemberFault>) -> OverviewResponse {
         let listed = MemberLine::with_faults(&members, faults);
-        let problems = self.concerns(&problems(&self.state, &self.view, &self.coverage, &listed));
+        let problems = self.issues(&problems(&self.state, &self.view, &self.coverage, &listed));
         let mut losses = Vec::from_iter(&self.coverage.losses);
-        losses.sort_by_cached_key(|(domain, loss)| (loss.is_covered(), counted_order(domain)));
+        losses.sort_by_cached_key(|(domain, loss)| (loss.is_covered(), natural_sort_key(domain)));
         let losses_covered = losses.iter().filter(|(_, loss)| loss.is_covered()).count();
         let losses = losses.iter().take(LOSSES_MAX).map(|(domain, loss)| LossRow {
             domain: (*domain).clone(),
@@ -89,7 +91,7 @@ impl Board {
             held: loss.held.clone(),
         });
         let last = self.state.plans.values().rev().take(FAILOVERS_MAX);
-        Summary {
+        OverviewResponse {
             index: self.state.applied,
             now: self.facts().now,
             answered_by: self.view.member,

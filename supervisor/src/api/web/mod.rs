@@ -1,7 +1,7 @@
-//! The web console's listener: the page's files, signing in, and the API in the name of a session.
+//! The web console's listener: static files, sign-in, and API access with a session.
 //!
-//! Why it exists: the API's listener asks for client certificates, which a browser would show to whoever causes a request.
-//! What it never does: answer from the cluster by itself; rights are the API's business.
+//! It is separate because the API's listener requests client certificates, which a browser would also present for cross-site requests.
+//! It serves no cluster data itself, and leaves authorization to the API.
 
 pub(super) mod door;
 mod forward;
@@ -18,10 +18,10 @@ use axum::http::HeaderValue;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::get;
-use forward::Forward;
+use forward::LeaderProxy;
 use std::sync::Arc;
 
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ pub enum WebError {
     Files(#[source] std::io::Error),
 }
 
-/// What the console's listener serves, and with which certificate. `api` is the API's router.
+/// Returns the TLS configuration and the router of the console's listener. `api` is the API's router.
 pub(crate) fn console(
     home: &Home,
     credentials: &Credentials,
@@ -42,7 +42,7 @@ pub(crate) fn console(
     api: Router,
 ) -> Result<(Arc<rustls::ServerConfig>, Router), WebError> {
     let to_leader = tls::token_client(&home.ca_cert()).map_err(WebError::Tls)?;
-    let forward = Forward::new(state.clone(), to_leader).map_err(WebError::Client)?;
+    let forward = LeaderProxy::new(state.clone(), to_leader).map_err(WebError::Client)?;
     let router = Router::new()
         .route("/v1/session", get(sign_in::welcome).post(sign_in::sign_in).delete(sign_in::sign_out))
         .route_layer(middleware::from_fn(same_origin))
@@ -51,7 +51,7 @@ pub(crate) fn console(
         .with_state(state)
         .merge(page::router().map_err(WebError::Files)?)
         .fallback_service(api.layer(middleware::from_fn_with_state(forward, forward::in_session)))
-        .layer(middleware::map_response(guarded));
+        .layer(middleware::map_response(add_security_headers));
     Ok((credentials.console_server(home).map_err(WebError::Tls)?, router))
 }
 
@@ -60,9 +60,9 @@ async fn same_origin(request: Request, next: Next) -> Result<Response, Problem> 
     Ok(next.run(request).await)
 }
 
-async fn guarded(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in [
-        ("content-security-policy", POLICY),
+        ("content-security-policy", CSP),
         ("cache-control", "no-store"),
         ("x-content-type-options", "nosniff"),
         ("referrer-policy", "no-referrer"),

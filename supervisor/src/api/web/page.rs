@@ -1,8 +1,8 @@
-//! The page's files, which are part of the program (`supervisor/console`).
+//! The web console's static files, embedded in the binary from `supervisor/console`.
 //!
-//! Browsers ask again each time, so an upgraded member never shows an old page with a new API.
+//! Browsers revalidate them on every load, so an upgraded member never pairs an old page with a new API.
 
-use super::POLICY;
+use super::CSP;
 use crate::api::gzip;
 use axum::Router;
 use axum::body::Bytes;
@@ -32,12 +32,12 @@ pub(super) fn router() -> io::Result<Router> {
             Some("svg") => "image/svg+xml",
             Some(_) | None => "text/plain; charset=utf-8",
         };
-        // xterm.js writes style elements, so it has a page to itself.
+        // xterm.js creates style elements, so it runs in a separate page with a looser policy.
         let policy = match name {
-            "terminal/index.html" => POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'"),
-            _ => POLICY.to_owned(),
+            "terminal/index.html" => CSP.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'"),
+            _ => CSP.to_owned(),
         };
-        // Weak, because both encodings have it.
+        // A weak ETag, because both encodings share it.
         let tag = format!("W/\"{}\"", blake3::hash(bytes));
         let packed = Bytes::from(gzip::compressed(bytes, Compression::default())?);
         let headers = [
@@ -47,16 +47,16 @@ pub(super) fn router() -> io::Result<Router> {
             (header::VARY, "accept-encoding".to_owned()),
             (header::ETAG, tag.clone()),
         ];
-        let answer = move |asked: HeaderMap| async move {
-            match asked.get(header::IF_NONE_MATCH).is_some_and(|known| *known == *tag) {
+        let handler = move |request_headers: HeaderMap| async move {
+            match request_headers.get(header::IF_NONE_MATCH).is_some_and(|known| *known == *tag) {
                 true => (StatusCode::NOT_MODIFIED, headers).into_response(),
-                false if gzip::is_accepted(&asked) => {
+                false if gzip::is_accepted(&request_headers) => {
                     (headers, [(header::CONTENT_ENCODING, "gzip")], packed).into_response()
                 }
                 false => (headers, bytes).into_response(),
             }
         };
-        Ok(router.route(&format!("/{}", name.trim_end_matches("index.html")), get(answer)))
+        Ok(router.route(&format!("/{}", name.trim_end_matches("index.html")), get(handler)))
     })
 }
 

@@ -1,90 +1,94 @@
-//! A browser's session: its proof and two times, sealed into a cookie.
+//! A browser session: a credential and two timestamps, sealed into a cookie.
 //!
-//! Why it exists: every member can open it, so a session outlives the member that began it. What it never does: say who its
-//! holder is; the proof is looked up for each request.
+//! Every member can decrypt it, so a session outlives the member that created it. It does not store the caller; the credential is
+//! resolved for each request.
 
-use crate::api::proof::Proof;
-use crate::api::{ApiState, Code, Problem};
+use crate::api::proof::ClientCredential;
+use crate::api::{ApiState, ErrorCode, Problem};
 use crate::seal::{Seal, Secret};
 use axum::http::{HeaderMap, HeaderValue, header};
 use policies::{Millis, Sealed, Wall};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// A shift.
+/// Maximum session lifetime: one work shift.
 const LIFE_MAX: Millis = Millis(8 * 3_600_000);
-/// Without a request. A page that is on the screen asks every few seconds.
-const UNUSED_MAX: Millis = Millis(30 * 60_000);
-/// How old the cookie's time of use may get before the cookie is replaced.
+/// Idle timeout. A visible page sends a request every few seconds.
+const IDLE_MAX: Millis = Millis(30 * 60_000);
+/// The cookie is reissued once its last-use time is this old.
 const RENEW_AFTER: Millis = Millis(60_000);
-/// Browsers drop longer cookies without a word (RFC 6265 §6.1).
+/// Browsers silently drop longer cookies (RFC 6265 §6.1).
 const COOKIE_BYTES_MAX: usize = 4096;
 const NAME: &str = "__Host-ha=";
 const FLAGS: &str = "Secure; HttpOnly; SameSite=Strict; Path=/";
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::api) struct Session {
-    pub(in crate::api) proof: Proof,
+pub(in crate::api) struct WebSession {
+    pub(in crate::api) proof: ClientCredential,
     began: Wall,
     used: Wall,
 }
 
-impl Session {
-    /// Of `Authorization`, in which the console's listener hands a session to the API, here or at the leader.
+impl WebSession {
+    /// The `Authorization` scheme with which the console's listener passes a session to the API, locally or at the leader.
     pub(in crate::api) const SCHEME: &str = "Session";
 
-    /// What sessions are sealed with at this moment. It changes when a member is removed.
+    /// Returns the current key for sealing sessions. It changes when a member is removed.
     pub(in crate::api) fn seal(state: &ApiState) -> Seal {
         state.store.read(|committed| state.seal.salted(&committed.access.session_salt))
     }
 
-    pub(super) fn begin(proof: Proof, now: Wall) -> Session {
-        Session { proof, began: now, used: now }
+    pub(super) fn begin(proof: ClientCredential, now: Wall) -> WebSession {
+        WebSession { proof, began: now, used: now }
     }
 
-    /// `None` if it is not of this cluster, or is over.
-    pub(in crate::api) fn open(seal: &Seal, sealed: &str, now: Wall) -> Option<Session> {
+    /// Decrypts a session. Returns `None` if it is from another cluster or has expired.
+    pub(in crate::api) fn open(seal: &Seal, sealed: &str, now: Wall) -> Option<WebSession> {
         let plain = seal.open(Secret::Session, &Sealed(sealed.to_owned())).ok()?;
-        let session: Session = serde_json::from_slice(&plain).ok()?;
-        (now < session.ends() && now.since(session.used) < UNUSED_MAX).then_some(session)
+        let session: WebSession = serde_json::from_slice(&plain).ok()?;
+        (now < session.ends() && now.since(session.used) < IDLE_MAX).then_some(session)
     }
 
     pub(in crate::api) fn ends(&self) -> Wall {
         Wall(self.began.0.saturating_add(LIFE_MAX.0))
     }
 
-    pub(in crate::api) fn over() -> Problem {
-        Problem::new(Code::NotAuthenticated, "your session has ended", "sign in again")
+    pub(in crate::api) fn expired_error() -> Problem {
+        Problem::new(ErrorCode::NotAuthenticated, "your session has ended", "sign in again")
     }
 
-    /// The same, used now, if a new cookie is due.
-    pub(super) fn renewed(self, now: Wall) -> Option<Session> {
-        (now.since(self.used) >= RENEW_AFTER).then_some(Session { used: now, ..self })
+    /// Returns the session with its last use set to `now`, if a new cookie is due.
+    pub(super) fn renewed(self, now: Wall) -> Option<WebSession> {
+        (now.since(self.used) >= RENEW_AFTER).then_some(WebSession { used: now, ..self })
     }
 
-    /// For `Set-Cookie`.
+    /// Returns the `Set-Cookie` value for this session.
     pub(super) fn cookie(&self, seal: &Seal) -> Result<HeaderValue, Problem> {
         let broken =
-            |error: &dyn std::error::Error| Problem::broken(format!("cannot seal the session: {error}"));
+            |error: &dyn std::error::Error| Problem::internal(format!("cannot seal the session: {error}"));
         let plain = Zeroizing::new(serde_json::to_vec(self).map_err(|error| broken(&error))?);
         let Sealed(sealed) = &seal.seal(Secret::Session, &plain).map_err(|error| broken(&error))?;
         let cookie = format!("{NAME}{sealed}; {FLAGS}");
         if cookie.len() > COOKIE_BYTES_MAX {
             let hint = "use hactl, or ask an operator for a project token";
-            return Err(Problem::new(Code::TooLarge, "your Keystone token is too long for a cookie", hint));
+            return Err(Problem::new(
+                ErrorCode::TooLarge,
+                "your Keystone token is too long for a cookie",
+                hint,
+            ));
         }
         HeaderValue::try_from(cookie).map_err(|error| broken(&error))
     }
 }
 
-/// The sealed session among a request's cookies.
+/// Finds the sealed session in a request's cookies.
 pub(super) fn sealed_in(headers: &HeaderMap) -> Option<&str> {
     let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(';')).find_map(|cookie| cookie.trim().strip_prefix(NAME))
 }
 
-/// For `Set-Cookie`.
-pub(super) fn no_cookie() -> String {
+/// Returns the `Set-Cookie` value that deletes the cookie.
+pub(super) fn removal_cookie() -> String {
     format!("{NAME}; {FLAGS}; Max-Age=0")
 }
 
@@ -98,19 +102,19 @@ mod tests {
         Seal::new(&[key; 32], "cluster").unwrap()
     }
 
-    fn sealed(session: &Session) -> String {
+    fn sealed(session: &WebSession) -> String {
         let cookie = session.cookie(&seal(1)).unwrap();
         let sent = format!("other=1; {}", cookie.to_str().unwrap().split(';').next().unwrap());
         sealed_in(&HeaderMap::from_iter([(header::COOKIE, sent.parse().unwrap())])).unwrap().to_owned()
     }
 
     fn begun() -> String {
-        sealed(&Session::begin(Proof::Token("hat_secret".to_owned()), Wall(0)))
+        sealed(&WebSession::begin(ClientCredential::Token("hat_secret".to_owned()), Wall(0)))
     }
 
     #[test]
     fn a_session_ends_unused_after_half_an_hour_and_used_after_eight() {
-        let open = |cookie: &str, minutes| Session::open(&seal(1), cookie, Wall(minutes * MINUTE));
+        let open = |cookie: &str, minutes| WebSession::open(&seal(1), cookie, Wall(minutes * MINUTE));
         let mut cookie = begun();
         assert!(open(&cookie, 30).is_none());
         assert!(open(&cookie, 0).unwrap().renewed(Wall(MINUTE - 1)).is_none());
@@ -124,17 +128,17 @@ mod tests {
     fn only_what_this_cluster_sealed_as_a_session_opens() {
         let (cookie, node) = (begun(), "n1".parse().unwrap());
         assert!(!cookie.contains("hat_secret"));
-        assert!(Session::open(&seal(2), &cookie, Wall(0)).is_none());
+        assert!(WebSession::open(&seal(2), &cookie, Wall(0)).is_none());
         let plain = seal(1).open(Secret::Session, &Sealed(cookie.clone())).unwrap();
         let password = seal(1).seal(Secret::BmcPassword(&node), &plain).unwrap();
         for other in ["", "sealed:v1:", "sealed:v1:é", &cookie[..cookie.len() - 2], &password.0] {
-            assert!(Session::open(&seal(1), other, Wall(0)).is_none(), "{other}");
+            assert!(WebSession::open(&seal(1), other, Wall(0)).is_none(), "{other}");
         }
     }
 
     #[test]
     fn a_token_that_no_browser_would_keep_is_refused() {
-        let proof = Proof::Keystone { token: "x".repeat(2100), provider: None };
-        assert_eq!(Session::begin(proof, Wall(0)).cookie(&seal(1)).unwrap_err().code, Code::TooLarge);
+        let proof = ClientCredential::Keystone { token: "x".repeat(2100), provider: None };
+        assert_eq!(WebSession::begin(proof, Wall(0)).cookie(&seal(1)).unwrap_err().code, ErrorCode::TooLarge);
     }
 }

@@ -8,7 +8,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use supervisor::api::Applying;
+use supervisor::api::ApplyRequest;
 use supervisor::client::Client;
 use supervisor::config::{Config, Home};
 
@@ -53,7 +53,7 @@ async fn operate(client: &Client) {
             .order::<Value>(
                 Method::POST,
                 "/v1/apply",
-                &Applying { documents: toml::from_str(&text).unwrap() },
+                &ApplyRequest { documents: toml::from_str(&text).unwrap() },
             )
             .await
     };

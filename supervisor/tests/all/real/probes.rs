@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use supervisor::client::Client;
 use supervisor::config::{Config, Home};
-use supervisor::probe::{About, Prober, may_ping};
+use supervisor::probe::{ProbePurpose, Prober, may_ping};
 
 /// Set in the process that runs in the member's namespace.
 const INSIDE: &str = "HA_TEST_INSIDE";
@@ -66,7 +66,7 @@ fn probe(keys: &str) -> Probe {
 }
 
 async fn ask(keys: &str) -> Result<bool, ProbeFault> {
-    Prober::default().ask(&probe(keys), About::Kernel, 1, SILENCE).await.answers()
+    Prober::default().probe(&probe(keys), ProbePurpose::Kernel, 1, SILENCE).await.replied()
 }
 
 async fn every_probe_finds(expected: Result<bool, ProbeFault>) {
@@ -93,8 +93,8 @@ fn the_nodes_own_firewall_proves_its_kernel_also_between_two_rate_limited_errors
         every_probe_finds(Ok(true)).await;
         let (prober, probe) = (Prober::default(), probe("http = 'http://10.2.0.2/'"));
         for _ in 0..4 {
-            assert_eq!(prober.ask(&probe, About::Work, 1, SILENCE).await.answers(), Ok(false));
-            assert_eq!(prober.ask(&probe, About::Kernel, 1, SILENCE).await.answers(), Ok(true));
+            assert_eq!(prober.probe(&probe, ProbePurpose::Service, 1, SILENCE).await.replied(), Ok(false));
+            assert_eq!(prober.probe(&probe, ProbePurpose::Kernel, 1, SILENCE).await.replied(), Ok(true));
         }
     });
 }
@@ -129,8 +129,8 @@ fn a_neighbour_that_the_last_hop_cannot_find_is_dead() {
         );
         let began = Instant::now();
         for keys in ["tcp = '10.1.0.9:22'", "icmp = '10.1.0.9'", "tcp = '10.2.0.9:22'", "icmp = '10.2.0.9'"] {
-            let found = Prober::default().ask(&probe(keys), About::Kernel, 1, PATIENCE).await;
-            assert_eq!(found.answers(), Ok(false), "{keys}");
+            let found = Prober::default().probe(&probe(keys), ProbePurpose::Kernel, 1, PATIENCE).await;
+            assert_eq!(found.replied(), Ok(false), "{keys}");
         }
         assert!(began.elapsed() < PATIENCE, "a time-out, not an ICMP error");
     });
@@ -176,7 +176,7 @@ fn a_member_that_may_not_ping_says_so_beforehand_and_judges_a_dead_node() {
                 "node": [{ "name": "n1", "probe": { "tcp": "10.2.0.2:22", "icmp": "10.2.0.2" } }],
                 "instance": [{ "name": "web", "node": "n1", "policy": "quick" }],
             });
-            client.order_quietly(reqwest::Method::POST, "/v1/apply", &inventory).await.unwrap();
+            client.order_no_content(reqwest::Method::POST, "/v1/apply", &inventory).await.unwrap();
             until_it_says(&client, "/v1/explain/n1", "health: healthy").await;
             for path in ["/v1/status", "/v1/explain/n1"] {
                 until_it_says(&client, path, "probe from m1: ping is not permitted").await;

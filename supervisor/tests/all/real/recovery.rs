@@ -2,7 +2,7 @@
 
 use super::command_line::sh;
 use crate::daemon::{Daemon, PATIENCE, addresses, one_member};
-use ha_agent::mark::{Mark, Witness};
+use ha_agent::mark::{MemberWatermark, WatermarkStore};
 use policies::MemberId;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -101,7 +101,11 @@ async fn a_backup_and_a_copied_directory_start_disarmed() {
 }
 
 /// Plays the agent until the member has sent a mark that `is_wanted`, and has been handed back the earlier ones.
-async fn witness(beats: &mut (u64, Witness), member: &str, is_wanted: impl Fn(Mark) -> bool) -> Mark {
+async fn witness(
+    beats: &mut (u64, WatermarkStore),
+    member: &str,
+    is_wanted: impl Fn(MemberWatermark) -> bool,
+) -> MemberWatermark {
     use ha_agent::wire::{Beat, NodeTag, encode};
     let (key, agent) =
         (ha_agent::key::Key::new([0xab; 32]), tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap());
@@ -109,24 +113,25 @@ async fn witness(beats: &mut (u64, Witness), member: &str, is_wanted: impl Fn(Ma
         boot: policies::BootId(1),
         epoch: policies::Epoch(0),
         write_age: None,
-        last_gasp: None,
+        down_report: None,
     };
     let (deadline, mut buffer) = (std::time::Instant::now() + PATIENCE, [0; 512]);
     loop {
         assert!(std::time::Instant::now() < deadline, "no mark came");
         beats.0 += 1;
-        let beat = Beat { node: NodeTag::of("n1"), path: 0, sequence: beats.0, asks: false, said };
+        let beat =
+            Beat { node: NodeTag::of("n1"), path: 0, sequence: beats.0, wants_reply: false, heartbeat: said };
         agent.send_to(&encode(&beat, &key), member).await.unwrap();
         let Ok(length) = tokio::time::timeout(PATIENCE / 400, agent.recv(&mut buffer)).await else {
             continue;
         };
         let datagram = &buffer[..length.unwrap()];
         // Until the member has loaded its nodes, it sends only questions, which an agent does not keep.
-        let Some(echoes) = beats.1.hear(datagram, &key) else { continue };
+        let Some(echoes) = beats.1.receive(datagram, &key) else { continue };
         for echo in echoes {
             agent.send_to(&echo, member).await.unwrap();
         }
-        if let Some(mark) = Mark::peek(datagram).filter(|mark| is_wanted(*mark)) {
+        if let Some(mark) = MemberWatermark::peek(datagram).filter(|mark| is_wanted(*mark)) {
             return mark;
         }
     }
@@ -135,7 +140,7 @@ async fn witness(beats: &mut (u64, Witness), member: &str, is_wanted: impl Fn(Ma
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_exposes_a_disk_snapshot_of_the_whole_cluster_but_no_restart_or_recovery() {
     let dir = tempfile::tempdir().unwrap();
-    let (home, addrs, agent) = (Home::new(dir.path()), addresses(), &mut (0, Witness::default()));
+    let (home, addrs, agent) = (Home::new(dir.path()), addresses(), &mut (0, WatermarkStore::default()));
     init::init(&home, MemberId(1), "prod", addrs.clone(), jiff::Timestamp::now()).unwrap();
     let (mut member, client) = start(&home);
     describe_and_arm(&client).await;
@@ -147,21 +152,21 @@ async fn a_node_exposes_a_disk_snapshot_of_the_whole_cluster_but_no_restart_or_r
     let is_armed =
         async |client: &Client| client.get::<Value>("/v1/status").await.unwrap()["armed"]["armed"] == true;
     let (mut member, client) = start(&home);
-    let lost = witness(agent, &addrs.heartbeat, |mark| mark.run != first.run).await;
+    let lost = witness(agent, &addrs.heartbeat, |mark| mark.incarnation != first.incarnation).await;
     assert!(is_armed(&client).await);
     member.kill().await.unwrap();
 
     // In place, so that the file keeps its creation time.
     std::fs::write(&file, &snapshot).unwrap();
     let (mut member, client) = start(&home);
-    let found = witness(agent, &addrs.heartbeat, |mark| mark.run != lost.run).await;
+    let found = witness(agent, &addrs.heartbeat, |mark| mark.incarnation != lost.incarnation).await;
     is_disarmed(&client, "rolled back").await;
     member.kill().await.unwrap();
 
     std::fs::write(&file, &snapshot).unwrap();
     sh(dir.path(), "ha recover --dir .").await.unwrap();
     let (_member, client) = start(&home);
-    witness(agent, &addrs.heartbeat, |mark| mark.run != found.run).await;
+    witness(agent, &addrs.heartbeat, |mark| mark.incarnation != found.incarnation).await;
     is_disarmed(&client, "recovered from m1").await;
     // The node is a spare that runs.
     post(&client, "/v1/arm?force=true", json!({"reason": "verified"})).await;
@@ -184,16 +189,16 @@ async fn an_agent_is_told_where_a_new_member_listens() {
         .await;
     let (key, agent) =
         (ha_agent::key::Key::new([0xab; 32]), tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap());
-    let said = policies::Heartbeat {
+    let heartbeat = policies::Heartbeat {
         boot: policies::BootId(1),
         epoch: policies::Epoch(0),
         write_age: None,
-        last_gasp: None,
+        down_report: None,
     };
     let (deadline, mut buffer) = (std::time::Instant::now() + PATIENCE, [0; 512]);
     for sequence in 1.. {
         assert!(std::time::Instant::now() < deadline, "m2 was never named");
-        let beat = Beat { node: NodeTag::of("n1"), path: 0, sequence, asks: false, said };
+        let beat = Beat { node: NodeTag::of("n1"), path: 0, sequence, wants_reply: false, heartbeat };
         agent.send_to(&encode(&beat, &key), &first.heartbeat).await.unwrap();
         if let Ok(length) = tokio::time::timeout(PATIENCE / 400, agent.recv(&mut buffer)).await {
             let roster =

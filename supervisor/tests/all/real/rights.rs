@@ -3,7 +3,7 @@
 use super::command_line::{member_aged, sh};
 use super::recovery::{post, start};
 use crate::daemon::{PATIENCE, addresses};
-use ha_agent::join::{Code, DATAGRAM_BYTES, Kind, Outcome, Reply, Request};
+use ha_agent::join::{Code, DATAGRAM_BYTES, JoinMessageKind, JoinOutcome, JoinReply, JoinRequest};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -110,16 +110,17 @@ async fn sessions_depend_on_more_than_the_sealing_key_once_there_is_an_invitatio
 }
 
 /// What the member replies to an agent with this code.
-async fn redeem(home: &Home, code: &Value) -> Outcome {
+async fn redeem(home: &Home, code: &Value) -> JoinOutcome {
     let (node, to) =
         ("n1".parse().unwrap(), Config::load(home).unwrap().member.heartbeat_addr.parse().unwrap());
     let code = Code::parse(&node, code["code"].as_str().unwrap()).unwrap();
-    let request = code.encode(Kind::Request, &Request { node, nonce: [1; 16], uuid: None, to }).unwrap();
+    let request =
+        code.encode(JoinMessageKind::Request, &JoinRequest { node, nonce: [1; 16], uuid: None, to }).unwrap();
     let (socket, mut reply) =
         (tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap(), [0; DATAGRAM_BYTES]);
     socket.send_to(&request, to).await.unwrap();
     tokio::time::timeout(PATIENCE, socket.recv(&mut reply)).await.unwrap().unwrap();
-    code.decode::<Reply>(Kind::Reply, &reply).unwrap().outcome
+    code.decode::<JoinReply>(JoinMessageKind::Reply, &reply).unwrap().outcome
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,8 +140,8 @@ async fn a_join_code_ends_with_the_user_who_created_it() {
     let admins = post(&admin, "/v1/nodes/n1/join-code", json!({"ttl": "1h"})).await;
     admin.order::<Value>(Method::DELETE, "/v1/users/ann", &()).await.unwrap();
     let outcome = redeem(&home, &anns).await;
-    assert!(matches!(&outcome, Outcome::Refused(why) if why.contains("has ended")), "{outcome:?}");
-    assert!(matches!(redeem(&home, &admins).await, Outcome::Joined { .. }));
+    assert!(matches!(&outcome, JoinOutcome::Refused(why) if why.contains("has ended")), "{outcome:?}");
+    assert!(matches!(redeem(&home, &admins).await, JoinOutcome::Joined { .. }));
 }
 
 /// Turns the console on at a port beside the API, and returns its address.

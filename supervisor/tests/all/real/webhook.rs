@@ -130,7 +130,7 @@ async fn alertmanager_has_an_alert_until_it_is_resolved_whoever_leads() {
     until("HaDisarmed HaUserExpiring".to_owned(), recorded).await;
 
     let (_second, second) = join(dir.path(), &home, &client).await;
-    client.order_quietly(Method::POST, "/v1/leader", &json!({ "to": 2 })).await.unwrap();
+    client.order_no_content(Method::POST, "/v1/leader", &json!({ "to": 2 })).await.unwrap();
     // A restart empties it, so what it has afterwards comes from the new leader.
     alertmanager.process.kill().await.unwrap();
     let alertmanager = Alertmanager::start(dir.path(), alertmanager.address).await;

@@ -8,7 +8,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 use vocabulary::{
-    HOLDER_POLL, HolderAnswer, HolderOrder, HolderReport, HolderRequest, HolderStatus, LogIndex, LoginAnswer,
+    HOLDER_POLL, HolderOrder, HolderReport, HolderRequest, HolderResponse, HolderStatus, LogIndex,
+    LoginResponse,
 };
 
 pub(super) fn key() -> Key {
@@ -30,7 +31,7 @@ struct State {
 pub(super) struct Call {
     stream: TcpStream,
     request: HolderRequest,
-    reply: ha_agent::sealed::Reply,
+    reply: ha_agent::sealed::Responder,
 }
 
 impl Call {
@@ -49,7 +50,7 @@ impl Call {
 
     /// Returns when the holder has read the answer, or has gone.
     pub(super) fn answer(mut self, answer: Option<&impl serde::Serialize>) {
-        let (status, body) = answer.map_or((503, vec![]), |it| (200, self.reply.with(it).unwrap()));
+        let (status, body) = answer.map_or((503, vec![]), |it| (200, self.reply.respond(it).unwrap()));
         let head =
             format!("HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
         self.stream
@@ -72,7 +73,7 @@ impl Leader {
 
     fn handle(&self, call: Call) {
         let HolderRequest::Poll { report, known } = call.request.clone() else {
-            return call.answer(Some(&LoginAnswer::Err("the storage is down".into())));
+            return call.answer(Some(&LoginResponse::Err("the storage is down".into())));
         };
         let (state, changed) = &*self.0;
         let mut state = state.lock().unwrap();
@@ -85,7 +86,7 @@ impl Leader {
             |state: &mut State| state.order.is_none() || is_known(state) && report.seen.0 == state.index;
         let (state, _) =
             changed.wait_timeout_while(state, Duration::from_millis(HOLDER_POLL.0), waits).unwrap();
-        let answer = state.order.clone().map(|order| HolderAnswer {
+        let answer = state.order.clone().map(|order| HolderResponse {
             index: LogIndex(state.index),
             tag: state.index.to_string(),
             order: (!is_known(&state)).then_some(order),

@@ -2,7 +2,7 @@
 
 use super::super::isolation::{assert_fails, assert_one, sh, wait_until};
 use super::{OtherNamespace, mount, target};
-use ha_agent::hold::storage::{Source, Target, check, connect, disconnect, lacks};
+use ha_agent::hold::storage::{MountSource, StorageTarget, check, connect, disconnect, lacks};
 use std::fs::{self, File};
 use vocabulary::{Chap, VolumeUrl};
 
@@ -14,11 +14,11 @@ fn begin() {
     sh("mkdir -p /a /b; umount /a /b || true; iscsiadm -m node -u || true; rm -rf /etc/iscsi/nodes/*");
 }
 
-fn iscsi(host: &str, name: &str, lun: u32) -> Target {
+fn iscsi(host: &str, name: &str, lun: u32) -> StorageTarget {
     target(&format!("url = 'iscsi://{host}/iqn.2026-01.example:{name}/{lun}'"))
 }
 
-fn nvme(name: &str, namespace: u32) -> Target {
+fn nvme(name: &str, namespace: u32) -> StorageTarget {
     target(&format!("url = 'nvme+tcp://nas/nqn.2026-01.example:{name}/{namespace}'"))
 }
 
@@ -27,13 +27,13 @@ fn wwid(target: u8, lun: u8) -> String {
     format!("naa.60014051{target}{lun}{:022}", 0)
 }
 
-fn with_wwid(mut target: Target, wwid: &str) -> Target {
+fn with_wwid(mut target: StorageTarget, wwid: &str) -> StorageTarget {
     target.volume.wwid = Some(wwid.parse().unwrap());
     target
 }
 
-fn partition(target: Target, number: u8) -> Target {
-    Target { partition: number.try_into().ok(), ..target }
+fn partition(target: StorageTarget, number: u8) -> StorageTarget {
+    StorageTarget { partition: number.try_into().ok(), ..target }
 }
 
 fn sessions() -> usize {
@@ -42,7 +42,7 @@ fn sessions() -> usize {
 }
 
 /// Connects, checks, mounts at `path` and writes.
-fn take(target: &Target, path: &str) -> Source {
+fn take(target: &StorageTarget, path: &str) -> MountSource {
     let source = connect(target).unwrap();
     let kind = check(&source, &mount("")).unwrap().file_system;
     let options = match target.volume.url {
@@ -57,7 +57,7 @@ fn take(target: &Target, path: &str) -> Source {
     source
 }
 
-fn release(target: &Target, path: &str) {
+fn release(target: &StorageTarget, path: &str) {
     assert!(disconnect(target).is_err());
     assert_eq!(sh(&format!("dd if={path}/file iflag=direct; umount {path}")), "written");
     assert_eq!([disconnect(target), disconnect(target)], [Ok(()), Ok(())]);
@@ -103,7 +103,7 @@ fn volumes_and_partitions_share_a_session_until_the_last_goes() {
 fn chap_comes_from_the_provider_the_node_or_a_discovered_record() {
     begin();
     let plain = iscsi("127.0.0.1", "chap", 0);
-    let with = |secret: &str| Target {
+    let with = |secret: &str| StorageTarget {
         chap: Some(Chap { user: "node".to_owned(), secret: secret.to_owned() }),
         ..plain.clone()
     };
@@ -155,7 +155,7 @@ fn a_volume_that_is_not_offered_is_named_before_it_is_needed() {
 #[ignore = "make test-volumes"]
 fn a_spare_logs_in_rarely_and_never_ends_the_session_of_a_take_over() {
     begin();
-    let session_id = |target: &Target| {
+    let session_id = |target: &StorageTarget| {
         connect(target).unwrap();
         let id = sh("ls /sys/class/iscsi_session").trim_start_matches("session").parse::<u32>().unwrap();
         disconnect(target).unwrap();

@@ -20,7 +20,8 @@ fn forced(world: &World, order: Command) -> Result<Command, String> {
     let (leader, member) = leader.ok_or("nobody leads who could tell what is covered")?;
     let view = member.engine.view(world.clock(leader));
     let proposal = Proposal { at: world.wall(), by: "admin".to_owned(), command: order.clone() };
-    let gaps: Vec<String> = gaps(&world.truth, &view, &proposal).iter().map(ToString::to_string).collect();
+    let gaps: Vec<String> =
+        coverage_losses(&world.truth, &view, &proposal).iter().map(ToString::to_string).collect();
     Ok(if gaps.is_empty() { order } else { Command::Forced { order: Box::new(order), gaps } })
 }
 
@@ -72,7 +73,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
         "offer-disk" => Command::OfferDisk { node: node()?, to: parse(&reason)?, reason },
         // In the name of the node's guard, which has obeyed the newest orders.
         "guard" => {
-            let DiskAnswer::Runs(DiskOrders { epoch, version, .. }) = world.truth.disk_answer(&node()?)
+            let DiskResponse::Runs(DiskOrders { epoch, version, .. }) = world.truth.disk_response(&node()?)
             else {
                 return Err(format!("{first} has no instance"));
             };
@@ -98,7 +99,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
                 serde_json::from_value(serde_json::json!({ first: name })).map_err(|e| e.to_string())?;
             Command::Withdraw { request, reason: rest.get(2..).unwrap_or_default().join(" ") }
         }
-        "distrust" => Command::Distrust { reason: rest.join(" ") },
+        "distrust" => Command::MarkUnverified { reason: rest.join(" ") },
         "adopt" => Command::Adopt {
             instance: parse(first)?,
             node: parse(&reason)?,
@@ -107,11 +108,11 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
         },
         "approve" => Command::Approve { instance: parse(first)?, reason },
         "release" => Command::Release { node: node()?, reason },
-        "power-on" => Command::ByHand { node: node()?, hand: Hand::PowerOn, reason },
-        "power-off" => Command::ByHand { node: node()?, hand: Hand::PowerOff, reason },
+        "power-on" => Command::ManualPower { node: node()?, action: PowerAction::PowerOn, reason },
+        "power-off" => Command::ManualPower { node: node()?, action: PowerAction::PowerOff, reason },
         "drill" => Command::Drill { node: node()?, reason },
-        "power-shutdown" => Command::ByHand { node: node()?, hand: Hand::ShutDown, reason },
-        "nmi" => Command::ByHand { node: node()?, hand: Hand::Interrupt, reason },
+        "power-shutdown" => Command::ManualPower { node: node()?, action: PowerAction::ShutDown, reason },
+        "nmi" => Command::ManualPower { node: node()?, action: PowerAction::Interrupt, reason },
         "delete" => {
             let what = match first.split_once('/') {
                 Some(("node", name)) => Object::Node(parse(name)?),
@@ -138,7 +139,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             let mut documents = Documents::default();
             let words: Vec<&str> = [&[kind], rest].concat();
             describe(world, &mut documents, &words)?;
-            Command::Describe(Box::new(documents))
+            Command::ApplyInventory(Box::new(documents))
         }
     })
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::real::openvswitch::{Switch, close, open};
 use provisioning::{Initiators, check_against};
-use vocabulary::{Boot, Epoch, Seen, SwitchPort};
+use vocabulary::{Boot, Confirmation, Epoch, SwitchPort};
 
 struct Site {
     host: Host,
@@ -30,14 +30,18 @@ impl Site {
         ];
         let settings = settings.map(|(key, value)| (key.to_owned(), value)).into();
         let kind = ProviderKind::Exec { program: "site".parse().unwrap(), settings, secret: None };
-        let backend =
-            Backend::from_config(&kind, b"", Us { programs: &host.path(""), ..Us::nobody() }).unwrap();
+        let backend = Backend::from_config(
+            &kind,
+            b"",
+            ClusterContext { programs: &host.path(""), ..ClusterContext::placeholder() },
+        )
+        .unwrap();
         Site { host, switch, backend }
     }
 
     async fn carry(&self, action: Action, initiator: &str, token: u64) -> Outcome {
         let effect = Effect { token: LogIndex(token), plan: Some(PlanId(1)), action };
-        carry_out(&self.backend, &effect, Some(initiator), &Always, Instant::now() + PATIENCE).await
+        carry_out(&self.backend, &effect, Some(initiator), &AlwaysPermit, Instant::now() + PATIENCE).await
     }
 
     async fn ask(&self, object: &Check) -> Finding {
@@ -106,5 +110,5 @@ async fn it_tells_beforehand_what_it_lacks_and_what_it_cannot_prove() {
 
     site.switch.vsctl(&["set-fail-mode", "sw0", "secure"]);
     assert!(matches!(site.ask(&port("p1")).await, Finding::Unprovable(_)));
-    assert!(matches!(site.carry(close("p1"), N1, 3).await, Outcome::Done(Seen::Asked(_))));
+    assert!(matches!(site.carry(close("p1"), N1, 3).await, Outcome::Done(Confirmation::Asked(_))));
 }

@@ -3,7 +3,7 @@
 use super::*;
 use provisioning::{Initiators, check_against};
 use std::os::unix::fs::symlink;
-use vocabulary::Seen;
+use vocabulary::Confirmation;
 
 impl Host {
     /// Exports a path through somebody else's target.
@@ -44,7 +44,7 @@ async fn a_second_export_is_found_under_any_name() {
         // tgtd still has the disk open.
         fs::remove_file(host.path(alias)).unwrap();
         assert!(matches!(host.asked().await, Finding::Unprovable(why) if why.contains(alias)));
-        assert!(matches!(host.carry(&revoke(), N1, 5).await, Outcome::Done(Seen::Asked(_))));
+        assert!(matches!(host.carry(&revoke(), N1, 5).await, Outcome::Done(Confirmation::Asked(_))));
         host.unexport();
     }
     fs::copy(host.path("v1.img"), host.path("copy")).unwrap();

@@ -1,45 +1,45 @@
 //! Reads an Ansible inventory: INI, YAML or the output of `ansible-inventory --list`, with `group_vars` and `host_vars`.
 //!
 //! Syntax and precedence follow ansible-core 2.19 (`plugins/inventory/ini.py`, `expand_hostname_range`, `VARIABLE_PRECEDENCE`).
-//! Nothing is run and nothing is decrypted; of Jinja only `{{ variable }}` is filled in.
+//! Nothing is executed or decrypted. The only supported Jinja syntax is `{{ variable }}`.
 
 use super::cells::{SSH_PORT, with_port};
-use super::columns::Naming;
+use super::columns::HeaderStyle;
 use super::table::Cell;
-use super::{ROWS_MAX, Row, Table};
-use crate::inventory::formats::Text;
+use super::{ImportRow, ImportTable, ROWS_MAX};
+use crate::inventory::formats::InputText;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// How deep groups and directories nest, and how many variables one value refers to. Ends circles.
+/// Maximum nesting of groups and directories, and maximum variable references per value. Breaks cycles.
 const DEPTH_MAX: usize = 32;
 /// Longest host pattern (RFC 1035 §2.3.4).
 const PATTERN_BYTES_MAX: usize = 253;
-/// Memory for all hosts' variables: ranges and groups multiply what the file holds.
+/// Memory limit for all hosts' variables, which ranges and groups can expand far beyond the file size.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;
 const VALUE_BYTES_MAX: usize = 64 << 10;
 const VAULT: &str = "$ANSIBLE_VAULT";
 const ENCRYPTED: &str = "is encrypted with Ansible Vault";
 
-/// By variable, then by dotted path: a variable replaces another as a whole.
+/// Keyed by variable, then by dotted path, because an override replaces the whole variable.
 type Variables = BTreeMap<String, BTreeMap<String, Cell>>;
 
 /// A host or a group.
 #[derive(Default)]
-struct Entry {
+struct AnsibleEntry {
     parents: BTreeSet<String>,
     variables: Variables,
 }
 
 #[derive(Default)]
-pub(super) struct Inventory {
-    hosts: BTreeMap<String, Entry>,
-    groups: BTreeMap<String, Entry>,
+pub(super) struct AnsibleInventory {
+    hosts: BTreeMap<String, AnsibleEntry>,
+    groups: BTreeMap<String, AnsibleEntry>,
     expanded_bytes: usize,
 }
 
-/// The group and the kind of `[group]` or `[group:kind]`.
+/// Parses `[group]` or `[group:kind]` into the group and the kind.
 pub(super) fn section(line: &str) -> Option<(&str, &str)> {
     let (title, rest) = line.strip_prefix('[')?.split_once(']')?;
     let is_alone = rest.is_empty() || rest.trim_start().starts_with(['#', ';']);
@@ -54,21 +54,21 @@ pub(super) fn has_groups(tree: &Value) -> bool {
 }
 
 pub(super) fn is_host_with_variables(line: &str) -> bool {
-    let mut words = line.split_whitespace();
-    words.next().is_some_and(|host| !host.contains([',', ';', '|', '<', '=', '"']))
-        && words.next().is_some_and(|word| word.contains('='))
+    let mut tokens = line.split_whitespace();
+    tokens.next().is_some_and(|host| !host.contains([',', ';', '|', '<', '=', '"']))
+        && tokens.next().is_some_and(|word| word.contains('='))
 }
 
-impl Inventory {
-    pub(super) fn of_ini(text: &str) -> Result<Inventory, String> {
-        let mut inventory = Inventory::default();
+impl AnsibleInventory {
+    pub(super) fn of_ini(text: &str) -> Result<AnsibleInventory, String> {
+        let mut inventory = AnsibleInventory::default();
         let (mut group, mut kind) = ("ungrouped", "hosts");
         let text = text.replace("\r\n", "\n");
         for (number, line) in (1usize..).zip(text.split(['\n', '\r']).map(str::trim)) {
             if let Some(section) = section(line) {
                 (group, kind) = section;
             } else if !line.is_empty() && !line.starts_with(['#', ';']) {
-                inventory.ini_line(group, kind, line).map_err(|why| format!("line {number}: {why}"))?;
+                inventory.ini_line(group, kind, line).map_err(|reason| format!("line {number}: {reason}"))?;
             }
         }
         Ok(inventory)
@@ -90,11 +90,11 @@ impl Inventory {
             "vars" => self.group(group).variables.extend([variable(line, false)?]),
             "children" => self.add_child(group, line.split([' ', '\t', '#']).next().unwrap_or_default()),
             "hosts" => {
-                let words = shlex::split(line).ok_or("a quote is never closed; close or remove it")?;
-                let Some((pattern, words)) = words.split_first() else { return Ok(()) };
-                // Ansible cuts the line at such a #, which the writer may not have meant.
+                let tokens = shlex::split(line).ok_or("a quote is never closed; close or remove it")?;
+                let Some((pattern, tokens)) = tokens.split_first() else { return Ok(()) };
+                // Ansible truncates the line at an unquoted #, which the author may not have intended.
                 let variables =
-                    words.iter().map(|word| variable(word, word.contains('#') && line.contains(word)));
+                    tokens.iter().map(|word| variable(word, word.contains('#') && line.contains(word)));
                 self.add_hosts(group, pattern, variables.collect::<Result<_, _>>()?)?;
             }
             _ => {
@@ -106,8 +106,8 @@ impl Inventory {
         Ok(())
     }
 
-    pub(super) fn of_yaml(trees: &[Value]) -> Result<Inventory, String> {
-        let mut inventory = Inventory::default();
+    pub(super) fn of_yaml(trees: &[Value]) -> Result<AnsibleInventory, String> {
+        let mut inventory = AnsibleInventory::default();
         for (name, group) in trees.iter().flat_map(entries) {
             match name {
                 "_meta" => inventory.yaml_group("all", &json!({ "hosts": group.get("hostvars") }))?,
@@ -127,7 +127,7 @@ impl Inventory {
                 "hosts" => {
                     for (pattern, host) in entries(value) {
                         let added = self.add_hosts(group, pattern, variables(host));
-                        added.map_err(|why| format!("group {group}: {why}"))?;
+                        added.map_err(|reason| format!("group {group}: {reason}"))?;
                     }
                 }
                 "children" => {
@@ -146,7 +146,7 @@ impl Inventory {
         Ok(())
     }
 
-    fn group(&mut self, name: &str) -> &mut Entry {
+    fn group(&mut self, name: &str) -> &mut AnsibleEntry {
         self.groups.entry(name.to_owned()).or_default()
     }
 
@@ -182,7 +182,7 @@ impl Inventory {
     fn depths(&self) -> Result<BTreeMap<&str, usize>, String> {
         let mut depths = BTreeMap::new();
         for _ in 0..DEPTH_MAX {
-            let depth = |name: &str, group: &Entry| {
+            let depth = |name: &str, group: &AnsibleEntry| {
                 let above = group.parents.iter().filter_map(|parent| depths.get(parent.as_str())).max();
                 above.map_or(usize::from(name != "all"), |depth: &usize| depth + 1)
             };
@@ -196,12 +196,12 @@ impl Inventory {
         Err(format!("groups contain each other, or nest {DEPTH_MAX} deep; check their children"))
     }
 
-    /// A host's groups, the weakest first.
+    /// Returns a host's groups, lowest precedence first.
     fn groups_of<'a>(
         &'a self,
-        host: &'a Entry,
+        host: &'a AnsibleEntry,
         depths: &BTreeMap<&str, usize>,
-    ) -> Vec<(&'a String, &'a Entry)> {
+    ) -> Vec<(&'a String, &'a AnsibleEntry)> {
         let mut found = BTreeMap::new();
         let mut open: Vec<&str> = host.parents.iter().map(String::as_str).chain(["all"]).collect();
         while let Some((name, group)) = open.pop().and_then(|name| self.groups.get_key_value(name)) {
@@ -219,10 +219,13 @@ impl Inventory {
         found.into_values().collect()
     }
 
-    pub(super) fn table(mut self, dir: Option<&Path>) -> Result<Table, String> {
+    pub(super) fn table(mut self, dir: Option<&Path>) -> Result<ImportTable, String> {
         self.group("all");
-        let mut table =
-            Table { format: "Ansible inventory".to_owned(), naming: Naming::Ansible, ..Table::default() };
+        let mut table = ImportTable {
+            format: "Ansible inventory".to_owned(),
+            naming: HeaderStyle::Ansible,
+            ..ImportTable::default()
+        };
         let mut beside =
             |kind: &str, name: &str| match dir.filter(|_| !name.contains('/') && !name.starts_with('.')) {
                 Some(dir) => {
@@ -248,9 +251,9 @@ impl Inventory {
             winners.extend(layers.chain([&host.variables, &host_file, &own]).flatten());
             let raw: BTreeMap<_, _> =
                 winners.into_values().flatten().map(|(path, cell)| (path.as_str(), cell)).collect();
-            let get = |path: &&str| raw.get(path).map(|cell| filled(cell, &raw, name));
+            let get = |path: &&str| raw.get(path).map(|cell| interpolate(cell, &raw, name));
             let port = ["ansible_port", "ansible_ssh_port"].iter().find_map(get);
-            let mut row = Row { place: format!("host {name}"), ..Row::default() };
+            let mut row = ImportRow { location: format!("host {name}"), ..ImportRow::default() };
             // With a local connection, Ansible never uses the host's name, and `localhost` is not the server.
             let is_local =
                 get(&"ansible_connection").is_some_and(|it| it.is_ok_and(|it| it.ends_with("local")));
@@ -263,7 +266,7 @@ impl Inventory {
             for (path, cell) in
                 raw.iter().filter(|(path, _)| !["ansible_port", "ansible_ssh_port"].contains(path))
             {
-                let (path, mut cell) = ((*path).to_owned(), filled(cell, &raw, name));
+                let (path, mut cell) = ((*path).to_owned(), interpolate(cell, &raw, name));
                 if ["ansible_host", "ansible_ssh_host"].contains(&path.as_str()) {
                     if is_local
                         && cell.as_deref().is_ok_and(|host| ["localhost", "127.0.0.1", "::1"].contains(&host))
@@ -298,7 +301,7 @@ fn spend(spent: &mut usize, bytes: usize) -> Result<(), &'static str> {
     if *spent > EXPANDED_BYTES_MAX { Err("it has too many hosts and variables; split it") } else { Ok(()) }
 }
 
-/// A file of variables, or a directory of them.
+/// Loads variables from a file or a directory.
 fn load(path: &Path, depth: usize, notes: &mut Vec<String>) -> Result<Variables, String> {
     let mut found = Variables::new();
     if path.is_dir() && depth < DEPTH_MAX {
@@ -314,7 +317,7 @@ fn load(path: &Path, depth: usize, notes: &mut Vec<String>) -> Result<Variables,
         }
         return Ok(found);
     }
-    match Text::read(path)? {
+    match InputText::read(path)? {
         text if text.text.starts_with(VAULT) => notes.push(format!(
             "skipped {}: it {ENCRYPTED}; to include it, import the output of `ansible-inventory --list`",
             text.file
@@ -327,7 +330,7 @@ fn load(path: &Path, depth: usize, notes: &mut Vec<String>) -> Result<Variables,
     Ok(found)
 }
 
-/// The entries of a mapping; names alone, or in a list, have no value.
+/// Returns the entries of a mapping. Bare names and list items get a null value.
 fn entries(tree: &Value) -> Vec<(&str, &Value)> {
     match tree {
         Value::Object(table) => table.iter().map(|(key, value)| (key.as_str(), value)).collect(),
@@ -394,8 +397,8 @@ fn merge(known: &mut Variables, more: Variables) {
     }
 }
 
-/// Fills in `{{ variable }}`.
-fn filled(cell: &Cell, variables: &BTreeMap<&str, &Cell>, host: &str) -> Cell {
+/// Substitutes `{{ variable }}`.
+fn interpolate(cell: &Cell, variables: &BTreeMap<&str, &Cell>, host: &str) -> Cell {
     const TEMPLATE: &str = "is a template that only Ansible can fill in";
     let mut text = cell.clone()?;
     for _ in 0..DEPTH_MAX {
@@ -406,14 +409,14 @@ fn filled(cell: &Cell, variables: &BTreeMap<&str, &Cell>, host: &str) -> Cell {
         let (name, tail) = rest.split_once("}}").ok_or(TEMPLATE)?;
         let value = match name.trim() {
             "inventory_hostname_short" => host.split('.').next().unwrap_or(host),
-            name => variables.get(name).ok_or(TEMPLATE)?.as_deref().map_err(|why| *why)?,
+            name => variables.get(name).ok_or(TEMPLATE)?.as_deref().map_err(|reason| *reason)?,
         };
         text = format!("{head}{value}{tail}");
     }
     Err(TEMPLATE)
 }
 
-/// `db[01:20]`, `db[1:9:2]`, `rack-[a:c]`.
+/// Expands a host range such as `db[01:20]`, `db[1:9:2]` or `rack-[a:c]`.
 fn expand(pattern: &str) -> Option<Vec<String>> {
     if pattern.len() > PATTERN_BYTES_MAX || pattern.contains(['=', ' ', ',', ';']) {
         return None;

@@ -3,10 +3,10 @@
 //! The schemes are Metal3's (`pkg/hardwareutils/bmc` in metal3-io/baremetal-operator). Errors never quote the address: it may hold a password.
 
 use super::cells::{address, bracketed, without_port};
-use super::columns::folded;
+use super::columns::normalize_header;
 use crate::inventory::edit::redfish_system;
 
-/// These name a vendor's own protocol. Its port says nothing about IPMI's.
+/// Schemes of vendor protocols. Their port is unrelated to the IPMI port.
 const VENDOR_SCHEMES: [&str; 6] = ["idrac", "ilo", "ilo4", "ilo5", "ilo4-virtualmedia", "irmc"];
 
 /// The keys that the address sets: `bmc.address`, which is a URL for Redfish, and perhaps `bmc.system` or `bmc.driver`.
@@ -21,7 +21,7 @@ pub(super) fn read(header: &str, text: &str) -> Result<Vec<(&'static str, String
         Some(_) | None => (scheme.as_str(), "https"),
     };
     let host = || rest.split('?').next().unwrap_or_default().trim_end_matches('/');
-    let header = folded(header);
+    let header = normalize_header(header);
     match kind {
         "http" | "https" => redfish(kind, rest),
         "" if rest.to_lowercase().contains("/redfish") => redfish(transport, rest),

@@ -1,7 +1,7 @@
 //! Reads one cell as people and spreadsheets write it. Errors never quote the cell: a shifted column may hold a password.
 
 use super::bmc;
-use super::columns::folded;
+use super::columns::normalize_header;
 use crate::inventory::edit::{is_secret, redfish_system};
 use crate::inventory::parts;
 use policies::{Mac, NodeId, UnitName};
@@ -26,10 +26,10 @@ pub(super) fn keys<'a>(
     }
 }
 
-/// The value as a document has it; `None` if the cell gives none.
+/// Returns the value in document syntax, or `None` if the cell is blank.
 fn read(key: &str, header: &str, cell: &str) -> Result<Option<String>, &'static str> {
     let text = cell.trim();
-    // `="007"` is how exports keep a spreadsheet from dropping zeros.
+    // Exports write `="007"` to stop spreadsheets from dropping leading zeros.
     let text = text.strip_prefix("=\"").and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
     let is_number =
         ["capabilities.memory", "capabilities.cpus", "bmc.port", "bmc.cipher_suite"].contains(&key);
@@ -59,7 +59,7 @@ fn read(key: &str, header: &str, cell: &str) -> Result<Option<String>, &'static 
         "bmc.system" => redfish_system(text)?.to_owned(),
         "bmc.driver" => text.to_lowercase(),
         "instance.volumes" | "instance.mounts" | "instance.addresses" | "instance.units"
-        | "instance.check" => service_mistake(key, text).map_or_else(|| Ok(text.to_owned()), Err)?,
+        | "instance.check" => service_error(key, text).map_or_else(|| Ok(text.to_owned()), Err)?,
         "bmc.port" | "bmc.cipher_suite" | "capabilities.cpus" | "member" => {
             whole(text).ok_or("not a whole number; write only digits")?.to_owned()
         }
@@ -75,7 +75,7 @@ fn read(key: &str, header: &str, cell: &str) -> Result<Option<String>, &'static 
     Ok(Some(value))
 }
 
-fn service_mistake(key: &str, text: &str) -> Option<&'static str> {
+fn service_error(key: &str, text: &str) -> Option<&'static str> {
     let (is_valid, mistake) = match key {
         "instance.volumes" => (parts::volumes(text).is_ok(), "invalid volume; write it like nas/orders"),
         "instance.mounts" => (parts::mounts(text).is_ok(), "invalid mount; write it like orders:/srv/orders"),
@@ -83,7 +83,7 @@ fn service_mistake(key: &str, text: &str) -> Option<&'static str> {
             (parts::addresses(text).is_ok(), "invalid address; write it like 192.0.2.50/24")
         }
         "instance.units" => (
-            parts::words(text).all(|unit| unit.parse::<UnitName>().is_ok()),
+            parts::split_list(text).all(|unit| unit.parse::<UnitName>().is_ok()),
             "invalid unit; write its whole name, like nginx.service",
         ),
         _ => (parts::check(text).is_ok(), "invalid check; write tcp:PORT, postgresql:PORT, a URL or a unit"),
@@ -91,7 +91,7 @@ fn service_mistake(key: &str, text: &str) -> Option<&'static str> {
     (!is_valid).then_some(mistake)
 }
 
-/// A number with an exponent that has lost no digit: `2.62144E+05`.
+/// Expands scientific notation that has lost no digits, such as `2.62144E+05`.
 fn all_digits(text: &str) -> Option<String> {
     let (mantissa, exponent) = text.split_once(['e', 'E'])?;
     let (first, decimals) = mantissa.split_once(['.', ','])?;
@@ -99,7 +99,7 @@ fn all_digits(text: &str) -> Option<String> {
     zeros.chars().all(|c| c == '0').then(|| format!("{first}{rest}"))
 }
 
-/// `1.23457E+11`.
+/// Whether the text is in scientific notation, such as `1.23457E+11`.
 fn is_rounded(text: &str) -> bool {
     text.to_lowercase().contains("e+") && text.replace(',', ".").parse::<f64>().is_ok()
 }
@@ -110,7 +110,7 @@ fn whole(text: &str) -> Option<&str> {
     (number.parse::<u32>().is_ok() && ["0", "00"].contains(&zeros)).then_some(number)
 }
 
-/// One host, with or without a port. A prefix length is dropped.
+/// Parses one host, with or without a port. Drops a prefix length.
 pub(super) fn address(text: &str) -> Result<&str, &'static str> {
     let prefixed = text.split_once('/').filter(|(_, length)| length.parse::<u8>().is_ok());
     let ip = prefixed.map_or(text, |(ip, _)| ip);
@@ -153,14 +153,14 @@ fn macs(text: &str) -> Option<String> {
         let pairs: Vec<String> = digits.chunks(2).map(String::from_iter).collect();
         pairs.join(":").parse::<Mac>().ok().map(String::from)
     };
-    let words = text.split([',', ';', ' ', '\n']).filter(|word| !word.is_empty());
-    Some(words.map(mac).collect::<Option<Vec<_>>>()?.join(","))
+    let tokens = text.split([',', ';', ' ', '\n']).filter(|word| !word.is_empty());
+    Some(tokens.map(mac).collect::<Option<Vec<_>>>()?.join(","))
 }
 
-/// Memory is sold in binary units: its GB is a GiB.
+/// Parses a memory size. Memory is sold in binary units, so GB means GiB.
 fn memory(header: &str, text: &str) -> Option<String> {
     let number = text.trim_end_matches(char::is_alphabetic);
-    let (unit, header) = (text.get(number.len()..)?.to_lowercase(), folded(header));
+    let (unit, header) = (text.get(number.len()..)?.to_lowercase(), normalize_header(header));
     let prefix = ["m", "g", "t"].into_iter().find(|prefix| {
         let units = [format!("{prefix}b"), format!("{prefix}ib")];
         unit == *prefix || units.iter().any(|it| *it == unit || unit.is_empty() && header.ends_with(it))

@@ -1,6 +1,6 @@
-//! Which key a column header or an Ansible variable stands for.
+//! Maps column headers and Ansible variables to inventory keys.
 
-use super::Table;
+use super::ImportTable;
 use std::collections::BTreeSet;
 
 /// Headers are compared by their letters and digits, in lower case.
@@ -13,7 +13,7 @@ const HEADERS: &[(&str, &str)] = &[
         "probe.tcp",
         "ip ipaddress ipaddr ipadresse ipv4 ipv4address hostip hostaddress serverip osip primaryip primaryipv4 ansiblehost ansiblesshhost",
     ),
-    // The Redfish modules of Ansible's community.general call it so.
+    // The name used by the Redfish modules in Ansible's community.general.
     ("bmc.address", "baseuri"),
     ("identity.serial", "serial serialnumber serialno serialnr sn servicetag seriennummer"),
     ("identity.guid", "guid systemguid systemuuid smbiosuuid productuuid"),
@@ -41,7 +41,7 @@ const HEADERS: &[(&str, &str)] = &[
 ];
 
 const BMC_WORDS: &str = "bmc ipmi idrac drac ilom ilo irmc imm xcc cimc oob outofband redfish";
-/// What stands beside one of [`BMC_WORDS`].
+/// Header parts that follow or precede one of [`BMC_WORDS`].
 const BMC_HEADERS: &[(&str, &str)] = &[
     ("bmc.address", "ip ip4 ipv4 address addr adresse ipaddress ipaddr host hostname fqdn url uri endpoint"),
     ("bmc.port", "port"),
@@ -54,7 +54,7 @@ const BMC_HEADERS: &[(&str, &str)] = &[
     ("identity.guid", "guid"),
 ];
 
-/// These may be the BMC's or the operating system's, sockets or threads, a row of racks or of the sheet, rack units or systemd's.
+/// Ambiguous headers: BMC or operating system, sockets or threads, rack row or sheet row, rack units or systemd units.
 const UNCLEAR_HEADERS: &[(&str, &str)] = &[
     ("bmc.address", "mgmt mgmtip mgmtaddress managementip managementaddress"),
     ("bmc.user", "user username login"),
@@ -78,7 +78,7 @@ const UNCLEAR_HEADERS: &[(&str, &str)] = &[
     ("instance.check", "check"),
 ];
 
-/// A header of a table, a dot and one of that table's keys is a key as it stands. `*` is any key, and `#` a list's index.
+/// A header of the form `table.key` is used as the key directly. `*` matches any key and `#` a list index.
 /// Other tools have variables called `bmc` or `ports` too, with keys of their own.
 const TABLES: &[(&str, &str)] = &[
     ("bmc", "ca boot_device console"),
@@ -96,81 +96,85 @@ const TABLES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Who has chosen the headers.
+/// The origin of the header names.
 #[derive(Clone, Copy, Default)]
-pub(super) enum Naming {
+pub(super) enum HeaderStyle {
     #[default]
-    People,
-    /// People too, but a host's name is never a variable.
+    FreeForm,
+    /// Free-form too, but the host name never comes from a variable.
     Ansible,
-    /// A tool. The function gives the key of a field.
+    /// Defined by a tool. The function maps a field to its key.
     Fixed(fn(&str) -> Option<&str>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum ColumnMapping {
     Key(String),
-    /// Perhaps this key; only the operator can say.
+    /// Possibly this key; the operator must confirm it.
     Unclear(&'static str),
     Unused,
 }
 
-impl Meaning {
+impl ColumnMapping {
     pub(super) fn key(&self) -> Option<&str> {
-        if let Meaning::Key(key) = self { Some(key) } else { None }
+        if let ColumnMapping::Key(key) = self { Some(key) } else { None }
     }
 }
 
-/// What `--column` says: header and key.
-pub(super) struct Columns(Vec<(String, String)>);
+/// The `--column` options, as (header, key) pairs.
+pub(super) struct ColumnOverrides(Vec<(String, String)>);
 
-impl Columns {
-    pub(super) fn parse(arguments: &[String]) -> Result<Columns, String> {
+impl ColumnOverrides {
+    pub(super) fn parse(arguments: &[String]) -> Result<ColumnOverrides, String> {
         let pair = |argument: &String| match argument.rsplit_once('=') {
             Some((header, key)) if !key.is_empty() => Ok((header.to_owned(), key.trim().to_owned())),
             _ => Err(format!("--column {argument:?}: write HEADER=KEY, like 'Mgmt IP=bmc.address'")),
         };
-        arguments.iter().map(pair).collect::<Result<_, _>>().map(Columns)
+        arguments.iter().map(pair).collect::<Result<_, _>>().map(ColumnOverrides)
     }
 
-    pub(super) fn meanings(&self, Table { headers, naming, .. }: &Table) -> Result<Vec<Meaning>, String> {
-        let is_there = |named: &str| headers.iter().any(|header| folded(header) == folded(named));
+    pub(super) fn mappings(
+        &self,
+        ImportTable { headers, naming, .. }: &ImportTable,
+    ) -> Result<Vec<ColumnMapping>, String> {
+        let is_there =
+            |named: &str| headers.iter().any(|header| normalize_header(header) == normalize_header(named));
         if let Some((named, _)) = self.0.iter().find(|(named, _)| !is_there(named)) {
             return Err(format!(
                 "--column: there is no column {named:?}; choose from: {}",
                 headers.join(", ")
             ));
         }
-        let all: Vec<_> = headers.iter().map(|header| self.meaning(header, *naming)).collect();
-        let keys = BTreeSet::from_iter(all.iter().filter_map(Meaning::key));
-        let settled = |meaning: &Meaning| match meaning {
-            Meaning::Unclear(key) if keys.contains(key) => Meaning::Unused,
-            Meaning::Unclear("name") => Meaning::Key("name".to_owned()),
-            Meaning::Key(_) | Meaning::Unclear(_) | Meaning::Unused => meaning.clone(),
+        let all: Vec<_> = headers.iter().map(|header| self.mapping(header, *naming)).collect();
+        let keys = BTreeSet::from_iter(all.iter().filter_map(ColumnMapping::key));
+        let settled = |mapping: &ColumnMapping| match mapping {
+            ColumnMapping::Unclear(key) if keys.contains(key) => ColumnMapping::Unused,
+            ColumnMapping::Unclear("name") => ColumnMapping::Key("name".to_owned()),
+            ColumnMapping::Key(_) | ColumnMapping::Unclear(_) | ColumnMapping::Unused => mapping.clone(),
         };
         Ok(all.iter().map(settled).collect())
     }
 
-    pub(super) fn meaning(&self, header: &str, naming: Naming) -> Meaning {
-        let word = folded(header);
-        if let Some((_, key)) = self.0.iter().find(|(named, _)| folded(named) == word) {
-            return if key == "ignore" { Meaning::Unused } else { Meaning::Key(key.clone()) };
+    pub(super) fn mapping(&self, header: &str, naming: HeaderStyle) -> ColumnMapping {
+        let word = normalize_header(header);
+        if let Some((_, key)) = self.0.iter().find(|(named, _)| normalize_header(named) == word) {
+            return if key == "ignore" { ColumnMapping::Unused } else { ColumnMapping::Key(key.clone()) };
         }
         let dotted = dotted(header);
         let usual = find(HEADERS, &word).or_else(|| of_bmc(&word)).or(dotted.as_deref());
         let (key, unclear) = match naming {
-            Naming::People => (usual, find(UNCLEAR_HEADERS, &word)),
-            Naming::Ansible => (
+            HeaderStyle::FreeForm => (usual, find(UNCLEAR_HEADERS, &word)),
+            HeaderStyle::Ansible => (
                 usual.filter(|key| *key != "name" || header == "inventory_hostname"),
                 find(UNCLEAR_HEADERS, &word),
             ),
-            Naming::Fixed(key) => (key(header), None),
+            HeaderStyle::Fixed(key) => (key(header), None),
         };
         match key {
-            // `--column` takes a key away from the column that would have had it.
-            Some(key) if self.0.iter().any(|(_, named)| named == key) => Meaning::Unused,
-            Some(key) => Meaning::Key(key.to_owned()),
-            None => unclear.map_or(Meaning::Unused, Meaning::Unclear),
+            // `--column` has assigned this key to another column.
+            Some(key) if self.0.iter().any(|(_, named)| named == key) => ColumnMapping::Unused,
+            Some(key) => ColumnMapping::Key(key.to_owned()),
+            None => unclear.map_or(ColumnMapping::Unused, ColumnMapping::Unclear),
         }
     }
 }
@@ -178,7 +182,7 @@ impl Columns {
 fn dotted(header: &str) -> Option<String> {
     let (written, key) = header.trim().split_once('.')?;
     let (table, keys) = TABLES.iter().find(|(table, _)| table.eq_ignore_ascii_case(written))?;
-    // A key may have capitals of its own, unless the whole header is in them.
+    // Preserve the key's case unless the header is upper case.
     let key = if written == table.to_ascii_uppercase() { key.to_ascii_lowercase() } else { key.to_owned() };
     let is_ours = match *keys {
         "*" => true,
@@ -195,7 +199,7 @@ pub(super) fn names_bmc(address: &str) -> bool {
     label.split(|c: char| !c.is_alphabetic()).any(|word| BMC_WORDS.split(' ').any(|bmc| bmc == word))
 }
 
-/// `iDRAC IP`, `IP (iLO)`, `iLO/iDRAC user`.
+/// Returns the key for a BMC header such as `iDRAC IP`, `IP (iLO)` or `iLO/iDRAC user`.
 fn of_bmc(word: &str) -> Option<&'static str> {
     let mut rest = word;
     while let Some(shorter) =
@@ -207,9 +211,9 @@ fn of_bmc(word: &str) -> Option<&'static str> {
 }
 
 fn find(table: &[(&'static str, &str)], word: &str) -> Option<&'static str> {
-    table.iter().find(|(_, words)| words.split(' ').any(|it| it == word)).map(|(key, _)| *key)
+    table.iter().find(|(_, aliases)| aliases.split(' ').any(|it| it == word)).map(|(key, _)| *key)
 }
 
-pub(super) fn folded(header: &str) -> String {
+pub(super) fn normalize_header(header: &str) -> String {
     header.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "")
 }

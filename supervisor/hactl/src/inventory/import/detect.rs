@@ -1,25 +1,30 @@
-//! Tells which format a file has, by its content, and has it read into a table.
+//! Detects a file's format from its content and parses it into a table.
 
-use super::columns::Columns;
-use super::{Table, ansible, ironic, metal3, pcs, sheet};
-use crate::inventory::formats::{Syntax, Text};
+use super::columns::ColumnOverrides;
+use super::{ImportTable, ansible, ironic, metal3, pcs, sheet};
+use crate::inventory::formats::{InputText, Syntax};
 use serde_json::Value;
 use std::path::Path;
 
 const FORMATS: &str = "import reads CSV, Ansible inventories (INI or YAML), instackenv.json, Bifrost inventories, Metal3 BareMetalHosts, \
                        the output of `openstack baremetal node list --long -f json` and of `pcs stonith config`, and files from `hactl export`";
-/// The lists of our own documents.
+/// The top-level lists of the native document format.
 const KINDS: [&str; 4] = ["provider", "node", "instance", "policy"];
 
-/// `None` if the file holds our own documents. `dir` is where Ansible's `group_vars` and `host_vars` are.
-pub(super) fn read(text: &Text, dir: Option<&Path>, columns: &Columns) -> Result<Option<Table>, String> {
+/// Returns `None` for the native document format. `dir` contains Ansible's `group_vars` and `host_vars`.
+pub(super) fn read(
+    text: &InputText,
+    dir: Option<&Path>,
+    columns: &ColumnOverrides,
+) -> Result<Option<ImportTable>, String> {
     let has_extension = |all: &[&str]| all.iter().any(|it| text.file.to_lowercase().ends_with(it));
-    let in_file =
-        |table: Result<Table, String>| table.map(Some).map_err(|why| format!("{}: {why}", text.file));
-    let unknown = |why: &str| format!("unknown format: {why}; {FORMATS}");
+    let in_file = |table: Result<ImportTable, String>| {
+        table.map(Some).map_err(|reason| format!("{}: {reason}", text.file))
+    };
+    let unknown = |reason: &str| format!("unknown format: {reason}; {FORMATS}");
     let sheet = || {
-        let why = "found no header row with a column of server names (in a spreadsheet, call it Name or add --column 'HEADER=name')";
-        sheet::read(&text.text, columns)?.ok_or_else(|| unknown(why))
+        let reason = "found no header row with a column of server names (in a spreadsheet, call it Name or add --column 'HEADER=name')";
+        sheet::read(&text.text, columns)?.ok_or_else(|| unknown(reason))
     };
     if has_extension(&[".csv", ".tsv"]) {
         return in_file(sheet());
@@ -57,15 +62,17 @@ pub(super) fn read(text: &Text, dir: Option<&Path>, columns: &Columns) -> Result
     let inventory = if is_tree {
         let trees = trees?;
         match trees.iter().any(ansible::has_groups) {
-            true => ansible::Inventory::of_yaml(&trees),
+            true => ansible::AnsibleInventory::of_yaml(&trees),
             false => Err(unknown("found no list of servers in it")),
         }
     } else if is_ini {
-        ansible::Inventory::of_ini(&text.text).map_err(|why| format!("read as INI, {why}; {FORMATS}"))
+        ansible::AnsibleInventory::of_ini(&text.text)
+            .map_err(|reason| format!("read as INI, {reason}; {FORMATS}"))
     } else {
         match sheet() {
             Err(_) if text.lines().any(ansible::is_host_with_variables) => {
-                ansible::Inventory::of_ini(&text.text).map_err(|why| unknown(&format!("read as INI, {why}")))
+                ansible::AnsibleInventory::of_ini(&text.text)
+                    .map_err(|reason| unknown(&format!("read as INI, {reason}")))
             }
             table => return in_file(table),
         }

@@ -1,6 +1,6 @@
-//! Other tools' files, and the nodes that they become.
+//! Tests for importing other tools' files.
 
-use super::tests::{Options, imported, values};
+use super::tests::{ImportOptions, imported, values};
 use super::*;
 
 const INSTACKENV: &str = include_str!("../../../testdata/import/instackenv.json");
@@ -12,15 +12,15 @@ const PCS: &str = include_str!("../../../testdata/import/pcs-0.11.txt");
 const DEFAULTS: &[(&str, &str)] = &[("bmc.password", "typed"), ("bmc.ca", "PEM")];
 
 fn of(text: &str) -> (Documents, String) {
-    let (documents, told) = imported(text.as_bytes(), &Options::default()).unwrap();
-    assert!(!told.contains("hunter2"), "{told}");
-    (documents, told)
+    let (documents, report) = imported(text.as_bytes(), &ImportOptions::default()).unwrap();
+    assert!(!report.contains("hunter2"), "{report}");
+    (documents, report)
 }
 
 fn refusal(text: &str) -> String {
-    let why = imported(text.as_bytes(), &Options::default()).unwrap_err();
-    assert!(!why.contains("hunter2"), "{why}");
-    why
+    let reason = imported(text.as_bytes(), &ImportOptions::default()).unwrap_err();
+    assert!(!reason.contains("hunter2"), "{reason}");
+    reason
 }
 
 /// Each node's name and devices.
@@ -41,7 +41,7 @@ fn host(variables: &str) -> String {
 
 #[test]
 fn instackenv() {
-    let (found, told) = of(INSTACKENV);
+    let (found, report) = of(INSTACKENV);
     assert_eq!(
         places(&found),
         [
@@ -52,7 +52,7 @@ fn instackenv() {
     );
     assert_eq!(values(&found, "boot_macs.1"), ["02:00:00:00:00:0a", "02:00:00:00:00:0c", ""]);
     assert_has(
-        &told,
+        &report,
         &[
             "lab-1 is not imported",
             "warning: node-127-0-9-3-443: no name",
@@ -63,12 +63,12 @@ fn instackenv() {
 
 #[test]
 fn bifrost() {
-    let (found, told) = of(BIFROST);
+    let (found, report) = of(BIFROST);
     assert_eq!(places(&found), ["db-1 ipmi:127.0.9.1:623", "db-2 ipmi:127.0.9.2:623"]);
     assert_eq!(values(&found, "probe.tcp"), ["127.0.1.1:22", ""]);
     assert_eq!(values(&found, "bmc.cipher_suite"), ["3", "17"]);
     assert_eq!(values(&found, "identity.guid"), ["", ""], "Ironic's UUID is not the machine's");
-    assert_has(&told, &["blade-1 is not imported: it needs IPMI bridging"]);
+    assert_has(&report, &["blade-1 is not imported: it needs IPMI bridging"]);
 }
 
 #[test]
@@ -82,26 +82,27 @@ fn ironics_node_list() {
         .replace("\"name", "\"Name")
         .replace("\"driver", "\"Driver");
     for text in [IRONIC, &older, &format!("{{\"nodes\": {IRONIC}}}")] {
-        let (found, told) =
-            imported(text.as_bytes(), &Options { defaults: DEFAULTS, ..Options::default() }).unwrap();
+        let (found, report) =
+            imported(text.as_bytes(), &ImportOptions { defaults: DEFAULTS, ..ImportOptions::default() })
+                .unwrap();
         let unnamed = "00000000-0000-4000-8000-000000000002 redfish:https://127.0.9.2/System.Embedded.1";
         assert_eq!(places(&found), ["db-1 ipmi:127.0.9.1:623", unnamed]);
         assert_eq!([values(&found, "bmc.user"), values(&found, "bmc.password")], [["ha"; 2], ["typed"; 2]]);
         assert_eq!(found.instances, []);
-        assert_has(&told, &["hactl openstack import"]);
+        assert_has(&report, &["hactl openstack import"]);
     }
     assert_has(&refusal(r#"[{"Name": "db-1", "Provisioning State": "active"}]"#), &["--long"]);
 }
 
 #[test]
 fn metal3_with_its_secrets() {
-    let (found, told) = of(METAL3);
+    let (found, report) = of(METAL3);
     assert_eq!(places(&found), ["db-1 ipmi:127.0.9.1:6230", "db-2 redfish:http://127.0.9.2:8000/2"]);
     assert_eq!(
         [values(&found, "bmc.user"), values(&found, "bmc.password")],
         [["ha", "west"], ["hunter2"; 2]]
     );
-    assert_has(&told, &["detached"]);
+    assert_has(&report, &["detached"]);
     let elsewhere = METAL3.replace("login, namespace: west", "login, namespace: north");
     assert_has(&refusal(&elsewhere), &["a Secret that the file lacks", "bmc.password is missing for db-2;"]);
     assert_has(&refusal(&METAL3.replace("aHVudGVyMgo=", "hunter2")), &["not text in base64"]);
@@ -110,7 +111,7 @@ fn metal3_with_its_secrets() {
 
 #[test]
 fn pcs_with_levels() {
-    let (found, told) = of(PCS);
+    let (found, report) = of(PCS);
     assert_eq!(
         places(&found),
         [
@@ -122,7 +123,7 @@ fn pcs_with_levels() {
     assert_eq!(values(&found, "fencing.1.devices.3.secrets.community"), ["", "hunter2"]);
     assert!(found.nodes.iter().flat_map(|node| &node.fencing).all(|level| level.check().is_ok()));
     assert_has(
-        &told,
+        &report,
         &[
             "db-3 is not imported",
             "db-1, db-2: the level with kdump",
@@ -130,7 +131,7 @@ fn pcs_with_levels() {
             "db-2: several devices",
         ],
     );
-    assert_eq!(of(PCS_OLD), (found, told));
+    assert_eq!(of(PCS_OLD), (found, report));
     let unlisted = of(&PCS.replace("db-1:1;db-2:2,3", "db-2:2,3")).0;
     assert_eq!(places(&unlisted)[0], "db-1 ipmi:127.0.9.1:623", "no outlet is guessed");
     let half =
@@ -170,7 +171,7 @@ fn pcs_bmcs() {
     ] {
         let found = imported(
             device(agent, attributes).as_bytes(),
-            &Options { defaults: &[("bmc.ca", "PEM")], ..Options::default() },
+            &ImportOptions { defaults: &[("bmc.ca", "PEM")], ..ImportOptions::default() },
         );
         assert_eq!(places(&found.unwrap().0), expected);
     }
@@ -181,7 +182,8 @@ fn pcs_bmcs() {
 #[test]
 fn the_same_file_again_changes_nothing() {
     for text in [INSTACKENV, BIFROST, IRONIC, METAL3, PCS] {
-        let mut options = Options { defaults: &[("bmc.fingerprint", "AB")], ..Options::default() };
+        let mut options =
+            ImportOptions { defaults: &[("bmc.fingerprint", "AB")], ..ImportOptions::default() };
         let text = text.replace("******", "hunter2");
         options.known = imported(text.as_bytes(), &options).unwrap().0;
         assert!(options.known.nodes.iter().flat_map(|node| &node.fencing).all(|level| level.check().is_ok()));
@@ -209,18 +211,20 @@ fn redfish_addresses() {
         ("bmc: 'ilo5-redfish+https://b'", "redfish:https://b"),
         ("bmc: 'ilo5://b:443'", "ipmi:b:623"),
     ] {
-        let found =
-            imported(host(variables).as_bytes(), &Options { defaults: DEFAULTS, ..Options::default() });
+        let found = imported(
+            host(variables).as_bytes(),
+            &ImportOptions { defaults: DEFAULTS, ..ImportOptions::default() },
+        );
         assert_eq!(places(&found.unwrap().0), [format!("n1 {place}")]);
     }
-    for (variables, why) in [
+    for (variables, reason) in [
         ("bmc: 'https://b/redfish/v1/Managers/1'", "not a Redfish system"),
         ("bmc: 'https://b/login.html'", "not a Redfish system"),
         ("bmc: 'https://ha:hunter2@b'", "columns of their own"),
         ("bmc: 'ssh://b'", "unknown scheme"),
         ("bmc: 'http://b/redfish/v1/Systems/1', bmc_system: 2", "different bmc.system"),
     ] {
-        assert_has(&refusal(&host(variables)), &[why]);
+        assert_has(&refusal(&host(variables)), &[reason]);
     }
 }
 
@@ -235,9 +239,9 @@ fn a_bmc_never_becomes_the_probe() {
         host("bmc: 127.0.9.1, ansible_connection: local, probe: {icmp: 127.0.9.1}"),
         other,
     ] {
-        let (found, told) = of(&text);
+        let (found, report) = of(&text);
         assert!(found.nodes.iter().all(|node| node.probe.is_empty()), "{text}");
-        assert_has(&told, &["is not used as the probe", "nothing monitors"]);
+        assert_has(&report, &["is not used as the probe", "nothing monitors"]);
     }
     assert_has(
         &of(&host("bmc: b, ansible_host: localhost, ansible_connection: local")).1,
@@ -251,7 +255,8 @@ fn foreign_variables_are_passed_over() {
     let foreign = "bmc: {ip4: b, vendor: acme, name: bn1}, ports: {http: 80}, fencing: {enabled: true}, probe: {interval: 5}, host: x";
     assert_eq!(of(&host(foreign)).0, of(&host("bmc: b")).0);
     let templates = host("bmc: b, rack: '{{ r | upper }}'").replace("ha,", "'{{ user | mandatory }}',");
-    let options = Options { defaults: &[("bmc.user", "ha"), ("domains.rack", "r1")], ..Options::default() };
+    let options =
+        ImportOptions { defaults: &[("bmc.user", "ha"), ("domains.rack", "r1")], ..ImportOptions::default() };
     assert_eq!(imported(templates.as_bytes(), &options).unwrap().0, of(&host("bmc: b, rack: r1")).0);
 }
 
@@ -259,18 +264,18 @@ fn foreign_variables_are_passed_over() {
 fn rows_are_picked_by_a_column() {
     let sheet = "Name,BMC,BMC user,BMC pass,Status,Tags\nn1,b1,u,p,Active,\"db, ssd\"\nn2,b2,u,p,active,\nn3,?!,u,p,retired,db\n";
     let picked = |text: &str, conditions: &[&str]| {
-        let found = imported(text.as_bytes(), &Options { conditions, ..Options::default() });
-        found.map_or_else(|why| why, |(found, _)| values(&found, "name").join(" "))
+        let found = imported(text.as_bytes(), &ImportOptions { conditions, ..ImportOptions::default() });
+        found.map_or_else(|reason| reason, |(found, _)| values(&found, "name").join(" "))
     };
     assert_eq!(picked(sheet, &["status=ACTIVE"]), "n1 n2");
     assert_eq!(picked(sheet, &["Status!=retired,planned", "Tags=ssd"]), "n1");
     assert_eq!(picked(sheet, &["Tags="]), "n2");
     assert_eq!(picked(INSTACKENV, &["capabilities=profile:db"]), "db-1");
     assert_eq!(picked(METAL3, &["metadata.labels.role!=db"]), "db-2");
-    for (condition, why) in
+    for (condition, reason) in
         [("State=x", "choose from: Name"), ("Status=x", "leaves no row"), ("Status", "write COLUMN=")]
     {
-        assert_has(&picked(sheet, &[condition]), &[why]);
+        assert_has(&picked(sheet, &[condition]), &[reason]);
     }
 }
 
@@ -292,6 +297,9 @@ fn an_unknown_format_is_told_the_known_ones() {
 
 #[test]
 fn the_content_decides_over_the_extension() {
-    let text = Text::decode("hosts.yml".to_owned(), b"[db]\nn1 bmc=b1").unwrap();
-    assert_eq!(detect::read(&text, None, &Columns::parse(&[]).unwrap()).unwrap().unwrap().rows.len(), 1);
+    let text = InputText::decode("hosts.yml".to_owned(), b"[db]\nn1 bmc=b1").unwrap();
+    assert_eq!(
+        detect::read(&text, None, &ColumnOverrides::parse(&[]).unwrap()).unwrap().unwrap().rows.len(),
+        1
+    );
 }

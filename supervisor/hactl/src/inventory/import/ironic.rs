@@ -2,18 +2,20 @@
 //!
 //! Fields follow `tripleo_common/utils/nodes.py`, `bifrost/inventory.py` and `ironicclient/v1/resource_fields.py`.
 
-use super::columns::folded;
-use super::table::{Fields, Row, Table, fields};
+use super::columns::normalize_header;
+use super::table::{Fields, ImportRow, ImportTable, fields};
 use serde_json::Value;
 
 const MANAGED: &str = "Ironic may power a fenced server on again; import nodes that it still manages with `hactl openstack import`";
 /// The prefixes of `driver_info` fields that describe a BMC.
 const PROTOCOLS: [&str; 6] = ["redfish", "ipmi", "drac", "ilo", "irmc", "xclarity"];
 
-/// `None` if the file is none of the three.
-pub(super) fn read(trees: &[Value]) -> Option<Result<Table, String>> {
+/// Returns `None` if the file has none of the three formats.
+pub(super) fn read(trees: &[Value]) -> Option<Result<ImportTable, String>> {
     let has = |record: &Value, names: &[&str]| {
-        record.as_object().is_some_and(|it| it.keys().any(|key| names.contains(&folded(key).as_str())))
+        record
+            .as_object()
+            .is_some_and(|it| it.keys().any(|key| names.contains(&normalize_header(key).as_str())))
     };
     let is_node = |record: &Value| has(record, &["driverinfo", "provisionstate", "provisioningstate"]);
     let mut records: Vec<(Option<&str>, &Value)> = vec![];
@@ -33,19 +35,22 @@ pub(super) fn read(trees: &[Value]) -> Option<Result<Table, String>> {
     } else if any(&["driverinfo"]) {
         if records.iter().any(|(name, _)| name.is_some()) { "Bifrost inventory" } else { "Ironic node list" }
     } else if records.iter().any(|(_, record)| is_node(record)) {
-        let why = "this list of Ironic nodes has no BMCs; make it with `openstack baremetal node list --long -f json`";
-        return Some(Err(why.to_owned()));
+        let reason = "this list of Ironic nodes has no BMCs; make it with `openstack baremetal node list --long -f json`";
+        return Some(Err(reason.to_owned()));
     } else {
         return None;
     };
     let rows = (1..).zip(&records).map(|(number, (name, record))| row(number, *name, fields(record)));
-    Some(Table::of_records(format, key, rows).map(|table| Table { warning: Some(MANAGED), ..table }))
+    Some(
+        ImportTable::of_records(format, key, rows)
+            .map(|table| ImportTable { warning: Some(MANAGED), ..table }),
+    )
 }
 
-/// The protocol and the rest of a field like `driver_info.ipmi_address`. Old Bifrost files have them in `driver_info.power`.
+/// Splits a field like `driver_info.ipmi_address` into protocol and name. Old Bifrost files nest these in `driver_info.power`.
 fn bmc_field(path: &str) -> Option<(&str, &str)> {
     let field = match path.split_once('.') {
-        Some((table, field)) if folded(table) == "driverinfo" => field.trim_start_matches("power."),
+        Some((table, field)) if normalize_header(table) == "driverinfo" => field.trim_start_matches("power."),
         Some(_) => return None,
         None => path,
     };
@@ -53,7 +58,7 @@ fn bmc_field(path: &str) -> Option<(&str, &str)> {
 }
 
 fn key(path: &str) -> Option<&str> {
-    Some(match (bmc_field(path), folded(path).as_str()) {
+    Some(match (bmc_field(path), normalize_header(path).as_str()) {
         (Some((_, "addr" | "address" | "host")), _) => "bmc.address",
         (Some((_, "user" | "username")), _) => "bmc.user",
         (Some((_, "password")), _) => "bmc.password",
@@ -67,15 +72,15 @@ fn key(path: &str) -> Option<&str> {
     })
 }
 
-fn row(number: usize, listed_as: Option<&str>, mut fields: Fields) -> (Row, Fields) {
+fn row(number: usize, listed_as: Option<&str>, mut fields: Fields) -> (ImportRow, Fields) {
     let text = |name: &str| {
-        let (_, cell) = fields.iter().find(|(path, _)| folded(path) == name)?;
+        let (_, cell) = fields.iter().find(|(path, _)| normalize_header(path) == name)?;
         cell.clone().ok().filter(|text| !text.is_empty())
     };
     let name = text("name").or(listed_as.map(str::to_owned));
-    let mut row = Row {
-        place: name.as_ref().map_or(format!("node {number}"), |name| format!("node {name}")),
-        ..Row::default()
+    let mut row = ImportRow {
+        location: name.as_ref().map_or(format!("node {number}"), |name| format!("node {name}")),
+        ..ImportRow::default()
     };
     row.groups = text("hostgroups").iter().flat_map(|groups| groups.split(',')).map(str::to_owned).collect();
     let (driver, uuid) =
@@ -87,16 +92,16 @@ fn row(number: usize, listed_as: Option<&str>, mut fields: Fields) -> (Row, Fiel
     let has_address =
         |protocol: &&str| ["address", "host"].iter().any(|end| field((protocol, end)).is_some());
     let by_driver = PROTOCOLS.into_iter().find(|protocol| driver.contains(protocol));
-    // A node may have the fields of several protocols. A vendor's own is the last choice, for we do not speak it.
+    // A node may have fields for several protocols. Vendor protocols come last because they are unsupported.
     let protocol = match by_driver {
         Some("redfish" | "ipmi") => by_driver,
         Some(_) => PROTOCOLS.into_iter().find(has_address).or(by_driver),
         None => PROTOCOLS.into_iter().find(has_address).filter(|_| driver.is_empty()),
     };
     row.driver = protocol.filter(|protocol| ["redfish", "ipmi"].contains(protocol));
-    row.left_out = match protocol {
+    row.skip_reason = match protocol {
         None if !driver.is_empty() => Some(format!("its driver {driver:?} speaks neither IPMI nor Redfish")),
-        // The address is then the chassis's, and a power-off would hit the wrong machine.
+        // With bridging, the address belongs to the chassis, and a power-off would hit the wrong machine.
         Some("ipmi") if field(("ipmi", "bridging")).is_some_and(|it| !["no", "false"].contains(&it)) => {
             Some("it needs IPMI bridging".to_owned())
         }
@@ -106,7 +111,7 @@ fn row(number: usize, listed_as: Option<&str>, mut fields: Fields) -> (Row, Fiel
         }
         Some(_) | None => None,
     }
-    .map(|why| format!("{why}; describe it with a fence agent (docs/drivers/agent.md)"));
+    .map(|reason| format!("{reason}; describe it with a fence agent (docs/drivers/agent.md)"));
     row.name = name.or_else(|| {
         let address = field(("pm", "addr")).map(|address| address.rsplit("://").next().unwrap_or(address));
         let parts =

@@ -1,6 +1,6 @@
 //! Reads Metal3's BareMetalHosts, with their logins from the Secrets in the same file: manifests, or the output of `kubectl get`.
 
-use super::table::{Cell, Fields, Row, Table, fields};
+use super::table::{Cell, Fields, ImportRow, ImportTable, fields};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -9,11 +9,11 @@ const MANAGED: &str = "Metal3 powers a fenced host on again while it manages it;
 /// Far above any BMC's limit. Each host gets a copy.
 const LOGIN_BYTES_MAX: usize = 1024;
 
-/// By name, then by namespace.
+/// Credentials by Secret name, then by namespace.
 type Logins<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Fields>>;
 
 /// `None` if the file has no BareMetalHost.
-pub(super) fn read(trees: &[Value]) -> Option<Result<Table, String>> {
+pub(super) fn read(trees: &[Value]) -> Option<Result<ImportTable, String>> {
     let objects = trees.iter().flat_map(|tree| {
         let items = tree.get("items").unwrap_or(tree);
         items.as_array().map_or(std::slice::from_ref(items), Vec::as_slice)
@@ -29,8 +29,8 @@ pub(super) fn read(trees: &[Value]) -> Option<Result<Table, String>> {
     }
     let rows = of_kind("BareMetalHost").map(|host| row(host, &logins));
     Some(
-        Table::of_records("Metal3 BareMetalHosts", key, rows)
-            .map(|table| Table { warning: Some(MANAGED), ..table }),
+        ImportTable::of_records("Metal3 BareMetalHosts", key, rows)
+            .map(|table| ImportTable { warning: Some(MANAGED), ..table }),
     )
 }
 
@@ -49,10 +49,11 @@ fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn row(host: &Value, logins: &Logins<'_>) -> (Row, Fields) {
-    let mut row = Row { place: format!("host {}", text(host, "/metadata/name")), ..Row::default() };
+fn row(host: &Value, logins: &Logins<'_>) -> (ImportRow, Fields) {
+    let mut row =
+        ImportRow { location: format!("host {}", text(host, "/metadata/name")), ..ImportRow::default() };
     let (address, namespace) = (text(host, "/spec/bmc/address"), text(host, "/metadata/namespace"));
-    row.left_out = address.is_empty().then(|| "it has no spec.bmc.address".to_owned());
+    row.skip_reason = address.is_empty().then(|| "it has no spec.bmc.address".to_owned());
     row.driver = (!address.contains('/')).then_some("ipmi");
     // An object without a namespace gets the one that it is applied in.
     let login = logins.get(text(host, "/spec/bmc/credentialsName")).and_then(|all| {

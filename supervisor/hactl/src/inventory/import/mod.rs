@@ -1,7 +1,7 @@
-//! `hactl import`: a site's list of servers becomes nodes and instances.
+//! `hactl import`: converts a site's server list into nodes and instances.
 //!
-//! `detect` has each format read into a [`Table`]. `columns` says which key each column holds, `cells` reads the values, and
-//! `servers` lays them over the nodes that exist. Whatever could mean two things is named.
+//! `detect` parses each format into an [`ImportTable`], `columns` maps columns to keys, `cells` parses the values, and `servers` merges
+//! them into the existing nodes. Ambiguous input is reported.
 
 mod ansible;
 mod bmc;
@@ -20,29 +20,29 @@ mod table;
 mod tests;
 mod warnings;
 
-use super::formats::Text;
-use super::{LISTED_MAX, Route, edit, edits, printable, read_secret, tell, usage};
-use crate::args::Import;
-use crate::confirm::ask;
+use super::formats::InputText;
+use super::{ApplyMode, LISTED_MAX, edit, edits, print_stderr, printable, read_secret, usage};
+use crate::args::ImportArgs;
+use crate::confirm::prompt_line;
 use crate::render::{self, Screen};
-use crate::run::{Done, Failure, Session};
-use columns::{Columns, Meaning};
+use crate::run::{CliError, CliResult, Session};
+use columns::{ColumnMapping, ColumnOverrides};
 use policies::{Documents, first_of};
-use servers::Server;
+use servers::ImportedServer;
 use std::io::IsTerminal;
 use std::path::Path;
 use supervisor::client::ClientError;
-use table::{Row, Table};
+use table::{ImportRow, ImportTable};
 
-/// Five times the nodes that a cluster takes, for `--limit` and `--where` may pick from them.
+/// Five times a cluster's node limit, because `--limit` and `--where` may select a subset.
 const ROWS_MAX: usize = 50_000;
 
 impl Session {
-    pub(crate) async fn import(&self, import: Import) -> Done {
-        let Import { file, column, default, limit, conditions, yes, writing } = import;
-        let asks = !yes && std::io::stdin().is_terminal();
-        let text = Text::read(&file).map_err(usage)?;
-        let columns = Columns::parse(&column).map_err(usage)?;
+    pub(crate) async fn import(&self, import: ImportArgs) -> CliResult {
+        let ImportArgs { file, column, default, limit, conditions, yes, writing } = import;
+        let is_interactive = !yes && std::io::stdin().is_terminal();
+        let text = InputText::read(&file).map_err(usage)?;
+        let columns = ColumnOverrides::parse(&column).map_err(usage)?;
         let dir = file.parent().filter(|_| file != Path::new("-"));
         let Some(mut table) = detect::read(&text, dir, &columns).map_err(usage)? else {
             if !(column.is_empty() && default.is_empty() && limit.is_empty() && conditions.is_empty()) {
@@ -51,99 +51,100 @@ impl Session {
                 ));
             }
             let documents = text.documents().map_err(usage)?;
-            if asks && !writing.dry_run {
-                self.confirm_import(&documents, Route::Apply).await?;
+            if is_interactive && !writing.dry_run {
+                self.confirm_import(&documents, ApplyMode::Apply).await?;
             }
             return self.replace(documents, writing).await;
         };
-        let mut meanings = columns.meanings(&table).map_err(usage)?;
-        table.limit(&meanings, &limit).map_err(usage)?;
-        conditions.iter().try_for_each(|condition| table.pick(condition)).map_err(usage)?;
-        let left_out = table.leave_out();
-        if asks {
-            ask_unclear(&table, &mut meanings)?;
+        let mut mappings = columns.mappings(&table).map_err(usage)?;
+        table.limit(&mappings, &limit).map_err(usage)?;
+        conditions.iter().try_for_each(|condition| table.filter_rows(condition)).map_err(usage)?;
+        let left_out = table.remove_skipped();
+        if is_interactive {
+            prompt_unclear_columns(&table, &mut mappings)?;
         }
-        tell(&format!(
+        print_stderr(&format!(
             "{}: {}, {}\n{}{left_out}",
             text.file,
             table.format,
             text.encoding.name(),
-            table.understood(&meanings)
+            table.mapping_report(&mappings)
         ))?;
         let defaults = edits(&default)?;
-        let known = self.exported("node,instance", true).await?;
-        let failed = |mistakes: Vec<String>| {
+        let existing = self.exported("node,instance", true).await?;
+        let failed = |errors: Vec<String>| {
             usage(format!(
                 "{}: nothing was imported\n  {}",
                 text.file,
-                first_of(mistakes, LISTED_MAX).join("\n  ")
+                first_of(errors, LISTED_MAX).join("\n  ")
             ))
         };
         let mut servers =
-            servers::read(&table, &meanings, &defaults, &known, text.is_unicode()).map_err(failed)?;
+            servers::read(&table, &mappings, &defaults, &existing, text.is_unicode()).map_err(failed)?;
         servers::fill(&mut servers, &defaults).map_err(usage)?;
-        if asks {
-            ask_missing(&mut servers)?;
+        if is_interactive {
+            prompt_missing_keys(&mut servers)?;
         }
-        let (amending, warnings) = servers::documents(servers, &known).map_err(failed)?;
-        tell(&warnings)?;
-        if asks && !writing.dry_run {
-            self.confirm_import(&amending.documents, Route::Amend).await?;
+        let (amending, warnings) = servers::documents(servers, &existing).map_err(failed)?;
+        print_stderr(&warnings)?;
+        if is_interactive && !writing.dry_run {
+            self.confirm_import(&amending.documents, ApplyMode::Amend).await?;
         }
         self.amend(amending, writing).await
     }
 
-    async fn confirm_import(&self, documents: &Documents, route: Route) -> Result<(), Failure> {
-        // Forced, because the real request asks about lost coverage.
-        let tried = self.dry_run(documents.clone(), route, true).await?;
-        tell(&render::diff(
-            &tried.objects,
+    async fn confirm_import(&self, documents: &Documents, route: ApplyMode) -> Result<(), CliError> {
+        // Force the dry run, because the real request prompts about lost coverage.
+        let preview = self.dry_run(documents.clone(), route, true).await?;
+        print_stderr(&render::diff(
+            &preview.objects,
             " (dry run)",
             &Screen { colour: false, ..self.printer.screen() },
         ))?;
-        match tried.refused {
+        match preview.refused {
             Some(problem) => Err(ClientError::Refused(problem).into()),
-            None if agrees("Import this?")? => Ok(()),
-            None => Err(Failure::Ended("nothing was imported".to_owned())),
+            None if prompt_yes_no("Import this?")? => Ok(()),
+            None => Err(CliError::Ended("nothing was imported".to_owned())),
         }
     }
 }
 
-fn agrees(question: &str) -> Result<bool, Failure> {
-    Ok(["y", "yes"].contains(&ask(&format!("{} [y/N] ", printable(question)))?.to_lowercase().as_str()))
+fn prompt_yes_no(question: &str) -> Result<bool, CliError> {
+    Ok(["y", "yes"]
+        .contains(&prompt_line(&format!("{} [y/N] ", printable(question)))?.to_lowercase().as_str()))
 }
 
-fn ask_unclear(table: &Table, meanings: &mut [Meaning]) -> Result<(), Failure> {
-    for (header, meaning) in table.headers.iter().zip(meanings) {
-        if let Meaning::Unclear(key) = *meaning {
-            let holds = agrees(&format!("Does column {header:?} hold {key}?"))?;
-            *meaning = if holds { Meaning::Key(key.to_owned()) } else { Meaning::Unused };
+fn prompt_unclear_columns(table: &ImportTable, mappings: &mut [ColumnMapping]) -> Result<(), CliError> {
+    for (header, mapping) in table.headers.iter().zip(mappings) {
+        if let ColumnMapping::Unclear(key) = *mapping {
+            let holds = prompt_yes_no(&format!("Does column {header:?} hold {key}?"))?;
+            *mapping = if holds { ColumnMapping::Key(key.to_owned()) } else { ColumnMapping::Unused };
         }
     }
     Ok(())
 }
 
-/// An empty answer for one node ends the questions; what is still missing is reported later.
-fn ask_missing(servers: &mut [Server]) -> Result<(), Failure> {
+/// Prompts for missing keys. Empty input for a node stops the prompts; keys still missing are reported later.
+fn prompt_missing_keys(servers: &mut [ImportedServer]) -> Result<(), CliError> {
     for (key, may_be_shared) in servers::REQUIRED {
-        let ask = if edit::is_secret(key) { read_secret } else { ask };
+        let prompt = if edit::is_secret(key) { read_secret } else { prompt_line };
         let lacking: Vec<_> = servers.iter_mut().filter(|server| server.lacks(key)).collect();
         let shared = match lacking.len() {
             count @ 2.. if may_be_shared => {
-                ask(&format!("{key} of {count} nodes (Enter to give one for each): "))?
+                prompt(&format!("{key} of {count} nodes (Enter to give one for each): "))?
             }
             _ => String::new(),
         };
         for server in lacking {
-            let answer = if shared.is_empty() {
-                ask(&format!("{key} of {}: ", server.node.name))?
+            let input = if shared.is_empty() {
+                prompt(&format!("{key} of {}: ", server.node.name))?
             } else {
                 shared.clone()
             };
-            if answer.is_empty() {
+            if input.is_empty() {
                 return Ok(());
             }
-            server.values.insert(key.to_owned(), answer);
+            server.values.insert(key.to_owned(), input);
         }
     }
     Ok(())

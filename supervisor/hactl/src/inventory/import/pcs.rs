@@ -4,36 +4,36 @@
 //! attributes on one line, later one on each.
 
 use super::ROWS_MAX;
-use super::table::{Cell, Fields, Row, Table};
+use super::table::{Cell, Fields, ImportRow, ImportTable};
 use policies::{PORT_AGENTS, POWER_AGENTS, current_agent_parameter, is_agent_parameter, is_agent_secret};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MANAGED: &str = "Pacemaker fences these nodes too; turn its fencing off before you arm this cluster";
-/// `fence_ipmilan` and the names that it also goes by.
+/// `fence_ipmilan` and its aliases.
 const IPMI_AGENTS: [&str; 7] = ["ipmilan", "ipmilanplus", "idrac", "ilo3", "ilo4", "ilo5", "imm"];
-/// These are known to switch no power supply.
+/// Agents that are known not to switch power.
 const POWERLESS_AGENTS: [&str; 6] = ["heuristics_ping", "kdump", "mpath", "sbd", "scsi", "watchdog"];
-/// Attributes of a device, and the devices of a node, and the bytes of a value. Each node gets a copy of its devices.
+/// Limits on attributes per device, devices per node and bytes per value. Each node gets a copy of its devices.
 const ATTRIBUTES_MAX: usize = 64;
 const DEVICES_MAX: usize = 16;
 const VALUE_BYTES_MAX: usize = 256;
-/// So that `fencing.N` sorts as text.
+/// One digit, so that `fencing.N` keys sort correctly as text.
 const LEVELS_MAX: usize = 9;
 
 #[derive(Default)]
-struct Device<'a> {
+struct PcsDevice<'a> {
     agent: &'a str,
-    /// By their current names.
+    /// Keyed by the current (not deprecated) parameter name.
     attributes: BTreeMap<&'a str, Cell>,
     is_disabled: bool,
-    /// The nodes that it fences, each with what `pcmk_host_map` calls it.
+    /// The nodes that it fences, each with its plugs from `pcmk_host_map`.
     hosts: BTreeMap<String, Option<String>>,
 }
 
 #[derive(Default)]
-struct Config<'a> {
-    devices: BTreeMap<&'a str, Device<'a>>,
-    /// By node, then by level.
+struct PcsConfig<'a> {
+    devices: BTreeMap<&'a str, PcsDevice<'a>>,
+    /// Device ids by node, then by level.
     levels: BTreeMap<&'a str, BTreeMap<u32, Vec<&'a str>>>,
     notes: Vec<String>,
 }
@@ -44,7 +44,7 @@ pub(super) fn resource(line: &str) -> Option<(&str, &str)> {
     Some((id, rest.split_once(')')?.0))
 }
 
-pub(super) fn read(text: &str) -> Result<Table, String> {
+pub(super) fn read(text: &str) -> Result<ImportTable, String> {
     let mut config = parse(text)?;
     let mut nodes: BTreeMap<&str, Vec<&str>> = config.levels.keys().map(|node| (*node, vec![])).collect();
     let in_levels = BTreeSet::from_iter(config.levels.values().flat_map(BTreeMap::values).flatten());
@@ -58,8 +58,8 @@ pub(super) fn read(text: &str) -> Result<Table, String> {
         }
     }
     let rows = nodes.iter().map(|(node, devices)| config.row(node, devices));
-    let table = Table::of_records("pcs stonith config", key, rows)?;
-    Ok(Table { notes: config.notes.clone(), warning: Some(MANAGED), ..table })
+    let table = ImportTable::of_records("pcs stonith config", key, rows)?;
+    Ok(ImportTable { notes: config.notes.clone(), warning: Some(MANAGED), ..table })
 }
 
 /// The columns are named after the keys.
@@ -67,8 +67,8 @@ fn key(header: &str) -> Option<&str> {
     (header != "agent").then_some(header)
 }
 
-fn parse(text: &str) -> Result<Config<'_>, String> {
-    let mut config = Config::default();
+fn parse(text: &str) -> Result<PcsConfig<'_>, String> {
+    let mut config = PcsConfig::default();
     let (mut id, mut section, mut target) = (None, "", None);
     let separator = if text.contains('\n') { '\n' } else { '\r' };
     for (number, line) in (1usize..).zip(text.split(separator).map(str::trim)) {
@@ -85,7 +85,7 @@ fn parse(text: &str) -> Result<Config<'_>, String> {
         }
         match (section, id.and_then(|id| config.devices.get_mut(id))) {
             ("Attributes" | "Secret Attributes", Some(device)) => {
-                device.add(rest).map_err(|why| format!("line {number}: {why}"))?;
+                device.add(rest).map_err(|reason| format!("line {number}: {reason}"))?;
             }
             ("Meta Attrs" | "Meta Attributes", Some(device)) => {
                 device.is_disabled |= rest.to_lowercase().contains("target-role=stopped");
@@ -93,7 +93,7 @@ fn parse(text: &str) -> Result<Config<'_>, String> {
             _ if titled.is_none() => {}
             ("Resource", _) => {
                 id = resource(line).map(|(id, agent)| {
-                    config.devices.insert(id, Device { agent, ..Device::default() });
+                    config.devices.insert(id, PcsDevice { agent, ..PcsDevice::default() });
                     id
                 });
             }
@@ -109,7 +109,7 @@ fn parse(text: &str) -> Result<Config<'_>, String> {
             _ => id = id.filter(|_| !section.starts_with(char::is_uppercase)),
         }
     }
-    config.devices.values_mut().for_each(Device::find_hosts);
+    config.devices.values_mut().for_each(PcsDevice::find_hosts);
     Ok(config)
 }
 
@@ -117,7 +117,7 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
 }
 
-/// The first value and what follows it. pcs quotes a value only if it has a blank or a `=`; other quotes belong to it.
+/// Splits off the first value. pcs quotes a value only if it contains a space or `=`; other quotes are part of the value.
 fn value(text: &str, is_secret: bool) -> (Cell, &str) {
     let quoted = ['"', '\''].into_iter().find_map(|quote| {
         let inner = text.strip_prefix(quote)?;
@@ -138,10 +138,10 @@ fn value(text: &str, is_secret: bool) -> (Cell, &str) {
     }
 }
 
-impl<'a> Device<'a> {
+impl<'a> PcsDevice<'a> {
     fn add(&mut self, mut line: &'a str) -> Result<(), String> {
         while let Some((before, rest)) = line.split_once('=') {
-            // The id of the set may stand before the first name.
+            // The attribute set's id may precede the first name.
             let name = current_agent_parameter(before.rsplit(' ').next().unwrap_or(before));
             let (mut cell, rest) = value(rest, is_agent_secret(name));
             match &cell {
@@ -187,7 +187,7 @@ impl<'a> Device<'a> {
         IPMI_AGENTS.contains(&self.kind()) || self.kind() == "redfish"
     }
 
-    /// Whether the node may keep its power unless this device switches too.
+    /// Whether this device may switch one of the node's power supplies.
     fn may_be_supply(&self) -> bool {
         let is_port = PORT_AGENTS.split(' ').any(|it| it == self.kind());
         !self.is_bmc() && !is_port && !POWERLESS_AGENTS.contains(&self.kind())
@@ -264,29 +264,31 @@ impl<'a> Device<'a> {
 
     /// Names of attributes that the driver `agent` does not pass on.
     fn dropped(&self) -> Vec<&str> {
-        let is_kept =
+        let is_supported =
             |name: &str| name.starts_with("pcmk_") || is_agent_secret(name) || is_agent_parameter(name);
-        self.attributes.keys().copied().filter(|name| !is_kept(name) && is_name(name)).collect()
+        self.attributes.keys().copied().filter(|name| !is_supported(name) && is_name(name)).collect()
     }
 }
 
-impl Config<'_> {
-    /// The node's levels, without those that cannot be used. Half of a level would leave a power supply on.
-    fn levels_of(&self, node: &str, own: &[&str], warnings: &mut Vec<String>) -> Vec<Vec<&Device<'_>>> {
+impl PcsConfig<'_> {
+    /// Returns the node's usable levels. A level with an unusable device is dropped, because it would leave a power supply on.
+    fn levels_of(&self, node: &str, own: &[&str], warnings: &mut Vec<String>) -> Vec<Vec<&PcsDevice<'_>>> {
         let mut usable = |id: &str| {
             let device = self.devices.get(id);
-            let why = device.map_or(Some("the file does not describe it".to_owned()), |it| it.unusable(node));
-            warnings.extend(why.as_ref().map(|why| format!("the level with {id} is left out: {why}")));
-            device.filter(|_| why.is_none())
+            let reason =
+                device.map_or(Some("the file does not describe it".to_owned()), |it| it.unusable(node));
+            warnings
+                .extend(reason.as_ref().map(|reason| format!("the level with {id} is left out: {reason}")));
+            device.filter(|_| reason.is_none())
         };
         if let Some(levels) = self.levels.get(node) {
             return levels.values().filter_map(|ids| ids.iter().map(|id| usable(id)).collect()).collect();
         }
-        let is_supply = |id: &&str| self.devices.get(id).is_some_and(Device::may_be_supply);
+        let is_supply = |id: &&str| self.devices.get(id).is_some_and(PcsDevice::may_be_supply);
         let (others, alone): (Vec<&str>, Vec<&str>) = own.iter().copied().partition(is_supply);
         let bmcs = Vec::from_iter(alone.into_iter().filter_map(&mut usable));
         let others = others.into_iter().map(usable).collect::<Option<Vec<_>>>().unwrap_or_default();
-        let is_unassigned = |(_, it): &(&&str, &Device)| it.hosts.is_empty() && it.may_be_supply();
+        let is_unassigned = |(_, it): &(&&str, &PcsDevice)| it.hosts.is_empty() && it.may_be_supply();
         if let Some((id, _)) = self.devices.iter().find(is_unassigned).filter(|_| !others.is_empty()) {
             warnings
                 .push(format!("{id} names no nodes; if it feeds this one too, add it to the fencing level"));
@@ -297,16 +299,16 @@ impl Config<'_> {
         bmcs.into_iter().map(|bmc| vec![bmc]).chain([others]).filter(|level| !level.is_empty()).collect()
     }
 
-    fn row(&self, node: &str, own: &[&str]) -> (Row, Fields) {
-        let mut row = Row { place: format!("node {node}"), ..Row::default() };
+    fn row(&self, node: &str, own: &[&str]) -> (ImportRow, Fields) {
+        let mut row = ImportRow { location: format!("node {node}"), ..ImportRow::default() };
         let mut fields = Fields::from([("name".to_owned(), Ok(node.to_owned()))]);
         let mut levels = self.levels_of(node, own, &mut row.warnings);
         if levels.is_empty() {
-            row.left_out = Some(std::mem::take(&mut row.warnings).join("; "));
+            row.skip_reason = Some(std::mem::take(&mut row.warnings).join("; "));
         } else if levels.len() > LEVELS_MAX || levels.iter().flatten().count() > DEVICES_MAX {
-            row.left_out = Some(format!("it has more than {LEVELS_MAX} levels or {DEVICES_MAX} devices"));
+            row.skip_reason = Some(format!("it has more than {LEVELS_MAX} levels or {DEVICES_MAX} devices"));
         }
-        if row.left_out.is_some() {
+        if row.skip_reason.is_some() {
             return (row, fields);
         }
         let agents = Vec::from_iter(levels.iter().flatten().map(|device| device.agent));

@@ -1,18 +1,18 @@
-//! Lays the rows of a table over the nodes that exist. An import adds and changes keys; it removes none.
+//! Merges the rows of a table into the existing nodes. An import adds and changes keys but never removes them.
 
 use super::cells::{self, SSH_PORT, bracketed, with_port};
-use super::columns::{Meaning, folded};
-use super::warnings::Warnings;
-use super::{Row, Table};
-use crate::inventory::edit::{self, Edit};
+use super::columns::{ColumnMapping, normalize_header};
+use super::warnings::ImportWarnings;
+use super::{ImportRow, ImportTable};
+use crate::inventory::edit::{self, KeyEdit};
 use crate::inventory::listed;
 use policies::{Documents, Instance, Node};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeMap;
-use supervisor::api::Amending;
+use supervisor::api::AmendRequest;
 
-/// What a BMC needs, and whether one answer may serve several nodes.
+/// The keys that a BMC requires, and whether one prompted value may apply to several nodes.
 pub(super) const REQUIRED: [(&str, bool); 4] =
     [("bmc.address", false), ("bmc.user", true), ("bmc.password", true), ("bmc.fingerprint", false)];
 const IPMI_PORT: &str = "623";
@@ -20,51 +20,51 @@ const IPMI_PORT: &str = "623";
 const REDFISH_KEYS: [&str; 3] = ["bmc.system", "bmc.fingerprint", "bmc.ca"];
 const IPMI_KEYS: [&str; 2] = ["bmc.cipher_suite", "bmc.console"];
 
-pub(super) struct Server {
-    place: String,
-    /// As the cluster has it, or only a name.
+pub(super) struct ImportedServer {
+    location: String,
+    /// The existing node, or a new one that has only a name.
     pub(super) node: Node,
     is_new: bool,
-    /// By key.
+    /// The imported values, by key.
     pub(super) values: BTreeMap<String, String>,
     default_policy: Option<String>,
-    /// The column of the BMC's address says IPMI.
+    /// Whether the header of the BMC address column mentions IPMI.
     names_ipmi: bool,
     warnings: Vec<String>,
 }
 
 pub(super) fn read(
-    table: &Table,
-    meanings: &[Meaning],
-    defaults: &[Edit],
+    table: &ImportTable,
+    mappings: &[ColumnMapping],
+    defaults: &[KeyEdit],
     known: &Documents,
     is_unicode: bool,
-) -> Result<Vec<Server>, Vec<String>> {
+) -> Result<Vec<ImportedServer>, Vec<String>> {
     let known: BTreeMap<_, _> = known.nodes.iter().map(|node| (node.name.as_str(), node)).collect();
-    let (mut servers, mut mistakes) = (vec![], vec![]);
+    let (mut servers, mut errors) = (vec![], vec![]);
     let mut seen = BTreeMap::new();
     for row in &table.rows {
-        let place = &row.place;
-        let mut values = match values(row, &table.headers, meanings, defaults, is_unicode) {
+        let location = &row.location;
+        let mut values = match values(row, &table.headers, mappings, defaults, is_unicode) {
             Ok(values) => values,
             Err(found) => {
-                mistakes.extend(found);
+                errors.extend(found);
                 continue;
             }
         };
         for (key, value) in &values {
             let (first, spelling) =
-                seen.entry((key.clone(), value.to_lowercase())).or_insert((place, value.clone()));
-            if *first != place && ["name", "instance"].contains(&key.as_str()) {
-                mistakes.push(format!("{place} has the same {key} as {first}; each needs its own"));
+                seen.entry((key.clone(), value.to_lowercase())).or_insert((location, value.clone()));
+            if *first != location && ["name", "instance"].contains(&key.as_str()) {
+                errors.push(format!("{location} has the same {key} as {first}; each needs its own"));
             } else if spelling != value && key.starts_with("domains.") {
-                mistakes.push(format!(
-                    "{place}: {key} differs from {first} only in case; use the same spelling for both"
+                errors.push(format!(
+                    "{location}: {key} differs from {first} only in case; use the same spelling for both"
                 ));
             }
         }
         let Some(name) = values.remove("name") else {
-            mistakes.push(format!("{place} has no server name; fill it in or delete the row"));
+            errors.push(format!("{location} has no server name; fill it in or delete the row"));
             continue;
         };
         let old = known.get(name.as_str());
@@ -80,12 +80,12 @@ pub(super) fn read(
             values.entry("bmc.driver".to_owned()).or_insert_with(|| driver.to_owned());
         }
         let names_ipmi = row.cells.keys().any(|column| {
-            meanings.get(*column).and_then(Meaning::key) == Some("bmc.address")
-                && table.headers.get(*column).is_some_and(|header| folded(header).contains("ipmi"))
+            mappings.get(*column).and_then(ColumnMapping::key) == Some("bmc.address")
+                && table.headers.get(*column).is_some_and(|header| normalize_header(header).contains("ipmi"))
         });
         match old.map_or_else(|| object(&json!({ "name": name })), |old| Ok((*old).clone())) {
-            Ok(node) => servers.push(Server {
-                place: place.clone(),
+            Ok(node) => servers.push(ImportedServer {
+                location: location.clone(),
                 node,
                 is_new: old.is_none(),
                 values,
@@ -93,39 +93,42 @@ pub(super) fn read(
                 names_ipmi,
                 warnings,
             }),
-            Err(why) => mistakes.push(format!("{place}: {why}")),
+            Err(reason) => errors.push(format!("{location}: {reason}")),
         }
     }
     if table.rows.is_empty() {
-        mistakes
-            .push("it lists no servers that can be imported; check that this is the right file".to_owned());
+        errors.push("it lists no servers that can be imported; check that this is the right file".to_owned());
     }
-    if mistakes.is_empty() { Ok(servers) } else { Err(mistakes) }
+    if errors.is_empty() { Ok(servers) } else { Err(errors) }
 }
 
 fn values(
-    row: &Row,
+    row: &ImportRow,
     headers: &[String],
-    meanings: &[Meaning],
-    defaults: &[Edit],
+    mappings: &[ColumnMapping],
+    defaults: &[KeyEdit],
     is_unicode: bool,
 ) -> Result<BTreeMap<String, String>, Vec<String>> {
-    let (mut values, mut mistakes) = (BTreeMap::new(), vec![]);
+    let (mut values, mut errors) = (BTreeMap::new(), vec![]);
     for (column, cell) in &row.cells {
-        let (Some(header), Some(Meaning::Key(key))) = (headers.get(*column), meanings.get(*column)) else {
+        let (Some(header), Some(ColumnMapping::Key(key))) = (headers.get(*column), mappings.get(*column))
+        else {
             continue;
         };
-        let mut mistake = |why: &str| mistakes.push(format!("{}, column {header:?}: {why}", row.place));
+        let mut mistake =
+            |reason: &str| errors.push(format!("{}, column {header:?}: {reason}", row.location));
         let is_given_otherwise =
             ["bmc.user", "bmc.password"].contains(&key.as_str()) || defaults.iter().any(|it| it.key == *key);
         let found = match cell.as_ref().map(|cell| cells::keys(key, header, cell)) {
             Err(_) if is_given_otherwise => continue,
-            Err(why) => Err(format!("it {why}; write one plain value, or add --column '{header}=ignore'")),
-            Ok(Err(why)) if key == "name" || key.starts_with("bmc.") => Err(why.to_owned()),
-            Ok(Err(why)) => Err(format!("{why}, or add --column '{header}=ignore'")),
+            Err(reason) => {
+                Err(format!("it {reason}; write one plain value, or add --column '{header}=ignore'"))
+            }
+            Ok(Err(reason)) if key == "name" || key.starts_with("bmc.") => Err(reason.to_owned()),
+            Ok(Err(reason)) => Err(format!("{reason}, or add --column '{header}=ignore'")),
             Ok(Ok(found)) => Ok(found),
         };
-        for (key, value) in found.inspect_err(|why| mistake(why)).unwrap_or_default() {
+        for (key, value) in found.inspect_err(|reason| mistake(reason)).unwrap_or_default() {
             if !is_unicode && !value.is_ascii() && edit::is_secret(key) {
                 mistake("its letters depend on the file's code page; save the file as UTF-8");
             }
@@ -141,20 +144,20 @@ fn values(
     if let Some(name) = row.name.as_ref().filter(|_| !values.contains_key("name")) {
         values.insert("name".to_owned(), name.to_lowercase());
     }
-    if mistakes.is_empty() { Ok(values) } else { Err(mistakes) }
+    if errors.is_empty() { Ok(values) } else { Err(errors) }
 }
 
-pub(super) fn fill(servers: &mut [Server], defaults: &[Edit]) -> Result<(), String> {
+pub(super) fn fill(servers: &mut [ImportedServer], defaults: &[KeyEdit]) -> Result<(), String> {
     // The driver and the address decide which of the other keys apply.
     let (last, first): (Vec<_>, Vec<_>) =
         defaults.iter().partition(|it| REDFISH_KEYS.contains(&it.key.as_str()));
-    for Edit { key, value } in first.into_iter().chain(last) {
+    for KeyEdit { key, value } in first.into_iter().chain(last) {
         let value = value.as_ref().ok_or("an import cannot remove keys; use `hactl node set NODE KEY-`")?;
         for server in servers.iter_mut().filter(|server| server.get(key).is_none()) {
             match key.as_str() {
                 "policy" => server.default_policy = Some(value.clone()),
                 "bmc.port" if !server.is_new => {}
-                // These are meant for the BMCs that need them.
+                // These defaults apply only to the BMCs that need them.
                 "bmc.system" if !server.is_redfish() => {}
                 "bmc.ca" | "bmc.fingerprint" if !server.lacks_trust() => {}
                 _ => drop(server.values.insert(key.clone(), value.clone())),
@@ -164,9 +167,12 @@ pub(super) fn fill(servers: &mut [Server], defaults: &[Edit]) -> Result<(), Stri
     Ok(())
 }
 
-/// The change, and the warnings about it.
-pub(super) fn documents(servers: Vec<Server>, known: &Documents) -> Result<(Amending, String), Vec<String>> {
-    let mut mistakes = vec![];
+/// Returns the inventory change and its warnings.
+pub(super) fn documents(
+    servers: Vec<ImportedServer>,
+    known: &Documents,
+) -> Result<(AmendRequest, String), Vec<String>> {
+    let mut errors = vec![];
     for (key, may_be_shared) in REQUIRED {
         let lacking =
             listed(servers.iter().filter(|server| server.lacks(key)).map(|server| &server.node.name));
@@ -178,27 +184,30 @@ pub(super) fn documents(servers: Vec<Server>, known: &Documents) -> Result<(Amen
             }
             false => "choose other hosts with --limit or --where".to_owned(),
         };
-        mistakes.extend(lacking.map(|nodes| {
+        errors.extend(lacking.map(|nodes| {
             format!("{key} is missing for {nodes}; fill it in, name its column with --column, or {other_way}")
         }));
     }
-    if !mistakes.is_empty() {
-        return Err(mistakes);
+    if !errors.is_empty() {
+        return Err(errors);
     }
     let instances = known.instances.iter().map(|instance| (instance.name.as_str(), instance)).collect();
-    let (mut amending, mut warnings) = (Amending::default(), Warnings::default());
+    let (mut amending, mut warnings) = (AmendRequest::default(), ImportWarnings::default());
     for mut server in servers {
-        mistakes.extend(
-            server.add_to(&mut amending, &instances).err().map(|why| format!("{}: {why}", server.place)),
+        errors.extend(
+            server
+                .add_to(&mut amending, &instances)
+                .err()
+                .map(|reason| format!("{}: {reason}", server.location)),
         );
         server.warnings.into_iter().for_each(|text| warnings.add(&server.node.name, text));
     }
     warnings.drop_bmc_probes(&mut amending.documents, known);
     let warnings = warnings.text(&amending);
-    if mistakes.is_empty() { Ok((amending, warnings)) } else { Err(mistakes) }
+    if errors.is_empty() { Ok((amending, warnings)) } else { Err(errors) }
 }
 
-impl Server {
+impl ImportedServer {
     fn get(&self, key: &str) -> Option<String> {
         self.values.get(key).cloned().or_else(|| edit::get(&self.node, key))
     }
@@ -238,12 +247,12 @@ impl Server {
 
     fn add_to(
         &mut self,
-        Amending { before, documents }: &mut Amending,
+        AmendRequest { before, documents }: &mut AmendRequest,
         instances: &BTreeMap<&str, &Instance>,
     ) -> Result<(), String> {
         let policy = self.values.remove("policy");
         let service = self.values.extract_if(.., |key, _| key.starts_with("instance."));
-        let service = Vec::from_iter(service.map(|(key, value)| Edit {
+        let service = Vec::from_iter(service.map(|(key, value)| KeyEdit {
             key: key.trim_start_matches("instance.").to_owned(),
             value: Some(value),
         }));
@@ -259,7 +268,7 @@ impl Server {
                 None => new,
             };
             documents.instances.push(edit::edited_instance(&instance, &service)?);
-        } else if let Some(Edit { key, .. }) = service.first() {
+        } else if let Some(KeyEdit { key, .. }) = service.first() {
             return Err(format!("it has instance.{key}, but no instance; name one in a column `instance`"));
         }
         self.check_drivers()?;
@@ -270,14 +279,14 @@ impl Server {
         let edits: Vec<_> = self
             .values
             .iter()
-            .map(|(key, value)| Edit { key: key.clone(), value: Some(value.clone()) })
+            .map(|(key, value)| KeyEdit { key: key.clone(), value: Some(value.clone()) })
             .collect();
         documents.nodes.push(edit::edited(&self.node, &edits)?);
         before.nodes.extend((!self.is_new).then(|| self.node.clone()));
         Ok(())
     }
 
-    /// Another driver has other keys, and an import removes none.
+    /// Rejects a change of driver, which would require removing the old driver's keys.
     fn check_drivers(&self) -> Result<(), String> {
         for (key, new) in self.values.iter().filter(|(key, _)| key.ends_with(".driver")) {
             if let Some(old) = edit::get(&self.node, key).filter(|old| old != new) {
@@ -322,7 +331,7 @@ impl Server {
         Ok(())
     }
 
-    /// A file that names the host that the node already has leaves its scheme and port alone.
+    /// Sets an address. If the host is unchanged, keeps the node's existing scheme and port.
     fn set_address(&mut self, key: &str, given: &str, complete: String) {
         let is_same = |old: &str| {
             old == given
@@ -340,5 +349,5 @@ impl Server {
 
 fn object<T: DeserializeOwned>(value: &serde_json::Value) -> Result<T, String> {
     serde_json::from_slice(value.to_string().as_bytes())
-        .map_err(|error| crate::inventory::formats::explained(&error.to_string()))
+        .map_err(|error| crate::inventory::formats::explain_parse_error(&error.to_string()))
 }

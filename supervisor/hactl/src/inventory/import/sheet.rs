@@ -1,31 +1,32 @@
 //! Reads CSV as spreadsheets save it. The header row and the separator are those that give the most known column names.
 
-use super::columns::{Columns, Meaning, Naming, folded};
-use super::{ROWS_MAX, Row, Table};
+use super::columns::{ColumnMapping, ColumnOverrides, HeaderStyle, normalize_header};
+use super::{ImportRow, ImportTable, ROWS_MAX};
 
 const SEPARATORS: [(u8, &str); 4] = [(b',', "commas"), (b';', "semicolons"), (b'\t', "tabs"), (b'|', "bars")];
-/// Rows in which the header is looked for.
+/// Maximum number of rows searched for the header.
 const TITLE_ROWS_MAX: usize = 50;
-/// As many as Excel has.
+/// Excel's column limit.
 const COLUMNS_MAX: usize = 16_384;
-/// Appended as a last row. A quote that is never closed swallows it, along with the rows before it. No text holds it.
+/// Sentinel appended as the last row to detect an unclosed quote, which would consume it. Input text never contains NUL.
 const END: &str = "\0";
 
-/// The line on which it begins, and its cells.
-type Record = (u64, Vec<String>);
+/// A record's first line number and its cells.
+type CsvRecord = (u64, Vec<String>);
 
-/// `None` if no row is a header with a column of names.
-pub(super) fn read(text: &str, columns: &Columns) -> Result<Option<Table>, String> {
+/// Returns `None` if there is no header row with a name column.
+pub(super) fn read(text: &str, columns: &ColumnOverrides) -> Result<Option<ImportTable>, String> {
     let text = format!("{}\n{END}\n", text.replace("\r\n", "\n").replace('\r', "\n"));
     let mut best = (0, 0, b',', "");
     for (separator, word) in SEPARATORS {
         for (at, (_, cells)) in records(&text, separator, TITLE_ROWS_MAX)?.iter().enumerate() {
             let known: Vec<_> = cells
                 .iter()
-                .map(|cell| columns.meaning(cell, Naming::People))
-                .filter(|it| *it != Meaning::Unused)
+                .map(|cell| columns.mapping(cell, HeaderStyle::FreeForm))
+                .filter(|it| *it != ColumnMapping::Unused)
                 .collect();
-            let has_name = known.iter().any(|it| it.key() == Some("name") || *it == Meaning::Unclear("name"));
+            let has_name =
+                known.iter().any(|it| it.key() == Some("name") || *it == ColumnMapping::Unclear("name"));
             let score = known.len() * 2 + usize::from(cells.len() > 1);
             if has_name && score > best.0 {
                 best = (score, at, separator, word);
@@ -45,11 +46,14 @@ pub(super) fn read(text: &str, columns: &Columns) -> Result<Option<Table>, Strin
     let mut records = records.into_iter().skip(at);
     let (line, header) = records.next().unwrap_or_default();
     let format = format!("CSV with {word}, header on line {line}");
-    let mut table = Table { format, headers: headers(&header), ..Table::default() };
+    let mut table = ImportTable { format, headers: headers(&header), ..ImportTable::default() };
     for record in records {
         add(&mut table, &header, record)?;
     }
-    if header.iter().any(|cell| ["provisionstate", "provisioningstate"].contains(&folded(cell).as_str())) {
+    if header
+        .iter()
+        .any(|cell| ["provisionstate", "provisioningstate"].contains(&normalize_header(cell).as_str()))
+    {
         table.notes.push(
             "Ironic's BMCs are read only from `openstack baremetal node list --long -f json`".to_owned(),
         );
@@ -57,7 +61,7 @@ pub(super) fn read(text: &str, columns: &Columns) -> Result<Option<Table>, Strin
     Ok(Some(table))
 }
 
-/// An empty header gets a name, for `--column`.
+/// Names empty headers, so that `--column` can refer to them.
 fn headers(cells: &[String]) -> Vec<String> {
     let name = |(number, cell): (usize, &String)| match cell.split_whitespace().collect::<Vec<_>>().join(" ")
     {
@@ -67,16 +71,17 @@ fn headers(cells: &[String]) -> Vec<String> {
     (1..).zip(cells).map(name).collect()
 }
 
-fn add(table: &mut Table, header: &[String], (line, cells): Record) -> Result<(), String> {
+fn add(table: &mut ImportTable, header: &[String], (line, cells): CsvRecord) -> Result<(), String> {
     let filled: Vec<&str> = cells.iter().map(|cell| cell.trim()).filter(|cell| !cell.is_empty()).collect();
     let first = filled.first().copied().unwrap_or_default();
-    if filled.iter().all(|cell| folded(cell).is_empty()) || cells == header {
+    if filled.iter().all(|cell| normalize_header(cell).is_empty()) || cells == header {
         return Ok(());
     }
     let is_comment = first
         .strip_prefix('#')
         .is_some_and(|rest| !rest.starts_with(|c: char| c.is_ascii_uppercase() || c.is_ascii_digit()));
-    let is_total = ["total", "totals", "subtotal", "grandtotal", "sum"].contains(&folded(first).as_str());
+    let is_total =
+        ["total", "totals", "subtotal", "grandtotal", "sum"].contains(&normalize_header(first).as_str());
     if is_comment || is_total || header.len() > 1 && filled.len() == 1 && first.contains(' ') {
         table.notes.push(format!("skipped line {line}: a comment, a heading or a total"));
         return Ok(());
@@ -86,7 +91,7 @@ fn add(table: &mut Table, header: &[String], (line, cells): Record) -> Result<()
             "line {line} has more cells than the header; quote cells that hold the separator, with no blank before the quote"
         ));
     }
-    // Where the header is padded, blanks are layout. Elsewhere they may belong to a password.
+    // If the header is padded, spaces are only alignment. Otherwise they may be part of a password.
     let is_padded = header.iter().any(|cell| cell.trim() != cell);
     let cell = |cell: String| match cell.trim() {
         inner if inner.starts_with('"') && !cell.starts_with('"') => {
@@ -97,11 +102,15 @@ fn add(table: &mut Table, header: &[String], (line, cells): Record) -> Result<()
     };
     let cells =
         cells.into_iter().enumerate().filter(|(_, text)| !text.is_empty()).map(|(at, text)| (at, cell(text)));
-    table.rows.push(Row { place: format!("line {line}"), cells: cells.collect(), ..Row::default() });
+    table.rows.push(ImportRow {
+        location: format!("line {line}"),
+        cells: cells.collect(),
+        ..ImportRow::default()
+    });
     Ok(())
 }
 
-fn records(text: &str, separator: u8, max: usize) -> Result<Vec<Record>, String> {
+fn records(text: &str, separator: u8, max: usize) -> Result<Vec<CsvRecord>, String> {
     let mut reader = csv::ReaderBuilder::new()
         .delimiter(separator)
         .has_headers(false)
@@ -109,7 +118,7 @@ fn records(text: &str, separator: u8, max: usize) -> Result<Vec<Record>, String>
         .from_reader(text.as_bytes());
     let (mut records, mut record) = (vec![], csv::StringRecord::new());
     while records.len() < max && reader.read_record(&mut record).map_err(|error| error.to_string())? {
-        // Counted back from its end: the record's own position is before the blank lines above it.
+        // Count back from the record's end, because its start position includes preceding blank lines.
         let line =
             reader.position().line().saturating_sub(1 + record.as_slice().matches('\n').count() as u64);
         let is_open = record.as_slice().ends_with("\0\n");

@@ -1,6 +1,6 @@
-//! The servers of any format as rows and columns: which rows are picked, and how the columns were understood.
+//! The common row and column form of all import formats, with row filters and a report of the column mapping.
 
-use super::columns::{Meaning, Naming, folded};
+use super::columns::{ColumnMapping, HeaderStyle, normalize_header};
 use super::{ROWS_MAX, ansible, cells};
 use crate::inventory::{LISTED_MAX, listed};
 use crate::render;
@@ -8,44 +8,44 @@ use policies::first_of;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest path of a field. What lies deeper is passed over.
+/// Maximum length of a field path. Deeper fields are skipped.
 const PATH_BYTES_MAX: usize = 253;
-/// Memory for all cells: what many servers share is copied for each.
+/// Memory limit for all cells. Shared values are copied for each server.
 const CELL_BYTES_MAX: usize = 256 << 20;
 
-/// The text, or why there is none that can be used.
+/// The cell's text, or the reason why it is unusable.
 pub(super) type Cell = Result<String, &'static str>;
-/// By dotted path.
+/// Cells by dotted path.
 pub(super) type Fields = BTreeMap<String, Cell>;
 
 #[derive(Default)]
-pub(super) struct Table {
+pub(super) struct ImportTable {
     pub(super) format: String,
-    pub(super) naming: Naming,
+    pub(super) naming: HeaderStyle,
     pub(super) headers: Vec<String>,
-    pub(super) rows: Vec<Row>,
-    /// What was skipped.
+    pub(super) rows: Vec<ImportRow>,
+    /// Notes about skipped input.
     pub(super) notes: Vec<String>,
-    /// What holds for every server of this format.
+    /// A warning that applies to every server in this format.
     pub(super) warning: Option<&'static str>,
 }
 
 #[derive(Default)]
-pub(super) struct Row {
+pub(super) struct ImportRow {
     /// `line 7` or `host db-1`.
-    pub(super) place: String,
-    /// By column.
+    pub(super) location: String,
+    /// Cells by column index.
     pub(super) cells: BTreeMap<usize, Cell>,
     pub(super) groups: BTreeSet<String>,
-    /// Where Ansible would connect: the probe of a new node that is given no other.
+    /// The address that Ansible would connect to. It is the default probe of a new node.
     pub(super) ssh: Option<String>,
     /// Used if no cell has a name.
     pub(super) name: Option<String>,
-    /// The BMC's protocol, if the format tells it.
+    /// The BMC's protocol, if the format specifies it.
     pub(super) driver: Option<&'static str>,
     pub(super) warnings: Vec<String>,
-    /// Why it cannot be imported.
-    pub(super) left_out: Option<String>,
+    /// The reason why the row cannot be imported, if any.
+    pub(super) skip_reason: Option<String>,
 }
 
 /// Mappings become dotted paths, and the items of a list are joined by commas.
@@ -72,18 +72,22 @@ pub(super) fn fields(record: &Value) -> Fields {
     fields
 }
 
-impl Table {
-    /// For a format with fixed field names. `key` says which key a field holds.
+impl ImportTable {
+    /// Builds a table from a format with fixed field names. `key` maps a field to its key.
     pub(super) fn of_records(
         format: &str,
         key: fn(&str) -> Option<&str>,
-        records: impl Iterator<Item = (Row, Fields)>,
-    ) -> Result<Table, String> {
-        let mut table = Table { format: format.to_owned(), naming: Naming::Fixed(key), ..Table::default() };
+        records: impl Iterator<Item = (ImportRow, Fields)>,
+    ) -> Result<ImportTable, String> {
+        let mut table = ImportTable {
+            format: format.to_owned(),
+            naming: HeaderStyle::Fixed(key),
+            ..ImportTable::default()
+        };
         let (mut columns, mut bytes) = (BTreeMap::new(), 0);
         for (mut row, fields) in records {
             bytes += ansible::size(fields.iter())
-                + row.warnings.iter().chain(&row.left_out).map(String::len).sum::<usize>();
+                + row.warnings.iter().chain(&row.skip_reason).map(String::len).sum::<usize>();
             if table.rows.len() == ROWS_MAX || bytes > CELL_BYTES_MAX {
                 return Err("it has too many servers and fields; split it".to_owned());
             }
@@ -99,9 +103,9 @@ impl Table {
         Ok(table)
     }
 
-    pub(super) fn limit(&mut self, meanings: &[Meaning], limit: &[String]) -> Result<(), String> {
-        let column = meanings.iter().position(|meaning| meaning.key() == Some("name"));
-        let matches = |row: &Row, name: &String| {
+    pub(super) fn limit(&mut self, mappings: &[ColumnMapping], limit: &[String]) -> Result<(), String> {
+        let column = mappings.iter().position(|mapping| mapping.key() == Some("name"));
+        let matches = |row: &ImportRow, name: &String| {
             let cell = column.and_then(|column| row.cells.get(&column)?.as_ref().ok()).or(row.name.as_ref());
             row.groups.contains(name) || cell.is_some_and(|cell| cell.trim().eq_ignore_ascii_case(name))
         };
@@ -115,14 +119,14 @@ impl Table {
     }
 
     /// Keeps the rows that meet a `--where`: `COLUMN=A,B` or `COLUMN!=A,B`.
-    pub(super) fn pick(&mut self, condition: &str) -> Result<(), String> {
+    pub(super) fn filter_rows(&mut self, condition: &str) -> Result<(), String> {
         let (header, wanted) = condition.split_once('=').ok_or_else(|| {
             format!("--where {condition:?}: write COLUMN=VALUE or COLUMN!=VALUE, like Status=active")
         })?;
         let (header, is_equal) = header.strip_suffix('!').map_or((header, true), |header| (header, false));
-        let named = folded(header);
+        let named = normalize_header(header);
         let columns = BTreeSet::from_iter(
-            (0..).zip(&self.headers).filter(|(_, it)| folded(it) == named).map(|(at, _)| at),
+            (0..).zip(&self.headers).filter(|(_, it)| normalize_header(it) == named).map(|(at, _)| at),
         );
         if columns.is_empty() {
             return Err(format!(
@@ -138,8 +142,8 @@ impl Table {
                 .iter()
                 .find(|(column, _)| columns.contains(column))
                 .map_or(Ok(""), |(_, cell)| cell.as_deref());
-            let cell = cell.map_err(|why| {
-                format!("--where: {}, column {header:?}: it {why}; pick by another column", row.place)
+            let cell = cell.map_err(|reason| {
+                format!("--where: {}, column {header:?}: it {reason}; pick by another column", row.location)
             })?;
             let is_wanted = !items(cell).is_disjoint(&wanted) || wanted.contains("") && cells::is_blank(cell);
             picked.extend((is_wanted == is_equal).then_some(row));
@@ -151,8 +155,8 @@ impl Table {
         }
     }
 
-    /// Shows no values: an unused column may hold passwords.
-    pub(super) fn understood(&self, meanings: &[Meaning]) -> String {
+    /// Reports how the columns were mapped. Shows no values, because an unused column may contain passwords.
+    pub(super) fn mapping_report(&self, mappings: &[ColumnMapping]) -> String {
         let mut counts = BTreeMap::<usize, (usize, Option<&str>)>::new();
         for (column, cell) in self.rows.iter().flat_map(|row| &row.cells) {
             let (filled, unread) = counts.entry(*column).or_default();
@@ -160,21 +164,23 @@ impl Table {
             *unread = unread.or(cell.as_ref().err().copied());
         }
         let (mut lines, mut unused) = (vec![], vec![]);
-        for (column, (header, meaning)) in self.headers.iter().zip(meanings).enumerate() {
+        for (column, (header, mapping)) in self.headers.iter().zip(mappings).enumerate() {
             let (filled, unread) = counts.get(&column).copied().unwrap_or_default();
-            let meaning = match meaning {
-                Meaning::Key(key) => {
-                    unread.map_or_else(|| key.clone(), |why| format!("{key} (skipped where it {why})"))
+            let mapping = match mapping {
+                ColumnMapping::Key(key) => {
+                    unread.map_or_else(|| key.clone(), |reason| format!("{key} (skipped where it {reason})"))
                 }
-                Meaning::Unclear(key) => format!("unclear, not used; perhaps --column '{header}={key}'"),
-                // Another tool's records have dozens of them.
-                Meaning::Unused if matches!(self.naming, Naming::Fixed(_)) => {
+                ColumnMapping::Unclear(key) => {
+                    format!("unclear, not used; perhaps --column '{header}={key}'")
+                }
+                // Other tools' records have dozens of unused fields, so list them on one line.
+                ColumnMapping::Unused if matches!(self.naming, HeaderStyle::Fixed(_)) => {
                     unused.push(header);
                     continue;
                 }
-                Meaning::Unused => "not used".to_owned(),
+                ColumnMapping::Unused => "not used".to_owned(),
             };
-            lines.push(vec![header.clone(), format!("{filled} of {}", self.rows.len()), meaning]);
+            lines.push(vec![header.clone(), format!("{filled} of {}", self.rows.len()), mapping]);
         }
         let unused = listed(unused).map(|headers| format!("not used: {headers}\n"));
         let notes =
@@ -183,12 +189,16 @@ impl Table {
         [render::import_columns(lines)].into_iter().chain(unused).chain(notes).chain(warning).collect()
     }
 
-    /// Removes the rows that cannot be imported, and names each of them.
-    pub(super) fn leave_out(&mut self) -> String {
-        let left_out = self.rows.extract_if(.., |row| row.left_out.is_some());
+    /// Removes the rows that cannot be imported, and returns a warning for each.
+    pub(super) fn remove_skipped(&mut self) -> String {
+        let left_out = self.rows.extract_if(.., |row| row.skip_reason.is_some());
         left_out
             .map(|row| {
-                format!("warning: {} is not imported: {}\n", row.place, row.left_out.unwrap_or_default())
+                format!(
+                    "warning: {} is not imported: {}\n",
+                    row.location,
+                    row.skip_reason.unwrap_or_default()
+                )
             })
             .collect()
     }

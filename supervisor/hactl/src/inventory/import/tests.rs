@@ -1,11 +1,11 @@
-//! Files as people have them, and the nodes that they become.
+//! Tests for importing realistic files.
 
 use super::*;
 use proptest::prelude::*;
 
-/// What the options say.
+/// The command-line options of an import.
 #[derive(Default)]
-pub(super) struct Options<'a> {
+pub(super) struct ImportOptions<'a> {
     pub(super) dir: Option<&'a Path>,
     pub(super) columns: &'a [String],
     pub(super) conditions: &'a [&'a str],
@@ -13,28 +13,31 @@ pub(super) struct Options<'a> {
     pub(super) known: Documents,
 }
 
-/// The documents, and what the operator is told.
-pub(super) fn imported(bytes: &[u8], options: &Options<'_>) -> Result<(Documents, String), String> {
-    let (text, columns) = (Text::decode("f".to_owned(), bytes)?, Columns::parse(options.columns)?);
+/// Returns the documents and the messages shown to the operator.
+pub(super) fn imported(bytes: &[u8], options: &ImportOptions<'_>) -> Result<(Documents, String), String> {
+    let (text, columns) =
+        (InputText::decode("f".to_owned(), bytes)?, ColumnOverrides::parse(options.columns)?);
     let Some(mut table) = detect::read(&text, options.dir, &columns)? else {
         return Ok((text.documents()?, String::new()));
     };
-    let meanings = columns.meanings(&table)?;
-    options.conditions.iter().try_for_each(|condition| table.pick(condition))?;
-    let told = table.leave_out() + &table.understood(&meanings);
-    let default =
-        |(key, value): &(&str, &str)| edit::Edit { key: (*key).to_owned(), value: Some((*value).to_owned()) };
+    let meanings = columns.mappings(&table)?;
+    options.conditions.iter().try_for_each(|condition| table.filter_rows(condition))?;
+    let report = table.remove_skipped() + &table.mapping_report(&meanings);
+    let default = |(key, value): &(&str, &str)| edit::KeyEdit {
+        key: (*key).to_owned(),
+        value: Some((*value).to_owned()),
+    };
     let defaults = Vec::from_iter(options.defaults.iter().map(default));
-    let failed = |all: Vec<String>| told.clone() + &all.join("\n");
+    let failed = |all: Vec<String>| report.clone() + &all.join("\n");
     let mut servers =
         servers::read(&table, &meanings, &defaults, &options.known, text.is_unicode()).map_err(failed)?;
     servers::fill(&mut servers, &defaults)?;
     let (amending, warnings) = servers::documents(servers, &options.known).map_err(failed)?;
-    Ok((amending.documents, told + &warnings))
+    Ok((amending.documents, report + &warnings))
 }
 
 fn import(bytes: &[u8], dir: Option<&Path>, columns: &[String]) -> Result<Documents, String> {
-    Ok(imported(bytes, &Options { dir, columns, ..Options::default() })?.0)
+    Ok(imported(bytes, &ImportOptions { dir, columns, ..ImportOptions::default() })?.0)
 }
 
 fn of(text: &str) -> Result<Documents, String> {
@@ -116,7 +119,7 @@ fn cells_become_values() {
 
 #[test]
 fn what_is_ambiguous_is_named() {
-    for (text, why) in [
+    for (text, reason) in [
         (with("Serial", "1.23E+11").replace("\nn1", "\n\nn1"), "line 3, column \"Serial\": the spreadsheet"),
         (with("IP", "127.0.0.010"), "leading zeros"),
         (with("IP", "127.0.0.1 / 127.0.0.2"), "not one address"),
@@ -143,8 +146,8 @@ fn what_is_ambiguous_is_named() {
         ("[a:children]\nb\n[b:children]\na".to_owned(), "contain each other"),
         ("[a]\nn[1:999][1:999]".to_owned(), "line 2: write a host"),
     ] {
-        let said = of(&text).unwrap_err();
-        assert!(said.contains(why) && !said.contains("hunter2"), "{text}: {said}");
+        let message = of(&text).unwrap_err();
+        assert!(message.contains(reason) && !message.contains("hunter2"), "{text}: {message}");
     }
 }
 
@@ -182,8 +185,8 @@ proptest! {
         damage in r#"([\[\]{}:=,"'#&*\n 0-9]|\PC){1,6}"#,
     ) {
         let (head, tail) = sample.as_bytes().split_at(at.index(sample.len()));
-        if let Err(why) = import(&[head, damage.as_bytes(), tail].concat(), None, &[]) {
-            prop_assert!(!why.is_empty() && !why.contains("a#b") && !why.contains("hunter2"), "{}", why);
+        if let Err(reason) = import(&[head, damage.as_bytes(), tail].concat(), None, &[]) {
+            prop_assert!(!reason.is_empty() && !reason.contains("a#b") && !reason.contains("hunter2"), "{}", reason);
         }
     }
 }

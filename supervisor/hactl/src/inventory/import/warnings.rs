@@ -1,21 +1,21 @@
-//! What the operator may not expect of an import. Each warning is one line, with the nodes that it holds for.
+//! Warnings about surprising results of an import. Each is one line that lists the affected nodes.
 
 use super::columns::names_bmc;
 use crate::inventory::listed;
 use crate::inventory::probe::{self, BmcHosts};
 use policies::{Documents, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
-use supervisor::api::Amending;
+use supervisor::api::AmendRequest;
 
 #[derive(Default)]
-pub(super) struct Warnings(BTreeMap<String, BTreeSet<NodeId>>);
+pub(super) struct ImportWarnings(BTreeMap<String, BTreeSet<NodeId>>);
 
-impl Warnings {
+impl ImportWarnings {
     pub(super) fn add(&mut self, node: &NodeId, text: String) {
         self.0.entry(text).or_default().insert(node.clone());
     }
 
-    /// Takes back the probes that the file would point at a BMC.
+    /// Reverts imported probes that point at a BMC.
     pub(super) fn drop_bmc_probes(&mut self, documents: &mut Documents, known: &Documents) {
         let bmcs = BmcHosts::of(documents.nodes.iter().chain(&known.nodes));
         let stored = BTreeMap::from_iter(known.nodes.iter().map(|node| (&node.name, &node.probe)));
@@ -34,7 +34,7 @@ impl Warnings {
             if probe != node.probe {
                 let text = format!(
                     "the address in the file is a BMC's and is not used as the probe, for {}; set the server's own with `hactl node set NODE probe.tcp=HOST:22`",
-                    probe::WHY
+                    probe::REASON
                 );
                 self.add(&node.name, text);
                 node.probe = probe;
@@ -42,8 +42,8 @@ impl Warnings {
         }
     }
 
-    /// All warnings, with those that the documents themselves give.
-    pub(super) fn text(mut self, Amending { before, documents }: &Amending) -> String {
+    /// Formats all warnings, including those derived from the documents.
+    pub(super) fn text(mut self, AmendRequest { before, documents }: &AmendRequest) -> String {
         let mut by_probe = BTreeMap::<_, Vec<_>>::new();
         for node in &documents.nodes {
             by_probe.entry(node.probe.tcp.as_ref()).or_default().push(&node.name);

@@ -12,9 +12,9 @@ fn tab(context: &Path, line: &str) -> String {
     let mut bash = Command::new("/bin/bash");
     bash.env_clear().env("PATH", Path::new(env!("CARGO_BIN_EXE_hactl")).parent().unwrap());
     bash.env("HACTL_CONFIG", context).args(["--norc", "-c", script, "bash", "hactl"]).args(line.split(' '));
-    let (code, said, told) = ended(&mut bash);
-    assert_eq!((code, told.as_str()), (0, ""), "{line}");
-    said.split_whitespace().filter(|it| !it.starts_with('-')).collect::<Vec<_>>().join(" ")
+    let (code, stdout, stderr) = ended(&mut bash);
+    assert_eq!((code, stderr.as_str()), (0, ""), "{line}");
+    stdout.split_whitespace().filter(|it| !it.starts_with('-')).collect::<Vec<_>>().join(" ")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,8 +56,8 @@ async fn a_mistyped_line_is_told_what_to_type() {
         ("failover approve f99 --reason x", 1, "takes an instance"),
         ("--context /nonexistent status", 2, "set HACTL_CONFIG"),
     ] {
-        let (code, _, told) = run(&daemon, &line.split(' ').collect::<Vec<_>>());
-        assert!(code == exit && told.contains(text), "{line}: {code} {told}");
+        let (code, _, stderr) = run(&daemon, &line.split(' ').collect::<Vec<_>>());
+        assert!(code == exit && stderr.contains(text), "{line}: {code} {stderr}");
     }
     daemon.end().await;
 }

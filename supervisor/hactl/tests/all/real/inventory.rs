@@ -5,8 +5,8 @@ use crate::daemon::*;
 use crate::program::*;
 use policies::{Documents, Node, NodeId};
 use reqwest::Method;
-use supervisor::api::Amending;
-use supervisor::api::answers::Described;
+use supervisor::api::AmendRequest;
+use supervisor::api::answers::ApplyResponse;
 use supervisor::auth::{Role, create_token};
 use supervisor::seal::{Seal, Secret};
 
@@ -34,8 +34,8 @@ async fn node_set_changes_only_what_it_names() {
     let (_dir, daemon) = cluster().await;
     let before = node(&daemon, "n1");
     piped(&daemon, "node set n1 domains.rack=r9 --dry-run", "");
-    let (said, _) = piped(&daemon, "node set n1 bmc.password=-", "new-secret\r\n");
-    assert_eq!(said, "node/n1 configured\n  ~ fencing.1.password = (secret) -> (secret)\n");
+    let (stdout, _) = piped(&daemon, "node set n1 bmc.password=-", "new-secret\r\n");
+    assert_eq!(stdout, "node/n1 configured\n  ~ fencing.1.password = (secret) -> (secret)\n");
     assert_eq!(password(&daemon, "n1"), "new-secret");
     assert_eq!(Node { fencing: before.fencing.clone(), ..node(&daemon, "n1") }, before);
 
@@ -56,8 +56,8 @@ async fn of_concurrent_changes_one_wins_and_the_others_are_told() {
     let amend = async |before: &Documents, label: usize| {
         let nodes = vec![Node { labels: [("by".into(), label.to_string())].into(), ..node(&daemon, "n1") }];
         let amending =
-            Amending { before: before.clone(), documents: Documents { nodes, ..Documents::default() } };
-        client.order::<Described>(Method::POST, "/v1/amend", &amending).await
+            AmendRequest { before: before.clone(), documents: Documents { nodes, ..Documents::default() } };
+        client.order::<ApplyResponse>(Method::POST, "/v1/amend", &amending).await
     };
     let answers = futures::future::join_all((0..8).map(|label| amend(&before, label))).await;
     let winner: usize = node(&daemon, "n1").labels["by"].parse().unwrap();
@@ -76,26 +76,29 @@ async fn apply_takes_an_export_back_and_names_what_a_short_document_removes() {
         let (exported, _) = piped(&daemon, &format!("export -o {format}"), "");
         assert!(exported.contains("sealed:unchanged") && !exported.contains("sealed:v1"), "{exported}");
         for verb in ["apply -f -", "import -"] {
-            let (said, _) = piped(&daemon, verb, &exported);
+            let (stdout, _) = piped(&daemon, verb, &exported);
             assert!(
-                said.starts_with(
+                stdout.starts_with(
                     "provider/rack unchanged\nnode/n1 unchanged\ninstance/web unchanged\npolicy/"
                 ),
-                "{said}"
+                "{stdout}"
             );
         }
     }
     let (sealed, _) = piped(&daemon, "export node --sealed", "");
     let short = "node: [{name: n1, ports: [{provider: rack, port: sw1/1}]}]";
-    let (said, _) = piped(&daemon, "apply -f - --dry-run", short);
-    assert!(said.starts_with("node/n1 configured (dry run)\n  - domains.rack = \"r1\"\n"), "{said}");
+    let (stdout, _) = piped(&daemon, "apply -f - --dry-run", short);
+    assert!(stdout.starts_with("node/n1 configured (dry run)\n  - domains.rack = \"r1\"\n"), "{stdout}");
     let refused = write(&daemon, "refused", "node: [{name: n1, initiator: 'iscsi://u:url-secret@h'}]");
-    let (code, said, why) = run(&daemon, &["apply", "-f", &refused, "--dry-run"]);
-    assert!(code == 1 && said.contains("+ initiator = (secret)") && why.contains("0 ports"), "{said}{why}");
+    let (code, stdout, why) = run(&daemon, &["apply", "-f", &refused, "--dry-run"]);
+    assert!(
+        code == 1 && stdout.contains("+ initiator = (secret)") && why.contains("0 ports"),
+        "{stdout}{why}"
+    );
     assert_eq!(daemon.store.read(|state| state.applied), applied);
 
-    let (said, warned) = piped(&daemon, "apply -f -", short);
-    assert_eq!(said, "node/n1 configured\n");
+    let (stdout, warned) = piped(&daemon, "apply -f -", short);
+    assert_eq!(stdout, "node/n1 configured\n");
     assert!(warned.contains("node/n1: removed fencing.1.password = (secret)\n"), "{warned}");
     piped(&daemon, "apply -f -", &sealed);
     assert_eq!(password(&daemon, "n1"), "p-secret");
@@ -117,11 +120,11 @@ async fn import_adds_to_what_is_there_and_asks_for_the_rest() {
     let (code, _, why) = run(&daemon, &["import", &sheet]);
     assert!(code == 2 && why.contains("bmc.password is missing for n2, n3"), "{why}");
     let defaults = "--default bmc.user=u --default bmc.password=- --default policy=cautious";
-    let (said, told) = piped(&daemon, &format!("import {sheet} {defaults}"), "all-secret\n");
+    let (stdout, stderr) = piped(&daemon, &format!("import {sheet} {defaults}"), "all-secret\n");
     let expected = "node/n1 configured\n  ~ domains.rack = \"r1\" -> \"r2\"\nnode/n2 created\nnode/n3 created\n\
                     instance/web unchanged\ninstance/db created\n";
-    assert_eq!(said, expected);
-    assert!(told.contains("3 of 3   bmc.address") && told.contains("may take: n3."), "{told}");
+    assert_eq!(stdout, expected);
+    assert!(stderr.contains("3 of 3   bmc.address") && stderr.contains("may take: n3."), "{stderr}");
     assert_eq!(password(&daemon, "n3"), "all-secret");
     assert_eq!(
         piped(&daemon, &format!("import {sheet} --limit n2"), "").0,
@@ -146,8 +149,8 @@ async fn a_file_applied_again_keeps_the_key_that_an_agent_got_since() {
     piped(&daemon, "node set n2 agent_key=-", &"1".repeat(64));
     let joined = node(&daemon, "n2");
     for verb in ["apply -f -", "apply -f - --dry-run", "import -"] {
-        let (said, warned) = piped(&daemon, verb, file);
-        assert!(said.starts_with("node/n2 unchanged") && warned.is_empty(), "{verb}: {said}{warned}");
+        let (stdout, warned) = piped(&daemon, verb, file);
+        assert!(stdout.starts_with("node/n2 unchanged") && warned.is_empty(), "{verb}: {stdout}{warned}");
     }
     piped(&daemon, "apply -f -", &file.replace(":22", ":2222"));
     assert_eq!(node(&daemon, "n2").agent_key, joined.agent_key);

@@ -18,8 +18,11 @@ async fn a_wrong_address_changes_nothing_and_without_a_quorum_stale_data_is_mark
         run(&one, &["member", "add", "2", "--member-addr", member, "--api-addr", api, option])
     };
     let refused = |member: &str, api: &str, wrong: &str| {
-        let (code, _, told) = add(member, api, "--wait=1ms");
-        assert!(code == 1 && told.contains(wrong) && told.contains("nothing was changed"), "{code} {told}");
+        let (code, _, stderr) = add(member, api, "--wait=1ms");
+        assert!(
+            code == 1 && stderr.contains(wrong) && stderr.contains("nothing was changed"),
+            "{code} {stderr}"
+        );
         assert_eq!(one.store.members().len(), 1);
     };
     refused(&member, &api, "m2 does not answer");
@@ -38,24 +41,24 @@ async fn a_wrong_address_changes_nothing_and_without_a_quorum_stale_data_is_mark
     for verb in [&["node", "list", "-ojson"][..], &["node", "show", "n1", "-ojson"]] {
         assert!(run(&one, verb).1.contains(r#""state_name": "active""#), "{verb:?}");
     }
-    let (code, said, told) = add(&member, &api, "--timeout=20s");
-    assert!(code == 0 && said.contains("m2 is now a voter"), "{told}");
+    let (code, stdout, stderr) = add(&member, &api, "--timeout=20s");
+    assert!(code == 0 && stdout.contains("m2 is now a voter"), "{stderr}");
 
     two.end().await;
-    let (code, said, told) = run(&one, &["instance", "list"]);
-    assert!(code == 4 && said.contains("web    n1"), "{said}{told}");
+    let (code, stdout, stderr) = run(&one, &["instance", "list"]);
+    assert!(code == 4 && stdout.contains("web    n1"), "{stdout}{stderr}");
     assert!(
-        told.starts_with("No quorum. Stale data from member 1") && told.contains("Last recorded change"),
-        "{told}"
+        stderr.starts_with("No quorum. Stale data from member 1") && stderr.contains("Last recorded change"),
+        "{stderr}"
     );
     assert_eq!(run(&one, &["node", "show", "n9"]).0, 4, "one member cannot know that it does not exist");
-    let (code, said, _) = run(&one, &["instance", "list", "-o", "json", "--timeout=2s"]);
-    assert_eq!((code, said.as_str()), (4, ""));
+    let (code, stdout, _) = run(&one, &["instance", "list", "-o", "json", "--timeout=2s"]);
+    assert_eq!((code, stdout.as_str()), (4, ""));
 
     let logged = one.store.progress().last;
     for change in [["arm", "--reason", "test"], ["member", "remove", "2"]] {
-        let (code, _, told) = run(&one, &change);
-        assert!(code == 4 && told.contains("m1 cannot reach m2"), "{code} {told}");
+        let (code, _, stderr) = run(&one, &change);
+        assert!(code == 4 && stderr.contains("m1 cannot reach m2"), "{code} {stderr}");
     }
     assert_eq!(one.store.progress().last, logged, "it would take effect when m2 returns");
     one.end().await;
@@ -65,9 +68,9 @@ async fn a_wrong_address_changes_nothing_and_without_a_quorum_stale_data_is_mark
 async fn a_member_of_another_cluster_is_refused() {
     let ((_dir, one), (_other, foreign)) = (one_member().await, one_member().await);
     let (member, api) = (&foreign.config.member.member_addr, &foreign.config.member.api_addr);
-    let (code, _, told) =
+    let (code, _, stderr) =
         run(&one, &["member", "add", "2", "--member-addr", member, "--api-addr", api, "--wait=1ms"]);
-    assert!(code == 1 && told.contains("belongs to another cluster"), "{told}");
+    assert!(code == 1 && stderr.contains("belongs to another cluster"), "{stderr}");
     one.end().await;
     foreign.end().await;
 }
@@ -94,8 +97,8 @@ async fn a_members_certificate_orders_only_while_it_is_a_member() {
     assert_eq!(as_two(&disarm).0, 0);
     assert_eq!(run(&one, &["member", "remove", "2"]).0, 0);
     for args in [&disarm[..], &add, &["events"]] {
-        let (code, _, told) = as_two(args);
-        assert!(code == 6 && told.contains("m2 was removed"), "{args:?}: {code} {told}");
+        let (code, _, stderr) = as_two(args);
+        assert!(code == 6 && stderr.contains("m2 was removed"), "{args:?}: {code} {stderr}");
     }
     one.end().await;
 }

@@ -27,20 +27,20 @@ async fn an_order_is_listed_until_it_is_cancelled() {
     let (_, listed, _) = run("order list");
     assert!(listed.lines().count() == 3 && listed.contains("evacuate   web"), "{listed}");
     for verb in ["order list", "events", "instance show web", "explain web", "node show \x1b[2J"] {
-        let (_, said, told) = run(verb);
-        assert!(!said.contains('\x1b') && !told.contains('\x1b'), "{verb}: {said}{told}");
+        let (_, stdout, stderr) = run(verb);
+        assert!(!stdout.contains('\x1b') && !stderr.contains('\x1b'), "{verb}: {stdout}{stderr}");
     }
     assert_eq!(
         run("order cancel evacuate web --reason oops").1,
         "admin cancelled the order by admin to evacuate web: oops\n"
     );
-    let (code, _, told) = run("order cancel evacuate web --reason oops");
-    assert!(code == 1 && told.contains("hactl order list"), "{told}");
+    let (code, _, stderr) = run("order cancel evacuate web --reason oops");
+    assert!(code == 1 && stderr.contains("hactl order list"), "{stderr}");
     assert_eq!(run("order cancel fence s1 --reason dust").0, 0);
     assert_eq!(run("order list").1, "No orders are pending.\n");
 
-    let (_, _, told) = run("node maintenance on n1 --force --reason x --until 2099-03-04T05:06+01:00");
-    assert!(told.starts_with("maintenance ends at 2099-03-04 04:06:00 UTC (in "), "{told}");
+    let (_, _, stderr) = run("node maintenance on n1 --force --reason x --until 2099-03-04T05:06+01:00");
+    assert!(stderr.starts_with("maintenance ends at 2099-03-04 04:06:00 UTC (in "), "{stderr}");
     daemon.end().await;
 }
 
@@ -59,14 +59,14 @@ async fn records_that_the_servers_do_not_confirm_are_armed_only_by_force() {
     assert_eq!(std::fs::read_dir(&backups).unwrap().count(), 3);
     assert!(!backups.join("ha-20200101T000000Z.backup").exists());
 
-    propose(&daemon, Command::Distrust { reason: "restored".into() }).await;
+    propose(&daemon, Command::MarkUnverified { reason: "restored".into() }).await;
     assert!(run("status").1.contains("disarmed\nNext:  hactl verify"));
-    let (code, said, _) = run("verify");
-    assert!(code == 1 && said.contains("node/n1: should run web, but it sends no heartbeat"), "{said}");
+    let (code, stdout, _) = run("verify");
+    assert!(code == 1 && stdout.contains("node/n1: should run web, but it sends no heartbeat"), "{stdout}");
     assert!(run("instance cold-start --all --reason x").2.contains("could start twice"));
     assert_eq!(run("instance adopt web --node s1 --reason seen").0, 0);
-    let (code, _, told) = run("arm --reason x");
-    assert!(code == 1 && told.contains("node/s1 should run web"), "{told}");
+    let (code, _, stderr) = run("arm --reason x");
+    assert!(code == 1 && stderr.contains("node/s1 should run web"), "{stderr}");
     assert_eq!(run("arm --reason x --force").0, 0);
     assert!(daemon.store.read(|state| state.armed.armed && state.unverified().is_none()));
     daemon.end().await;

@@ -31,17 +31,17 @@ async fn a_service_is_added_changed_and_exported() {
     raise(&daemon).await;
     assert_eq!(apply(&daemon, INVENTORY).0, 0);
     let allow = "--allow-unit postgresql.service --allow-path /srv/orders";
-    let (code, _, told) = run(ADD);
-    assert!(code == 0 && told.contains(allow), "{told}");
-    let (code, _, told) = run(ADD);
-    assert!(code == 1 && told.contains("already exists"), "{told}");
+    let (code, _, stderr) = run(ADD);
+    assert!(code == 0 && stderr.contains(allow), "{stderr}");
+    let (code, _, stderr) = run(ADD);
+    assert!(code == 1 && stderr.contains("already exists"), "{stderr}");
     assert!(run("node join-code n2").1.contains(allow));
     for change in [
         "instance set orders addresses.1.vlan=7 check=http://192.0.2.50/up mounts.1.options=noatime,discard",
         "node set n1 links.lan=bond0",
     ] {
-        let (code, _, told) = run(change);
-        assert_eq!(code, 0, "{told}");
+        let (code, _, stderr) = run(change);
+        assert_eq!(code, 0, "{stderr}");
     }
     assert_eq!(run("instance set orders node=n2").0, 2);
     let shown = run("instance show orders").1;
@@ -49,8 +49,8 @@ async fn a_service_is_added_changed_and_exported() {
         assert!(shown.contains(part), "{shown}");
     }
     assert!(run("instance list -o json").1.contains(r#""condition": "unknown""#));
-    let (code, said, _) = apply(&daemon, &run("export").1);
-    assert!(code == 0 && said.lines().all(|line| line.ends_with(" unchanged")), "{said}");
+    let (code, stdout, _) = apply(&daemon, &run("export").1);
+    assert!(code == 0 && stdout.lines().all(|line| line.ends_with(" unchanged")), "{stdout}");
     assert!(run("instance delete orders --reason x").2.contains("stops its service"));
     daemon.end().await;
 }
@@ -86,12 +86,12 @@ async fn a_move_is_refused_without_a_spare_and_can_be_cancelled() {
     };
     report("n1", Some(holding)).await;
     assert!(run("node drain n1 --reason x").2.contains("Its service will be stopped"));
-    let (code, _, told) = run("instance move orders --reason x");
-    assert!(code == 1 && told.contains("n2: no holder has reported"), "{told}");
+    let (code, _, stderr) = run("instance move orders --reason x");
+    assert!(code == 1 && stderr.contains("n2: no holder has reported"), "{stderr}");
     assert_eq!(run("order list").1, "No orders are pending.\n");
     report("n2", None).await;
-    let (code, _, told) = run("instance move orders --to n2 --reason patch");
-    assert_eq!(code, 0, "{told}");
+    let (code, _, stderr) = run("instance move orders --to n2 --reason patch");
+    assert_eq!(code, 0, "{stderr}");
     assert!(run("order list").1.contains("move    orders"));
     assert_eq!(run("order cancel move orders --reason later").0, 0);
     daemon.end().await;
@@ -105,8 +105,8 @@ async fn an_untold_instance_is_warned_of_without_an_exit_code() {
     assert_eq!((apply(&daemon, INVENTORY).0, run("instance add web --node n1").0), (0, 0));
     let warning = "warning: instance/web: nothing tells the spare";
     for verb in ["arm --reason x", "policy lint"] {
-        let (code, _, told) = run(verb);
-        assert!(code == 0 && told.contains(warning), "{verb}: {told}");
+        let (code, _, stderr) = run(verb);
+        assert!(code == 0 && stderr.contains(warning), "{verb}: {stderr}");
     }
     assert!(run("coverage").1.contains(warning));
     assert_eq!(run("instance set web units=nginx.service").0, 0);

@@ -145,9 +145,9 @@ async fn cluster() -> (tempfile::TempDir, Daemon, Keystone, SocketAddr) {
 fn run(daemon: &Daemon, user: &str, args: &[&str]) -> (i32, String, String) {
     let mut command = hactl(daemon, &[&["--os-cloud", user][..], args].concat());
     command.env("OS_CLIENT_CONFIG_FILE", daemon.home.dir().join("clouds.yaml"));
-    let (code, said, told) = ended(&mut command);
-    assert!(!said.contains("secret-") && !told.contains("secret-"), "{args:?}: {said}{told}");
-    (code, said, told)
+    let (code, stdout, stderr) = ended(&mut command);
+    assert!(!stdout.contains("secret-") && !stderr.contains("secret-"), "{args:?}: {stdout}{stderr}");
+    (code, stdout, stderr)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,17 +156,17 @@ async fn a_tenant_sees_its_own_and_what_is_another_s_is_not_there() {
     for (user, own, other) in
         [("ann", "web-a", "web-b"), ("eve", "web-a", "web-b"), ("bob", "web-b", "web-a")]
     {
-        let (code, said, told) = run(&daemon, user, &["instance", "list", "-o", "json"]);
-        assert!(code == 0 && said.contains(own) && !said.contains(other), "{user}: {said}{told}");
+        let (code, stdout, stderr) = run(&daemon, user, &["instance", "list", "-o", "json"]);
+        assert!(code == 0 && stdout.contains(own) && !stdout.contains(other), "{user}: {stdout}{stderr}");
         for args in [&["instance", "show"][..], &["explain"], &["policy", "effective"]] {
             let of = |name: &str| run(&daemon, user, &[args, &[name]].concat());
             assert_eq!(of(own).0, 0, "{user} {args:?}");
-            let (code, said, told) = of(other);
-            assert!(code == 1 && said.is_empty(), "{user} {args:?}: {said}{told}");
-            assert_eq!(told.replace(other, "X"), of("web-x").2.replace("web-x", "X"), "{user} {args:?}");
+            let (code, stdout, stderr) = of(other);
+            assert!(code == 1 && stdout.is_empty(), "{user} {args:?}: {stdout}{stderr}");
+            assert_eq!(stderr.replace(other, "X"), of("web-x").2.replace("web-x", "X"), "{user} {args:?}");
         }
-        let (code, said, _) = run(&daemon, user, &["events", "-o", "json"]);
-        assert!(code == 0 && said.contains(own) && !said.contains(other), "{user}: {said}");
+        let (code, stdout, _) = run(&daemon, user, &["events", "-o", "json"]);
+        assert!(code == 0 && stdout.contains(own) && !stdout.contains(other), "{user}: {stdout}");
     }
     assert_eq!(keystone.looked_up.load(Ordering::Relaxed), 3, "what Keystone said is believed for a while");
     let effective = run(&daemon, "ann", &["policy", "effective", "web-a", "-o", "json"]).1;
@@ -191,11 +191,11 @@ async fn a_tenant_sees_its_own_and_what_is_another_s_is_not_there() {
         &["fence", "n2", "--reason", "x", "--yes", "n2"],
         &["instance", "delete", "web-b", "--reason", "x", "--yes", "web-b"],
     ] {
-        let (code, said, told) = run(&daemon, "bob", args);
-        assert!(code == 6 && said.is_empty(), "{args:?}: {code} {said}{told}");
+        let (code, stdout, stderr) = run(&daemon, "bob", args);
+        assert!(code == 6 && stdout.is_empty(), "{args:?}: {code} {stdout}{stderr}");
         assert!(
-            told.contains("tenant/bbbb/bob may not do this") && told.contains("`instance evacuate`"),
-            "{told}"
+            stderr.contains("tenant/bbbb/bob may not do this") && stderr.contains("`instance evacuate`"),
+            "{stderr}"
         );
     }
     assert!(daemon.store.read(|state| !state.armed.armed && state.instances.len() == 2));
@@ -212,24 +212,24 @@ async fn a_tenant_moves_its_own_instance_in_its_own_name() {
     let ordered = |name: &str| {
         daemon.store.read(|state| state.instances[&name.parse::<InstanceId>().unwrap()].evacuate.clone())
     };
-    let (code, _, told) = evacuate("eve", "web-a");
+    let (code, _, stderr) = evacuate("eve", "web-a");
     assert!(
-        code == 6 && told.contains("tenant/aaaa/eve has the role reader") && told.contains("role member"),
-        "{told}"
+        code == 6 && stderr.contains("tenant/aaaa/eve has the role reader") && stderr.contains("role member"),
+        "{stderr}"
     );
     for name in ["web-b", "web-x"] {
-        let (code, _, told) = evacuate("ann", name);
-        assert!(code == 1 && told.contains(&format!("there is no instance {name}")), "{told}");
+        let (code, _, stderr) = evacuate("ann", name);
+        assert!(code == 1 && stderr.contains(&format!("there is no instance {name}")), "{stderr}");
     }
     for args in [["failover", "approve", "web-b"], ["failover", "cancel", "f77"]] {
-        let (code, _, told) = run(&daemon, "ann", &[&args[..], &reason].concat());
-        assert!(code == 1 && told.contains("there is no "), "{told}");
+        let (code, _, stderr) = run(&daemon, "ann", &[&args[..], &reason].concat());
+        assert!(code == 1 && stderr.contains("there is no "), "{stderr}");
     }
     assert_eq!((ordered("web-a"), ordered("web-b")), (None, None));
-    let (code, said, told) = evacuate("ann", "web-a");
+    let (code, stdout, stderr) = evacuate("ann", "web-a");
     assert!(
-        code == 0 && said.contains("tenant/aaaa/ann requested evacuation of web-a from n1: fan failing"),
-        "{said}{told}"
+        code == 0 && stdout.contains("tenant/aaaa/ann requested evacuation of web-a from n1: fan failing"),
+        "{stdout}{stderr}"
     );
     assert_eq!(ordered("web-a").unwrap().order.by, "tenant/aaaa/ann");
     let events = |user: &str| run(&daemon, user, &["events"]).1;
@@ -242,8 +242,11 @@ async fn whoever_is_not_known_is_told_what_to_do() {
     let (_dir, daemon, keystone, address) = cluster().await;
     let list = ["instance", "list", "--timeout", "1s"];
     let refused = |user: &str, code: i32, words: &str| {
-        let (found, said, told) = run(&daemon, user, &list);
-        assert!(found == code && said.is_empty() && told.contains(words), "{user}: {found} {said}{told}");
+        let (found, stdout, stderr) = run(&daemon, user, &list);
+        assert!(
+            found == code && stdout.is_empty() && stderr.contains(words),
+            "{user}: {found} {stdout}{stderr}"
+        );
     };
     refused("wrong", 6, "cannot log in to OpenStack");
     refused("revoked", 6, "your Keystone token is invalid or has expired");
@@ -256,17 +259,17 @@ async fn whoever_is_not_known_is_told_what_to_do() {
     assert_eq!(apply(&daemon, &provider("other", address)).0, 0);
     refused("ann", 2, "--os-provider NAME");
     assert_eq!(run(&daemon, "ann", &[&list[..], &["--os-provider", "cloud"]].concat()).0, 0);
-    let (code, _, told) = run(&daemon, "ann", &[&list[..], &["--os-provider", "nobody"]].concat());
-    assert!(code == 2 && told.contains("there is no cloud of that name"), "{told}");
+    let (code, _, stderr) = run(&daemon, "ann", &[&list[..], &["--os-provider", "nobody"]].concat());
+    assert!(code == 2 && stderr.contains("there is no cloud of that name"), "{stderr}");
 
     // Keystone is away. Its own people are let in.
     let gone: SocketAddr = "127.0.0.1:1".parse().unwrap();
     assert_eq!(apply(&daemon, &provider("other", gone)).0, 0);
     let patient = ["instance", "list", "--timeout", "3s", "--os-provider", "other"];
-    let (code, _, told) = run(&daemon, "later", &patient);
+    let (code, _, stderr) = run(&daemon, "later", &patient);
     assert!(
-        code == 4 && told.contains("cannot validate your token with the Keystone of other"),
-        "{code} {told}"
+        code == 4 && stderr.contains("cannot validate your token with the Keystone of other"),
+        "{code} {stderr}"
     );
     assert_eq!(program::run(&daemon, &["instance", "list"]).0, 0);
     assert_eq!(program::run(&daemon, &["instance", "list", "--os-provider", "cloud"]).0, 2);

@@ -9,17 +9,17 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
 use supervisor::auth::{Role, create_token};
-use supervisor::pki::{self, Issued};
+use supervisor::pki::{self, IssuedCert};
 
 fn as_user(daemon: &Daemon, context: &Path, line: &str) -> (i32, String) {
     let args = Vec::from_iter(line.split(' '));
-    let (code, said, told) =
+    let (code, stdout, stderr) =
         ended(hactl(daemon, &args).env("HACTL_CONFIG", context).current_dir(daemon.home.dir()));
-    (code, said + &told)
+    (code, stdout + &stderr)
 }
 
-fn refused((code, said): (i32, String), exit: i32, why: &str) {
-    assert!(code == exit && said.contains(why), "exit code {code}: {said}");
+fn refused((code, stdout): (i32, String), exit: i32, why: &str) {
+    assert!(code == exit && stdout.contains(why), "exit code {code}: {stdout}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,9 +61,12 @@ async fn a_user_has_its_role_until_it_is_changed_or_removed() {
 async fn a_token_s_expiry_is_reported_and_then_ends_its_access() {
     let (_dir, daemon) = one_member().await;
     raise(&daemon).await;
-    let (_, token, told) =
+    let (_, token, stderr) =
         run(&daemon, &["user", "add", "ci", "--role", "reader", "--token", "--until", "2d"]);
-    assert!(token.starts_with("hat_") && token.lines().count() == 1 && told.contains("only once"), "{told}");
+    assert!(
+        token.starts_with("hat_") && token.lines().count() == 1 && stderr.contains("only once"),
+        "{stderr}"
+    );
     let context = token_context(&daemon, &token);
     assert_eq!(as_user(&daemon, &context, "node list").0, 0);
     assert!(!format!("{:?}", daemon.store.read(Clone::clone)).contains(token.trim()));
@@ -119,7 +122,7 @@ async fn a_users_certificate_cannot_carry_a_name_of_the_ca() {
     let foreign = pki::make_ca("other", now).unwrap();
     let named =
         [pki::make_operator(&foreign, "admin", now), pki::make_member(&foreign, MemberId(1), &[], now)];
-    let named = named.map(|it| it.map(|Issued { cert, .. }| (cert, "only the CA")).unwrap());
+    let named = named.map(|it| it.map(|IssuedCert { cert, .. }| (cert, "only the CA")).unwrap());
     for (certificate, why) in named.into_iter().chain([("-----BEGIN".to_owned(), "not a certificate")]) {
         let user = json!({"name": "eve", "role": "reader", "certificate": certificate});
         let error = daemon.client().order::<Value>(Method::POST, "/v1/users", &user).await.unwrap_err();
@@ -179,13 +182,13 @@ async fn an_operator_cannot_send_a_stored_password_elsewhere() {
         assert_eq!(ann(line).0, 0, "{line}");
     }
     assert_eq!(run(&daemon, &["node", "set", "n1", "fencing.1.address=127.0.0.1:625"]).0, 0);
-    let told = [
+    let stderr = [
         "user/ann changed node/n1: fencing.1.address, fencing.1.password, fencing.1.user",
         "admin changed node/n1: fencing.1.address",
     ];
     until("the events name the keys", || {
         let events = run(&daemon, &["events"]).1;
-        told.iter().all(|text| events.contains(text))
+        stderr.iter().all(|text| events.contains(text))
     })
     .await;
     daemon.end().await;

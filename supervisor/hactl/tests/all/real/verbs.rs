@@ -30,36 +30,39 @@ async fn its_exit_code_says_what_happened() {
     assert_eq!(run(&["apply", "-f", file]).1, "node/n1 unchanged\n");
     std::fs::write(daemon.home.dir().join("bad.toml"), NODE.replace("user", "usr")).unwrap();
     let bad = daemon.home.dir().join("bad.toml");
-    let (code, _, said) = run(&["apply", "-f", bad.to_str().unwrap()]);
+    let (code, _, stdout) = run(&["apply", "-f", bad.to_str().unwrap()]);
     assert_eq!(code, 2);
     assert!(
-        said.contains("bad.toml:6: unknown field `usr`") && said.contains("did you mean `user`?"),
-        "{said}"
+        stdout.contains("bad.toml:6: unknown field `usr`") && stdout.contains("did you mean `user`?"),
+        "{stdout}"
     );
 
-    let (code, said, _) = run(&["status"]);
-    assert_eq!(code, 0, "{said}");
-    assert!(said.contains("1 voter, member 1 leads") && said.contains("Nothing needs attention."), "{said}");
-    let (code, said, _) = run(&["status", "--check"]);
-    assert!(code == 1 && said.starts_with("WARNING - ") && said.contains("disarmed"), "{said}");
+    let (code, stdout, _) = run(&["status"]);
+    assert_eq!(code, 0, "{stdout}");
+    assert!(
+        stdout.contains("1 voter, member 1 leads") && stdout.contains("Nothing needs attention."),
+        "{stdout}"
+    );
+    let (code, stdout, _) = run(&["status", "--check"]);
+    assert!(code == 1 && stdout.starts_with("WARNING - ") && stdout.contains("disarmed"), "{stdout}");
     for wrong in [&["--context", "/nowhere"][..], &["--no-such-flag"]] {
-        let (code, said, _) = run(&[&["status", "--check"], wrong].concat());
-        assert!(code == 3 && said.starts_with("UNKNOWN - "), "{said}");
+        let (code, stdout, _) = run(&[&["status", "--check"], wrong].concat());
+        assert!(code == 3 && stdout.starts_with("UNKNOWN - "), "{stdout}");
     }
     assert_eq!(run(&["arm", "--reason", "go"]), (0, "admin armed the cluster: go\n".into(), String::new()));
-    let (code, said, _) = run(&["node", "list", "-o", "json"]);
-    let nodes: serde_json::Value = serde_json::from_str(&said).unwrap();
+    let (code, stdout, _) = run(&["node", "list", "-o", "json"]);
+    let nodes: serde_json::Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!((code, &nodes[0]["name"]), (0, &"n1".into()));
     assert!(run(&["node", "show", "n1", "-o", "yaml"]).1.contains("name: n1"));
     assert_eq!(run(&["node", "show", "n9"]).0, 1);
     assert_eq!(run(&["node", "frobnicate"]).0, 2);
-    let (code, _, said) = run(&["fence", "n1", "--reason", "drill"]);
-    assert!(code == 2 && said.contains("--yes n1"), "{said}");
+    let (code, _, stdout) = run(&["fence", "n1", "--reason", "drill"]);
+    assert!(code == 2 && stdout.contains("--yes n1"), "{stdout}");
     assert_eq!(run(&["fence", "n1", "--reason", "drill", "--yes", "n2"]).0, 2);
     assert_eq!(run(&["fence", "n1", "--reason", "drill", "--yes", "n1"]).0, 0);
     assert_eq!(run(&["node", "release", "n1", "--reason", "x"]).0, 1);
-    let (code, _, said) = run(&["policy", "set", "quick", "--reason", "x", "detection.suspect_afetr=1s"]);
-    assert!(code == 2 && said.contains("detection.suspect_after"), "{said}");
+    let (code, _, stdout) = run(&["policy", "set", "quick", "--reason", "x", "detection.suspect_afetr=1s"]);
+    assert!(code == 2 && stdout.contains("detection.suspect_after"), "{stdout}");
     assert_eq!(run(&["policy", "set", "quick", "--reason", "x", "detection.suspect_after=1s"]).0, 0);
     assert!(run(&["policy", "get", "quick"]).1.contains("suspect_after = \"1s\""));
     assert_eq!(run(&["explain", "n1"]).0, 0);
@@ -75,8 +78,8 @@ async fn its_exit_code_says_what_happened() {
     let context = std::fs::read_to_string(daemon.home.hactl()).unwrap();
     let dead_api = addresses().api;
     std::fs::write(&dead, context.replace(&daemon.config.member.api_addr, &dead_api)).unwrap();
-    let (code, _, said) = run(&["--context", dead.to_str().unwrap(), "--timeout", "1s", "status"]);
-    assert!(code == 3 && said.contains(&dead_api), "{said}");
+    let (code, _, stdout) = run(&["--context", dead.to_str().unwrap(), "--timeout", "1s", "status"]);
+    assert!(code == 3 && stdout.contains(&dead_api), "{stdout}");
     daemon.end().await;
 }
 
@@ -93,38 +96,38 @@ async fn one_of_several_clusters_is_chosen_by_name() {
 
     assert_eq!(run(&["status"]).0, 3, "nobody is there");
     assert_eq!(run(&["--cluster", "here", "status"]).0, 0);
-    let (code, _, said) = run(&["--cluster", "hree", "status"]);
-    assert!(code == 2 && said.contains("there is no context \"hree\"; did you mean `here`?"), "{said}");
+    let (code, _, stdout) = run(&["--cluster", "hree", "status"]);
+    assert!(code == 2 && stdout.contains("there is no context \"hree\"; did you mean `here`?"), "{stdout}");
     assert!(run(&["context", "list"]).1.contains("*         gone   https://"));
-    let (code, said, _) = run(&["context", "use", "here"]);
-    assert_eq!((code, said.as_str()), (0, format!("{several}: here is the current context\n").as_str()));
+    let (code, stdout, _) = run(&["context", "use", "here"]);
+    assert_eq!((code, stdout.as_str()), (0, format!("{several}: here is the current context\n").as_str()));
     assert_eq!(run(&["status"]).0, 0);
     assert_eq!(run(&["context", "use", "hre"]).0, 2);
-    let (code, _, said) = run(&["fence", "n1", "--reason", "x"]);
-    assert!(code == 2 && said.starts_with("hactl: n1 in here: This cuts it off"), "{said}");
-    let (code, said, _) = run(&["context", "show", "-o", "json"]);
-    let shown: serde_json::Value = serde_json::from_str(&said).unwrap();
+    let (code, _, stdout) = run(&["fence", "n1", "--reason", "x"]);
+    assert!(code == 2 && stdout.starts_with("hactl: n1 in here: This cuts it off"), "{stdout}");
+    let (code, stdout, _) = run(&["context", "show", "-o", "json"]);
+    let shown: serde_json::Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!((code, &shown["name"], &shown["current"]), (0, &"here".into(), &true.into()));
     assert!(shown["key"].as_str().unwrap().ends_with(".key"), "{shown}");
     let key = std::fs::read_to_string(shown["key"].as_str().unwrap()).unwrap();
-    assert!(!said.contains(key.lines().nth(1).unwrap()), "{said}");
+    assert!(!stdout.contains(key.lines().nth(1).unwrap()), "{stdout}");
     daemon.end().await;
 }
 
-/// `hactl` while it runs; what it says is read line by line.
-struct Running {
+/// A running `hactl`, whose output is read line by line.
+struct RunningHactl {
     child: Child,
     out: Option<BufReader<ChildStdout>>,
     err: BufReader<ChildStderr>,
 }
 
-impl Running {
-    fn start(daemon: &Daemon, args: &[&str]) -> Running {
+impl RunningHactl {
+    fn start(daemon: &Daemon, args: &[&str]) -> RunningHactl {
         let mut command = hactl(daemon, args);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let out = child.stdout.take().map(BufReader::new);
         let err = BufReader::new(child.stderr.take().unwrap());
-        Running { child, out, err }
+        RunningHactl { child, out, err }
     }
 
     /// The next line of standard output; waits for it.
@@ -135,7 +138,7 @@ impl Running {
     }
 
     /// The next line of standard error; waits for it.
-    fn tells(&mut self) -> String {
+    fn read_stderr_line(&mut self) -> String {
         let mut line = String::new();
         tokio::task::block_in_place(|| self.err.read_line(&mut line)).unwrap();
         line.trim_end().to_owned()
@@ -149,13 +152,13 @@ impl Running {
     }
 }
 
-/// What the missing loop would have recorded.
-struct Hand<'a> {
+/// Commits the entries that the absent engine loop would have recorded.
+struct FakeLeader<'a> {
     daemon: &'a Daemon,
     leader: LeaderEpoch,
 }
 
-impl Hand<'_> {
+impl FakeLeader<'_> {
     async fn propose(daemon: &Daemon, command: Command) -> LogIndex {
         let proposal = Proposal { at: clock::wall(), by: "member/m1".into(), command };
         let (index, applied) = daemon.store.propose(proposal).await.unwrap();
@@ -163,14 +166,14 @@ impl Hand<'_> {
         index
     }
 
-    async fn of(daemon: &Daemon) -> Hand<'_> {
+    async fn of(daemon: &Daemon) -> FakeLeader<'_> {
         let took_over = Command::TookOver { member: MemberId(1), boot: BootId(7) };
-        let index = Hand::propose(daemon, took_over).await;
-        Hand { daemon, leader: LeaderEpoch(index.0) }
+        let index = FakeLeader::propose(daemon, took_over).await;
+        FakeLeader { daemon, leader: LeaderEpoch(index.0) }
     }
 
     async fn step(&self, step: Step) -> LogIndex {
-        Hand::propose(self.daemon, Command::Lead { leader: self.leader, step }).await
+        FakeLeader::propose(self.daemon, Command::Lead { leader: self.leader, step }).await
     }
 
     async fn begin(&self, node: &str) -> PlanId {
@@ -184,7 +187,7 @@ impl Hand<'_> {
             gates: vec![],
             runners_up: vec![],
             shutdown: None,
-            start: Start::PowerOn,
+            start: StartMethod::PowerOn,
             rollback: None,
             stays_stopped: false,
             order: None,
@@ -198,7 +201,7 @@ impl Hand<'_> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn following_ends_when_the_reader_has_gone() {
     let (_dir, daemon) = one_member().await;
-    let mut following = Running::start(&daemon, &["events", "--follow"]);
+    let mut following = RunningHactl::start(&daemon, &["events", "--follow"]);
     assert_eq!(run(&daemon, &["arm", "--reason", "x"]).0, 0);
     assert!(following.says().ends_with("admin armed the cluster: x"));
     following.out = None;
@@ -213,8 +216,8 @@ async fn what_is_watched_is_shown_again_when_it_has_changed() {
     let file = daemon.home.dir().join("nodes.toml");
     std::fs::write(&file, "[[node]]\nname = \"n1\"\n").unwrap();
     assert_eq!(run(&daemon, &["apply", "-f", file.to_str().unwrap()]).0, 0);
-    let mut list = Running::start(&daemon, &["node", "list", "--watch", "-o", "json"]);
-    let mut status = Running::start(&daemon, &["status", "-w"]);
+    let mut list = RunningHactl::start(&daemon, &["node", "list", "--watch", "-o", "json"]);
+    let mut status = RunningHactl::start(&daemon, &["status", "-w"]);
     let cordoned = |line: &str| {
         let nodes: serde_json::Value = serde_json::from_str(line).unwrap();
         nodes[0]["cordoned"].as_bool().unwrap()
@@ -230,16 +233,16 @@ async fn what_is_watched_is_shown_again_when_it_has_changed() {
     assert_eq!(run(&daemon, &["disarm", "--reason", "x"]).0, 0);
     assert_eq!((list.ends(), status.ends()), ((0, String::new()), (0, String::new())));
     assert_eq!(run(&daemon, &["node", "show", "n9", "--watch"]).0, 1, "it is not there");
-    let (code, said, told) = run(&daemon, &["watch"]);
-    assert!(code == 2 && said.is_empty() && told.contains("`hactl status --watch`"), "{said}{told}");
+    let (code, stdout, stderr) = run(&daemon, &["watch"]);
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("`hactl status --watch`"), "{stdout}{stderr}");
     daemon.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_policy_and_its_past_are_watched() {
     let (_dir, daemon) = one_member().await;
-    let mut policy = Running::start(&daemon, &["policy", "get", "quick", "--watch", "-o", "json"]);
-    let mut past = Running::start(&daemon, &["policy", "history", "quick", "-w", "-o", "json"]);
+    let mut policy = RunningHactl::start(&daemon, &["policy", "get", "quick", "--watch", "-o", "json"]);
+    let mut past = RunningHactl::start(&daemon, &["policy", "history", "quick", "-w", "-o", "json"]);
     let read = |line: String| serde_json::from_str::<serde_json::Value>(&line).unwrap();
     assert_eq!(read(policy.says())["version"], 0);
     assert_eq!(read(past.says()).as_array().unwrap().len(), 1);
@@ -268,56 +271,56 @@ async fn who_waits_is_told_each_phase_and_how_it_ended() {
     let file = daemon.home.dir().join("nodes.toml");
     std::fs::write(&file, nodes).unwrap();
     assert_eq!(run(&daemon, &["apply", "-f", file.to_str().unwrap()]).0, 0);
-    let hand = Hand::of(&daemon).await;
+    let fake_leader = FakeLeader::of(&daemon).await;
     let fence =
         |node: &'static str, wait: &'static str| ["fence", node, "--reason", "x", "--yes", node, wait];
 
-    let mut waiting = Running::start(&daemon, &fence("n1", "--wait"));
+    let mut waiting = RunningHactl::start(&daemon, &fence("n1", "--wait"));
     assert_eq!(waiting.says(), "admin requested a fence of n1: x");
-    let plan = hand.begin("n1").await;
-    assert_eq!(waiting.tells(), format!("failover {plan}: fence n1"));
-    assert_eq!(waiting.tells(), format!("failover {plan}: reserved (after 0ms)"));
+    let plan = fake_leader.begin("n1").await;
+    assert_eq!(waiting.read_stderr_line(), format!("failover {plan}: fence n1"));
+    assert_eq!(waiting.read_stderr_line(), format!("failover {plan}: reserved (after 0ms)"));
     let action = Action::PowerOff { node: "n1".parse().unwrap(), level: 0 };
-    let token = hand.step(Step::Intend { plan, action }).await;
-    assert!(waiting.tells().starts_with(&format!("failover {plan}: fencing (after ")));
-    let outcome = Outcome::Done(Seen::OffTwice { already: false, took: Millis(340) });
-    hand.step(Step::Resolve { token, outcome }).await;
-    hand.step(Step::Place { plan, tried: Millis(400) }).await;
-    let (code, told) = waiting.ends();
-    assert_eq!(code, 0, "{told}");
-    let last: Vec<&str> = told.lines().collect();
-    assert!(last[0].starts_with(&format!("failover {plan}: done (after ")), "{told}");
-    assert!(last[1].starts_with("n1 is fenced: "), "{told}");
+    let token = fake_leader.step(Step::Intend { plan, action }).await;
+    assert!(waiting.read_stderr_line().starts_with(&format!("failover {plan}: fencing (after ")));
+    let outcome = Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(340) });
+    fake_leader.step(Step::Resolve { token, outcome }).await;
+    fake_leader.step(Step::Place { plan, tried: Millis(400) }).await;
+    let (code, stderr) = waiting.ends();
+    assert_eq!(code, 0, "{stderr}");
+    let last: Vec<&str> = stderr.lines().collect();
+    assert!(last[0].starts_with(&format!("failover {plan}: done (after ")), "{stderr}");
+    assert!(last[1].starts_with("n1 is fenced: "), "{stderr}");
 
-    let mut waiting = Running::start(&daemon, &["node", "release", "n1", "--reason", "x", "--wait=1m"]);
+    let mut waiting = RunningHactl::start(&daemon, &["node", "release", "n1", "--reason", "x", "--wait=1m"]);
     assert_eq!(waiting.says(), "admin released n1: x");
-    assert_eq!(waiting.tells(), "n1 is being cleaned");
-    hand.step(Step::Cleaned { node: "n1".parse().unwrap() }).await;
+    assert_eq!(waiting.read_stderr_line(), "n1 is being cleaned");
+    fake_leader.step(Step::Cleaned { node: "n1".parse().unwrap() }).await;
     assert_eq!(waiting.ends(), (0, "n1 is a spare\n".into()));
 
-    let mut waiting = Running::start(&daemon, &fence("n2", "--wait"));
+    let mut waiting = RunningHactl::start(&daemon, &fence("n2", "--wait"));
     waiting.says();
-    let plan = hand.begin("n2").await;
-    hand.step(Step::Stick { plan, why: Some("its BMC is gone".into()) }).await;
-    let (code, told) = waiting.ends();
+    let plan = fake_leader.begin("n2").await;
+    fake_leader.step(Step::MarkStuck { plan, why: Some("its BMC is gone".into()) }).await;
+    let (code, stderr) = waiting.ends();
     assert!(
         code == 1
-            && told.ends_with(&format!(
+            && stderr.ends_with(&format!(
                 "hactl: failover {plan} is stuck: its BMC is gone; see `hactl failover show {plan}`\n"
             )),
-        "{told}"
+        "{stderr}"
     );
     assert_eq!(run(&daemon, &["failover", "cancel", &plan.to_string(), "--reason", "x"]).0, 0);
 
-    let mut cancelled = Running::start(&daemon, &fence("n3", "--wait"));
+    let mut cancelled = RunningHactl::start(&daemon, &fence("n3", "--wait"));
     cancelled.says();
-    let plan = hand.begin("n3").await;
-    cancelled.tells();
+    let plan = fake_leader.begin("n3").await;
+    cancelled.read_stderr_line();
     assert_eq!(run(&daemon, &["failover", "cancel", &plan.to_string(), "--reason", "x"]).0, 0);
-    assert!(matches!(cancelled.ends(), (1, told) if told.contains("cancelled failover")));
+    assert!(matches!(cancelled.ends(), (1, stderr) if stderr.contains("cancelled failover")));
 
-    let (code, _, told) = run(&daemon, &fence("n3", "--wait=1ms"));
-    assert!(code == 5 && told.contains("not done after 1ms; it may still finish"), "{told}");
+    let (code, _, stderr) = run(&daemon, &fence("n3", "--wait=1ms"));
+    assert!(code == 5 && stderr.contains("not done after 1ms; it may still finish"), "{stderr}");
     let led = (0, "member 1 leads\n".into(), "m1 leads\n".into());
     assert_eq!(run(&daemon, &["member", "transfer", "1", "--wait"]), led);
     assert_eq!(run(&daemon, &fence("n3", "--wait=soon")).0, 2);
@@ -366,10 +369,10 @@ async fn a_debug_bundle_has_everything_but_secrets() {
          [[instance]]\nname = \"web\"\nnode = \"n1\"\npolicy = \"quick\"\n"
     );
     std::fs::write(&inventory, text).unwrap();
-    let (code, _, told) = run(&daemon, &["apply", "-f", inventory.to_str().unwrap()]);
-    assert_eq!(code, 0, "{told}");
-    let hand = Hand::of(&daemon).await;
-    let plan = hand.begin("n1").await;
+    let (code, _, stderr) = run(&daemon, &["apply", "-f", inventory.to_str().unwrap()]);
+    assert_eq!(code, 0, "{stderr}");
+    let fake_leader = FakeLeader::of(&daemon).await;
+    let plan = fake_leader.begin("n1").await;
     // A token that slipped into a reason is hidden as well.
     let tokens = daemon.home.tokens();
     let (token, _) = create_token(&tokens, "asker", Role::Operator, clock::wall()).unwrap();
@@ -383,9 +386,12 @@ async fn a_debug_bundle_has_everything_but_secrets() {
 
     let file = home.join("bundle.tar.gz");
     let bundle = [&with_token[..], &["debug", "bundle", file.to_str().unwrap()]].concat();
-    let (code, said, told) = run(&daemon, &bundle);
-    assert_eq!(code, 0, "{told}");
-    assert!(said.contains("  status.json\n") && said.ends_with("Nothing was sent anywhere.\n"), "{said}");
+    let (code, stdout, stderr) = run(&daemon, &bundle);
+    assert_eq!(code, 0, "{stderr}");
+    assert!(
+        stdout.contains("  status.json\n") && stdout.ends_with("Nothing was sent anywhere.\n"),
+        "{stdout}"
+    );
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     let found = parts(&file);
     let names: Vec<&str> = found.keys().map(String::as_str).collect();
@@ -419,8 +425,8 @@ async fn a_debug_bundle_has_everything_but_secrets() {
 
     // Nothing is overwritten unasked.
     std::fs::write(&file, "mine").unwrap();
-    let (code, _, told) = run(&daemon, &bundle);
-    assert!(code == 2 && told.contains("use --force"), "{told}");
+    let (code, _, stderr) = run(&daemon, &bundle);
+    assert!(code == 2 && stderr.contains("use --force"), "{stderr}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "mine");
     assert_eq!(run(&daemon, &[&bundle[..], &["--force", "--events", "1", "-o", "json"]].concat()).0, 0);
     let events: serde_json::Value = serde_json::from_str(&parts(&file)["events.json"]).unwrap();
@@ -441,21 +447,21 @@ async fn members_come_and_go_and_what_is_left_is_still_bundled() {
 
     // Nobody is there yet: it is a learner that does not answer.
     let early = [&add[..], &["--learner", "--wait=100ms"]].concat();
-    let (code, said, told) = run(&one, &early);
-    assert_eq!((code, said.as_str()), (5, "admin: added m2 as a learner\n"), "{told}");
+    let (code, stdout, stderr) = run(&one, &early);
+    assert_eq!((code, stdout.as_str()), (5, "admin: added m2 as a learner\n"), "{stderr}");
     let two = Daemon::start(home).await;
-    let (code, _, told) = run(&one, &[&add[..], &["--learner", "--wait"]].concat());
-    assert!(code == 0 && told.ends_with("m2 has caught up\n"), "{told}");
+    let (code, _, stderr) = run(&one, &[&add[..], &["--learner", "--wait"]].concat());
+    assert!(code == 0 && stderr.ends_with("m2 has caught up\n"), "{stderr}");
 
     // With a vote that is never given there is no quorum, and only one member's memory to be had.
     assert_eq!(run(&one, &add).0, 0);
     two.end().await;
     let file = dir.path().join("bundle.tar.gz");
     let bundle = ["--timeout", "1s", "debug", "bundle", file.to_str().unwrap()];
-    let (code, said, told) = run(&one, &bundle);
+    let (code, stdout, stderr) = run(&one, &bundle);
     assert!(
-        code == 0 && said.contains("  missing: members/m2/members.json: no member can be reached"),
-        "{told}"
+        code == 0 && stdout.contains("  missing: members/m2/members.json: no member can be reached"),
+        "{stderr}"
     );
     let found = parts(&file);
     assert!(found["hactl.json"].contains("not confirmed by a quorum"), "{}", found["hactl.json"]);

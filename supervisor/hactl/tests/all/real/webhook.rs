@@ -27,9 +27,9 @@ async fn an_admin_sets_the_webhook_and_nobody_sees_its_secrets() {
     let expect = |context: &std::path::Path, line: &str, typed: &str, code: i32, words: &str| {
         std::fs::write(&input, typed).unwrap();
         let mut command = hactl(&daemon, &Vec::from_iter(line.split(' ')));
-        let (found, said, told) =
+        let (found, stdout, stderr) =
             ended(command.env("HACTL_CONFIG", context).stdin(std::fs::File::open(&input).unwrap()));
-        let text = said + &told;
+        let text = stdout + &stderr;
         assert!(found == code && text.contains(words) && !text.contains("s3cret"), "{line}: {found} {text}");
     };
     expect(&admin, "webhook set --timeout 2s", &url, 4, "needs cluster level 3");
