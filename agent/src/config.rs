@@ -3,12 +3,14 @@
 //! Every mistake in the file is reported here, with file, line and key. No error quotes a line of the file, because the line may
 //! contain the secret key.
 
+pub mod disk;
 mod hold;
 mod watchdog;
 
-use crate::disk::settings::DiskConfig;
-use crate::key::Key;
-use crate::wire::boot_id_of;
+use crate::protocol::MEMBERS_MAX;
+use crate::protocol::heartbeat::boot_id_of;
+use crate::protocol::key::Key;
+use disk::DiskConfig;
 pub use hold::HoldConfig;
 pub(crate) use hold::toml_list;
 use serde::{Deserialize, Deserializer};
@@ -17,7 +19,7 @@ use std::io::Read;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use vocabulary::{BootId, Epoch, HEARTBEAT_PATHS_MAX, HttpUrl, Millis, NodeId};
-pub use watchdog::{REQUEST_REPLY_EVERY, WatchdogConfig};
+pub use watchdog::{FeedRules, REQUEST_REPLY_EVERY, WatchdogConfig, bound};
 use zeroize::Zeroizing;
 
 /// Shortest interval. Shorter ones only add load: in a simulation, 20 heartbeats a second gave no better verdicts than 4.
@@ -26,8 +28,6 @@ pub const INTERVAL_MIN: Millis = Millis(10);
 pub const INTERVAL_MAX: Millis = Millis::secs(60);
 /// Maximum number of paths. Each heartbeat takes one datagram per path and member.
 pub const PATHS_MAX: usize = HEARTBEAT_PATHS_MAX as usize;
-/// Maximum number of members on one path. A cluster has 3 or 5, and grows by one before it shrinks.
-pub const MEMBERS_MAX: usize = 16;
 /// Longest configuration, key, epoch or boot id file in bytes.
 pub const FILE_MAX: u64 = 65_536;
 
@@ -274,7 +274,7 @@ pub(crate) fn read_bounded(file: &Path, what: &'static str) -> Result<Zeroizing<
 }
 
 fn parse_key(file: &Path, text: &str) -> Result<Key, ConfigError> {
-    text.trim().parse().map_err(|error: crate::key::BadKey| ConfigError::Invalid {
+    text.trim().parse().map_err(|error: crate::protocol::key::BadKey| ConfigError::Invalid {
         file: file.to_owned(),
         message: error.to_string(),
     })

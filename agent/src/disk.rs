@@ -4,30 +4,15 @@
 //! wait for the volume until the leader has committed that they may go on without it. It decides nothing else.
 
 mod boot_files;
-mod boot_saver;
-mod comparer;
+pub mod client;
+pub(crate) mod device;
 pub mod enable;
 pub mod guard;
-mod hooks;
-mod iscsi;
-mod label;
-mod layout;
-mod local;
-mod mapper;
-mod mirror;
-mod mount_watcher;
-mod nbd;
 mod offer;
 pub mod rules;
-pub mod settings;
 pub(crate) mod spare;
-mod stack;
 pub mod start;
-mod superblock;
-mod survey;
-pub mod talk;
 mod udev;
-mod view;
 
 use std::fs;
 use std::io::{self, Write};

@@ -3,28 +3,19 @@
 //! It connects and mounts the volumes, adds the addresses and starts the units, and undoes that in reverse. It never formats, and
 //! starts and mounts only what `[hold]` allows. It may be killed at any moment: the service runs on, and the next holder adopts it.
 
-mod addresses;
 mod admission;
 mod check;
 mod client;
-mod conditions;
 mod exchange;
 mod instance;
-mod lifecycle;
-mod mounts;
 pub mod network;
-mod owners;
-pub mod program;
 mod readiness;
 mod reconciler;
 mod record;
 mod run_dir;
 pub mod storage;
-mod systemd;
+pub mod system;
 mod task;
-mod unit_files;
-mod units;
-mod volumes;
 
 use crate::config::{Config, HoldConfig};
 use nix::time::{ClockId, clock_gettime};
@@ -61,10 +52,10 @@ fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
     if config.hold.is_some() || run_dir::has_record(default.run_dir()) {
         return Ok(config);
     }
-    if unit_files::has_guards()? {
+    if system::unit_files::has_guards()? {
         let run_dir = RunDir::lock(default.run_dir())?;
-        unit_files::set_runtime(run_dir.path(), &unit_files::Files::new())?;
-        unit_files::set_guards(run_dir.path(), &[])?;
+        system::unit_files::set_runtime(run_dir.path(), &system::unit_files::Files::new())?;
+        system::unit_files::set_guards(run_dir.path(), &[])?;
     }
     log_line(format_args!("{} has no section [hold]; waiting for one", file.display()));
     let mut last_error = String::new();
@@ -90,7 +81,7 @@ pub fn check_config(allowed: &HoldConfig) -> Result<String, String> {
     let names = Vec::from_iter(allowed.units.iter().map(UnitName::as_str));
     let paths = list(allowed.paths.iter().map(|it| it.as_str()).collect());
     let mut text = format!("[hold] allows units: {}; paths: {paths}\n", list(names.clone()));
-    let units = systemd::show(names).unwrap_or_else(|error| {
+    let units = system::systemd::show(names).unwrap_or_else(|error| {
         text += &format!("warning: the units are not checked: {error}\n");
         vec![]
     });
@@ -101,7 +92,7 @@ pub fn check_config(allowed: &HoldConfig) -> Result<String, String> {
         );
     }
     text.extend(
-        allowed.paths.iter().filter_map(mounts::mounted_at_boot).map(|it| format!("warning: {it}\n")),
+        allowed.paths.iter().filter_map(system::mounts::mounted_at_boot).map(|it| format!("warning: {it}\n")),
     );
     let symlinks = allowed.paths.iter().filter_map(admission::symlink_on_the_way);
     match Vec::from_iter(units.iter().filter_map(admission::not_loaded).chain(symlinks)).as_slice() {

@@ -13,8 +13,8 @@
 pub mod exchange;
 pub mod install;
 
-use crate::key::Key;
-use crate::wire::NodeTag;
+use crate::protocol::heartbeat::NodeTag;
+use crate::protocol::key::Key;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;

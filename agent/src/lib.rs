@@ -11,23 +11,13 @@
 //! The agent acts on no datagram except the member list ([`roster`]), decides nothing about other nodes, and holds no secret but the
 //! node's own key.
 
-pub mod answer;
-pub mod ask;
-pub mod beacon;
+pub mod cli;
 pub mod config;
 pub mod disk;
-pub mod hardware;
+pub mod heartbeat;
 pub mod hold;
-pub mod inventory;
 pub mod join;
-pub mod kept;
-pub mod kexec;
-pub mod key;
-mod learner;
-pub mod mark;
-pub mod roster;
-pub mod sealed;
+pub mod node;
+pub mod protocol;
 pub mod standby;
 pub mod watchdog;
-pub mod watched;
-pub mod wire;

@@ -3,16 +3,19 @@
 //! It is a small static binary with no dependencies on the node. Apart from `join`, `hold` and `disk`, it does not fork, acts only on
 //! signals and the boot service, and writes only to standard error and its watchdogs.
 
-use ha_agent::ask::{DiskVerb, HELP, Invocation};
-use ha_agent::beacon::Beacon;
+use ha_agent::cli::{DiskVerb, HELP, Invocation};
+use ha_agent::config::disk;
 use ha_agent::config::{Config, EpochSource};
-use ha_agent::disk::{enable, guard::Guard, settings, start};
-use ha_agent::hardware::Hardware;
+use ha_agent::disk::guard::Guard;
+use ha_agent::disk::{enable, start};
+use ha_agent::heartbeat::sender::Beacon;
+use ha_agent::hold;
+use ha_agent::node::hardware::Hardware;
+use ha_agent::node::kexec;
+use ha_agent::node::watched::WatchedFiles;
+use ha_agent::protocol::heartbeat::NodeTag;
 use ha_agent::standby::{self, Standby, StandbyEvent};
 use ha_agent::watchdog::{self, Watchdog};
-use ha_agent::watched::WatchedFiles;
-use ha_agent::wire::NodeTag;
-use ha_agent::{hold, kexec};
 use nix::sys::signal::{SigSet, Signal};
 use std::env::consts::ARCH;
 use std::error::Error;
@@ -63,7 +66,7 @@ fn main() -> ExitCode {
 
 fn read(file: &Path) -> Result<Config, Box<dyn Error>> {
     let config = Config::read(file)?;
-    if let Some(warning) = ha_agent::key::exposure(&config.key_file) {
+    if let Some(warning) = ha_agent::protocol::key::exposure(&config.key_file) {
         // The service's own user must be able to read the configuration.
         let inline =
             if config.key_file == file { ", or under systemd move the key to a key_file" } else { "" };
@@ -110,7 +113,7 @@ fn disk(verb: &DiskVerb, file: &Path) -> Result<(), Box<dyn Error>> {
         DiskVerb::Enable { is_dry_run } => Ok(enable::enable(file, *is_dry_run, &mut io::stdout())?),
         DiskVerb::Disable => Ok(enable::disable(&mut io::stdout())?),
         DiskVerb::VoidCopy => Ok(enable::void_copy(&mut io::stdout())?),
-        DiskVerb::Config => print(&settings::self_contained(file)?),
+        DiskVerb::Config => print(&disk::self_contained(file)?),
         DiskVerb::Identify => {
             start::identify()?.map_or(Ok(()), |args| print(&format!("spare {}\n", args.join(" "))))
         }

@@ -4,9 +4,12 @@
 //! A spare that is already running takes over in the time that a kernel needs to boot. It decides nothing: it loads and starts only
 //! what the leader orders.
 
+pub mod image_cache;
+
 use crate::disk::spare::CopyBooter;
-use crate::kept::{HttpGetError, ImageCache, ImageFetchError, etag};
-use crate::kexec;
+use crate::node::kexec;
+use crate::protocol::http::{self, WAIT};
+use image_cache::{HttpGetError, ImageCache, ImageFetchError, etag};
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 use std::io;
 use std::path::PathBuf;
@@ -15,13 +18,6 @@ use ureq::Agent;
 use ureq::http::{StatusCode, header};
 use vocabulary::{BootAssignment, BootRole, HttpUrl, Image, NodeId};
 
-/// How long a member may hold a long poll whose response has not changed. Members apply the same limit. Longer: a dead member is
-/// noticed later.
-const WAIT: Duration = Duration::from_secs(2);
-/// Response timeout on top of `WAIT`.
-const RESPONSE_MAX: Duration = Duration::from_secs(2);
-/// Timeout for receiving the next part of a kernel or RAM disk.
-const PART_MAX: Duration = Duration::from_secs(10);
 /// Maximum size of a member's response.
 const ROLE_BYTES_MAX: u64 = 64 << 10;
 /// Pause after something failed. An election takes less than a second.
@@ -86,7 +82,7 @@ impl<T: FnMut(StandbyEvent) -> bool + Send + 'static> Standby<T> {
     /// The thread cannot be started.
     pub fn start(services: Vec<HttpUrl>, node: NodeId, config: PathBuf, notify: T) -> io::Result<()> {
         let spare = CopyBooter::new(config);
-        let (http, last_logged, cache) = (http(), String::new(), ImageCache::default());
+        let (http, last_logged, cache) = (http::client(), String::new(), ImageCache::default());
         let mut standby = Standby {
             services,
             node,
@@ -248,18 +244,6 @@ impl<T: FnMut(StandbyEvent) -> bool + Send + 'static> Standby<T> {
 pub fn root_is_in_memory() -> io::Result<bool> {
     let kind = statfs("/")?.filesystem_type();
     Ok(kind == TMPFS_MAGIC || kind == RAMFS_MAGIC)
-}
-
-/// The HTTP client for members and file servers.
-pub(crate) fn http() -> Agent {
-    Agent::config_builder()
-        .http_status_as_error(false)
-        .max_redirects(0)
-        .timeout_connect(Some(RESPONSE_MAX))
-        .timeout_recv_response(Some(WAIT + RESPONSE_MAX))
-        .timeout_recv_body(Some(PART_MAX))
-        .build()
-        .into()
 }
 
 #[cfg(test)]

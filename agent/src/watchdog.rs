@@ -15,7 +15,8 @@ mod kernel;
 mod support;
 
 use crate::config::WatchdogConfig;
-use crate::watched::WatchedFiles;
+use crate::config::{FeedRules, bound};
+use crate::node::watched::WatchedFiles;
 use bmc::BmcWatchdog;
 use kernel::KernelWatchdog;
 use std::collections::BTreeMap;
@@ -38,17 +39,6 @@ const ARM_RETRY_EVERY: Duration = Duration::from_secs(1);
 /// How long a clean exit waits for a device. A slower BMC fires later, as if the agent had been killed. Twice this fits into the unit's
 /// `TimeoutStopSec`.
 const DISARM_MAX: Duration = Duration::from_secs(2);
-
-/// The conditions for feeding the watchdogs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FeedRules {
-    /// The number of members that must have replied.
-    pub quorum: usize,
-    /// Maximum age of the heartbeats that they replied to.
-    pub reply_within: Millis,
-    /// Maximum age of the last acknowledged disk write, once there was one. `None`: writes are ignored.
-    pub write_within: Option<Millis>,
-}
 
 /// The reason why the watchdogs must not be fed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,11 +94,6 @@ pub fn may_feed(
     }
 }
 
-/// The longest time that a node keeps running after the last heartbeat that a quorum acknowledged.
-pub fn bound(reply_within: Millis, timeout: Millis) -> Millis {
-    Millis(reply_within.0.saturating_add(timeout.0.saturating_mul(2)))
-}
-
 /// Inspects the configured devices without starting them. Returns one line per caveat.
 ///
 /// # Errors
@@ -139,7 +124,7 @@ impl FeedState {
     fn may_feed(&self) -> Result<(), FeedBlocker> {
         let (_, write_age) = self.watched.latest();
         let replied = self.replied.lock().unwrap_or_else(PoisonError::into_inner);
-        may_feed(&self.rules, &replied, write_age, crate::beacon::now())
+        may_feed(&self.rules, &replied, write_age, crate::heartbeat::sender::now())
     }
 }
 

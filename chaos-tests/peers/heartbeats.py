@@ -8,7 +8,7 @@ from pathlib import Path
 
 from common import HERE, Failed, Rows, Trial, find, run, until
 
-# The same traffic as src/demo/crowd.rs sends.
+# The same traffic as bench/fleet.rs sends.
 PERIOD, SLOTS, BEAT_BYTES, SEGMENTS_MAX = 0.25, 250, 64, 64
 PERIODS = 40
 UDP_SEGMENT = 103  # linux/udp.h

@@ -4,7 +4,7 @@
 
 use crate::fence::millis;
 use crate::power::DriverError;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::FenceFault;
@@ -76,7 +76,7 @@ impl Backoff {
     }
 
     fn pause(&self) -> MutexGuard<'_, Option<Pause>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

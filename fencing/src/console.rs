@@ -3,11 +3,9 @@
 //! Why it exists: a crashing kernel prints the cause on its serial console, and the output is lost unless a client is connected. So the
 //! console is read continuously and the tail is retained. What it never does: grow beyond its limit, or keep typed input for a later
 //! session.
-
-use crate::ipmi::lock;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::Mutex;
 use tokio::sync::{Notify, watch};
 
 /// Bytes of console output to retain. A kernel panic is 4 to 16 KiB, a boot 50 to 100. Higher: more memory per connected node; 1,000
@@ -62,7 +60,7 @@ impl Default for Console {
 
 impl Console {
     pub fn add(&self, bytes: &[u8]) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.bytes.extend(bytes);
         let excess = state.bytes.len().saturating_sub(BYTES_MAX);
         state.bytes.drain(..excess);
@@ -72,19 +70,19 @@ impl Console {
 
     /// Marks the console as connected.
     pub fn opened(&self, now: jiff::Timestamp) {
-        lock(&self.state).connection = ConsoleConnection::ConnectedSince(now);
+        self.state.lock().connection = ConsoleConnection::ConnectedSince(now);
     }
 
     /// Marks the console as disconnected. Drops unsent input, which would be unexpected in a later session.
     pub fn closed(&self, reason: String) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.connection = ConsoleConnection::Disconnected(reason);
         state.typed.clear();
     }
 
     /// Describes the connection: since when it is open, or why it is not.
     pub fn connection_status(&self) -> String {
-        lock(&self.state).connection.to_string()
+        self.state.lock().connection.to_string()
     }
 
     /// Queues these bytes as input for the node.
@@ -92,7 +90,7 @@ impl Console {
     /// # Errors
     /// [`ConsoleInputError`]; no bytes are queued in that case.
     pub fn type_in(&self, bytes: &[u8]) -> Result<(), ConsoleInputError> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         match &state.connection {
             ConsoleConnection::ConnectedSince(_) => {}
             connection @ ConsoleConnection::Disconnected(_) => {
@@ -119,14 +117,14 @@ impl Console {
     }
 
     fn take_typed(&self, bytes_max: usize) -> Vec<u8> {
-        let typed = &mut lock(&self.state).typed;
+        let typed = &mut self.state.lock().typed;
         let length = typed.len().min(bytes_max);
         typed.drain(..length).collect()
     }
 
     /// Returns the retained output after offset `from`, and the total number of bytes output so far.
     pub fn since(&self, from: u64) -> (Vec<u8>, u64) {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let total = *self.output_len.borrow();
         let wanted = usize::try_from(total.saturating_sub(from)).unwrap_or(usize::MAX);
         let skipped = state.bytes.len().saturating_sub(wanted);
@@ -142,7 +140,7 @@ impl Console {
 
     /// Records the node's occupant. A new occupant does not inherit earlier output or pending input.
     pub fn set_occupant(&self, occupant: Option<String>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.occupant.as_ref().map(|(name, _)| name) != occupant.as_ref() {
             state.occupant = occupant.map(|name| (name, *self.output_len.borrow()));
             state.typed.clear();
@@ -151,7 +149,7 @@ impl Console {
 
     /// The output offset at which this occupant took over; `None` if it is not the current occupant.
     pub fn start_offset_for(&self, occupant: &str) -> Option<u64> {
-        lock(&self.state).occupant.as_ref().filter(|(name, _)| name == occupant).map(|(_, from)| *from)
+        self.state.lock().occupant.as_ref().filter(|(name, _)| name == occupant).map(|(_, from)| *from)
     }
 
     /// Subscribes to notifications of new output.
@@ -162,7 +160,7 @@ impl Console {
     /// Returns up to `lines_max` of the last non-empty lines, oldest first, without cursor and colour sequences. Output from before the
     /// current occupant is excluded.
     pub fn last_lines(&self, lines_max: usize) -> Vec<String> {
-        let begins = lock(&self.state).occupant.as_ref().map_or(0, |(_, from)| *from);
+        let begins = self.state.lock().occupant.as_ref().map_or(0, |(_, from)| *from);
         let tail = self.output_len.borrow().saturating_sub(TAIL_MAX as u64);
         let (bytes, _) = self.since(tail.max(begins));
         let text = strip_escapes(&String::from_utf8_lossy(&bytes));

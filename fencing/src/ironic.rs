@@ -8,8 +8,9 @@
 use crate::check::{DeviceAccess, tls_cause};
 use crate::power::{Bmc, Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
 use openstack::{CallError, Cloud, FENCED_BY, Node, NodeUuid, PowerState, PowerTarget, RefusalKind};
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{FenceFault, FenceFinding, Identity, Permit, Power};
@@ -95,11 +96,11 @@ impl Ironic {
     }
 
     fn progress(&self) -> IronicProgress {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.progress.lock().clone()
     }
 
     fn update_progress(&self, change: impl FnOnce(&mut IronicProgress)) {
-        change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.progress.lock());
     }
 
     /// Puts the node into maintenance, so that Ironic does not change its power. Existing maintenance is sufficient.

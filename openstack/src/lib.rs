@@ -15,7 +15,6 @@ mod baremetal;
 mod catalog;
 mod error;
 mod exchange;
-mod identity;
 mod ids;
 mod network;
 mod session;
@@ -32,12 +31,12 @@ pub use baremetal::{
 pub use catalog::Service;
 pub use error::{BoxError, CallError, RefusalKind};
 pub use exchange::pause;
-pub use identity::TokenSubject;
 pub use ids::{
     AllocationName, AllocationUuid, AttachmentId, BadId, ConnectorUuid, NetworkId, NodeUuid, PortId,
     PortUuid, ProjectId, SnapshotId, SubnetId, TargetUuid, VolumeId,
 };
 pub use network::{FixedIp, Network, Port, PortChange, Revision, Route, SubPort, Subnet, Trunk};
+pub use session::identity::TokenSubject;
 pub use session::{Cloud, Settings, TokenGrant};
 pub use version::Microversion;
 pub use volume::{

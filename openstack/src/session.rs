@@ -3,6 +3,8 @@
 //! Tokens, versions, limits, retries and the meaning of a lost response are the same for every call. It never repeats a change that may
 //! have happened, follows a redirect, or uses plain HTTP once a CA is configured.
 
+pub(crate) mod identity;
+
 use crate::auth::{Credentials, Domain, Reference, Token, TokenScope};
 use crate::catalog::Service;
 use crate::error::{CallError, RefusalKind};
@@ -14,12 +16,13 @@ use crate::ids::ProjectId;
 use crate::version::{self, Microversion};
 use crate::{Baremetal, Network, Volumes};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use reqwest::{Method, StatusCode, Url, header};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use transport::http::{self, Client, Request};
@@ -506,7 +509,7 @@ impl Cloud {
     }
 
     fn cache(&self) -> MutexGuard<'_, SessionCache> {
-        self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.cache.lock()
     }
 }
 

@@ -81,7 +81,7 @@ impl Member {
         member.input(Input::Voters([1, 2, 3].map(MemberId).into()));
         member.input(Input::Installed(Box::new(state.clone())));
         for node in state.nodes.keys().cloned() {
-            let change = watch::WatchChange::Alive { boot: BootId(1), epoch: Epoch(1) };
+            let change = detect::watch::WatchChange::Alive { boot: BootId(1), epoch: Epoch(1) };
             member.input(Input::Changed { node, change });
         }
         member.now += 5_000;
@@ -114,7 +114,7 @@ impl Member {
         let active =
             state.nodes.values_mut().filter(|record| matches!(record.state, NodeState::Active { .. }));
         for record in active.take(nodes) {
-            let change = watch::WatchChange::Silent { since: Mono(0) };
+            let change = detect::watch::WatchChange::Silent { since: Mono(0) };
             self.input(Input::Changed { node: record.node.name.clone(), change });
             record.verdict = Verdict::Failed(Cause::Silent);
         }
@@ -170,7 +170,8 @@ fn detection(state: &ClusterState) {
     let mut nodes = state.instances.values().map(|record| &record.node);
     let silence = median(|| {
         let (node, since) = (nodes.next().expect("a node"), Mono(members[0].now - 500));
-        let silent = || Input::Changed { node: node.clone(), change: watch::WatchChange::Silent { since } };
+        let silent =
+            || Input::Changed { node: node.clone(), change: detect::watch::WatchChange::Silent { since } };
         timed(|| assert!(round(&mut members, silent), "{node} is not judged"))
     });
     println!("silence to verdict      {silence:?}");
@@ -212,6 +213,9 @@ fn main() {
     let name: PolicyId = "quick".parse().expect("a name");
     let mut policy = leader.engine.state().policies[&name].policy.clone();
     policy.spares.differs_in = vec!["switch".to_owned()];
-    println!("policy plan             {:?}", median(|| timed(|| leader.engine.preview(now, &name, &policy))));
+    println!(
+        "policy plan             {:?}",
+        median(|| timed(|| preview(&leader.engine, now, &name, &policy)))
+    );
     println!("coverage                {:?}", median(|| timed(|| Coverage::of(leader.engine.state(), &view))));
 }

@@ -6,7 +6,7 @@
 #![allow(clippy::print_stdout, reason = "a benchmark prints")]
 #![allow(clippy::cast_precision_loss, reason = "milliseconds of years fit a double")]
 
-use policies::watch::{Watch, WatchLimits, WatchSlot};
+use policies::detect::watch::{Watch, WatchLimits, WatchSlot};
 use policies::*;
 
 const DAY: u64 = 86_400_000;

@@ -10,28 +10,29 @@ mod outlets;
 mod report;
 mod senders;
 mod services;
+pub mod view;
 
 pub use capability::IncapableReason;
 
-use crate::command::{Command, Object, OperationOwner, Proposal, Step};
-use crate::doubt::{LivenessTable, MassSilence};
-use crate::fence_readiness::{FenceChecks, FenceReadiness};
-use crate::judge::{Judgement, without_probe_after};
-use crate::ledger::Operation;
-use crate::means::{ExecutionTarget, FenceLevel};
-use crate::memory::{LeaderState, PowerReading};
-use crate::pace::pause_after;
-use crate::plan::{Phase, Plan, Verdict};
+use crate::detect::abstention::{LivenessTable, MassSilence};
+use crate::detect::observations::Observations;
+use crate::detect::watch::{WatchChange, WatchLimits};
+use crate::model::command::{Command, Object, OperationOwner, Proposal, Step};
+use crate::model::plan::{Phase, Plan, Verdict};
+use crate::model::proposals::{Proposals, topics};
+use crate::model::waiting::{Subject, Waiting};
 use crate::planner::{PlanContext, PlanOutput, plan};
-use crate::proposals::{Proposals, topics};
-use crate::quorum::Quorum;
-use crate::readiness::{CheckResult, Checks};
-use crate::schedule::Schedule;
-use crate::sights::Observations;
+use crate::preflight::fence_readiness::{FenceChecks, FenceReadiness};
+use crate::preflight::readiness::{CheckResult, Checks};
+use crate::rules::judge::{Judgement, without_probe_after};
+use crate::rules::leader_state::{LeaderState, PowerReading};
+use crate::rules::outlet_checks::OutletChecks;
+use crate::rules::quorum::Quorum;
+use crate::state::apply::ledger::Operation;
+use crate::state::execution_target::{ExecutionTarget, FenceLevel};
 use crate::state::{ClusterState, NodeRecord, NodeState};
-use crate::waiting::{Subject, Waiting};
-use crate::watch::{WatchChange, WatchLimits};
-use crate::wiring::rounds::OutletChecks;
+use crate::util::pace::pause_after;
+use crate::util::schedule::Schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
 use vocabulary::{
@@ -604,7 +605,7 @@ fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Documents;
+    use crate::model::command::Documents;
 
     /// Configures `n1` with this agent key, and returns the nodes that get a new watch.
     fn described(engine: &mut Engine, index: u64, key: Option<&str>) -> Vec<NodeId> {

@@ -1,31 +1,31 @@
 //! Decides what to do next from the committed state and the leader's state, and gives a reason wherever it waits.
 //! It has no side effects and no state of its own, so a new leader continues where the old one stopped.
 
-mod aftermath;
-mod caution;
 mod claim;
 mod drill;
-mod evidence;
+mod forensics;
 mod members;
-mod ordered;
+mod operations;
 mod power_on;
+mod preconditions;
+pub(crate) mod quarantine;
 mod service;
 mod start;
 
-use crate::brake::{FailureCounts, check_concurrency};
-use crate::command::{Command, OperationOwner, Step};
-use crate::concession::format_relaxations;
-use crate::gates::{self, GateInput, Trigger};
-use crate::memory::LeaderState;
-use crate::placement::{Choice, PlacementRequest, SpareCandidate, candidates, choose, choose_named};
-use crate::plan::*;
+use crate::detect::observations::Observations;
+use crate::model::command::{Command, OperationOwner, Step};
+use crate::model::plan::*;
+use crate::model::waiting::{Subject, Waiting};
+use crate::policy::relaxation::format_relaxations;
 use crate::policy::{Acting, After, Mode, Policy};
-use crate::records::Indexed;
-use crate::sights::Observations;
+use crate::rules::gates::{self, GateInput, Trigger};
+use crate::rules::leader_state::LeaderState;
+use crate::rules::limits::{FailureCounts, check_concurrency};
+use crate::rules::placement::{Choice, PlacementRequest, SpareCandidate, candidates, choose, choose_named};
+use crate::state::apply::steps::contradicts;
+use crate::state::apply::steps::failover::{ATTACH, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN, StepRule};
 use crate::state::{ClusterState, Destination, InstanceRecord, NodeRecord, NodeState};
-use crate::steps::contradicts;
-use crate::steps::failover::{ATTACH, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN, StepRule};
-use crate::waiting::{Subject, Waiting};
+use crate::util::records::Indexed;
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;

@@ -1,14 +1,20 @@
 //! Policy documents: what to protect and how cautiously. Plain data, and the validation of how the values relate.
 
-use crate::applies::Applies;
-use crate::concession::Relaxation;
-use crate::keys;
-use crate::window::{Window, WindowPosition};
+pub(crate) mod applies;
+pub mod keys;
+pub mod relaxation;
+pub(crate) mod relaxation_levels;
+pub mod window;
+
+use applies::Applies;
+use relaxation::Relaxation;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use vocabulary::Level;
 use vocabulary::*;
 use vocabulary::{HEARTBEAT_INTERVAL, HEARTBEAT_PATHS_MAX, MacRule, Supervision};
+use window::{Window, WindowPosition};
 
 /// How carefully an instance is protected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -708,6 +714,24 @@ impl Policy {
         flat
     }
 }
+
+impl Policy {
+    /// The lowest cluster level that has all keys and values of this policy.
+    pub(crate) fn required_level(&self) -> Level {
+        let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
+        let is_scheduled = drills || self.backups.every.is_some();
+        if !self.services.is_default() || !self.disks.verify_windows.is_empty() {
+            Level::SERVICES
+        } else if is_scheduled || !self.disks.is_unset() || self.detection.suspect_after < GAP_MIN {
+            Level::PROOFS
+        } else {
+            Level::FIRST
+        }
+    }
+}
+
+/// Two heartbeat intervals: a shorter gap may be one lost packet. It is not recorded, and at most leads to a probe.
+pub const GAP_MIN: Millis = Millis(2 * HEARTBEAT_INTERVAL.0);
 
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,26 @@
 //! The replicated state: facts and decisions. Changed only by `apply.rs`.
 
-use crate::access::Access;
-use crate::command::{Documents, DrillResult, Pause, Rejected};
-use crate::plan::{Evidence, FenceProof, Intent, Phase, Plan, RecoveryPoint, Rollback, StartMethod, Verdict};
+pub(crate) mod agent_key;
+pub(crate) mod apply;
+pub mod boot_role;
+pub(crate) mod claim;
+mod console_text;
+pub(crate) mod execution_target;
+pub mod select;
+pub(crate) mod service_health;
+pub(crate) mod wiring;
+
+use crate::model::access::Access;
+use crate::model::command::{Documents, DrillResult, Pause, Rejected};
+use crate::model::disk_verification::{PendingVerification, VerificationResult};
+use crate::model::plan::{
+    Evidence, FenceProof, Intent, Phase, Plan, RecoveryPoint, Rollback, StartMethod, Verdict,
+};
+use crate::model::waiting::Waiting;
+use crate::model::webhook::Webhook;
 use crate::policy::Policy;
-use crate::records::{Indexed, Records};
-use crate::verification::{PendingVerification, VerificationResult};
-use crate::waiting::Waiting;
-use crate::webhook::Webhook;
-use crate::window::second;
+use crate::policy::window::second;
+use crate::util::records::{Indexed, Records};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -424,7 +436,7 @@ impl NodeRecord {
 
     /// Where its agent found less hardware than declared.
     pub fn mismatch(&self) -> Option<String> {
-        self.node.capabilities.mismatch(self.found.as_deref()?)
+        vocabulary::capability_mismatch(&self.node.capabilities, self.found.as_deref()?)
     }
 }
 

@@ -6,8 +6,9 @@
 
 use crate::{DesiredState, Provider, ProviderError, ProviderReading};
 use fence_agents::{Agent, Error};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{AgentSwitch, Check, Finding, LogIndex, Permit, Power};
@@ -39,7 +40,7 @@ impl AgentPorts {
 
     async fn read(&self, port: &str, deadline: Instant) -> Result<PortReading, Error> {
         let status = self.agent.with_plug(port)?.status(deadline).await?;
-        let mut seen_on = self.seen_on.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen_on = self.seen_on.lock();
         seen_on.retain(|_, at| at.elapsed() <= SEEN_ON_MAX);
         Ok(match status {
             Power::On => {

@@ -1,6 +1,6 @@
 //! The provider for the members' boot service: a client that queries it as a node would.
 //!
-//! What this is: reading back what a node is configured to boot. The service itself is in the supervisor (`api/boot.rs`).
+//! What this is: reading back what a node is configured to boot. The service itself is in the supervisor (`api/agents/boot.rs`).
 //! Why it exists: before a spare is powered on, some member must be known to serve it the right image.
 //! What it never does: send a change. What a node boots follows from the committed state alone.
 

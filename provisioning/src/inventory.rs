@@ -23,7 +23,7 @@ mod hardware;
 const NAMED_MAX: usize = 3;
 /// Characters of the id that are appended to a name that is already taken: 32 bits distinguish a few thousand nodes.
 const ID_PART: usize = 8;
-/// Longest name (`vocabulary::words`).
+/// Longest name (`vocabulary::base::primitives`).
 const NAME_MAX: usize = 63;
 
 /// The raw inventory read from a cloud.

@@ -10,6 +10,7 @@ pub mod agent;
 pub mod boot;
 mod carry_out;
 mod check;
+mod desired_state;
 pub mod exec;
 pub mod inventory;
 pub mod ipxe;
@@ -19,12 +20,11 @@ pub mod ovsdb;
 pub mod rack;
 mod shared;
 pub mod storage;
-mod wish;
 
 pub use carry_out::carry_out;
 pub use check::{check, check_against};
+pub use desired_state::DesiredState;
 pub use vocabulary::Initiators;
-pub use wish::DesiredState;
 
 use ::openstack::{Cloud, Settings};
 use std::future::Future;

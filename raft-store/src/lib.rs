@@ -24,62 +24,34 @@
 #[cfg(test)]
 extern crate self as raft_store;
 
-mod backlog;
-mod candidacy;
-mod card;
-mod clock;
+pub mod base;
 #[cfg(test)]
 #[path = "../tests/all/common.rs"]
 mod common;
-mod config;
-mod connectivity;
-mod days;
-mod disk;
-mod flight;
-mod frame;
-mod gate;
-mod greet;
-pub mod ground;
-mod history;
-mod identity;
-mod inbox;
-mod lease;
-mod link;
-mod listen;
-mod log;
-mod machine;
-mod members;
-mod network;
+mod net;
 #[doc(hidden)]
 pub mod parse;
-mod peers;
-mod places;
 #[cfg(test)]
 mod real;
-mod seal;
-mod standing;
+mod safety;
+mod storage;
 mod store;
-mod succession;
-mod survivor;
-mod tail;
 #[cfg(test)]
 mod tests;
-mod time;
-mod tls_wire;
-mod types;
 
-pub use card::Watermark;
-pub use config::{BadConfig, Config, MemberTls, SnapshotConfig, StoreSettings, Timing};
-pub use days::DailyDbError;
-pub use flight::{Blocks, Cursor, FlightReader, FlightStats, FlightWriter};
-pub use history::{EventHistory, QUERY_EVENTS_MAX, Query};
-pub use identity::OpenError;
-pub use members::MemberError;
-pub use places::{ConnectionLimiter, Slot, SlotPermit};
-pub use standing::MemberIssue;
+pub use base::config::{BadConfig, Config, MemberTls, SnapshotConfig, StoreSettings, Timing};
+pub use base::connection_limiter::{ConnectionLimiter, Slot, SlotPermit};
+pub use base::event::StoreEvent;
+pub use base::peer_status::Watermark;
+pub use base::types::Member;
+pub use safety::rollback::MemberIssue;
+pub use storage::daily_db::DailyDbError;
+pub use storage::flight::{Blocks, Cursor, FlightReader, FlightStats, FlightWriter};
+pub use storage::history::{EventHistory, QUERY_EVENTS_MAX, Query};
+pub use storage::identity::OpenError;
+pub use storage::survivor::Survivor;
+pub use store::members::MemberError;
 pub use store::{
     BarrierError, BootstrapError, DEPOSED_MEANWHILE, LogProgress, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX,
-    ProposeError, Store, StoreEvent,
+    ProposeError, Store,
 };
-pub use survivor::Survivor;
-pub use types::Member;

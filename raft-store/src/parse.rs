@@ -4,15 +4,15 @@
 //! what. So each function returns its input re-encoded, and parsing that again must give the same result.
 //! What it never does: run in the product, or decide anything.
 
-use crate::disk::{RaftDisk, engine_settings};
-use crate::frame::{
+use crate::base::environment::{BlockStore, MemoryBlockStore, RedbBackend};
+use crate::base::frame::{
     self, AppendReply, AppendRequest, BallotRequest, CampaignRequest, FRAME_BYTES_MAX, Frame, HELLO_BYTES_MAX,
 };
-use crate::frame::{BallotReply, ErrorReply, FrameKind, Hello, Welcome};
-use crate::ground::{BlockStore, MemoryBlockStore, RedbBackend};
-use crate::identity::StoreIdentity;
-use crate::seal;
-use crate::types::{Entry, EntryContent, LogEntry, LogId, SnapshotHead, SnapshotMeta, Vote};
+use crate::base::frame::{BallotReply, ErrorReply, FrameKind, Hello, Welcome};
+use crate::base::record;
+use crate::base::types::{Entry, EntryContent, LogEntry, LogId, SnapshotHead, SnapshotMeta, Vote};
+use crate::storage::disk::{RaftDisk, engine_settings};
+use crate::storage::identity::StoreIdentity;
 use policies::{ClusterState, Proposal, causes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -82,7 +82,7 @@ fn round_trip(entry: LogEntry) -> LogEntry {
 
 /// Prepends a valid record header to `json`.
 pub fn with_record_header(json: &[u8]) -> Vec<u8> {
-    [&seal::head(seal::VERSION, json)[..], json].concat()
+    [&record::head(record::VERSION, json)[..], json].concat()
 }
 
 /// A frame of this kind, as it goes over the wire.
@@ -96,8 +96,8 @@ pub fn framed(kind: u8, body: &[u8]) -> Vec<u8> {
 /// # Errors
 /// If the record is invalid.
 pub fn log_record(bytes: &[u8]) -> Result<(Vec<u8>, Option<Proposal>), String> {
-    let entry = round_trip(seal::decode(bytes).map_err(|error| causes(&error))?);
-    let reencoded = seal::encode(&entry).map_err(|error| causes(&error))?;
+    let entry = round_trip(record::decode(bytes).map_err(|error| causes(&error))?);
+    let reencoded = record::encode(&entry).map_err(|error| causes(&error))?;
     let proposal = match entry.content {
         EntryContent::Proposal(proposal) => Some(proposal),
         EntryContent::Blank | EntryContent::Members(_) => None,
@@ -110,13 +110,13 @@ pub fn log_record(bytes: &[u8]) -> Result<(Vec<u8>, Option<Proposal>), String> {
 /// # Errors
 /// If the data is invalid.
 pub fn snapshot(bytes: &[u8]) -> Result<(Vec<u8>, ClusterState), String> {
-    let state: ClusterState = seal::decode(bytes).map_err(|error| causes(&error))?;
-    Ok((seal::encode(&state).map_err(|error| causes(&error))?, state))
+    let state: ClusterState = record::decode(bytes).map_err(|error| causes(&error))?;
+    Ok((record::encode(&state).map_err(|error| causes(&error))?, state))
 }
 
 /// Formats the relevant content of a store as text.
 fn dump(disk: &RaftDisk, identity: &StoreIdentity) -> Result<String, String> {
-    let describe = |error: crate::disk::DiskError| causes(&error);
+    let describe = |error: crate::storage::disk::DiskError| causes(&error);
     let (vote, entries) =
         (disk.vote().map_err(describe)?, disk.entries(0, u64::MAX, usize::MAX).map_err(describe)?);
     let (bounds, snapshot) = (disk.bounds().map_err(describe)?, disk.snapshot().map_err(describe)?);
@@ -144,7 +144,7 @@ pub fn store(file: &[u8]) -> Result<String, String> {
 /// # Errors
 /// If it cannot be made.
 pub fn stores() -> Result<Vec<(String, Vec<u8>)>, String> {
-    let describe = |error: crate::disk::DiskError| causes(&error);
+    let describe = |error: crate::storage::disk::DiskError| causes(&error);
     let memory = Arc::new(MemoryBlockStore::default());
     let identity = StoreIdentity { member: policies::MemberId(3), cluster: "fuzz".to_owned(), store: 7 };
     let block_store: Arc<dyn BlockStore> = Arc::clone(&memory) as _;

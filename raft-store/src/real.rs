@@ -3,10 +3,11 @@
 //! The test binary starts itself again as the child. The child proposes without end and prints each acknowledged
 //! index and text to a pipe; whatever arrived in the pipe before the child died must be on disk afterwards.
 
+use crate::base::event::StoreEvent;
+use crate::base::types::EntryContent;
 use crate::common::{Authority, config, note, text_of};
-use crate::identity;
-use crate::store::{Store, StoreEvent};
-use crate::types::EntryContent;
+use crate::storage::identity;
+use crate::store::Store;
 use crate::{Config, SnapshotConfig, Timing};
 use policies::{MemberId, Millis};
 use rand::Rng;

@@ -5,33 +5,40 @@
 //! What it never does: keep running after a failure. When the Raft core or the disk fails, [`StoreEvent::Fatal`] is sent, every call
 //! fails, and the process should exit and be restarted.
 
-use crate::clock::boottime;
-use crate::config::{Config, StoreSettings, Timing};
-use crate::disk::RaftDisk;
-use crate::gate::VoteGate;
-use crate::ground::{Dialer, Environment, Listener};
-use crate::history::{self, EventHistory, HistoryWriter};
-use crate::identity::{self, DirLock, OpenError, StoreDir};
-use crate::inbox::Inbox;
-use crate::listen::{self, PeerService};
-use crate::log::RaftLog;
-use crate::machine::{LatestLeadership, SharedState, StateMachine};
-use crate::network::RaftClientFactory;
-use crate::peers::{PeerRegistry, Peers};
-use crate::standing::RollbackDetector;
-use crate::tls_wire::{TlsDialer, TlsListener};
-use crate::types::{Member, MemberAddress, Types, Vote};
+pub(crate) mod backlog;
+pub(crate) mod candidacy;
+pub(crate) mod handshake;
+pub(crate) mod members;
+
+use crate::base::clock::boottime;
+use crate::base::config::{Config, StoreSettings, Timing};
+use crate::base::environment::{Dialer, Environment, Listener};
+use crate::base::event::StoreEvent;
+use crate::base::inbox::Inbox;
+use crate::base::types::{Member, MemberAddress, Types, Vote};
+use crate::net::listen::{self, PeerService};
+use crate::net::peers::{PeerRegistry, Peers};
+use crate::net::raft_client::RaftClientFactory;
+use crate::net::tls_wire::{TlsDialer, TlsListener};
+use crate::safety::rollback::RollbackDetector;
+use crate::safety::vote_gate::VoteGate;
+use crate::storage::disk::RaftDisk;
+use crate::storage::history::{self, EventHistory, HistoryWriter};
+use crate::storage::identity::{self, DirLock, OpenError, StoreDir};
+use crate::storage::log::RaftLog;
+use crate::storage::machine::{LatestLeadership, SharedState, StateMachine};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, InitializeError, RaftError};
 use openraft::metrics::RaftMetrics;
 use openraft::{Raft, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
 use policies::{
     Applied, ClusterState, LeaderEpoch, Level, LogIndex, MemberId, Mono, Proposal, Rejected, causes,
 };
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{RwLock, mpsc};
@@ -42,21 +49,6 @@ use tokio::time::Instant;
 pub const PROPOSAL_BYTES_MAX: usize = 1 << 20;
 /// Largest message between members: a report on the most nodes, all silent, with the longest names.
 pub const MESSAGE_BYTES_MAX: usize = 5 << 20;
-
-/// An event from the member's store.
-#[derive(Debug, Clone, PartialEq)]
-pub enum StoreEvent {
-    /// A committed entry was applied. Entries arrive in order, each once per process and [`StoreEvent::Installed`].
-    Applied { index: LogIndex, proposal: Arc<Proposal> },
-    /// The whole state was replaced: at opening, and when a snapshot came from the leader.
-    Installed(Arc<ClusterState>),
-    /// Leadership changed, as far as we can see.
-    Leader { term_leader: Option<MemberId>, me: bool },
-    /// Another member sent a message; call [`Store::take_messages`]. TLS authenticates the sender.
-    Message { from: MemberId },
-    /// The store has failed for this reason, and the process should exit.
-    Fatal(String),
-}
 
 /// Log positions, for display and metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -286,7 +278,7 @@ impl Store {
         let closing = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
         tasks.spawn(listen::accept(door, Arc::new(service)));
-        tasks.spawn(crate::greet::run(raft.clone(), Arc::clone(&network.peers), events.clone()));
+        tasks.spawn(handshake::run(raft.clone(), Arc::clone(&network.peers), events.clone()));
         let (probed, fatal) = (Arc::clone(&disk), events.clone());
         // The supervisor may have dropped its end, at shutdown.
         tasks.spawn(async move { drop(fatal.send(StoreEvent::Fatal(causes(&probed.probe().await)))) });
@@ -384,7 +376,7 @@ impl Store {
 
     /// Reads the state as of the last entry applied here. Keep `inspect` short, because it blocks applying.
     pub fn read<T>(&self, inspect: impl FnOnce(&ClusterState) -> T) -> T {
-        inspect(&self.inner.state.read().unwrap_or_else(PoisonError::into_inner))
+        inspect(&self.inner.state.read())
     }
 
     /// After this, [`Store::read`] shows everything that was committed anywhere before the call (ReadIndex, Raft
@@ -439,7 +431,7 @@ impl Store {
     /// Like [`Store::lease_end`], but only if `leadership` is this member's current one. A member that was deposed and re-elected may
     /// not have noticed, and would act on decisions that others have since superseded (R10).
     pub fn lease_end_of(&self, leadership: LeaderEpoch) -> Option<Mono> {
-        let took_over = *self.inner.took_over.lock().unwrap_or_else(PoisonError::into_inner);
+        let took_over = *self.inner.took_over.lock();
         let (newest, term, member) = took_over?;
         self.lease(|vote| newest == leadership && (vote.term, vote.member) == (term, member))
     }
@@ -547,7 +539,7 @@ impl Store {
         if !self.inner.closing.swap(true, Ordering::SeqCst) && self.fatal_error().is_none() {
             self.save_watermark().await;
         }
-        let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *self.inner.tasks.lock());
         // Awaited, so that the port is free for the next start.
         tasks.shutdown().await;
         if let Err(error) = self.inner.raft.shutdown().await {
@@ -558,7 +550,7 @@ impl Store {
         let close = move || {
             inner.disk.close();
             inner.history.close();
-            drop(inner.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
+            drop(inner.lock.lock().take());
         };
         if let Err(error) = tokio::task::spawn_blocking(close).await {
             tracing::warn!(%error, "the store did not close cleanly");
@@ -626,7 +618,7 @@ fn core_config(config: &StoreSettings, fresh: bool) -> Result<openraft::Config, 
 /// first tick (`raft_core.rs:1463`), while its own lease from before the restart may still be active.
 async fn campaign_later(raft: Raft<Types>, peers: Arc<Peers>) {
     tokio::time::sleep_until(peers.registry.detector.stands_from).await;
-    crate::candidacy::update(&raft, &peers.registry.detector);
+    candidacy::update(&raft, &peers.registry.detector);
 }
 
 /// A hung disk raises no event, so it is polled.

@@ -1,12 +1,14 @@
 //! Tests of what is on disk: openraft's own suite, reopening, damage, the exact bytes, and `kill -9`.
 
-use crate::disk::DiskError;
-use crate::history;
-use crate::identity::{self, OpenError, StoreDir};
-use crate::log::RaftLog;
-use crate::machine::StateMachine;
-use crate::seal;
-use crate::types::{EntryContent, LogEntry, LogId, MemberAddress, SnapshotHead, StoredMembers, Types, Vote};
+use crate::base::record;
+use crate::base::types::{
+    EntryContent, LogEntry, LogId, MemberAddress, SnapshotHead, StoredMembers, Types, Vote,
+};
+use crate::storage::disk::DiskError;
+use crate::storage::history;
+use crate::storage::identity::{self, OpenError, StoreDir};
+use crate::storage::log::RaftLog;
+use crate::storage::machine::StateMachine;
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{RaftLogReader, StorageError};
@@ -59,7 +61,7 @@ async fn everything_is_there_after_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let vote = Vote { term: 4, member: 1, committed: true };
     let head = SnapshotHead { last: Some(id(1, 2)), members_at: None, members: members(), id: "s".into() };
-    let data = seal::encode(&policies::ClusterState::default()).unwrap();
+    let data = record::encode(&policies::ClusterState::default()).unwrap();
     let home = open(dir.path());
     assert!(home.fresh);
     let entries: Vec<_> = (0..6).map(|index| entry(index, &format!("note {index}"))).collect();
@@ -238,7 +240,7 @@ async fn damage_is_found_at_opening_and_named() {
     assert!(text.contains("\"vote\" is damaged: it was written in version 9"), "{text}");
 
     let purged = |transaction: &redb::WriteTransaction| {
-        let record = seal::encode(&id(1, 2)).unwrap();
+        let record = record::encode(&id(1, 2)).unwrap();
         transaction.open_table(META).unwrap().insert("purged", record.as_slice()).unwrap();
     };
     let text = damage(purged).await;
@@ -348,17 +350,17 @@ fn drill() -> LogEntry {
 #[test]
 fn the_bytes_on_disk_do_not_change() {
     let records: [(&str, Vec<u8>); 12] = [
-        ("vote", seal::encode(&Vote { term: 7, member: 3, committed: true }).unwrap()),
-        ("purged", seal::encode(&id(7, 41)).unwrap()),
-        ("blank", seal::encode(&LogEntry { id: id(7, 42), content: EntryContent::Blank }).unwrap()),
+        ("vote", record::encode(&Vote { term: 7, member: 3, committed: true }).unwrap()),
+        ("purged", record::encode(&id(7, 41)).unwrap()),
+        ("blank", record::encode(&LogEntry { id: id(7, 42), content: EntryContent::Blank }).unwrap()),
         (
             "members",
-            seal::encode(&LogEntry { id: id(7, 43), content: EntryContent::Members(members()) }).unwrap(),
+            record::encode(&LogEntry { id: id(7, 43), content: EntryContent::Members(members()) }).unwrap(),
         ),
-        ("proposal", seal::encode(&entry(44, "a remark")).unwrap()),
+        ("proposal", record::encode(&entry(44, "a remark")).unwrap()),
         (
             "head",
-            seal::encode(&SnapshotHead {
+            record::encode(&SnapshotHead {
                 last: Some(id(7, 44)),
                 members_at: Some(id(7, 43)),
                 members: members(),
@@ -366,12 +368,12 @@ fn the_bytes_on_disk_do_not_change() {
             })
             .unwrap(),
         ),
-        ("discover", seal::encode(&discover()).unwrap()),
-        ("delete", seal::encode(&forced_deletion()).unwrap()),
-        ("by_hand", seal::encode(&manual_power()).unwrap()),
-        ("backup", seal::encode(&backup()).unwrap()),
-        ("keep", seal::encode(&snapshot_intent()).unwrap()),
-        ("drill", seal::encode(&drill()).unwrap()),
+        ("discover", record::encode(&discover()).unwrap()),
+        ("delete", record::encode(&forced_deletion()).unwrap()),
+        ("by_hand", record::encode(&manual_power()).unwrap()),
+        ("backup", record::encode(&backup()).unwrap()),
+        ("keep", record::encode(&snapshot_intent()).unwrap()),
+        ("drill", record::encode(&drill()).unwrap()),
     ];
     let escape = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let found: String = records.iter().map(|(name, bytes)| format!("{name} {}\n", escape(bytes))).collect();
@@ -384,13 +386,13 @@ fn the_bytes_on_disk_do_not_change() {
         std::fs::read_to_string(&path).unwrap(),
         "run with UPDATE_EXPECT=1 and read the difference"
     );
-    assert_eq!(seal::decode::<LogEntry>(&records[4].1).unwrap(), entry(44, "a remark"));
-    assert_eq!(seal::decode::<LogEntry>(&records[6].1).unwrap(), discover());
-    assert_eq!(seal::decode::<LogEntry>(&records[7].1).unwrap(), forced_deletion());
-    assert_eq!(seal::decode::<LogEntry>(&records[8].1).unwrap(), manual_power());
-    assert_eq!(seal::decode::<LogEntry>(&records[9].1).unwrap(), backup());
-    assert_eq!(seal::decode::<LogEntry>(&records[10].1).unwrap(), snapshot_intent());
-    assert_eq!(seal::decode::<LogEntry>(&records[3].1).unwrap().content, EntryContent::Members(members()));
+    assert_eq!(record::decode::<LogEntry>(&records[4].1).unwrap(), entry(44, "a remark"));
+    assert_eq!(record::decode::<LogEntry>(&records[6].1).unwrap(), discover());
+    assert_eq!(record::decode::<LogEntry>(&records[7].1).unwrap(), forced_deletion());
+    assert_eq!(record::decode::<LogEntry>(&records[8].1).unwrap(), manual_power());
+    assert_eq!(record::decode::<LogEntry>(&records[9].1).unwrap(), backup());
+    assert_eq!(record::decode::<LogEntry>(&records[10].1).unwrap(), snapshot_intent());
+    assert_eq!(record::decode::<LogEntry>(&records[3].1).unwrap().content, EntryContent::Members(members()));
 }
 
 #[tokio::test]

@@ -6,10 +6,10 @@
 //!
 //! `cargo run --release -p supervisor --example ingest_rate -- [NODES] [SECONDS]`
 
-use ha_agent::key::Key;
-use ha_agent::wire::{Beat, NodeTag, encode};
+use ha_agent::protocol::heartbeat::{Beat, NodeTag, encode};
+use ha_agent::protocol::key::Key;
 use nix::time::{ClockId, clock_gettime};
-use policies::watch::WatchLimits;
+use policies::detect::watch::WatchLimits;
 use policies::{BootId, Epoch, Heartbeat, Millis, NodeId};
 use std::error::Error;
 use std::io::Write;
@@ -17,7 +17,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use supervisor::ingest::{Command, Counters, Ingest};
+use supervisor::detect::ingest::{Command, Counters, Ingest};
 use tokio::sync::{mpsc, oneshot};
 
 /// Fits the receive buffer that any user gets; four reads of the ingest.

@@ -5,8 +5,8 @@
 //!
 //! `cargo run --release -p supervisor --example replay_rate -- [NODES] [DAYS] [SEED]`
 
-use policies::flight::{Fact, FlightEntry, MARK_EVERY, NodeFact, NodeProfile, NodeRole};
-use policies::replay::{self, ReplayParams};
+use policies::detect::flight::{Fact, FlightEntry, MARK_EVERY, NodeFact, NodeProfile, NodeRole};
+use policies::query::replay::{self, ReplayParams};
 use policies::{BootId, Epoch, MemberId, Millis, NodeId, Policy, Wall};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

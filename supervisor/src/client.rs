@@ -3,15 +3,15 @@
 //! It never resends a change that may have arrived, follows a redirect away from TLS, trusts a certificate from another CA,
 //! or sends two kinds of token at once.
 
-mod survey;
+mod quorum_check;
 
-pub use survey::QUORUM_CHECK_AFTER;
+pub use quorum_check::QUORUM_CHECK_AFTER;
 
 use crate::api::{ErrorCode, Problem, TENANT_PROVIDER, TENANT_TOKEN};
-use crate::document::{self, DocumentError};
-use crate::files::{self, FileError};
-use crate::init::Context;
-use crate::tls::{self, Credentials, TlsError};
+use crate::base::document::{self, DocumentError};
+use crate::base::files::{self, FileError};
+use crate::security::tls::{self, Credentials, TlsError};
+use crate::setup::init::Context;
 use openstack::{CallError, Cloud, Settings};
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, Url};
@@ -235,7 +235,7 @@ impl Client {
             .tls_backend_preconfigured(tls)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
-            .dns_resolver(crate::names::Resolver)
+            .dns_resolver(crate::base::resolver::Resolver)
             .connect_timeout(CONNECT_TIME_MAX.min(timeout))
             .build()
             .map_err(|error| {

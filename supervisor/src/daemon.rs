@@ -4,20 +4,21 @@
 //! restarted; the process exits and its service manager restarts it.
 
 use crate::api::{self, ApiState};
-use crate::auth::{AuthError, Tokens};
-use crate::clouds::Clouds;
-use crate::config::{Config, Home};
-use crate::executor::Executor;
-use crate::ingest::{Counters, Ingest, IngestError, IngestHandle};
+use crate::base::config::{Config, Home};
+use crate::base::notify;
+use crate::base::pool::Pool;
+use crate::detect::ingest::{Counters, Ingest, IngestError, IngestHandle};
+use crate::execute::drivers::Devices;
+use crate::execute::executor::Executor;
 use crate::metrics::{Metrics, MetricsError};
-use crate::outside::Devices;
-use crate::pool::Pool;
-use crate::renewal::{self, Certificates};
 use crate::runtime::{Runtime, RuntimeError};
-use crate::seal::{Seal, SealError};
-use crate::tenants::Tenants;
-use crate::tls::{Credentials, TlsError};
-use crate::{notices, notify};
+use crate::security::auth::{AuthError, Tokens};
+use crate::security::clouds::Clouds;
+use crate::security::seal::{Seal, SealError};
+use crate::security::tenants::Tenants;
+use crate::security::tls::{Credentials, TlsError};
+use crate::tasks::notices;
+use crate::tasks::renewal::{self, Certificates};
 use futures::future::{FutureExt, OptionFuture};
 use policies::{Millis, View};
 use raft_store::{BootstrapError, FlightReader, MemberTls, OpenError, Store, StoreEvent, Timing};
@@ -106,7 +107,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let metrics = metrics.counting_after(store.read(|state| state.applied));
     tracing::info!(member = %config.me(), api = %api_addr, heartbeats = %heartbeat_addr, "member started");
 
-    let first = View { member: config.me(), at: crate::clock::wall(), ..View::default() };
+    let first = View { member: config.me(), at: crate::base::clock::wall(), ..View::default() };
     let (view, view_rx) = watch::channel(Arc::new(first));
     let (query_tx, queries) = mpsc::channel(ENGINE_QUERIES_MAX);
     let state = ApiState {
@@ -124,11 +125,11 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     };
     let tls = credentials.api_server(store.clone()).map_err(DaemonError::Tls)?;
     let mut tasks = JoinSet::new();
-    tasks.spawn(crate::clock::follow(store.clone()).map(Ok));
-    tasks.spawn(crate::names::prefetch(store.clone()).map(Ok));
-    tasks.spawn(crate::concerns::run(store.clone()).map(Ok));
+    tasks.spawn(crate::base::clock::follow(store.clone()).map(Ok));
+    tasks.spawn(crate::base::resolver::prefetch(store.clone()).map(Ok));
+    tasks.spawn(crate::tasks::member_issues::run(store.clone()).map(Ok));
     tasks.spawn_on(notices::run(home.clone(), state.clone()), &requests.handle);
-    tasks.spawn(crate::instance_backups::run(store.clone()).map(Ok));
+    tasks.spawn(crate::tasks::instance_backups::run(store.clone()).map(Ok));
     tasks.spawn(renewal::run(state.clone()).map(Ok));
     tasks.spawn(api::reconcile_invitations(home.clone(), state.clone()).map(Ok));
     let lock = api::WriteLock::default();
@@ -157,14 +158,14 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let drivers = Arc::new(Devices::new(seal.clone(), home.providers()));
     let executor = Executor::new(store.clone(), Arc::clone(&drivers));
     let ingest_handle = IngestHandle::spawn(|commands, batches| ingest.run(commands, batches));
-    let roster = crate::roster::run(
+    let roster = crate::detect::roster::run(
         store.clone(),
         config.member.heartbeat_addr.clone(),
         ingest_handle.commands.clone(),
     );
     // The runtime reports the end of the store or the ingest.
     tasks.spawn(roster.then(|()| std::future::pending()));
-    let witnesses = crate::witnesses::run(store.clone(), ingest_handle.commands.clone(), echoes);
+    let witnesses = crate::detect::witnesses::run(store.clone(), ingest_handle.commands.clone(), echoes);
     tasks.spawn(witnesses.then(|()| std::future::pending()));
     let (me, domain) = (config.me(), config.member.domain.clone());
     let runtime = Runtime {
@@ -214,7 +215,7 @@ async fn check_addresses(store: &Store, config: &Config) -> Result<(), DaemonErr
         ("member.member_addr", &config.member.member_addr, &own.address),
         ("member.api_addr", &config.member.api_addr, &own.api),
     ] {
-        if configured != known && crate::recovery::is_reachable(known).await == Some(false) {
+        if configured != known && crate::setup::recovery::is_reachable(known).await == Some(false) {
             return Err(DaemonError::Moved { me, key, configured: configured.clone(), known: known.clone() });
         }
     }
@@ -250,7 +251,7 @@ async fn open_store(
         election_max: times.election_max,
         // A proposal has to survive an election.
         propose_limit: Timing::default().propose_limit.max(Millis(2 * times.election_max.0)),
-        startup_grace: crate::witnesses::WITNESS_WAIT,
+        startup_grace: crate::detect::witnesses::WITNESS_WAIT,
     };
     let tls = MemberTls {
         server: credentials.member_server().map_err(DaemonError::Tls)?,

@@ -11,7 +11,8 @@ pub(crate) mod health;
 mod readiness;
 mod zero;
 
-use policies::problems::{MemberFacts, Problem, problems};
+use parking_lot::Mutex;
+use policies::query::problems::{MemberFacts, Problem, problems};
 use policies::{
     Action, ClusterState, Command, Coverage, LogIndex, MemberId, Millis, NodeState, OperationOwner, Outcome,
     PlanId, Proposal, ProviderId, Step, View,
@@ -24,8 +25,8 @@ use raft_store::{FlightStats, LogProgress};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// A metric could not be registered or encoded: a bug in the table below, which its test catches.
@@ -276,7 +277,7 @@ impl Metrics {
             Step::Operate { owner: OperationOwner::Node(node), action: Action::PowerOff { .. } }
             | Step::CutAgain { node } => self.cut_again.with_label_values(&[node.as_str()]).inc(),
             Step::MarkStuck { plan, why: Some(_) } => {
-                let mut stuck = self.stuck.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut stuck = self.stuck.lock();
                 stuck.retain(|id| state.plans.get(id).is_some_and(|it| !it.phase.is_over()));
                 self.failovers.with_label_values(&["stuck"]).inc_by(stuck.insert(*plan).into());
             }

@@ -3,10 +3,10 @@
 //! The heartbeat table, request bodies and the tokens file are otherwise reachable only through a socket or a file. The product never
 //! uses this module, and it adds no logic.
 
-pub use crate::ingest::IngestTable;
+pub use crate::detect::ingest::IngestTable;
 
 use crate::api::Problem;
-use crate::auth::{self, AuthError};
+use crate::security::auth::{self, AuthError};
 use serde::de::DeserializeOwned;
 use std::path::Path;
 

@@ -5,20 +5,21 @@
 
 mod outputs;
 
-use crate::consoles::Consoles;
-use crate::drift::{self, DriftChange, ScanSchedule};
-use crate::executor::Executor;
-use crate::flight::Recorder;
-use crate::ingest::{self, Counters, IngestError, IngestHandle};
+use crate::base::clock;
+use crate::detect::flight::Recorder;
+use crate::detect::ingest::{self, Counters, IngestError, IngestHandle};
+use crate::detect::poll::Poller;
+use crate::detect::probe;
+use crate::detect::probe::ProbePurpose;
+use crate::execute::consoles::Consoles;
+use crate::execute::drift::{self, DriftChange, ScanSchedule};
+use crate::execute::drivers::Drivers;
+use crate::execute::executor::Executor;
 use crate::metrics::Metrics;
-use crate::outside::Drivers;
-use crate::poll::Poller;
-use crate::probe::ProbePurpose;
-use crate::seal::{Seal, Secret};
-use crate::{clock, probe};
+use crate::security::seal::{Seal, Secret};
 use fencing::{Console, PowerStatus};
-use ha_agent::key::Key;
-use policies::watch::{WatchChange, WatchLimits};
+use ha_agent::protocol::key::Key;
+use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::{
     BackupId, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output,
     ProbeRequest, Proposal, ProviderId, Refusal, Report, View, Volume, VolumeLogin,

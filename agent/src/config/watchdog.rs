@@ -1,7 +1,6 @@
 //! The section `[watchdog]`: which watchdogs the agent feeds, and under which conditions.
 
 use super::{MEMBERS_MAX, PathConfig};
-use crate::watchdog::{FeedRules, bound};
 use serde::Deserialize;
 use std::fmt;
 use std::path::PathBuf;
@@ -124,6 +123,22 @@ impl RawWatchdog {
         let rules = FeedRules { quorum, reply_within, write_within };
         Ok(WatchdogConfig { device, bmc: self.bmc, timeout, members, rules })
     }
+}
+
+/// The conditions for feeding the watchdogs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FeedRules {
+    /// The number of members that must have replied.
+    pub quorum: usize,
+    /// Maximum age of the heartbeats that they replied to.
+    pub reply_within: Millis,
+    /// Maximum age of the last acknowledged disk write, once there was one. `None`: writes are ignored.
+    pub write_within: Option<Millis>,
+}
+
+/// The longest time that a node keeps running after the last heartbeat that a quorum acknowledged.
+pub fn bound(reply_within: Millis, timeout: Millis) -> Millis {
+    Millis(reply_within.0.saturating_add(timeout.0.saturating_mul(2)))
 }
 
 #[cfg(test)]

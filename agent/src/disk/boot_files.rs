@@ -3,8 +3,8 @@
 //!
 //! There are two slots, each a header, a kernel and a RAM disk. The newer one is never written to.
 
-use super::label::{self, framed, unframed};
-use super::layout::{Layout, SECTOR};
+use super::device::layout::label::{self, framed, unframed};
+use super::device::layout::{Layout, SECTOR};
 use super::{entries, failed, text};
 use serde::{Deserialize, Serialize};
 use std::fs::File;

@@ -1,14 +1,20 @@
 //! Enables and disables the guard on a running system, and handles a boot without the guard.
 
-use super::hooks::{self, InitrdGenerator, UNIT};
-use super::layout::{DATA, Disk, Layout, METADATA, SECTOR};
-use super::local::LocalHalf;
+pub(crate) mod discovery;
+pub(crate) mod hooks;
+
+use super::client::LeaderClient;
+use super::device::layout::label;
+use super::device::layout::{DATA, Disk, Layout, METADATA, SECTOR};
+use super::device::local::LocalHalf;
 use super::rules::{DiskContent, DiskLabel};
 use super::start::{PID_FILE, PROGRAMS, program};
-use super::survey::{DiskSelection, SystemInspector};
-use super::talk::LeaderClient;
-use super::{entries, label, run, settings};
+use super::{entries, run};
 use crate::config::Config;
+use crate::config::disk;
+use crate::disk::device::local::{read_setup, write_setup};
+use discovery::{DiskSelection, SystemInspector};
+use hooks::{InitrdGenerator, UNIT};
 use std::fs;
 use std::io::{self, Write};
 use std::net::ToSocketAddrs;
@@ -25,8 +31,8 @@ fn refusal(reason: impl std::fmt::Display) -> io::Error {
 /// # Errors
 /// This system cannot be protected; the error gives the reason.
 pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result<()> {
-    let (config, disk_config) = settings::read(file)?;
-    let config_text = settings::self_contained(file)?;
+    let (config, disk_config) = disk::read(file)?;
+    let config_text = disk::self_contained(file)?;
     let generator = InitrdGenerator::find().map_err(refusal)?;
     // The udev rules of dmsetup give the mirror's partitions their names.
     if let Some(missing) = PROGRAMS.into_iter().chain(["dmsetup"]).find(|name| program(name).is_none()) {
@@ -95,7 +101,7 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
 
 /// This node's name, if it took the system over from another node.
 fn former_spare(system: &Disk) -> io::Result<Option<NodeId>> {
-    let has_identity = system.setup()?.is_some_and(|setup| setup.identity.is_some());
+    let has_identity = read_setup(system)?.is_some_and(|setup| setup.identity.is_some());
     Ok(system.label()?.filter(|_| has_identity).map(|label| label.node))
 }
 
@@ -106,16 +112,16 @@ fn guarded_disk() -> Option<Disk> {
 
 /// Replaces the configuration that a former spare got from its standby image with one under its own name.
 fn replace_spare_config(system: &Disk, config: &str) -> io::Result<()> {
-    let Some(mut setup) = system.setup()? else { return Ok(()) };
+    let Some(mut setup) = read_setup(system)? else { return Ok(()) };
     let Some(identity) = &mut setup.identity else { return Ok(()) };
     identity.set_config(config);
-    system.set_setup(&setup)
+    write_setup(system, &setup)
 }
 
 /// Records the disk layout. A former spare keeps its layout unless a disk is added or removed: its disks may be larger than those that
 /// the system sees.
 fn record(system: &Disk, further: &[Disk]) -> io::Result<()> {
-    let setup = system.setup()?;
+    let setup = read_setup(system)?;
     if setup.as_ref().is_some_and(|it| it.identity.is_some() && it.layout.further.len() == further.len()) {
         return Ok(());
     }
@@ -207,8 +213,8 @@ pub fn unguarded(file: &Path) -> io::Result<()> {
     };
     Disk::void_copies()?;
     // On a former spare, `file` names the node that the system came from.
-    let own = disk.setup()?.and_then(|setup| setup.identity).map(|it| it.write_config()).transpose()?;
-    let (config, _) = settings::read(own.unwrap_or(file))?;
+    let own = read_setup(&disk)?.and_then(|setup| setup.identity).map(|it| it.write_config()).transpose()?;
+    let (config, _) = disk::read(own.unwrap_or(file))?;
     let mut leader = LeaderClient::new(config.boot_services, config.node, config.key);
     let mut report = None;
     for _ in 0..2 {

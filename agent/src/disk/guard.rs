@@ -1,17 +1,17 @@
 //! Monitors the mirror while the system runs, and applies the leader's orders to it.
 
-use super::boot_saver::BootSaver;
-use super::comparer::Comparer;
-use super::iscsi::{self, Initiator};
-use super::layout::{Disk, SECTOR};
-use super::local::LocalHalf;
-use super::mirror::{MirrorDevices, MirrorHealth, MirrorTable};
-use super::mount_watcher::MountWatcher;
+use super::client::LeaderClient;
+use super::device::iscsi::{self, Initiator};
+use super::device::layout::{Disk, SECTOR};
+use super::device::local::LocalHalf;
+use super::device::mirror::{MirrorDevices, MirrorHealth, MirrorTable};
+use super::device::superblock::{self, SuperblockReset};
 use super::rules::{self, DiskContent, DiskLabel, MirrorAction};
-use super::superblock::{self, SuperblockReset};
-use super::talk::LeaderClient;
 use super::{KernelLog, boot_files, put, udev};
-use crate::watched::WatchedFiles;
+use crate::node::watched::WatchedFiles;
+use boot_saver::BootSaver;
+use comparer::Comparer;
+use mount_watcher::MountWatcher;
 use std::io;
 use std::path::PathBuf;
 use std::thread;
@@ -21,6 +21,9 @@ use vocabulary::{
 };
 
 mod assembly;
+pub(crate) mod boot_saver;
+pub(crate) mod comparer;
+pub(crate) mod mount_watcher;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// A volume that completes no request for this long counts as lost. Lower: a busy volume is dropped from the mirror. Higher: writes

@@ -1,9 +1,10 @@
 //! Lets one host read a quarantined node's old disk, until the leader ends the offer.
 
-use super::layout::{Disk, SECTOR};
+use super::client::LeaderClient;
+use super::device::layout::{Disk, SECTOR};
+use super::device::nbd;
+use super::failed;
 use super::rules::DiskContent;
-use super::talk::LeaderClient;
-use super::{failed, nbd};
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, TcpListener, TcpStream};

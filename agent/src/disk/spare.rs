@@ -1,10 +1,11 @@
 //! Loads an instance's kernel from the copy of its disk on a spare, and adds this machine's own files to the RAM disk.
 
 use super::boot_files::{self, BootFiles};
-use super::iscsi::{self, Initiator};
-use super::talk::LeaderClient;
-use super::{entries, offer, put, run, settings, text};
-use crate::kexec;
+use super::client::LeaderClient;
+use super::device::iscsi::{self, Initiator};
+use super::{entries, offer, put, run, text};
+use crate::config::disk;
+use crate::node::kexec;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Write};
@@ -25,7 +26,7 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// The files and kernel arguments that a standby image adds. A spare stores them on its disk, to boot from that disk later.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SpareIdentity {
+pub(crate) struct SpareIdentity {
     /// Paths and contents. One file contains the node's key.
     files: Vec<(String, String)>,
     /// The kernel's arguments for the network.
@@ -93,13 +94,13 @@ impl CopyBooter {
 
     /// Serves the node's old disk read-only, until the leader ends the offer.
     pub(crate) fn offer(&self, log: &mut impl FnMut(String)) -> io::Result<()> {
-        let (config, _) = settings::read(&self.config)?;
+        let (config, _) = disk::read(&self.config)?;
         offer::serve(&mut LeaderClient::new(config.boot_services, config.node, config.key), log)
     }
 
     /// Loads the kernel for `kexec`.
     pub(crate) fn load(&mut self) -> io::Result<()> {
-        let (config, disk) = settings::read(&self.config)?;
+        let (config, disk) = disk::read(&self.config)?;
         let initiator = match &mut self.initiator {
             Some(initiator) => initiator,
             unset => {
@@ -134,10 +135,8 @@ impl CopyBooter {
             let rule = format!("[Match]\nPermanentMACAddress={mac}\n[Link]\nName={name}\n");
             (format!("{LINKS}/{LINK_PREFIX}{}.link", mac.replace(':', "")), rule)
         };
-        let own = [
-            (CONFIG, settings::self_contained(&self.config)?),
-            (LAYOUT, serde_json::to_string(&files.layout)?),
-        ];
+        let own =
+            [(CONFIG, disk::self_contained(&self.config)?), (LAYOUT, serde_json::to_string(&files.layout)?)];
         let links = files.nics.iter().zip(boot_files::nics()).map(link);
         Ok(own.into_iter().map(|(path, content)| (path.to_owned(), content)).chain(links).collect())
     }

@@ -1,10 +1,12 @@
 //! Starts the guard from the initial RAM disk, in a root directory that outlives the RAM disk and does not depend on the system disk.
 
-use super::layout::{Disk, Layout};
-use super::settings::{self, DiskConfig};
+use super::device::iscsi;
+use super::device::layout::{Disk, Layout};
 use super::spare::SpareIdentity;
-use super::{KernelLog, failed, iscsi, put, run, spare, text};
+use super::{KernelLog, failed, put, run, spare, text};
 use crate::config::Config;
+use crate::config::disk::{self, DiskConfig};
+use crate::disk::device::local::read_setup;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::mman::{MlockAllFlags, mlockall};
@@ -89,10 +91,10 @@ pub fn identify() -> io::Result<Option<Vec<String>>> {
         return Ok(None);
     }
     wait_for_disk();
-    let (config, _) = settings::read(Path::new(CONFIG))?;
+    let (config, _) = disk::read(Path::new(CONFIG))?;
     let newest = Disk::labelled()
         .max_by_key(|(_, label)| (label.node == config.node, label.placed.as_ref().map(|(_, epoch)| *epoch)));
-    let setup = newest.map(|(disk, _)| disk.setup()).transpose()?.flatten();
+    let setup = newest.map(|(disk, _)| read_setup(&disk)).transpose()?.flatten();
     let Some(identity) = setup.and_then(|setup| setup.identity) else { return Ok(None) };
     identity.install().map(|()| Some(identity.arguments))
 }
@@ -135,12 +137,12 @@ pub fn leave_ram_disk() -> io::Result<GuardSettings> {
 }
 
 fn try_leave_ram_disk() -> io::Result<GuardSettings> {
-    let (mut config, mut disk) = settings::read(Path::new(CONFIG))?;
+    let (mut config, mut disk) = disk::read(Path::new(CONFIG))?;
     let mut probe = config.write_probe.take();
     let identity = std::fs::exists(spare::CONFIG)?.then(SpareIdentity::read).transpose()?;
     if identity.is_some() {
         let expendable = std::mem::take(&mut disk.expendable);
-        (config, disk) = settings::read(Path::new(spare::CONFIG))?;
+        (config, disk) = disk::read(Path::new(spare::CONFIG))?;
         disk.expendable = expendable;
     }
     let inherited = std::fs::exists(spare::LAYOUT)?.then(|| text(spare::LAYOUT)).transpose()?;

@@ -1,6 +1,6 @@
 //! Hides the halves of the mirror from LVM, mdadm and systemd, by the files that `initrd/hide.rules` tests.
 
-use super::layout::Disk;
+use super::device::layout::Disk;
 use super::start::program;
 use super::{entries, put, run};
 use std::io;

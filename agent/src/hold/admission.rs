@@ -1,7 +1,8 @@
 //! The reasons to refuse a service: `[hold]` does not allow it, or its units and paths cannot be used.
 
-use super::systemd::Unit;
-use super::{mounts, unit_files, units_and_check};
+use super::system::systemd::Unit;
+use super::system::{mounts, unit_files};
+use super::units_and_check;
 use crate::config::{HoldConfig, toml_list};
 use std::path::Path;
 use vocabulary::{MountPath, Service};

@@ -2,8 +2,8 @@
 
 mod postgresql;
 
-use super::lifecycle::CheckError;
-use super::systemd;
+use super::instance::lifecycle::CheckError;
+use super::system::systemd;
 use postgresql::Ping;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpStream};
@@ -75,7 +75,7 @@ fn run_unit(name: &str) -> Result<(), String> {
 }
 
 fn get(url: &HttpUrl) -> Result<(), String> {
-    let request = crate::standby::http().get(url.to_string()).config().proxy(None);
+    let request = crate::protocol::http::client().get(url.to_string()).config().proxy(None);
     let response =
         request.timeout_global(Some(CHECK_MAX)).build().call().map_err(|error| error.to_string())?;
     match response.status().as_u16() {

@@ -5,9 +5,9 @@
 use super::exchange::{HolderExchange, PollRequest};
 use super::{log_line, spawn};
 use crate::config::Config;
-use crate::key::Key;
-use crate::learner::read_roster;
-use crate::sealed::HOLDER;
+use crate::heartbeat::learner::read_roster;
+use crate::protocol::key::Key;
+use crate::protocol::sealed::HOLDER;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -83,7 +83,7 @@ impl Client {
                 let member = Arc::new(MemberClient {
                     url,
                     key,
-                    http: crate::standby::http(),
+                    http: crate::protocol::http::client(),
                     contact: Mutex::default(),
                 });
                 for (name, work) in [("poll", keep_polling as fn(&_, &_)), ("report", keep_reporting)] {

@@ -3,18 +3,24 @@
 //! Every step compares before it acts, so taking over, adopting, repairing and changing share the same code. Releasing is reconciling
 //! with an empty service.
 
+pub(crate) mod addresses;
+pub(crate) mod lifecycle;
+pub(crate) mod units;
+pub(crate) mod volumes;
+
 use super::exchange::TaggedOrder;
-use super::lifecycle::Lifecycle;
-use super::mounts::{self, MountState, MountTable};
 use super::network::PlacedAddress;
 use super::reconciler::{NodeContext, TICK};
 use super::record::{HoldRecord, HoldStage, without_parts};
-use super::systemd::{self, Unit};
+use super::system::mounts::{self, MountState, MountTable};
+use super::system::systemd::{self, Unit};
+use super::system::unit_files;
 use super::task::Task;
-use super::units::BackgroundTasks;
-use super::{addresses, admission, log_line, now, unit_files, units_and_check};
+use super::{admission, log_line, now, units_and_check};
+use lifecycle::Lifecycle;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use units::BackgroundTasks;
 use vocabulary::{HolderStatus, Milestone, Owners, Service, ServiceAssignment, ServiceState, Supervision};
 
 /// The pause after a step has failed; it doubles each time. Higher: a take-over waits longer after a short fault.

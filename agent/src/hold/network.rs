@@ -13,7 +13,7 @@ mod vlan;
 pub use announcer::Announcer;
 pub use probe::probe;
 
-use super::program;
+use super::system::program;
 use crate::disk::text;
 use ip::Interface;
 use serde::{Deserialize, Serialize};

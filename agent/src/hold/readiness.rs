@@ -1,11 +1,13 @@
 //! Finds what a spare lacks for the instances that it may take over. Read-only; runs in its own thread.
 
 use super::client::Client;
-use super::mounts::{self, MountState, MountTable};
+use super::instance::volumes;
 use super::storage::{self, StorageTarget};
-use super::systemd::{self, Unit};
-use super::unit_files::{self, Files, GUARD};
-use super::{admission, conditions, network, owners, units_and_check, volumes};
+use super::system::mounts::{self, MountState, MountTable};
+use super::system::systemd::{self, Unit};
+use super::system::unit_files::{self, Files, GUARD};
+use super::system::{conditions, owners};
+use super::{admission, network, units_and_check};
 use crate::config::HoldConfig;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

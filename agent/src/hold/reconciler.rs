@@ -3,12 +3,13 @@
 use super::client::Client;
 use super::exchange::{HolderExchange, TaggedOrder};
 use super::instance::{HeldInstance, verify_gone};
+use super::log_line;
 use super::network::Announcer;
 use super::readiness::{Inspection, Logins, Readiness};
 use super::record::{HoldRecord, HoldStage};
 use super::run_dir::RunDir;
+use super::system::unit_files;
 use super::task::Task;
-use super::{log_line, unit_files};
 use crate::config::{Config, HoldConfig};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The record of an instance's resources that this node holds or may hold. It is saved before each step, so that a restarted holder can
 //! resume or undo it.
 
-use super::lifecycle::Lifecycle;
+use super::instance::lifecycle::Lifecycle;
 use super::network::PlacedAddress;
 use super::now;
 use super::storage::{MountSource, StorageTarget};
@@ -59,7 +59,7 @@ pub(super) struct TakenVolume {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct VolumeConnection {
+pub(crate) struct VolumeConnection {
     pub(super) source: MountSource,
     /// The number of a block device. It identifies the mount even after the device has gone.
     pub(super) device: Option<u64>,

@@ -5,7 +5,7 @@
 
 use super::exchange::{Join, JoinExchange};
 use crate::config::{Config, HoldConfig};
-use crate::key::Key;
+use crate::protocol::key::Key;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};

@@ -68,7 +68,7 @@ fn nothing_is_armed_before_the_node_may_live() {
     let status = step(&nothing, Millis::secs(10), &guard, &mut armed);
     let expected = "watchdog /nowhere: not armed yet: 0 members have answered in the last 10m, 1 required";
     assert_eq!(format_status(&nothing, &rules, &status), expected);
-    guard.record_reply(MemberId(1), crate::beacon::now());
+    guard.record_reply(MemberId(1), crate::heartbeat::sender::now());
     let status = step(&nothing, Millis::secs(10), &guard, &mut armed);
     let line = format_status(&nothing, &rules, &status);
     assert!(line.contains("No such file or directory") && line.ends_with("; retrying"), "{line}");
@@ -82,7 +82,7 @@ fn a_disk_that_takes_no_writes_starves_the_watchdog() {
     let rules =
         FeedRules { quorum: 1, reply_within: Millis::secs(600), write_within: Some(Millis::secs(30)) };
     let guard = guard(rules, Some(probe));
-    guard.record_reply(MemberId(1), crate::beacon::now());
+    guard.record_reply(MemberId(1), crate::heartbeat::sender::now());
     let reason = guard.may_feed().unwrap_err();
     assert!(matches!(reason, FeedBlocker::OldWrite { .. }), "{reason}");
 }

@@ -6,8 +6,8 @@
 //! as `LIMIT`. After a fork the other checkers go on with the history that has the newest entry; `excuses` lists what they
 //! cannot expect then.
 
-use super::disks::DiskTracker;
 use super::{CheckContext, Checker, CopyWarning, Entries, Fact};
+use crate::disk_tracker::DiskTracker;
 use policies::{
     Cause, ClusterState, Command, Decision, LogIndex, MemberId, NodeState, OperationOwner, Proposal, Step,
 };

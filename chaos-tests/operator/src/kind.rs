@@ -1,4 +1,4 @@
-//! The kinds of orders. A new [`Command`] does not compile until it has one here, and then until `draw.rs` draws it.
+//! The kinds of orders. A new [`Command`] does not compile until it has one here, and then until `generate.rs` draws it.
 
 use policies::{Command, Object, PowerAction};
 

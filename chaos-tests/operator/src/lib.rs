@@ -4,7 +4,7 @@
 
 mod checks;
 mod dice;
-mod draw;
+mod generate;
 mod kind;
 mod pairs;
 mod play;
@@ -13,7 +13,7 @@ mod world;
 
 pub use checks::Violation;
 pub use dice::Dice;
-pub use draw::{GeneratedOrder, SiteInventory, draw};
+pub use generate::{GeneratedOrder, SiteInventory, draw};
 pub use kind::Kind;
 pub use pairs::OrderPairs;
 pub use play::{SeedResult, Totals, play};

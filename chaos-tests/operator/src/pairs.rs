@@ -1,7 +1,7 @@
 //! Counts which kind of order has followed which on one instance.
 
 use crate::Kind;
-use crate::draw::{aim, named_node};
+use crate::generate::{aim, named_node};
 use crate::site::INSTANCES;
 use policies::{ClusterState, Command, NodeId};
 

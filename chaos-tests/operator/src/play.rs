@@ -1,7 +1,7 @@
 //! Runs one seed: orders, faults and waits in turn.
 
 use crate::checks::{Violation, advice, promise, way_out};
-use crate::draw::reason;
+use crate::generate::reason;
 use crate::world::{MINUTE, SECOND, World};
 use crate::{Dice, OrderPairs, draw};
 use policies::Command;

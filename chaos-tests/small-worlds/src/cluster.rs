@@ -3,7 +3,7 @@
 //! Why it exists: the engines under test must begin with real, validated documents. What it never does: move anything.
 
 use super::holder::Holder;
-use super::rules::{Shortcut, WorldSpec};
+use crate::spec::{Shortcut, WorldSpec};
 use policies::*;
 
 /// How long a step of time is, and what it is longer than. The limits of the policy lie so far apart that only the

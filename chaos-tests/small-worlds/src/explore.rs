@@ -4,10 +4,10 @@
 //! over the same transitions, backwards (stateright's `eventually` is blind on cycles).
 //! What it never does: stop early and call it exhausted.
 
-use super::laws::{Invariant, is_at_rest, is_served};
-use super::moves::{ModelEvent, make, possible};
-use super::rules::WorldSpec;
 use super::world::World;
+use crate::events::{ModelEvent, make, possible};
+use crate::invariants::{Invariant, is_at_rest, is_served};
+use crate::spec::WorldSpec;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use std::collections::HashMap;
 use std::sync::Mutex;

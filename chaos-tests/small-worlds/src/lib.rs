@@ -19,17 +19,17 @@
 )]
 
 mod cluster;
+mod events;
 mod explore;
-mod ground;
+mod ground_truth;
 mod holder;
-mod laws;
+mod invariants;
 mod member;
-mod moves;
 mod naive;
-mod rules;
+mod spec;
 mod world;
 pub mod worlds;
 
 pub use explore::{ExplorationReport, explore};
-pub use laws::Invariant;
-pub use rules::WorldSpec;
+pub use invariants::Invariant;
+pub use spec::WorldSpec;

@@ -3,8 +3,8 @@
 //! Why it exists: the core refuses such decisions, so they come from outside it. What it never does: run in a world
 //! without a shortcut.
 
-use super::rules::Shortcut;
 use super::world::World;
+use crate::spec::Shortcut;
 use policies::*;
 
 /// [`Shortcut::CancelAnyTime`]: the failover is forgotten, whatever was done; its old node is the owner again.

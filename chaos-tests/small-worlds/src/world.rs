@@ -1,15 +1,15 @@
 //! The state of a small world, and what each event does to it: log, elections, executors, devices, time.
 //!
 //! Why it exists: to bring two real engines into every order of events that their assumptions allow.
-//! What it never does: choose. Which events may happen is said in `moves.rs`, which must not in `laws.rs`.
+//! What it never does: choose. Which events may happen is said in `events.rs`, which must not in `invariants.rs`.
 
 use super::cluster::{Span, described, member_inside, node, number, volume_number};
-use super::ground::DeviceTruth;
 use super::holder::Holder;
 use super::member::{Member, NamedEntry, canonical, hash_of};
 use super::naive;
-use super::rules::{Budget, Shortcut, WorldSpec};
-use policies::watch::WatchChange;
+use crate::ground_truth::DeviceTruth;
+use crate::spec::{Budget, Shortcut, WorldSpec};
+use policies::detect::watch::WatchChange;
 use policies::*;
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};

@@ -2,9 +2,9 @@
 //!
 //! Why it exists: one list says what is claimed and at which size. What it never does: explore.
 
-use super::laws::Invariant;
-use super::rules::Shortcut::*;
-use super::rules::{Budget, WorldSpec};
+use crate::invariants::Invariant;
+use crate::spec::Shortcut::*;
+use crate::spec::{Budget, WorldSpec};
 
 const NONE: Budget = Budget {
     elections: 0,

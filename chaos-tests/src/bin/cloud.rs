@@ -5,8 +5,8 @@
 
 use anyhow::Result;
 use chaos_tests::cloud::{self, Site, Trial};
-use chaos_tests::command::{self, say};
 use chaos_tests::demo::{Bmcs, WorkDir};
+use chaos_tests::harness::command::{self, say};
 use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::process::ExitCode;

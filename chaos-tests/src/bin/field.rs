@@ -7,9 +7,9 @@
 #![recursion_limit = "256"]
 
 use anyhow::{Context, Result};
-use chaos_tests::command;
 use chaos_tests::demo::{Bmcs, WorkDir};
 use chaos_tests::field::{Scenario, ScenarioRunner};
+use chaos_tests::harness::command;
 use clap::{Parser, Subcommand};
 use policies::Millis;
 use std::io::Write;

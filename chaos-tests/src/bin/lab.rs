@@ -4,8 +4,8 @@
 //! reads its command line and calls `chaos_tests::lab`.
 
 use anyhow::{Context, Result};
-use chaos_tests::command::{self, say};
 use chaos_tests::demo::{Bmcs, WorkDir};
+use chaos_tests::harness::command::{self, say};
 use chaos_tests::lab::disks::{self, Install, LocalDisks};
 use chaos_tests::lab::guest::GuestImage;
 use chaos_tests::lab::{self, Lab, Namespace, Trial};

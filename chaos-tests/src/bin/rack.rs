@@ -4,9 +4,9 @@
 //! What it never does: it needs no root and leaves nothing running.
 
 use anyhow::{Context, Result, bail};
-use chaos_tests::netns;
+use chaos_tests::harness::netns;
 use chaos_tests::rack::client::Client;
-use chaos_tests::rack::workload::Workload;
+use chaos_tests::rack::machine::workload::Workload;
 use chaos_tests::rack::{
     BehaviorChange, Binaries, BmcKind, Description, Fault, Path as Cable, Rack, RackSpec,
     api::ChassisCommand, fault::DeviceFaultMode,
@@ -386,7 +386,7 @@ impl Chassis {
                 ["set", "reset", _] => Ok(client.chassis(&self.node, ChassisCommand::Reset).await?),
                 ["set", "shutdown", _] => Ok(client.chassis(&self.node, ChassisCommand::Soft).await?),
                 ["set", "boot", "pxe"] => {
-                    Ok(chaos_tests::rack::software::boot_from_network(&self.dir, &self.node)?)
+                    Ok(chaos_tests::rack::machine::software::boot_from_network(&self.dir, &self.node)?)
                 }
                 ["set", "boot", _] => Ok(()),
                 ["get", "boot"] => say("boot:none"),

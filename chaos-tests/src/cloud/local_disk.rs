@@ -7,16 +7,16 @@ use super::site::Site;
 use super::testbed::unexpected;
 use super::{Pool, TestbedNode};
 use crate::demo::HarnessError;
-use crate::demo::error::system;
-use crate::demo::process::answer;
-use crate::demo::wait::WaitStatus;
-use ha_agent::disk::talk::LeaderClient;
+use crate::harness::error::system;
+use crate::harness::process::answer;
+use crate::harness::wait::WaitStatus;
+use ha_agent::disk::client::LeaderClient;
 use policies::{
     BootAssignment, BootRole, Bytes, CopyStage, DiskOrders, DiskReport, DiskResponse, Documents, Instance,
     InstanceRecord, Mirror, causes,
 };
 use std::path::Path;
-use supervisor::api::answers::InstanceDetail;
+use supervisor::api::views::responses::InstanceDetail;
 
 const POOL: Pool = Pool::Redfish;
 const POLICY: &str = "disks";

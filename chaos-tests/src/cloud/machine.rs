@@ -6,18 +6,19 @@
 
 use super::testbed::{Testbed, unexpected};
 use super::{InstanceResources, Pool, TestbedNode};
-use crate::clock::now;
 use crate::demo::HarnessError;
-use crate::demo::error::system;
-use crate::demo::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
-use crate::field::control;
+use crate::field::inject::control;
+use crate::harness::clock::now;
+use crate::harness::error::system;
+use crate::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
 use nix::sys::signal::Signal;
+use parking_lot::Mutex;
 use policies::{Epoch, NodeId, Wall, causes};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -92,13 +93,13 @@ impl Machines {
     }
 
     fn signal(&self, node: &NodeId, signal: Signal) -> Result<(), HarnessError> {
-        let pid = locked(&self.seen).pids.get(node).copied();
+        let pid = self.seen.lock().pids.get(node).copied();
         control::signal(pid.ok_or_else(|| unexpected(format!("nothing runs on {node}")))?, signal)
     }
 
     /// All that ran, oldest first.
     pub(super) fn lives(&self) -> Vec<BootRecord> {
-        locked(&self.seen).lives.clone()
+        self.seen.lock().lives.clone()
     }
 }
 
@@ -140,14 +141,14 @@ impl Machine {
         let (title, log) = (format!("agent of {name}"), self.dir.join(format!("{name}-{epoch}.log")));
         let agent =
             self.starter.start(&title, &self.agent, args, &ProcessEnvironment::default(), log).await?;
-        let mut seen = locked(&self.seen);
+        let mut seen = self.seen.lock();
         seen.pids.extend(agent.pid().map(|pid| (name.clone(), pid)));
         seen.lives.push(BootRecord { node: name, instance, epoch, from: now(), until: None });
         Ok(Some(agent))
     }
 
     fn ended(&self) {
-        let mut seen = locked(&self.seen);
+        let mut seen = self.seen.lock();
         seen.pids.remove(&self.node.name);
         let life = seen.lives.iter_mut().rev().find(|life| life.node == self.node.name);
         if let Some(life) = life {
@@ -205,10 +206,6 @@ fn for_kernel(script: &str) -> Option<AssignedRole> {
         instance: word("ha.instance=")?.to_owned(),
         epoch: Epoch(word("ha.epoch=")?.parse().ok()?),
     })
-}
-
-fn locked(seen: &Mutex<MachineHistory>) -> MutexGuard<'_, MachineHistory> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@
 
 use super::{InstanceResources, Pool, TestbedNode};
 use crate::demo::HarnessError;
-use crate::demo::error::system;
-use crate::demo::process::answer;
-use crate::demo::wait::{WaitStatus, until_every};
-use crate::demo::watched::PATIENCE;
+use crate::harness::error::system;
+use crate::harness::observed_cluster::PATIENCE;
+use crate::harness::process::answer;
+use crate::harness::wait::{WaitStatus, until_every};
 use openstack::{
     AllocationName, AllocationSpec, BadId, CallError, Cloud, Node, NodeFilter, NodeUuid, Port, PortChange,
     PortId, PowerState, PowerTarget, ProvisionState, ProvisionTarget, Settings, VolumeId,

@@ -10,11 +10,11 @@ use super::phases::Phases;
 use super::site::Site;
 use super::testbed::{Cleaning, unexpected};
 use super::{Pool, TestbedNode};
-use crate::clock::now;
 use crate::demo::HarnessError;
-use crate::demo::tally::TrialResults;
-use crate::demo::wait::WaitStatus;
-use crate::field::control;
+use crate::field::inject::control;
+use crate::harness::clock::now;
+use crate::harness::results::TrialResults;
+use crate::harness::wait::WaitStatus;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use openstack::{FixedIp, ProvisionState};
@@ -80,7 +80,7 @@ const STEPS: [&str; 5] = [": power off ", ": revoke ", ": attach ", ": attach VI
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&crate::command::word(self))
+        f.pad(&crate::harness::command::word(self))
     }
 }
 

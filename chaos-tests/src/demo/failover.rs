@@ -4,21 +4,21 @@
 //! What it never does: help the cluster along.
 
 use super::HarnessError;
-use super::findings::{
+use super::kind::FailureKind;
+use super::progress::ProgressReporter;
+use super::report::{
     Failover, FailoverReport, FaultTarget, FinalPlacement, KilledMember, Machine, Writes, handover,
 };
-use super::history::suspicions;
-use super::kind::FailureKind;
-use super::moments::WallTime;
-use super::narrator::ProgressReporter;
-use super::stage::{DemoRig, keep};
-use super::wait::{WaitStatus, until};
+use super::times::WallTime;
+use crate::harness::history::suspicions;
+use crate::harness::rig::{DemoRig, keep};
+use crate::harness::wait::{WaitStatus, until};
 use crate::rack::array::Handover;
 use crate::rack::{Description, Fault, Report};
 use policies::{Action, Event, Verdict, causes};
 use std::path::PathBuf;
 use std::time::Duration;
-use supervisor::api::answers::{FailoverDetail, FailoverLine, InstanceDetail, NodeDetail};
+use supervisor::api::views::responses::{FailoverDetail, FailoverLine, InstanceDetail, NodeDetail};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -30,7 +30,7 @@ pub(super) const WRITES_AFTER_MIN: u64 = 50;
 
 /// Lets the first node with an instance fail and waits until the failover is over. If it fails because a process has
 /// ended, that is the error.
-pub(super) async fn run(
+pub(crate) async fn run(
     rig: &mut DemoRig,
     kind: FailureKind,
     aloud: bool,

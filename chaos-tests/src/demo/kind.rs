@@ -8,7 +8,7 @@ use policies::Millis;
 
 /// How long a BMC takes to switch off where a kind needs time in the middle of a fence: 0.5 s, as quick as real boards
 /// are. Less, and the leader may be through before it can be killed.
-pub(super) const OFF_DELAY: Millis = Millis(500);
+pub(crate) const OFF_DELAY: Millis = Millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -36,7 +36,7 @@ impl FailureKind {
     ];
 
     /// A short name for tables.
-    pub(super) fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         match self {
             FailureKind::Hang => "hang",
             FailureKind::PowerLoss => "power loss with the BMC",
@@ -47,7 +47,7 @@ impl FailureKind {
     }
 
     /// Describes the failure for a first-time viewer.
-    pub(super) fn description(self) -> &'static str {
+    pub(crate) fn description(self) -> &'static str {
         match self {
             FailureKind::Hang => "a node freezes: it is powered on, but does not respond",
             FailureKind::PowerLoss => "a node and its BMC lose power, so the power state cannot be read",
@@ -60,7 +60,7 @@ impl FailureKind {
     }
 
     /// A name for a directory, as on the command line.
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             FailureKind::Hang => "hang",
             FailureKind::PowerLoss => "power-loss",
@@ -71,7 +71,7 @@ impl FailureKind {
     }
 
     /// The BMC misbehaviour that is set before the fault, if any.
-    pub(super) fn bmc_behavior(self) -> Option<BehaviorChange> {
+    pub(crate) fn bmc_behavior(self) -> Option<BehaviorChange> {
         match self {
             FailureKind::Hang | FailureKind::PowerLoss | FailureKind::Partition => None,
             FailureKind::LeaderDeath => Some(BehaviorChange::OffDelay(OFF_DELAY)),
@@ -79,7 +79,7 @@ impl FailureKind {
         }
     }
 
-    pub(super) fn fault(self) -> Fault {
+    pub(crate) fn fault(self) -> Fault {
         match self {
             FailureKind::Hang | FailureKind::LeaderDeath => Fault::Hang,
             FailureKind::PowerLoss => Fault::PowerLoss,
@@ -87,7 +87,7 @@ impl FailureKind {
         }
     }
 
-    pub(super) fn kills_leader(self) -> bool {
+    pub(crate) fn kills_leader(self) -> bool {
         match self {
             FailureKind::Hang | FailureKind::PowerLoss | FailureKind::Partition | FailureKind::LyingBmc => {
                 false
@@ -97,7 +97,7 @@ impl FailureKind {
     }
 
     /// Whether the old node goes on writing until somebody stops it.
-    pub(super) fn writes_on(self) -> bool {
+    pub(crate) fn writes_on(self) -> bool {
         match self {
             FailureKind::Hang | FailureKind::PowerLoss | FailureKind::LeaderDeath => false,
             FailureKind::Partition | FailureKind::LyingBmc => true,

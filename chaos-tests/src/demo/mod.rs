@@ -14,38 +14,21 @@
 //!
 //! `crate::field`, `crate::lab` and `crate::cloud` are built of the same parts; `watched` and `tally` are theirs.
 
-mod bench;
-mod bench_fence;
-mod bench_policy;
-mod bench_scale;
-pub(crate) mod cluster;
-mod crowd;
-pub(crate) mod error;
-mod failover;
-mod findings;
-pub(crate) mod ground;
-pub(crate) mod history;
-pub(crate) mod home;
-mod kind;
-mod moments;
-mod narrator;
+pub(crate) mod failover;
+pub(crate) mod kind;
 mod once;
-pub(crate) mod ports;
-pub(crate) mod process;
+mod progress;
+pub(crate) mod report;
 mod show;
-pub(crate) mod stage;
-pub(crate) mod table;
-pub(crate) mod tally;
-mod verdict;
-pub(crate) mod wait;
-pub(crate) mod watched;
+pub(crate) mod times;
+pub(crate) mod verdict;
 
-pub use bench::bench;
-pub use bench_fence::bench_fence;
-pub use bench_policy::bench_policy;
-pub use bench_scale::bench_scale;
-pub use error::HarnessError;
-pub use home::{Bmcs, WorkDir};
+pub use crate::bench::failover::bench;
+pub use crate::bench::fence::bench_fence;
+pub use crate::bench::policy::bench_policy;
+pub use crate::bench::scale::bench_scale;
+pub use crate::harness::error::HarnessError;
+pub use crate::harness::work_dir::{Bmcs, WorkDir};
 pub use kind::FailureKind;
 pub use once::once;
 pub use show::show;

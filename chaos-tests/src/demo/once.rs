@@ -4,11 +4,11 @@
 //! What it never does: reuse a scene; a drain or a brake of one failover would change the next.
 
 use super::kind::FailureKind;
-use super::moments::FailoverTimes;
-use super::stage::DemoRig;
-use super::table::{TextStyle, ink, moment, say, table};
+use super::times::FailoverTimes;
 use super::{HarnessError, WorkDir, failover, verdict};
-use crate::demo::findings::FailoverReport;
+use crate::demo::report::FailoverReport;
+use crate::harness::rig::DemoRig;
+use crate::harness::table::{TextStyle, ink, moment, say, table};
 use policies::causes;
 use std::time::Instant;
 

@@ -4,13 +4,13 @@
 //! What it never does: end by itself before it was told to.
 
 use super::failover;
-use super::findings::FailoverReport;
 use super::kind::FailureKind;
-use super::moments::FailoverTimes;
-use super::stage::DemoRig;
-use super::table::{TextStyle, ink, moment, say};
+use super::report::FailoverReport;
+use super::times::FailoverTimes;
 use super::verdict::broken;
 use super::{HarnessError, WorkDir};
+use crate::harness::rig::DemoRig;
+use crate::harness::table::{TextStyle, ink, moment, say};
 use std::future::Future;
 use std::path::Path;
 use std::time::Duration;

@@ -6,14 +6,14 @@
 //! What it never does: it excuses nothing.
 
 use super::failover::WRITES_AFTER_MIN;
-use super::findings::{Failover, FailoverReport, Machine};
 use super::kind::FailureKind;
+use super::report::{Failover, FailoverReport, Machine};
 use crate::rack::MachineState;
 use policies::{Phase, Power, ProofMethod};
 use std::collections::BTreeSet;
 
 /// All broken promises; empty if the failover is as it should be.
-pub(super) fn broken(findings: &FailoverReport) -> Vec<String> {
+pub(crate) fn broken(findings: &FailoverReport) -> Vec<String> {
     let mut broken = Vec::new();
     let mut check = |holds: bool, sentence: String| {
         if !holds {
@@ -133,7 +133,7 @@ fn was_taken_over(failover: &Failover) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::findings::tests::hang;
+    use crate::demo::report::tests::hang;
     use policies::LeaderEpoch;
 
     /// The one sentence that is said after this change.

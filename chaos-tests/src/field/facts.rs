@@ -5,9 +5,9 @@
 //! journal and logs, which `trail.txt` shows in their order.
 //! What it never does: judge.
 
-use super::notes::AckedOrder;
+use super::background_operator::AckedOrder;
 use crate::rack::{Journal, Report};
-use policies::records::Records;
+use policies::util::records::Records;
 use policies::{
     Armed, ClusterState, InstanceId, InstanceRecord, LogIndex, MemberId, NodeId, NodeRecord, Plan, PolicyId,
     PolicyRecord, Proposal,
@@ -91,9 +91,9 @@ impl AppliedState {
         let version = |(name, record): (&PolicyId, &PolicyRecord)| (name.clone(), record.version);
         let mut nodes = state.nodes.clone();
         // As a member shows them.
-        nodes
-            .values_mut()
-            .for_each(|record| supervisor::seal::hide_node(std::sync::Arc::make_mut(&mut record.node)));
+        nodes.values_mut().for_each(|record| {
+            supervisor::security::seal::hide_node(std::sync::Arc::make_mut(&mut record.node));
+        });
         AppliedState {
             applied,
             nodes,
@@ -106,7 +106,7 @@ impl AppliedState {
 }
 
 impl ScenarioFacts {
-    /// The memory of the first member; [`super::checks`] and [`super::court`] make sure that all are the same.
+    /// The memory of the first member; [`super::checks`] and [`super::sim_checkers`] make sure that all are the same.
     pub(super) fn memory(&self) -> Option<&AppliedState> {
         self.memories.values().next()
     }

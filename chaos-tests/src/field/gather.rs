@@ -5,14 +5,14 @@
 
 use super::facts::{AppliedState, ScenarioFacts};
 use super::logs;
-use super::scene::{ScenarioRig, members};
+use super::rig::{ScenarioRig, members};
 use crate::demo::HarnessError;
-use crate::demo::wait::WaitStatus;
+use crate::harness::wait::WaitStatus;
 use crate::rack::description::MachineDescription;
 use policies::{LogIndex, MemberId, causes};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use supervisor::api::answers::{
+use supervisor::api::views::responses::{
     ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
     PolicyDetail,
 };
@@ -50,7 +50,7 @@ pub(super) async fn gather(mut rig: ScenarioRig<'_>) -> Result<ScenarioFacts, Ha
     rig.stage.end().await?;
     // The disks are still there: they go with the rest of the scene.
     for member in members() {
-        let store = supervisor::config::Home::new(dir.join(member.to_string())).store();
+        let store = supervisor::base::config::Home::new(dir.join(member.to_string())).store();
         facts.logs.insert(member, logs::read(member, &store).await?);
     }
     Ok(facts)
@@ -80,13 +80,13 @@ async fn memories(rig: &ScenarioRig<'_>) -> Result<BTreeMap<MemberId, AppliedSta
 async fn memory(rig: &ScenarioRig<'_>, member: MemberId) -> Result<AppliedState, HarnessError> {
     let before = applied(rig, member).await?;
     let nodes: Vec<NodeLine> = get(rig, member, "/v1/nodes").await?;
-    let mut records = policies::records::Records::default();
+    let mut records = policies::util::records::Records::default();
     for name in nodes.into_iter().map(|line| line.name) {
         let detail: NodeDetail = get(rig, member, &format!("/v1/nodes/{name}")).await?;
         records.insert(name, detail.record);
     }
     let lines: Vec<InstanceLine> = get(rig, member, "/v1/instances").await?;
-    let mut instances = policies::records::Records::default();
+    let mut instances = policies::util::records::Records::default();
     for name in lines.into_iter().map(|line| line.name) {
         let detail: InstanceDetail = get(rig, member, &format!("/v1/instances/{name}")).await?;
         instances.insert(name, detail.record);

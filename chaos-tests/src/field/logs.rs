@@ -5,9 +5,11 @@
 
 use super::facts::CommittedLog;
 use crate::demo::HarnessError;
-use crate::demo::error::system;
+use crate::harness::error::system;
 use policies::{MemberId, causes};
-use raft_store::ground::{BoxFuture, Dialer, Environment, Incoming, Listener, MemoryBlockStore, PeerStream};
+use raft_store::base::environment::{
+    BoxFuture, Dialer, Environment, Incoming, Listener, MemoryBlockStore, PeerStream,
+};
 use raft_store::{SnapshotConfig, Store, StoreEvent, StoreSettings, Timing};
 use std::io;
 use std::path::Path;

@@ -15,29 +15,19 @@
 //!                            └─ logs                └─ trail ─ court ─ checkers (pure)
 //! ```
 
-#[cfg(test)]
-mod calm;
+mod audit_trail;
+mod background_operator;
 mod checks;
-mod clock;
-pub(crate) mod control;
-mod court;
-mod disks;
 mod facts;
-mod faultfs;
+#[cfg(test)]
+mod fixture;
 mod gather;
-mod half_broken;
-mod kills;
+pub(crate) mod inject;
 mod logs;
-mod net;
-mod nodes;
-mod notes;
-mod partitions;
-mod platter;
+mod rig;
 mod run;
-mod scarcity;
 mod scenario;
-mod scene;
-mod trail;
+mod sim_checkers;
 
 pub use run::ScenarioRunner;
 pub use scenario::Scenario;

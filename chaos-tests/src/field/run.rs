@@ -3,13 +3,14 @@
 //! Why it exists: `make test-chaos` is this, and its exit code.
 //! What it never does: go on in silence: a scenario that cannot be run here says SKIPPED and why.
 
+use super::inject::{control, faultfs, net};
+use super::rig::ScenarioRig;
 use super::scenario::Scenario;
-use super::scene::ScenarioRig;
-use super::{checks, control, court, faultfs, gather, net, trail};
-use crate::demo::error::system;
-use crate::demo::stage::keep;
-use crate::demo::table::say;
+use super::{audit_trail, checks, gather, sim_checkers};
 use crate::demo::{HarnessError, WorkDir};
+use crate::harness::error::system;
+use crate::harness::rig::keep;
+use crate::harness::table::say;
 use nix::fcntl::{Flock, FlockArg};
 use policies::causes;
 use rand::rngs::StdRng;
@@ -161,12 +162,12 @@ async fn act(
     let text = serde_json::to_string_pretty(&facts)
         .map_err(|error| HarnessError::Unexpected(format!("write the facts: {error}")))?;
     keep(&dir.join("facts.json"), &text)?;
-    let trail = trail::trail(&facts);
+    let trail = audit_trail::trail(&facts);
     let lines =
         trail.iter().flatten().map(|(at, fact)| shorten(&format!("{:>11.6} {fact}", *at as f64 / 1e6)));
     keep(&dir.join("trail.txt"), &lines.collect::<Vec<_>>().join("\n"))?;
     let orders = facts.acked.len();
-    let broken = checks::broken(&facts).into_iter().chain(court::broken(&trail)).collect();
+    let broken = checks::broken(&facts).into_iter().chain(sim_checkers::broken(&trail)).collect();
     Ok((format!("{measured}; {orders} acknowledged orders"), broken))
 }
 

@@ -2,11 +2,17 @@
 //!
 //! Why it exists: the list of them is the list of promises. What it never does: hold how a fault is made.
 
-use super::clock;
-use super::control::Controller;
-use super::net;
-use super::scene::{ScenarioRig, ScenarioSetup};
-use super::{disks, half_broken, kills, nodes, partitions, scarcity};
+pub(crate) mod disks;
+pub(crate) mod half_broken;
+pub(crate) mod kills;
+pub(crate) mod nodes;
+pub(crate) mod partitions;
+pub(crate) mod resource_limits;
+
+use super::inject::clock;
+use super::inject::control::Controller;
+use super::inject::net;
+use super::rig::{ScenarioRig, ScenarioSetup};
 use crate::demo::HarnessError;
 use std::path::Path;
 
@@ -101,7 +107,7 @@ impl Scenario {
     pub fn describe(self) -> (String, String) {
         use clap::ValueEnum;
         let help = self.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string));
-        (crate::command::word(&self), help.unwrap_or_default())
+        (crate::harness::command::word(&self), help.unwrap_or_default())
     }
 
     /// What it is built on.
@@ -202,10 +208,10 @@ impl Scenario {
             Scenario::TornWrites => disks::torn(rig).await,
             Scenario::TornLeader => disks::torn_leader(rig).await,
             Scenario::DiskReplaced => disks::replaced(rig).await,
-            Scenario::ClockJumps => scarcity::clock_jumps(rig).await,
-            Scenario::NoFiles => scarcity::no_files(rig).await,
-            Scenario::NoMemory => scarcity::no_memory(rig).await,
-            Scenario::NoProcessor => scarcity::no_processor(rig).await,
+            Scenario::ClockJumps => resource_limits::clock_jumps(rig).await,
+            Scenario::NoFiles => resource_limits::no_files(rig).await,
+            Scenario::NoMemory => resource_limits::no_memory(rig).await,
+            Scenario::NoProcessor => resource_limits::no_processor(rig).await,
         }
     }
 }

@@ -4,17 +4,17 @@
 //! keeps its watchdog quiet. A forged mark disarms the cluster.
 
 use super::script::Script;
-use ha_agent::answer;
-use ha_agent::inventory::{self, InventoryReport};
-use ha_agent::key::Key;
-use ha_agent::mark::{MemberWatermark, WatermarkStore};
-use ha_agent::wire::{BEAT_BYTES, Beat, NodeTag, encode, verify};
-use policies::watch::WatchLimits;
+use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, encode, verify};
+use ha_agent::protocol::inventory::{self, InventoryReport};
+use ha_agent::protocol::key::Key;
+use ha_agent::protocol::reply;
+use ha_agent::protocol::watermark::{MemberWatermark, WatermarkStore};
+use policies::detect::watch::WatchLimits;
 use policies::{BootId, Capabilities, DownReport, Epoch, Heartbeat, MemberId, Millis, Mono, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use supervisor::ingest::{Command, Counters, Echoes};
+use supervisor::detect::ingest::{Command, Counters, Echoes};
 use supervisor::parse::IngestTable;
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
@@ -232,7 +232,7 @@ impl IngestHarness {
     fn answer(&mut self, beat: &Beat, datagram: &[u8; BEAT_BYTES]) {
         assert!(beat.wants_reply, "nobody asked");
         let key = key(*self.keys.get(&beat.node.0).expect("an answer to a node that is not enrolled"));
-        assert_eq!(answer::verify(datagram, &key), Some(answer::HeartbeatReply::to(beat, ME)));
+        assert_eq!(reply::verify(datagram, &key), Some(reply::HeartbeatReply::to(beat, ME)));
         assert!(verify(datagram, &key).is_err(), "an answer passes for a heartbeat");
         let this = (beat.heartbeat.boot, beat.sequence);
         assert_ne!(self.answered.insert(beat.node.0, this), Some(this), "a heartbeat was answered twice");

@@ -11,7 +11,7 @@ use policies::{
 use raft_store::parse;
 use serde_json::{Value, json};
 
-/// Kinds of frames (`raft-store/src/frame.rs`).
+/// Kinds of frames (`raft-store/src/base/frame.rs`).
 const HELLO: u8 = 1;
 const MESSAGE: u8 = 10;
 /// Entries of one log: enough for two failovers. The state is compared after each, so twice as many cost four times.

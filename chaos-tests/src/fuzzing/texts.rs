@@ -13,10 +13,10 @@ use supervisor::api::{
     AddMemberRequest, ApplyRequest, ReasonRequest, SetPolicyRequest, SetWebhookRequest, ToggleRequest,
     TransferLeaderRequest,
 };
-use supervisor::config::{Config, ConfigError};
-use supervisor::document::{self, DocumentError};
-use supervisor::notices::endpoint::Endpoint;
+use supervisor::base::config::{Config, ConfigError};
+use supervisor::base::document::{self, DocumentError};
 use supervisor::parse;
+use supervisor::tasks::notices::endpoint::Endpoint;
 use zeroize::Zeroizing;
 
 /// Begins the secrets of the seeds: no error may show it.
@@ -232,7 +232,7 @@ pub(super) fn body(data: &[u8]) -> bool {
         3 => takes::<ApplyRequest>(body),
         4 => takes::<AddMemberRequest>(body),
         5 => takes::<TransferLeaderRequest>(body),
-        7 => takes::<supervisor::invitation::NewInvitation>(body),
+        7 => takes::<supervisor::setup::invitation::NewInvitation>(body),
         8 => takes::<supervisor::api::ConsoleCertificateRequest>(body),
         _ => parse::body(body).is_ok_and(|SetWebhookRequest { url, format, token }| {
             Endpoint::new(&url, format, token.as_deref()).is_ok()

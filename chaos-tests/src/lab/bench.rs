@@ -4,10 +4,10 @@
 //! measured on the same computer in the same minutes. What it never does: leave a run out.
 
 use super::lab::Lab;
-use super::moving::PendingMove;
+use super::moves::PendingMove;
 use super::phases::{FailoverPhase, Phases, ours_manual_time, seconds};
 use crate::demo::HarnessError;
-use crate::demo::table::{spread, table};
+use crate::harness::table::{spread, table};
 use crate::rack::Fault;
 use policies::{Millis, StartMethod};
 use std::fmt;

@@ -4,7 +4,7 @@
 //! What it never does: keep a connection; each question is a new one.
 
 use super::at;
-use crate::clock::now;
+use crate::harness::clock::now;
 use policies::{Epoch, Wall};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const ANSWER_BYTES_MAX: u64 = 4096;
 
 /// What an instance reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct InstanceResponse {
+pub(crate) struct InstanceResponse {
     pub(super) instance: String,
     pub(super) epoch: Epoch,
     pub(super) count: u64,

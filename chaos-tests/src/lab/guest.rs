@@ -3,11 +3,12 @@
 //! Why it exists: the recipe is `chaos-tests/lab/guest/build`; here are the parts that each server has of its own, and the
 //! commands that are the servers. What it never does: install anything.
 
-use super::fabric::NicRole;
-use super::{Layout, MACHINES, at, storage};
+use super::hardware::fabric::NicRole;
+use super::hardware::storage;
+use super::{Layout, MACHINES, at};
 use crate::demo::HarnessError;
-use crate::demo::error::system;
-use crate::demo::process::run;
+use crate::harness::error::system;
+use crate::harness::process::run;
 use crate::rack::description::MachineDescription;
 use axum::Router;
 use axum::body::Bytes;

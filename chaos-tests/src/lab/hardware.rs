@@ -2,16 +2,19 @@
 //!
 //! Why it exists: the members come before the instances or in them, and all else is the same. What it never does: talk to a member.
 
-use super::fabric::{Fabric, NicRole};
+pub(crate) mod fabric;
+pub(crate) mod storage;
+
 use super::guest::{self, BootFileServer, GuestImage};
-use super::storage::Storage;
 use super::{Layout, MACHINES, VLAN_TENANT, at, disks};
-use crate::demo::process::ProcessSpawner;
 use crate::demo::{HarnessError, WorkDir};
+use crate::harness::process::ProcessSpawner;
 use crate::rack::description::MachineDescription;
 use crate::rack::{Binaries, BmcKind, Description, Fault, Rack, RackSpec};
+use fabric::{Fabric, NicRole};
 use policies::causes;
 use std::path::Path;
+use storage::Storage;
 
 pub(super) struct Hardware {
     pub(super) layout: Layout,

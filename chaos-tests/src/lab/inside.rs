@@ -4,18 +4,21 @@
 //!
 //! Member N runs in `web-N`. Each trial ends with three voters, and with no failover but the one that it is about.
 
+pub(crate) mod guide;
+pub(crate) mod setup;
+
 use super::MACHINES;
 use super::lab::{Lab, node};
-use super::moving::PendingMove;
+use super::moves::PendingMove;
 use super::phases::seconds;
-use crate::clock::now;
 use crate::demo::HarnessError;
-use crate::demo::tally::TrialResults;
-use crate::demo::wait::WaitStatus;
+use crate::harness::clock::now;
+use crate::harness::results::TrialResults;
+use crate::harness::wait::WaitStatus;
 use crate::rack::Fault;
 use clap::ValueEnum;
 use policies::{Event, causes};
-use supervisor::api::answers::{ClusterStatus, MemberLine};
+use supervisor::api::views::responses::{ClusterStatus, MemberLine};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Trial {

@@ -2,24 +2,26 @@
 //!
 //! Why it exists: a trial reads as what happens. What it never does: wait for a fixed time without looking, or judge.
 
-use super::fabric::{Fabric, NicRole};
+pub(crate) mod observe;
+
 use super::guest::BootFileServer;
 use super::hardware::Hardware;
-use super::storage::Storage;
+use super::hardware::fabric::{Fabric, NicRole};
+use super::hardware::storage::Storage;
 use super::{INSTANCES, Layout, MACHINES, at, disks, documents, ledger};
-use crate::demo::cluster::Cluster;
-use crate::demo::ground::MemberPlacement;
-use crate::demo::ground::serve_boot;
-use crate::demo::process::{answer, end_all};
-use crate::demo::wait::WaitStatus;
-use crate::demo::watched::{ObservedCluster, format_nodes};
 use crate::demo::{HarnessError, WorkDir};
+use crate::harness::cluster::Cluster;
+use crate::harness::environment::MemberPlacement;
+use crate::harness::environment::serve_boot;
+use crate::harness::observed_cluster::{ObservedCluster, format_nodes};
+use crate::harness::process::{answer, end_all};
+use crate::harness::wait::WaitStatus;
 use crate::rack::{BehaviorChange, Fault, Rack};
 use policies::{MemberId, NodeId, NodeState, causes};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use supervisor::api::answers::NodeLine;
+use supervisor::api::views::responses::NodeLine;
 
 /// How long a spare may take to start: as long as anything is waited for here.
 pub(super) const START_DEADLINE: &str = "5m";

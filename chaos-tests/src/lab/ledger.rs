@@ -18,7 +18,7 @@ pub(super) const VOLUME_BYTES: u64 = 16 << 20;
 
 /// One value of the instance's counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct CounterRecord {
+pub(crate) struct CounterRecord {
     pub(super) count: u64,
     pub(super) epoch: Epoch,
 }

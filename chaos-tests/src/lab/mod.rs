@@ -23,24 +23,19 @@ mod bench;
 mod client;
 pub mod disks;
 mod documents;
-mod fabric;
 pub mod guest;
 mod hardware;
 pub mod inside;
-mod inside_guide;
-mod inside_setup;
 #[expect(clippy::module_inception, reason = "the thing itself, beside its parts")]
 mod lab;
 mod ledger;
-mod moving;
+mod moves;
 mod phases;
-mod seen;
 mod soak;
-mod storage;
 mod trial;
 
 pub use bench::bench;
-pub use fabric::Namespace;
+pub use hardware::fabric::Namespace;
 pub use lab::Lab;
 pub use soak::soak;
 pub use trial::{Trial, demo, test};

@@ -3,11 +3,11 @@
 //! Why it exists: what goes wrong once in thirty times is not seen in one. What it never does: go on after a lost or doubled write.
 
 use super::lab::Lab;
-use super::moving::PendingMove;
+use super::moves::PendingMove;
 use super::phases::seconds;
 use super::trial::Trial;
-use crate::clock::now;
 use crate::demo::HarnessError;
+use crate::harness::clock::now;
 use policies::Epoch;
 use std::collections::BTreeMap;
 

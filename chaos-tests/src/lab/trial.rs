@@ -6,15 +6,15 @@
 //! written once and none by an older epoch after a newer one.
 
 use super::client::ask;
-use super::fabric::{Fabric, NicRole};
+use super::hardware::fabric::{Fabric, NicRole};
 use super::lab::{COUNTS_AFTER_MIN, Lab, START_DEADLINE, node};
 use super::ledger;
-use super::moving::PendingMove;
+use super::moves::PendingMove;
 use crate::demo::HarnessError;
-use crate::demo::process::Process;
-use crate::demo::tally::TrialResults;
-use crate::demo::wait::WaitStatus;
-use crate::field::control;
+use crate::field::inject::control;
+use crate::harness::process::Process;
+use crate::harness::results::TrialResults;
+use crate::harness::wait::WaitStatus;
 use crate::rack::{BehaviorChange, Fault};
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
@@ -73,7 +73,7 @@ pub enum Trial {
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&crate::command::word(self))
+        f.pad(&crate::harness::command::word(self))
     }
 }
 

@@ -3,12 +3,11 @@
 //! Why it exists: the supervisor's `rack` provider, `rack do` and ipmi_sim's chassis program all come through here.
 //! What it never does: it answers nobody without the rack's token, and decides nothing.
 
-use super::array_server::Connections;
-use super::chassis::{Chassis, Control};
-use super::conflict::DeviceError;
+use super::array::server::Connections;
+use super::device_error::DeviceError;
 use super::fault::{DeviceFaultMode, Fault};
 use super::journal::{Journal, JournalEvent};
-use super::locked;
+use super::machine::chassis::{Chassis, Control};
 use super::running::Site;
 use super::world::{Report, Status};
 use axum::body::Body;
@@ -144,7 +143,7 @@ impl Api {
 
     /// Applies the devices' fault mode to a change. Returns `Ok(true)` if the change is to be carried out.
     async fn apply_fault_mode(&self) -> Result<bool, DeviceError> {
-        let fault_mode = *locked(&self.site.world.device_fault_mode);
+        let fault_mode = *self.site.world.device_fault_mode.lock();
         match fault_mode {
             DeviceFaultMode::Ok | DeviceFaultMode::KeepSessions => Ok(true),
             DeviceFaultMode::Hang => std::future::pending().await,
@@ -155,7 +154,7 @@ impl Api {
 }
 
 async fn volume(State(api): State<Api>, Path(volume): Path<VolumeId>) -> Result<Json<VolumeState>, ApiError> {
-    Ok(Json(locked(&api.site.world.array).state(&volume)?))
+    Ok(Json(api.site.world.array.lock().state(&volume)?))
 }
 
 async fn change_volume(
@@ -165,7 +164,7 @@ async fn change_volume(
 ) -> Result<Json<VolumeState>, ApiError> {
     let world = &api.site.world;
     if api.apply_fault_mode().await? {
-        let keep_sessions = *locked(&world.device_fault_mode) == DeviceFaultMode::KeepSessions;
+        let keep_sessions = *world.device_fault_mode.lock() == DeviceFaultMode::KeepSessions;
         let dropped = world.on_volume(&volume, |array| {
             let dropped = array.change(&volume, &change, keep_sessions)?;
             world.record(JournalEvent::Volume { volume: volume.clone(), change: change.clone() });
@@ -181,14 +180,14 @@ async fn change_volume(
             }
         });
     }
-    Ok(Json(locked(&world.array).state(&volume)?))
+    Ok(Json(world.array.lock().state(&volume)?))
 }
 
 async fn snapshots(
     State(api): State<Api>,
     Path(volume): Path<VolumeId>,
 ) -> Result<Json<SnapshotState>, ApiError> {
-    Ok(Json(locked(&api.site.world.array).snapshots(&volume)?))
+    Ok(Json(api.site.world.array.lock().snapshots(&volume)?))
 }
 
 async fn make_snapshot(
@@ -206,11 +205,11 @@ async fn make_snapshot(
         })?;
         world.note(text);
     }
-    Ok(Json(locked(&world.array).snapshots(&volume)?))
+    Ok(Json(world.array.lock().snapshots(&volume)?))
 }
 
 async fn port(State(api): State<Api>, Path(port): Path<String>) -> Result<Json<PortState>, ApiError> {
-    let state = locked(&api.site.world.switch).state(&port)?;
+    let state = api.site.world.switch.lock().state(&port)?;
     Ok(Json(PortState { link: Some(api.site.world.link(&port)), ..state }))
 }
 
@@ -229,22 +228,22 @@ async fn change_port(
         };
         let text = format!("port {port} is {setting} ({})", change.token);
         {
-            let mut switch = locked(&world.switch);
+            let mut switch = world.switch.lock();
             switch.change(&port, change.clone())?;
             world.record(JournalEvent::Port { port: port.clone(), change });
         }
         world.rewired();
         world.note(text);
     }
-    Ok(Json(locked(&world.switch).state(&port)?))
+    Ok(Json(world.switch.lock().state(&port)?))
 }
 
 async fn boot(State(api): State<Api>, Path(node): Path<NodeId>) -> Result<Json<BootState>, ApiError> {
-    Ok(Json(locked(&api.site.world.boot).state(&node)?))
+    Ok(Json(api.site.world.boot.lock().state(&node)?))
 }
 
 async fn image(State(api): State<Api>, Path(image): Path<String>) -> Result<Json<ImageState>, ApiError> {
-    Ok(Json(locked(&api.site.world.boot).image(&image)?))
+    Ok(Json(api.site.world.boot.lock().image(&image)?))
 }
 
 async fn change_boot(
@@ -257,17 +256,17 @@ async fn change_boot(
         let boots = &change.assignment;
         let text = format!("{node} is to boot {} {} ({})", boots.instance, boots.epoch, change.token);
         {
-            let mut boot = locked(&world.boot);
+            let mut boot = world.boot.lock();
             boot.change(&node, &change)?;
             world.record(JournalEvent::Boot { node: node.clone(), change });
         }
         world.note(text);
     }
-    Ok(Json(locked(&world.boot).state(&node)?))
+    Ok(Json(world.boot.lock().state(&node)?))
 }
 
 async fn set_device_fault_mode(State(api): State<Api>, Json(fault_mode): Json<DeviceFaultMode>) -> Json<()> {
-    *locked(&api.site.world.device_fault_mode) = fault_mode;
+    *api.site.world.device_fault_mode.lock() = fault_mode;
     api.site.world.note(format!("array, switch and boot service are now in the mood {fault_mode}"));
     Json(())
 }

@@ -5,7 +5,9 @@
 //! wrote at once, and it sees it no matter what the supervisor believes.
 //! What it never does: no network and no clock; times are arguments, in nanoseconds since the rack's start.
 
-use super::conflict::{DeviceError, newest_first};
+pub mod server;
+
+use super::device_error::{DeviceError, newest_first};
 use policies::{LogIndex, SnapshotName, VolumeId};
 use provisioning::rack::{Conflict, SnapshotChange, SnapshotState, VolumeChange, VolumeState};
 use serde::{Deserialize, Serialize};

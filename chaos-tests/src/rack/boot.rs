@@ -4,7 +4,7 @@
 //! Why it exists: a fenced node that somebody switches on again must not become its instance a second time.
 //! What it never does: it starts nothing.
 
-use super::conflict::{DeviceError, newest_first};
+use super::device_error::{DeviceError, newest_first};
 use policies::{Epoch, InstanceId, LogIndex, NodeId};
 use provisioning::rack::{BootChange, BootState, ImageState, RackBootAssignment};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,11 +4,18 @@
 //! Why it exists: off must mean that every process is gone and reaped, before anybody reads "off".
 //! What it never does: it knows no BMC and no network, and has no will of its own, except to boot after power-on.
 
+pub mod chassis;
+pub mod kernel;
+pub mod nic;
+pub mod qmp;
+pub mod software;
+pub mod workload;
+
 use super::journal::JournalEvent;
-use super::qmp::Button;
-use super::software::{Programs, Software};
 use policies::Power;
+use qmp::Button;
 use serde::{Deserialize, Serialize};
+use software::{Programs, Software};
 use std::fmt;
 use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};

@@ -14,25 +14,17 @@
 
 pub mod api;
 pub mod array;
-pub mod array_server;
 pub mod bmc;
 pub mod boot;
-pub mod chassis;
 pub mod client;
-pub mod conflict;
 pub mod description;
+pub mod device_error;
 pub mod fault;
-pub mod ipmi_sim;
 pub mod journal;
-pub mod kernel;
 pub mod machine;
-pub mod nic;
-pub mod offspring;
-pub mod qmp;
 mod running;
-pub mod software;
+pub mod spawner;
 pub mod switch;
-pub mod workload;
 pub mod world;
 
 pub use description::{BmcKind, Description, RackSpec};
@@ -41,13 +33,6 @@ pub use journal::{Journal, JournalEntry, JournalEvent};
 pub use machine::MachineState;
 pub use running::{Binaries, Rack, RackError};
 pub use world::{Report, Status};
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Locks plain data. A panic elsewhere cannot have left it half changed: no critical section here can panic.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Bytes as lower-case hexadecimal digits.
 pub(crate) fn hex(bytes: &[u8]) -> String {

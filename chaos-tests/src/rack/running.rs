@@ -5,18 +5,19 @@
 //! What it never does: it starts no supervisor.
 
 use super::api::{self, Api};
-use super::array_server::{self, Connections};
+use super::array::server::{self, Connections};
+use super::bmc::ipmi_sim::Simulators;
 use super::bmc::{self, Account};
-use super::chassis::Chassis;
 use super::description::{BmcKind, Description, MachineDescription};
 use super::fault::Fault;
-use super::ipmi_sim::Simulators;
 use super::journal::Journal;
+use super::machine::chassis::Chassis;
+use super::machine::software::Software;
 use super::machine::{Machine, MachineCommand, MachineState};
-use super::offspring::ChildSpawner;
-use super::software::Software;
+use super::machine::{kernel, nic};
+use super::spawner::ChildSpawner;
+use super::unhex;
 use super::world::{MachineStatus, Report, Status, World};
-use super::{kernel, locked, nic, unhex};
 use fencing::ipmi::crypto::{Key, UserName};
 use policies::NodeId;
 use std::collections::BTreeMap;
@@ -115,16 +116,16 @@ impl Site {
                 reported: chassis.power(),
                 behavior: chassis.behavior(),
                 cables: self.world.cables(node)?,
-                boots: locked(&self.world.boot).answer(node).cloned(),
+                boots: self.world.boot.lock().answer(node).cloned(),
             };
             Some((node.clone(), status))
         });
         let volumes = description.instances.iter().filter_map(|instance| {
-            let state = locked(&self.world.array).state(&instance.volume).ok()?;
+            let state = self.world.array.lock().state(&instance.volume).ok()?;
             Some((instance.volume.clone(), state))
         });
         let ports = description.machines.iter().flat_map(|machine| &machine.ports).filter_map(|port| {
-            let state = locked(&self.world.switch).state(port).ok()?;
+            let state = self.world.switch.lock().state(port).ok()?;
             Some((port.clone(), state))
         });
         Status { machines: machines.collect(), volumes: volumes.collect(), ports: ports.collect() }
@@ -150,7 +151,7 @@ impl Rack {
         let world = Arc::new(World::new(description));
         let mut tasks = JoinSet::new();
         let connections = Connections::default();
-        let array = array_server::serve(&mut tasks, world.clone(), connections.clone())
+        let array = server::serve(&mut tasks, world.clone(), connections.clone())
             .await
             .map_err(system("serve the storage array"))?;
         let offspring = ChildSpawner::start().map_err(system("start the forking thread"))?;
@@ -218,7 +219,7 @@ impl Rack {
 
     /// Changes how array, switch and boot service answer.
     pub fn set_device_fault_mode(&self, behavior: super::fault::DeviceFaultMode) {
-        *locked(&self.site.world.device_fault_mode) = behavior;
+        *self.site.world.device_fault_mode.lock() = behavior;
     }
 
     pub fn status(&self) -> Status {

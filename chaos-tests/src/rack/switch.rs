@@ -4,7 +4,7 @@
 //! Why it exists: a node that nobody can switch off is still harmless behind closed ports.
 //! What it never does: it forwards nothing itself; `nic` asks it for each datagram.
 
-use super::conflict::{DeviceError, newest_first};
+use super::device_error::{DeviceError, newest_first};
 use policies::LogIndex;
 use provisioning::rack::{PortChange, PortSetting, PortState};
 use std::collections::BTreeMap;

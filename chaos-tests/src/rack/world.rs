@@ -9,16 +9,15 @@ use super::boot::BootService;
 use super::description::Description;
 use super::fault::{BmcBehavior, DeviceFaultMode, Path};
 use super::journal::{Journal, JournalEvent};
-use super::locked;
 use super::machine::MachineState;
 use super::switch::Switch;
+use parking_lot::Mutex;
 use policies::{InstanceId, LogIndex, Network, NodeId, Power, Vlans, VolumeId, Wall};
 use provisioning::rack::{
     PortChange, PortLinkState, PortSetting, PortState, RackBootAssignment, VolumeState,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -171,7 +170,7 @@ impl World {
     }
 
     pub fn note(&self, text: String) {
-        let mut events = locked(&self.events);
+        let mut events = self.events.lock();
         if events.len() == EVENTS_MAX {
             events.pop_front();
         }
@@ -180,17 +179,17 @@ impl World {
 
     /// Notes a change for whoever judges; within the same lock as the change, if others could come between.
     pub fn record(&self, change: JournalEvent) {
-        let mut journal = locked(&self.journal);
+        let mut journal = self.journal.lock();
         journal.add(self.now(), change);
     }
 
     pub fn journal(&self) -> Journal {
-        locked(&self.journal).clone()
+        self.journal.lock().clone()
     }
 
     /// Does something to a volume, and records whose writes arrive since then, or no longer.
     pub fn on_volume<T>(&self, volume: &VolumeId, act: impl FnOnce(&mut Array) -> T) -> T {
-        let mut array = locked(&self.array);
+        let mut array = self.array.lock();
         let before = array.reach(volume);
         let done = act(&mut array);
         let after = array.reach(volume);
@@ -213,7 +212,7 @@ impl World {
     }
 
     pub fn cables(&self, node: &NodeId) -> Option<Cables> {
-        locked(&self.cables).get(node).copied()
+        self.cables.lock().get(node).copied()
     }
 
     pub fn cut(&self, node: &NodeId, path: Path) {
@@ -240,7 +239,7 @@ impl World {
     }
 
     fn set_cables(&self, node: &NodeId, set: impl FnOnce(&mut Cables)) {
-        if let Some(cables) = locked(&self.cables).get_mut(node) {
+        if let Some(cables) = self.cables.lock().get_mut(node) {
             set(cables);
         }
         self.rewired();
@@ -265,18 +264,18 @@ impl World {
             .cables(node)
             .is_some_and(|cables| cables.supply && [cables.a, cables.b].get(index).copied().unwrap_or(false));
         let port = self.description.machine(node).and_then(|machine| machine.ports.get(index));
-        plugged && port.is_some_and(|port| locked(&self.switch).passes(port))
+        plugged && port.is_some_and(|port| self.switch.lock().passes(port))
     }
 
     pub fn report(&self) -> Report {
-        let volumes = locked(&self.array).report();
+        let volumes = self.array.lock().report();
         Report {
             started: self.started_wall,
             now: self.now(),
             lost_writes: volumes.iter().map(|volume| volume.lost_writes).sum(),
             overlapping_writes: volumes.iter().map(|volume| volume.overlapping_writes).sum(),
             volumes,
-            events: locked(&self.events).iter().cloned().collect(),
+            events: self.events.lock().iter().cloned().collect(),
         }
     }
 }

@@ -1,56 +1,79 @@
-//! The rules of this repository that are stated by absence: what no file may contain, what no crate may know.
-//! Why it exists: a reviewer sees what is there; only a machine sees every time that something is not there.
-//! What it never does: judge style. Each check is a function of text, with a test in `fires.rs` that shows that it fires.
+//! Checks the rules of this repository that a reviewer easily misses: dependencies, layers, pinned names and forbidden constructs.
+//! Each check is a function of text, with a test in `self_tests.rs` that shows it failing.
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-mod brain;
-mod circles;
-mod fires;
-mod habits;
+mod conventions;
+mod dependencies;
+mod imports;
+mod layers;
 mod manifest;
 mod pinned;
 mod planted;
+mod purity;
 mod repository;
+mod self_tests;
 mod source;
-mod star;
 mod texts;
 
 use pinned::Pin;
+use std::collections::BTreeMap;
 
 /// Scenarios that there must be at least.
 const SCENARIOS_MIN: usize = 40;
 /// The crates that decide.
-const BRAIN: [&str; 2] = ["policies/src", "policies/vocabulary/src"];
+const PURE: [&str; 2] = ["policies/src", "policies/vocabulary/src"];
 
 #[test]
-fn crates_form_a_star_around_policies() {
-    none(repository::ending("Cargo.toml").flat_map(|(path, text)| star::star(path, text)));
+fn crates_have_only_the_allowed_dependencies() {
+    none(repository::ending("Cargo.toml").flat_map(|(path, text)| dependencies::forbidden(path, text)));
 }
 
 #[test]
-fn no_module_of_the_brain_leads_back_to_itself() {
-    none(BRAIN.iter().flat_map(|folder| {
-        let files: Vec<_> = repository::below(folder).collect();
-        circles::circles(folder, &files)
+fn layers_import_only_from_below() {
+    none(layers::LAYERS.iter().flat_map(|(folder, order)| {
+        let edges = imports::edges(folder, &Vec::from_iter(repository::below(folder)));
+        assert!(!edges.is_empty(), "no import was found in {folder}");
+        let cycles = if is_pure(folder) { layers::cycles(order, &edges) } else { vec![] };
+        [layers::upward(order, &edges), cycles].concat()
     }));
 }
 
 #[test]
-fn the_brain_has_no_hands() {
-    let files = repository::ending(".rs").filter(|(path, _)| is_brain(path) && !source::is_test_file(path));
-    none(files.flat_map(|(path, text)| brain::impure(path, &source::code_of(text).0)));
+fn no_folder_has_too_many_modules() {
+    let paths = repository::ending(".rs").map(|(path, _)| path);
+    none(
+        layers::crowded(
+            paths.filter(|path| source::is_product(path) || path.starts_with("chaos-tests/src/")),
+        )
+        .into_iter(),
+    );
+}
+
+#[test]
+fn methods_stand_beside_their_type() {
+    let mut crates: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (path, text) in repository::ending(".rs").filter(|(path, _)| source::is_product(path)) {
+        crates.entry(path.split("/src/").next()).or_default().push((path, text));
+    }
+    none(crates.values().flat_map(|files| layers::stray_methods(files)));
+}
+
+#[test]
+fn the_decision_crates_are_pure() {
+    let files = repository::ending(".rs").filter(|(path, _)| is_pure(path) && !source::is_test_file(path));
+    none(files.flat_map(|(path, text)| purity::impure(path, &source::code_of(text).0)));
 }
 
 #[test]
 fn new_variants_make_the_compiler_ask() {
-    let roots: Vec<_> = repository::ending("/lib.rs").filter(|(path, _)| is_brain(path)).collect();
-    assert!(!roots.is_empty(), "the brain is not in {BRAIN:?}");
-    none(roots.into_iter().filter_map(|(path, text)| brain::wildcards_are_denied(path, text)));
+    let roots: Vec<_> = repository::ending("/lib.rs").filter(|(path, _)| is_pure(path)).collect();
+    assert!(!roots.is_empty(), "no crate is in {PURE:?}");
+    none(roots.into_iter().filter_map(|(path, text)| purity::wildcards_are_denied(path, text)));
 }
 
-fn is_brain(path: &str) -> bool {
-    BRAIN.iter().any(|folder| path.starts_with(folder))
+fn is_pure(path: &str) -> bool {
+    PURE.iter().any(|folder| path.starts_with(folder))
 }
 
 #[test]
@@ -80,9 +103,9 @@ fn every_reason_has_a_scenario() {
     assert!(scenarios.len() >= SCENARIOS_MIN, "{} scenarios, {SCENARIOS_MIN} are the least", scenarios.len());
     none([("Waiting", "wait"), ("Rejected", "no"), ("Refusal", "end")].iter().flat_map(|(name, line)| {
         let variants: Vec<String> =
-            repository::below("policies").flat_map(|(_, text)| brain::variants(text, name)).collect();
+            repository::below("policies").flat_map(|(_, text)| purity::variants(text, name)).collect();
         assert!(!variants.is_empty(), "no variant of {name} was found in policies/");
-        brain::unshown(name, &variants, line, &scenarios)
+        purity::unshown(name, &variants, line, &scenarios)
     }));
 }
 
@@ -101,7 +124,7 @@ fn every_checker_has_a_planted_bug() {
 fn tests_wait_for_conditions() {
     none(
         repository::ending(".rs")
-            .flat_map(|(path, text)| habits::sleeps(path, &source::tests_of(path, text))),
+            .flat_map(|(path, text)| conventions::sleeps(path, &source::tests_of(path, text))),
     );
 }
 
@@ -109,17 +132,17 @@ fn tests_wait_for_conditions() {
 fn only_tests_and_the_simulator_stop_the_clock() {
     let product = repository::ending(".rs")
         .filter(|(path, _)| !path.starts_with("chaos-tests/") && !source::is_test_file(path));
-    none(product.flat_map(|(path, text)| habits::stopped_clocks(path, &source::code_of(text).0)));
+    none(product.flat_map(|(path, text)| conventions::stopped_clocks(path, &source::code_of(text).0)));
 }
 
 #[test]
 fn nothing_is_left_for_later_and_every_exception_has_a_reason() {
-    none(repository::ending(".rs").flat_map(|(path, text)| habits::unfinished(path, text)));
+    none(repository::ending(".rs").flat_map(|(path, text)| conventions::unfinished(path, text)));
 }
 
 #[test]
 fn no_file_is_too_long() {
-    none(repository::ending(".rs").filter_map(|(path, text)| habits::too_long(path, text)));
+    none(repository::ending(".rs").filter_map(|(path, text)| conventions::too_long(path, text)));
 }
 
 #[test]

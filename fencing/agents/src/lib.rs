@@ -9,10 +9,11 @@ mod command;
 mod metadata;
 
 use metadata::Metadata;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use transport::program::{self, ProgramOutput};
@@ -202,7 +203,7 @@ impl Agent {
     }
 
     async fn metadata(&self, deadline: Instant) -> Result<Arc<Metadata>, Error> {
-        let cache = || self.installed.metadata.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.installed.metadata.lock();
         if let Some(metadata) = cache().get(&self.device.agent) {
             return Ok(Arc::clone(metadata));
         }

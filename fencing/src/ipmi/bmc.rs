@@ -7,11 +7,11 @@
 
 mod access;
 mod boot;
+mod discovery;
 mod idle;
-mod learn;
 
+pub(super) use discovery::learn;
 pub(super) use idle::keep_alive;
-pub(super) use learn::learn;
 
 use super::codec::{self, LanMessage};
 use super::commands::{
@@ -22,7 +22,7 @@ use super::diagnosis::{self, DiagnosisLines, GAP_MAX, RECORDS_MAX};
 use super::listen;
 use super::live::{LiveSession, SessionError};
 use super::open::{self, Login};
-use super::port::{Port, lock};
+use super::port::Port;
 use super::session::IpmiResponse;
 use super::sol::ActivateSol;
 use crate::backoff::{Backoff, Urgency};
@@ -30,19 +30,20 @@ use crate::check::DeviceAccess;
 use crate::console::Console;
 use crate::fence::millis;
 use crate::power::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
+use discovery::SensorCache;
 use ipmi_rs_core::app::GetDeviceId;
 use ipmi_rs_core::connection::{CompletionErrorCode, IpmiCommand, Message};
 use ipmi_rs_core::storage::sel::GetSelInfo;
-use learn::SensorCache;
+use parking_lot::Mutex;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex as Queue;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
-use transport::names;
+use transport::resolver;
 use vocabulary::{BootDevice, Identity, Millis, Permit};
 
 /// Time for a reading outside a fence: a log-in and the reading are six exchanges, of over a second each on a loaded BMC.
@@ -380,7 +381,7 @@ impl PowerDriver for Bmc {
     }
 
     fn listen(&self, wanted: bool) {
-        let mut listening = lock(&self.0.listening);
+        let mut listening = self.0.listening.lock();
         match (wanted, listening.is_empty()) {
             (true, true) => {
                 listening.spawn(listen::listen(Arc::downgrade(&self.0), Arc::clone(&self.0.console)));
@@ -579,8 +580,8 @@ impl BmcInner {
         let address = &self.settings.address;
         let has_port = address.contains(':') && address.parse::<IpAddr>().is_err();
         let found = match has_port {
-            true => names::resolve_address(address).await,
-            false => names::resolve(address, codec::PORT).await,
+            true => resolver::resolve_address(address).await,
+            false => resolver::resolve(address, codec::PORT).await,
         };
         let found = found.map_err(|source| self.io_failure("look up the address of", source))?;
         let turn = usize::try_from(attempt).unwrap_or(0) % found.len().max(1);

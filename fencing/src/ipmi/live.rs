@@ -5,6 +5,7 @@
 
 use super::codec::LanMessage;
 use super::port::BmcChannel;
+use super::port::DatagramSendError;
 use super::session::{DiscardReason, IpmiResponse, IpmiSession, SequenceError};
 use super::sol::SolPacket;
 use crate::power::DriverError;
@@ -217,5 +218,17 @@ impl Drop for LiveSession {
         if let Some(datagram) = self.session.pack_close() {
             self.channel.send_best_effort(&datagram);
         }
+    }
+}
+
+impl SessionError {
+    pub(super) fn from_not_sent(to: std::net::SocketAddr, not_sent: DatagramSendError) -> SessionError {
+        SessionError::Fatal(match not_sent {
+            DatagramSendError::Permit(refusal) => DriverError::NotPermitted(refusal),
+            DatagramSendError::Io(source) => DriverError::Unreachable {
+                what: format!("cannot send to the BMC at {to}"),
+                source: Some(source),
+            },
+        })
     }
 }

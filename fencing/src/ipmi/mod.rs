@@ -21,7 +21,6 @@ pub mod window;
 
 pub use bmc::{BadSettings, Bmc, Privilege, Settings};
 pub use port::Port;
-pub(crate) use port::lock;
 
 /// Only for the fuzz harness (`chaos_tests::fuzzing`): the code that matches datagrams to requests.
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use super::codec::{self, Datagram, LanMessage, Payload};
 use super::commands::GetSystemGuid;
 use super::crypto::{Handshake, Key, Suite, UserName};
 use super::live::{LiveSession, SessionError};
-use super::port::{BmcChannel, DatagramSendError};
+use super::port::BmcChannel;
 use super::rakp::{OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp3, Rakp4, RmcpStatus, SessionGrant};
 use super::session::IpmiSession;
 use crate::power::DriverError;
@@ -247,16 +247,4 @@ async fn read_identity(
         guid: known.then(|| guid.iter().map(|byte| format!("{byte:02x}")).collect()),
         ..Identity::default()
     })
-}
-
-impl SessionError {
-    pub(super) fn from_not_sent(to: std::net::SocketAddr, not_sent: DatagramSendError) -> SessionError {
-        SessionError::Fatal(match not_sent {
-            DatagramSendError::Permit(refusal) => DriverError::NotPermitted(refusal),
-            DatagramSendError::Io(source) => DriverError::Unreachable {
-                what: format!("cannot send to the BMC at {to}"),
-                source: Some(source),
-            },
-        })
-    }
 }

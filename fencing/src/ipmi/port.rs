@@ -7,11 +7,12 @@
 
 use super::bmc;
 use super::codec::{self, DATAGRAM_MAX, Datagram, Payload};
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
@@ -31,11 +32,6 @@ const INBOX_MAX: usize = 16;
 const RECEIVE_BUFFER: usize = 2 << 20;
 /// Pause after a failed receive, so that a broken socket does not cause a busy loop.
 const RECEIVE_RETRY: Duration = Duration::from_millis(10);
-
-/// Locks a mutex of plain data: a panic elsewhere cannot leave it half changed.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The UDP endpoint that all BMCs of this process share. Dropped with its last BMC; its tasks end with it.
 pub struct Port {
@@ -99,7 +95,7 @@ impl Port {
     pub fn keep_sessions(&self, wanted: bool) {
         let was_enabled = self.keeps_sessions.swap(wanted, Ordering::Relaxed);
         if !wanted {
-            let bmcs: Vec<_> = lock(&self.bmcs).iter().filter_map(Weak::upgrade).collect();
+            let bmcs: Vec<_> = self.bmcs.lock().iter().filter_map(Weak::upgrade).collect();
             bmcs.iter().for_each(|bmc| bmc.close_idle(if was_enabled { Duration::ZERO } else { LINGER }));
         }
     }
@@ -110,14 +106,14 @@ impl Port {
 
     /// Registers the BMC for keep-alives.
     pub(super) fn register(&self, bmc: Weak<bmc::BmcInner>) {
-        lock(&self.bmcs).push(bmc);
+        self.bmcs.lock().push(bmc);
     }
 
     /// Opens a channel to one BMC, with a new local session id.
     pub(super) fn channel(&self, to: SocketAddr) -> io::Result<BmcChannel> {
         let socket = self.socket(to)?;
         let (inbox_of_route, inbox) = mpsc::channel(INBOX_MAX);
-        let mut routes = lock(&self.demux.routes);
+        let mut routes = self.demux.routes.lock();
         // Random, so that datagrams meant for an earlier run of this process do not match.
         let id = loop {
             let id = rand::random::<u32>();
@@ -132,7 +128,7 @@ impl Port {
     }
 
     fn socket(&self, to: SocketAddr) -> io::Result<Arc<UdpSocket>> {
-        let mut sockets = lock(&self.sockets);
+        let mut sockets = self.sockets.lock();
         if let Some(socket) = if to.is_ipv4() { &sockets.v4 } else { &sockets.v6 } {
             return Ok(Arc::clone(socket));
         }
@@ -185,7 +181,7 @@ impl Demultiplexer {
             return;
         };
         let inbox = {
-            let routes = lock(&self.routes);
+            let routes = self.routes.lock();
             let session = match addressee {
                 Addressee::Session(id) => Some(id),
                 Addressee::NewestOf => routes.newest.get(&from).copied(),
@@ -291,7 +287,7 @@ impl BmcChannel {
 
 impl Drop for BmcChannel {
     fn drop(&mut self) {
-        let mut routes = lock(&self.demux.routes);
+        let mut routes = self.demux.routes.lock();
         routes.by_session.remove(&self.id);
         if routes.newest.get(&self.to) == Some(&self.id) {
             routes.newest.remove(&self.to);

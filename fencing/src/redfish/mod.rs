@@ -18,13 +18,13 @@ pub use client::{BadSettings, Settings};
 
 use crate::backoff::{Backoff, Urgency};
 use crate::check::DeviceAccess;
-use crate::ipmi::lock;
 use crate::power::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
 use client::Client;
 use model::{Collection, Reset, Root, System};
+use parking_lot::Mutex;
 use serde_json::json;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::Permit;
@@ -83,17 +83,17 @@ impl Redfish {
 
     /// Fetches the system in a new exchange, and returns its path and document.
     async fn system(&self, deadline: Instant) -> Result<(String, Arc<System>), DriverError> {
-        let mut found = lock(&self.0.discovery).clone();
+        let mut found = self.0.discovery.lock().clone();
         loop {
             self.0.backoff.admit()?;
             found = self.step(found, deadline).await.inspect_err(|error| {
                 self.0.backoff.record(Some(error));
                 // New firmware may have moved the system. A timeout does not indicate that.
                 if let DriverError::Forbidden(_) | DriverError::Refused(_) | DriverError::Unclear(_) = error {
-                    *lock(&self.0.discovery) = SystemDiscovery::Nothing;
+                    *self.0.discovery.lock() = SystemDiscovery::Nothing;
                 }
             })?;
-            *lock(&self.0.discovery) = found.clone();
+            *self.0.discovery.lock() = found.clone();
             if let SystemDiscovery::System(path, system) = found {
                 self.0.backoff.record(None);
                 return Ok((path, system));
@@ -173,7 +173,7 @@ impl PowerDriver for Redfish {
             PowerCommand::Interrupt => &[Reset::Nmi],
         };
         // A reading precedes every command; fetching the system again would cost a slow BMC seconds.
-        let found = lock(&self.0.discovery).clone();
+        let found = self.0.discovery.lock().clone();
         let (path, system) = match found {
             SystemDiscovery::System(path, system) if system.reset(reset).is_ok() => (path, system),
             SystemDiscovery::Nothing

@@ -5,6 +5,6 @@
 //! What it never does: implement a device protocol.
 
 pub mod http;
-pub mod names;
 pub mod program;
+pub mod resolver;
 pub mod tcp;

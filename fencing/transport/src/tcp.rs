@@ -3,7 +3,7 @@
 //! Why it exists: Linux retransmits for about 15 minutes, and for over a minute from a closed socket. A lost and abandoned power-off
 //! would arrive when the network recovers. What it never does: recall packets that have left this machine.
 
-use crate::names;
+use crate::resolver;
 use futures::stream::{FuturesUnordered, StreamExt};
 use socket2::SockRef;
 use std::io;
@@ -28,7 +28,7 @@ pub const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 /// # Errors
 /// The last address's error, if all addresses fail.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
-    connect_any(names::resolve_address(address).await?).await
+    connect_any(resolver::resolve_address(address).await?).await
 }
 
 async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {

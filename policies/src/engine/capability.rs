@@ -1,7 +1,7 @@
 //! Whether this member is able to lead. A member that is not hands over, and does not stand for election.
 
 use super::*;
-use crate::reachability::{Targets, is_needed_now};
+use crate::detect::reachability::{Targets, is_needed_now};
 use vocabulary::{Abstention, HOLDER_POLL, Observation, Reachability};
 
 const ASSESS_EVERY: Millis = Millis(250);
@@ -127,7 +127,7 @@ impl Engine {
                 Some(Output::ReadPower(self.state.fence_level(&self.state.nodes.get(node)?.node, 0)))
             }
             ReachTarget::Provider(name) => {
-                let (check, user) = crate::readiness::any_check(&self.state, name)?;
+                let (check, user) = crate::preflight::readiness::any_check(&self.state, name)?;
                 let provider = self.state.provider(name).ok()?;
                 let expected = user.map(|user| self.state.initiators(user, &provider)).unwrap_or_default();
                 Some(Output::Check { check, provider, expected })

@@ -1,7 +1,7 @@
 //! What only the leader does: poll, judge, plan, propose, act.
 
 use super::*;
-use crate::judge::{has_started, is_settled, judge};
+use crate::rules::judge::{has_started, is_settled, judge};
 use crate::state::Order;
 
 /// The interval between handover attempts, longer than a handover takes. Lower: a leader without a possible successor commits nothing

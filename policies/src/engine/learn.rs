@@ -4,9 +4,9 @@
 //! never decides or acts: its only outputs change which nodes the runtime watches.
 
 use super::*;
-use crate::plan::StartMethod;
-use crate::records::Indexed;
-use crate::watch::GAP_MIN;
+use crate::model::plan::StartMethod;
+use crate::policy::GAP_MIN;
+use crate::util::records::Indexed;
 
 /// The first power readings are spread at one per millisecond, in groups of this size. Later readings keep that spacing.
 const POLLS_AT_ONCE: u64 = 20;

@@ -1,4 +1,4 @@
-//! Connects the readings of fence agents (`wiring/rounds.rs`) to the engine's inputs and outputs.
+//! Connects the readings of fence agents (`rules/outlet_checks.rs`) to the engine's inputs and outputs.
 
 use super::*;
 

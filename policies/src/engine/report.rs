@@ -3,7 +3,7 @@
 //! Deltas are cumulative until the next full report, so any of them may be lost. A member that missed the full report requests another.
 
 use super::*;
-use crate::doubt::Liveness;
+use crate::detect::abstention::Liveness;
 use vocabulary::{Reachability, Series, Stamp};
 
 /// The longest time between two full reports. Lower: more traffic (50 bytes per node). Higher: deltas grow longer.

@@ -84,7 +84,9 @@ impl Engine {
             self.services.silent_at.set(node, Some(now + HOLDER_SILENT_AFTER));
         }
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
-            self.services.probe_at.set(node, Some(now + crate::readiness::spread(node.as_str(), HTTP_EVERY)));
+            self.services
+                .probe_at
+                .set(node, Some(now + crate::preflight::readiness::spread(node.as_str(), HTTP_EVERY)));
         }
     }
 

@@ -3,12 +3,12 @@
 //! A drill only powers off a spare that it powered on itself, and yields to a failover that needs a spare.
 
 use super::{PlanContext, PlanOutput};
-use crate::command::DrillResult::{self, Aborted, Failed, Passed};
-use crate::command::{DrillStep, Step};
-use crate::memory::{LastPower, POWER_AGE_MAX};
-use crate::plan::{Intent, Verdict};
+use crate::model::command::DrillResult::{self, Aborted, Failed, Passed};
+use crate::model::command::{DrillStep, Step};
+use crate::model::plan::{Intent, Verdict};
+use crate::model::waiting::Waiting;
+use crate::rules::leader_state::{LastPower, POWER_AGE_MAX};
 use crate::state::{Drill, DrillStage, NodeRecord, NodeState};
-use crate::waiting::Waiting;
 use vocabulary::*;
 use vocabulary::{FenceFault, Observation, Outcome, Power, ProbeResult};
 

@@ -1,10 +1,10 @@
 //! Checks that precede stopping a node on which a member runs.
 
 use super::{PlanContext, PlanOutput};
-use crate::command::{Command, Step};
-use crate::plan::Gate;
-use crate::quorum::Quorum;
-use crate::waiting::Waiting;
+use crate::model::command::{Command, Step};
+use crate::model::plan::Gate;
+use crate::model::waiting::Waiting;
+use crate::rules::quorum::Quorum;
 use vocabulary::*;
 
 impl PlanContext<'_> {

@@ -1,9 +1,9 @@
 //! Automatic power-on: of nodes after a power cut, if the policy enables it, and of a released node that runs a member.
 
 use super::{PlanContext, PlanOutput};
-use crate::plan::{Intent, Verdict};
+use crate::model::plan::{Intent, Verdict};
+use crate::state::apply::steps::node_operation::POWER_ON;
 use crate::state::{NodeRecord, NodeState};
-use crate::steps::errand::POWER_ON;
 use vocabulary::{AccessEffect, Action, Millis, NodeId, Observation};
 
 /// Maximum attempts per leader. Higher: an instance waits longer for a node whose BMC refuses.

@@ -1,8 +1,8 @@
 //! Starts the spare and detects when the instance runs on it.
 
 use super::*;
-use crate::judge::is_alive_for_enough;
-use crate::steps::failover::{BOOT, POWER_ON, RESTART};
+use crate::rules::judge::is_alive_for_enough;
+use crate::state::apply::steps::failover::{BOOT, POWER_ON, RESTART};
 use vocabulary::{AccessEffect, Observation, Outcome, ProbeResult, UnknownReason};
 
 /// Deployment attempts on one spare before the next spare, if any, is taken. Lower: a cloud service that restarts midway costs a spare.

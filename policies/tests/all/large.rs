@@ -1,6 +1,6 @@
 //! Three engines and more nodes than a scenario has: batches, partial reports, paced passes, documents in pieces.
 
-use policies::watch::WatchChange;
+use policies::detect::watch::WatchChange;
 use policies::*;
 use std::collections::VecDeque;
 use std::ops::Range;

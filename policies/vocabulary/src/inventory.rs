@@ -1,16 +1,27 @@
 //! The inventory: nodes and instances as the operator configured them. It contains no observed state.
 
-use crate::capability::{Bytes, Capabilities};
-use crate::device::FenceDevice;
-use crate::http_url::HttpUrl;
-use crate::identity::Identity;
-use crate::mac::Mac;
-use crate::network::Network;
-use crate::provider::{Provider, ProviderKind};
-use crate::requirement::Requirements;
-use crate::service::{Address, LinkName, Mount, ServiceCheck, UnitName};
-use crate::words::*;
+pub(crate) mod agent;
+pub(crate) mod cloud_inventory;
+pub(crate) mod device;
+pub(crate) mod identity;
+pub(crate) mod image;
+pub(crate) mod network;
+pub(crate) mod provider;
+pub(crate) mod requirement;
+pub(crate) mod service;
+pub(crate) mod shared_volume;
+
+use crate::base::capability::{Bytes, Capabilities};
+use crate::base::http_url::HttpUrl;
+use crate::base::mac::Mac;
+use crate::base::primitives::*;
+use device::FenceDevice;
+use identity::Identity;
+use network::Network;
+use provider::{Provider, ProviderKind};
+use requirement::Requirements;
 use serde::{Deserialize, Serialize};
+use service::{Address, LinkName, Mount, ServiceCheck, UnitName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The configuration of a physical server.

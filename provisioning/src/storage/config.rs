@@ -4,7 +4,7 @@
 //! What it never does: hold or show a secret; secrets are in separate files that only their owner may read.
 
 use super::disk::DiskResolver;
-use super::made::NewVolumes;
+use super::new_volumes::NewVolumes;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -7,8 +7,8 @@
 
 mod config;
 mod disk;
-mod keeper;
-mod made;
+mod new_volumes;
+mod reconciler;
 mod record;
 mod serve;
 pub mod show;
@@ -16,8 +16,8 @@ mod snapshots;
 mod tgt;
 
 pub use config::{Config, ConfigError, InitiatorConfig, VolumeConfig};
-pub use keeper::{ChangeError, ReconcileError, Reconciler, check_exports};
-pub use made::NewVolumes;
+pub use new_volumes::NewVolumes;
+pub use reconciler::{ChangeError, ReconcileError, Reconciler, check_exports};
 pub use record::RecordError;
 pub use serve::{ServeError, check, serve};
 pub use snapshots::{SnapshotError, check_snapshots};

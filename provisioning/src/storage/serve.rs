@@ -4,7 +4,7 @@
 //! What it never does: respond without a valid token, or report a volume's state when tgt does not (503).
 
 use super::config::{Config, ConfigError, read, read_private};
-use super::keeper::{ChangeError, Reconciler};
+use super::reconciler::{ChangeError, Reconciler};
 use crate::rack::{SnapshotChange, VolumeChange};
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Request, State};

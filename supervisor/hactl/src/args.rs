@@ -1,5 +1,6 @@
 //! The subcommands of `hactl`, with their arguments and help texts.
 
+pub(crate) mod complete;
 mod debug;
 mod instance;
 mod inventory;
@@ -7,7 +8,10 @@ mod node;
 mod openstack;
 mod order;
 mod policy;
+#[cfg(test)]
+pub(crate) mod schema;
 mod tenant;
+pub(crate) mod until;
 mod user;
 mod webhook;
 
@@ -280,7 +284,7 @@ pub(crate) enum Verb {
         #[arg(long)]
         reason: String,
         /// Re-arm automatically: 2h, 06:00 or 2026-11-26T06:00 (local time unless an offset is given).
-        #[arg(long, value_name = "TIME", value_parser = crate::until::from_now)]
+        #[arg(long, value_name = "TIME", value_parser = until::from_now)]
         until: Option<policies::Wall>,
     },
     /// Show which failures the spares can cover.
@@ -354,7 +358,7 @@ pub(crate) enum NodeVerb {
         /// Node name.
         name: String,
         /// How long the code is valid; at most 24h.
-        #[arg(long, value_name = "TIME", default_value_t = crate::join_code::TTL)]
+        #[arg(long, value_name = "TIME", default_value_t = crate::session::node::join_code::TTL)]
         ttl: policies::Millis,
     },
     /// List nodes.
@@ -421,7 +425,7 @@ pub(crate) enum NodeVerb {
         #[arg(long, required_if_eq("switch", "on"))]
         reason: Option<String>,
         /// End automatically: 2h, 06:00 or 2026-11-26T06:00 (local time unless an offset is given).
-        #[arg(long, value_name = "TIME", value_parser = crate::until::from_now)]
+        #[arg(long, value_name = "TIME", value_parser = until::from_now)]
         until: Option<policies::Wall>,
         #[command(flatten)]
         force: Force,
@@ -745,7 +749,7 @@ mod tests {
     fn every_verb_has_an_example_that_is_accepted() {
         Cli::command().debug_assert();
         let mut found = 0;
-        for (path, verb) in crate::schema::leaves() {
+        for (path, verb) in crate::args::schema::leaves() {
             let path = format!("hactl {path}");
             let help = verb.get_after_help().map(ToString::to_string).unwrap_or_default();
             assert!(help.starts_with("Example:\n"), "{path} has no example");

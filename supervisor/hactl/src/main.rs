@@ -2,60 +2,23 @@
 //!
 //! It contains no cluster logic: it reads arguments and files, calls the API and prints the response.
 
-mod archive;
 mod args;
-mod arm;
-mod backup;
-mod bundle;
-mod clouds_yaml;
-mod complete;
-mod confirm;
-mod console;
-mod context;
-mod contexts;
-mod drill;
-mod failover;
-mod feed;
-mod instance_move;
-mod instance_power;
-mod inventory;
-mod join_code;
-mod live;
-mod member;
-mod node_add;
-mod node_check;
-mod openstack;
-mod orders;
+mod local;
 mod output;
-mod policy;
-mod progress;
 mod render;
-mod replay;
-mod run;
+mod session;
 #[cfg(test)]
-mod schema;
-mod spare;
-mod stale;
-mod start;
-mod still;
-#[cfg(test)]
-#[path = "../../src/story.rs"]
+#[path = "../../src/fixture.rs"]
 mod story;
-mod until;
-mod user;
-mod wait;
-mod watching;
-mod web_console;
-mod webhook;
 
 use args::{Cli, PolicyVerb, Verb};
 use clap::{CommandFactory, Parser};
-use run::{CliError, Session};
+use session::{CliError, Session};
 use std::io::Write;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    complete::complete_if_requested();
+    args::complete::complete_if_requested();
     let is_check = ["status", "--check"].iter().all(|word| std::env::args_os().any(|it| it == *word));
     let cli = match Cli::try_parse().map_err(without_environment) {
         Ok(cli) => cli,
@@ -64,7 +27,7 @@ fn main() -> ExitCode {
     };
     let is_check = matches!(cli.verb, Verb::Status { check: true, .. });
     if let Verb::Completion { shell } = &cli.verb {
-        return report_exit(complete::script(*shell));
+        return report_exit(args::complete::script(*shell));
     }
     if let Verb::Man { dir } = &cli.verb {
         let written = clap_mangen::generate_to(Cli::command(), dir);
@@ -73,10 +36,10 @@ fn main() -> ExitCode {
     }
     // A policy file can be checked without a cluster.
     if let Verb::Policy(PolicyVerb::Lint { file: Some(file) }) = &cli.verb {
-        return report_exit(policy::lint(file));
+        return report_exit(session::policy::lint(file));
     }
     if let Verb::Context(verb) = &cli.verb {
-        return report_exit(contexts::execute(&cli, verb));
+        return report_exit(session::contexts::execute(&cli, verb));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = match runtime {

@@ -4,14 +4,14 @@
 
 use crate::args::{Cli, Output};
 use crate::render::{self, Screen};
-use crate::run::{CliError, CliResult};
+use crate::session::{CliError, CliResult};
 use jiff::tz::TimeZone;
 use policies::Event;
 use serde::Serialize;
 use std::ffi::OsStr;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
-use supervisor::{clock, time};
+use supervisor::base::{clock, time};
 
 /// Clears the terminal and moves the cursor to the top (ECMA-48 ED, CUP).
 const CLEAR: &str = "\x1b[2J\x1b[H";

@@ -3,120 +3,79 @@
 //! It is the only interface for `hactl`, Prometheus and other programs. Handlers read committed state, or propose and return. They
 //! never act on devices or make decisions, and they never serve state that a quorum has not confirmed without saying so.
 
-pub mod answers;
-mod backup;
-mod board;
-mod boot;
-mod certificates;
-mod change;
-pub mod compare;
-mod console;
-mod diff;
-mod documents;
-mod enrol;
-mod events;
-pub mod explain;
-pub mod facts;
-mod fence_check;
-mod flight;
-mod gate;
-mod gzip;
-mod holders;
-mod instance_console;
-mod instance_power;
-mod inventory;
-mod invitations;
-mod join;
-mod kept;
-mod members;
-mod moves;
+pub(crate) mod agents;
+mod cache;
+pub(crate) mod http;
 mod openapi;
-mod operations;
-mod order_state;
-mod orders;
-mod origin;
-pub mod overview;
-mod policy;
-mod power;
-mod problem;
-pub mod progress;
-mod proof;
-mod providers;
-mod read;
-mod rename;
-mod restore;
-mod serve;
-mod spares;
-mod streams;
-mod tenant;
-mod users;
-mod verify;
+pub(crate) mod routes;
+pub mod views;
 mod web;
-mod webhook;
 
-pub use boot::boot_router;
-pub use certificates::ConsoleCertificateRequest;
-pub(crate) use certificates::{ConsoleCertificate, RenewedCertificates};
-pub(crate) use change::read_json;
-pub use change::{
+pub use agents::boot::boot_router;
+pub(crate) use agents::holders::serve_holders;
+pub(crate) use agents::join::reply_to_joins;
+pub use cache::ApiCache;
+pub use http::problem::{ErrorCode, Problem};
+pub use http::serve::{ApiPeer, serve};
+pub use openapi::description;
+pub(crate) use routes::change::read_json;
+pub use routes::change::{
     ApplyRequest, ConfirmStepRequest, DrainRequest, ExpiringRequest, ReasonRequest, ToggleRequest,
     VerifyDiskRequest,
 };
-pub use console::{CONSOLE_STATUS as CONSOLE_HOW, ConsoleInputRequest};
-pub use diff::KeyChange;
-pub(crate) use documents::WriteLock;
-pub use documents::{AmendRequest, DryRunResponse};
-pub use enrol::{BmcCheckRequest, HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
-pub use fence_check::NodeCheck;
-pub(crate) use holders::serve_holders;
-pub use instance_power::{InstancePower, InstancePowerOrder};
-pub use inventory::{
+pub use routes::cluster::certificates::ConsoleCertificateRequest;
+pub(crate) use routes::cluster::certificates::{ConsoleCertificate, RenewedCertificates};
+pub(crate) use routes::cluster::invitations::reconcile as reconcile_invitations;
+pub(crate) use routes::cluster::members::listed as listed_members;
+pub use routes::cluster::members::{AddMemberRequest, TransferLeaderRequest};
+pub use routes::cluster::users::{AddUserRequest, AddUserResponse, RevokeRequest, SetUserRequest, UserLine};
+pub(crate) use routes::cluster::webhook::OwnWebhook;
+pub use routes::cluster::webhook::{
+    SetWebhookRequest, TestWebhookRequest, TestWebhookResponse, WebhookLine, WebhookList,
+};
+pub use routes::instances::moves::MoveRequest;
+pub use routes::instances::power::{InstancePower, InstancePowerOrder};
+pub use routes::instances::restore::RestoreRequest;
+pub use routes::inventory::cloud::{
     DifferenceKind, DifferenceLine, FieldLine, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine,
 };
-pub(crate) use invitations::reconcile as reconcile_invitations;
-pub(crate) use join::reply_to_joins;
-pub use kept::ApiCache;
-pub(crate) use members::listed as listed_members;
-pub use members::{AddMemberRequest, TransferLeaderRequest};
-pub use moves::MoveRequest;
-pub use openapi::description;
-pub use operations::OperationLine;
-pub use order_state::OrderState;
-pub use orders::OrderLine;
-pub use policy::{
+pub(crate) use routes::inventory::documents::WriteLock;
+pub use routes::inventory::documents::{AmendRequest, DryRunResponse};
+pub use routes::inventory::providers::ProviderLine;
+pub use routes::inventory::spares::{HolderState, SpareLine};
+pub use routes::nodes::console::{CONSOLE_STATUS, ConsoleInputRequest};
+pub use routes::nodes::enrol::{BmcCheckRequest, HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
+pub use routes::nodes::fence_check::NodeCheck;
+pub use routes::nodes::power::{OfferDiskRequest, PowerRequest};
+pub use routes::nodes::rename::RenameRequest;
+pub use routes::operations::OperationLine;
+pub use routes::order_state::OrderState;
+pub use routes::orders::OrderLine;
+pub use routes::policy::{
     DeletePolicyRequest, EffectivePolicy, OtherPolicy, PolicyVersion, SetPolicyRequest, VersionStatus,
 };
-pub use power::{OfferDiskRequest, PowerRequest};
-pub use problem::{ErrorCode, Problem};
-pub use providers::ProviderLine;
-pub use rename::RenameRequest;
-pub use restore::RestoreRequest;
-pub use serve::{ApiPeer, serve};
-pub use spares::{HolderState, SpareLine};
-pub use users::{AddUserRequest, AddUserResponse, RevokeRequest, SetUserRequest, UserLine};
-pub use verify::{AdoptRequest, VerifyResponse};
+pub use routes::verify::{AdoptRequest, VerifyResponse};
+pub use views::diff::KeyChange;
 pub use web::WebError;
 pub(crate) use web::console as web_console;
 pub use web::sign_in::ConsoleLink;
-pub(crate) use webhook::OwnWebhook;
-pub use webhook::{SetWebhookRequest, TestWebhookRequest, TestWebhookResponse, WebhookLine, WebhookList};
 
-use crate::auth::{Caller, Role, Scope, Tokens};
-use crate::clock;
-use crate::config::Config;
+use crate::base::clock;
+use crate::base::config::Config;
 use crate::metrics::Metrics;
-use crate::renewal::Certificates;
 use crate::runtime::RuntimeQuery;
-use crate::seal::Seal;
-use crate::tenants::Tenants;
+use crate::security::auth::{Caller, Role, Scope, Tokens};
+use crate::security::seal::Seal;
+use crate::security::tenants::Tenants;
+use crate::tasks::renewal::Certificates;
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Extension, Router, middleware};
+use http::credential::PresentedCredential;
 use policies::View;
-use proof::PresentedCredential;
 use raft_store::{BarrierError, FlightReader, Store};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -166,7 +125,7 @@ pub(crate) fn router_with(state: ApiState, lock: WriteLock) -> Router {
         .merge(leader_routes().route_layer(by_leader))
         .fallback(unknown_route)
         .layer(Extension(lock))
-        .layer(middleware::from_fn(gzip::compress_large_responses))
+        .layer(middleware::from_fn(http::gzip::compress_large_responses))
         .layer(DefaultBodyLimit::max(body_bytes_max))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .layer(middleware::from_fn_with_state(state.clone(), authenticate))
@@ -177,110 +136,130 @@ pub(crate) fn router_with(state: ApiState, lock: WriteLock) -> Router {
 /// Routes that every member serves itself.
 fn local_routes() -> Router<ApiState> {
     Router::new()
-        .route("/healthz", get(read::healthz))
-        .route("/metrics", get(read::metrics))
+        .route("/healthz", get(routes::read::healthz))
+        .route("/metrics", get(routes::read::metrics))
         .route("/openapi.json", get(openapi::document))
-        .route("/v1/members", get(members::list))
-        .route("/v1/events", get(events::list))
-        .route("/v1/events/follow", get(events::follow))
-        .route("/v1/heartbeat-address", get(enrol::heartbeat_address))
-        .route("/v1/certificates", get(certificates::list).post(certificates::renew))
-        .route("/v1/certificates/console", post(certificates::issue_for_console))
+        .route("/v1/members", get(routes::cluster::members::list))
+        .route("/v1/events", get(routes::events::list))
+        .route("/v1/events/follow", get(routes::events::follow))
+        .route("/v1/heartbeat-address", get(routes::nodes::enrol::heartbeat_address))
+        .route(
+            "/v1/certificates",
+            get(routes::cluster::certificates::list).post(routes::cluster::certificates::renew),
+        )
+        .route("/v1/certificates/console", post(routes::cluster::certificates::issue_for_console))
         .route("/v1/me", get(web::sign_in::me))
         .route("/v1/console-link", post(web::sign_in::link))
-        .route("/v1/refusals", get(board::refusals::list))
-        .route("/v1/refusals/{id}", get(board::refusals::one))
-        .route("/v1/webhook/own", get(webhook::own))
-        .route("/v1/webhook/test", post(webhook::test))
-        .route("/v1/flight", get(flight::record))
+        .route("/v1/refusals", get(routes::dashboard::refusals::list))
+        .route("/v1/refusals/{id}", get(routes::dashboard::refusals::one))
+        .route("/v1/webhook/own", get(routes::cluster::webhook::own))
+        .route("/v1/webhook/test", post(routes::cluster::webhook::test))
+        .route("/v1/flight", get(routes::cluster::flight::record))
 }
 
 /// Routes that only the leader serves, because it has the latest state and the view that decisions are based on.
 fn leader_routes() -> Router<ApiState> {
     Router::new()
-        .route("/v1/status", get(read::status))
-        .route("/v1/overview", get(board::summary::overview))
-        .route("/v1/search/nodes", get(board::search::nodes))
-        .route("/v1/search/racks", get(board::search::racks))
-        .route("/v1/search/instances", get(board::search::instances))
-        .route("/v1/search/failovers", get(board::search::failovers))
-        .route("/v1/nodes", get(read::nodes))
-        .route("/v1/nodes/{name}", get(read::node).delete(change::delete_node))
-        .route("/v1/nodes/{name}/check", get(fence_check::last_check).post(fence_check::start_check))
-        .route("/v1/nodes/{name}/cordon", post(change::cordon))
-        .route("/v1/nodes/{name}/maintenance", post(change::maintenance))
-        .route("/v1/nodes/{name}/starting", post(change::starting))
-        .route("/v1/nodes/{name}/drain", post(change::drain))
-        .route("/v1/nodes/{name}/drill", post(power::drill))
-        .route("/v1/nodes/{name}/fence", post(change::fence))
-        .route("/v1/nodes/{name}/confirm-off", post(change::confirm_off))
-        .route("/v1/nodes/{name}/rename", post(rename::rename))
-        .route("/v1/nodes/{name}/release", post(change::release))
-        .route("/v1/nodes/{name}/power", get(power::look).post(power::switch))
-        .route("/v1/nodes/{name}/console", get(console::read).post(console::type_in))
-        .route("/v1/nodes/{name}/shutdown", post(power::shut_down))
-        .route("/v1/nodes/{name}/nmi", post(power::interrupt))
-        .route("/v1/nodes/{name}/offer-disk", post(power::offer_disk))
-        .route("/v1/nodes/{name}/join-code", post(enrol::join_code))
-        .route("/v1/bmc-check", post(enrol::check_bmc))
-        .route("/v1/instances", get(read::instances))
-        .route("/v1/instances/{name}", get(read::instance).delete(change::delete_instance))
-        .route("/v1/instances/{name}/evacuate", post(change::evacuate))
-        .route("/v1/instances/{name}/move", post(moves::move_instance))
-        .route("/v1/instances/{name}/backup", post(change::backup))
-        .route("/v1/instances/{name}/verify-disk", post(change::verify_disk))
-        .route("/v1/instances/{name}/restore", post(restore::restore))
-        .route("/v1/instances/{name}/approve", post(change::approve))
-        .route("/v1/instances/{name}/power", get(instance_power::power_orders))
-        .route("/v1/instances/{name}/shutdown", post(instance_power::shut_down_instance))
-        .route("/v1/instances/{name}/start", post(instance_power::start_instance))
-        .route("/v1/instances/{name}/nmi", post(instance_power::interrupt_instance))
-        .route("/v1/instances/{name}/console", get(instance_console::read).post(instance_console::type_in))
-        .route("/v1/instances/{name}/policy", get(policy::effective))
-        .route("/v1/operations", get(operations::operations))
-        .route("/v1/spares", get(spares::list))
-        .route("/v1/providers", get(providers::list))
-        .route("/v1/providers/{name}", delete(change::delete_provider))
-        .route("/v1/providers/{name}/inventory", get(inventory::compare))
-        .route("/v1/failovers", get(read::failovers))
-        .route("/v1/failovers/{id}", get(read::failover))
-        .route("/v1/failovers/{id}/cancel", post(change::cancel))
-        .route("/v1/failovers/{id}/confirm", post(change::confirm_step))
-        .route("/v1/failovers/{id}/abort", post(change::abort))
-        .route("/v1/explain/{*target}", get(read::explanation))
-        .route("/v1/policies", get(policy::list))
-        .route("/v1/policies/{name}", get(policy::get).put(policy::set).delete(policy::delete))
-        .route("/v1/policies/{name}/history", get(policy::history))
-        .route("/v1/policies/{name}/plan", post(policy::plan))
-        .route("/v1/coverage", get(read::coverage))
-        .route("/v1/lint", get(policy::lint))
-        .route("/v1/apply", post(documents::apply))
-        .route("/v1/apply/dry-run", post(documents::dry_run))
-        .route("/v1/apply/progress", get(documents::progress))
-        .route("/v1/amend", post(documents::amend))
-        .route("/v1/export", get(documents::export))
-        .route("/v1/arm", post(change::arm))
-        .route("/v1/disarm", post(change::disarm))
-        .route("/v1/members", post(members::add))
-        .route("/v1/members/{id}", delete(members::remove))
-        .route("/v1/members/{id}/promote", post(members::promote))
-        .route("/v1/invitations", post(invitations::record))
-        .route("/v1/users", get(users::list).post(users::add))
-        .route("/v1/users/{name}", delete(users::remove).put(users::set))
-        .route("/v1/revocations", post(users::revoke))
-        .route("/v1/leader", post(members::transfer))
-        .route("/v1/orders", get(orders::list))
-        .route("/v1/orders/{index}", get(order_state::read))
-        .route("/v1/orders/{kind}/{name}/cancel", post(orders::cancel))
-        .route("/v1/backup", get(backup::take))
-        .route("/v1/webhook", get(webhook::show).put(webhook::set).delete(webhook::remove))
-        .route("/v1/verify", get(verify::compare))
-        .route("/v1/instances/{name}/adopt", post(verify::adopt))
+        .route("/v1/status", get(routes::read::status))
+        .route("/v1/overview", get(routes::dashboard::summary::overview))
+        .route("/v1/search/nodes", get(routes::dashboard::search::nodes))
+        .route("/v1/search/racks", get(routes::dashboard::search::racks))
+        .route("/v1/search/instances", get(routes::dashboard::search::instances))
+        .route("/v1/search/failovers", get(routes::dashboard::search::failovers))
+        .route("/v1/nodes", get(routes::read::nodes))
+        .route("/v1/nodes/{name}", get(routes::read::node).delete(routes::change::delete_node))
+        .route(
+            "/v1/nodes/{name}/check",
+            get(routes::nodes::fence_check::last_check).post(routes::nodes::fence_check::start_check),
+        )
+        .route("/v1/nodes/{name}/cordon", post(routes::change::cordon))
+        .route("/v1/nodes/{name}/maintenance", post(routes::change::maintenance))
+        .route("/v1/nodes/{name}/starting", post(routes::change::starting))
+        .route("/v1/nodes/{name}/drain", post(routes::change::drain))
+        .route("/v1/nodes/{name}/drill", post(routes::nodes::power::drill))
+        .route("/v1/nodes/{name}/fence", post(routes::change::fence))
+        .route("/v1/nodes/{name}/confirm-off", post(routes::change::confirm_off))
+        .route("/v1/nodes/{name}/rename", post(routes::nodes::rename::rename))
+        .route("/v1/nodes/{name}/release", post(routes::change::release))
+        .route("/v1/nodes/{name}/power", get(routes::nodes::power::look).post(routes::nodes::power::switch))
+        .route(
+            "/v1/nodes/{name}/console",
+            get(routes::nodes::console::read).post(routes::nodes::console::type_in),
+        )
+        .route("/v1/nodes/{name}/shutdown", post(routes::nodes::power::shut_down))
+        .route("/v1/nodes/{name}/nmi", post(routes::nodes::power::interrupt))
+        .route("/v1/nodes/{name}/offer-disk", post(routes::nodes::power::offer_disk))
+        .route("/v1/nodes/{name}/join-code", post(routes::nodes::enrol::join_code))
+        .route("/v1/bmc-check", post(routes::nodes::enrol::check_bmc))
+        .route("/v1/instances", get(routes::read::instances))
+        .route("/v1/instances/{name}", get(routes::read::instance).delete(routes::change::delete_instance))
+        .route("/v1/instances/{name}/evacuate", post(routes::change::evacuate))
+        .route("/v1/instances/{name}/move", post(routes::instances::moves::move_instance))
+        .route("/v1/instances/{name}/backup", post(routes::change::backup))
+        .route("/v1/instances/{name}/verify-disk", post(routes::change::verify_disk))
+        .route("/v1/instances/{name}/restore", post(routes::instances::restore::restore))
+        .route("/v1/instances/{name}/approve", post(routes::change::approve))
+        .route("/v1/instances/{name}/power", get(routes::instances::power::power_orders))
+        .route("/v1/instances/{name}/shutdown", post(routes::instances::power::shut_down_instance))
+        .route("/v1/instances/{name}/start", post(routes::instances::power::start_instance))
+        .route("/v1/instances/{name}/nmi", post(routes::instances::power::interrupt_instance))
+        .route(
+            "/v1/instances/{name}/console",
+            get(routes::instances::console::read).post(routes::instances::console::type_in),
+        )
+        .route("/v1/instances/{name}/policy", get(routes::policy::effective))
+        .route("/v1/operations", get(routes::operations::operations))
+        .route("/v1/spares", get(routes::inventory::spares::list))
+        .route("/v1/providers", get(routes::inventory::providers::list))
+        .route("/v1/providers/{name}", delete(routes::change::delete_provider))
+        .route("/v1/providers/{name}/inventory", get(routes::inventory::cloud::compare))
+        .route("/v1/failovers", get(routes::read::failovers))
+        .route("/v1/failovers/{id}", get(routes::read::failover))
+        .route("/v1/failovers/{id}/cancel", post(routes::change::cancel))
+        .route("/v1/failovers/{id}/confirm", post(routes::change::confirm_step))
+        .route("/v1/failovers/{id}/abort", post(routes::change::abort))
+        .route("/v1/explain/{*target}", get(routes::read::explanation))
+        .route("/v1/policies", get(routes::policy::list))
+        .route(
+            "/v1/policies/{name}",
+            get(routes::policy::get).put(routes::policy::set).delete(routes::policy::delete),
+        )
+        .route("/v1/policies/{name}/history", get(routes::policy::history))
+        .route("/v1/policies/{name}/plan", post(routes::policy::plan))
+        .route("/v1/coverage", get(routes::read::coverage))
+        .route("/v1/lint", get(routes::policy::lint))
+        .route("/v1/apply", post(routes::inventory::documents::apply))
+        .route("/v1/apply/dry-run", post(routes::inventory::documents::dry_run))
+        .route("/v1/apply/progress", get(routes::inventory::documents::progress))
+        .route("/v1/amend", post(routes::inventory::documents::amend))
+        .route("/v1/export", get(routes::inventory::documents::export))
+        .route("/v1/arm", post(routes::change::arm))
+        .route("/v1/disarm", post(routes::change::disarm))
+        .route("/v1/members", post(routes::cluster::members::add))
+        .route("/v1/members/{id}", delete(routes::cluster::members::remove))
+        .route("/v1/members/{id}/promote", post(routes::cluster::members::promote))
+        .route("/v1/invitations", post(routes::cluster::invitations::record))
+        .route("/v1/users", get(routes::cluster::users::list).post(routes::cluster::users::add))
+        .route("/v1/users/{name}", delete(routes::cluster::users::remove).put(routes::cluster::users::set))
+        .route("/v1/revocations", post(routes::cluster::users::revoke))
+        .route("/v1/leader", post(routes::cluster::members::transfer))
+        .route("/v1/orders", get(routes::orders::list))
+        .route("/v1/orders/{index}", get(routes::order_state::read))
+        .route("/v1/orders/{kind}/{name}/cancel", post(routes::orders::cancel))
+        .route("/v1/backup", get(routes::cluster::backup::take))
+        .route(
+            "/v1/webhook",
+            get(routes::cluster::webhook::show)
+                .put(routes::cluster::webhook::set)
+                .delete(routes::cluster::webhook::remove),
+        )
+        .route("/v1/verify", get(routes::verify::compare))
+        .route("/v1/instances/{name}/adopt", post(routes::verify::adopt))
 }
 
 /// Request extension: true if the request is served from this member's local state, regardless of who leads.
 #[derive(Clone, Copy, Debug)]
-struct LocalRead(bool);
+pub(crate) struct LocalRead(bool);
 
 /// Middleware that passes a request if this member is the leader (for reads, confirmed by a quorum) or if it is a local read
 /// (`?local=true`). Redirects all other requests to the leader.
@@ -361,14 +340,14 @@ async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let presented = origin::check(&request)
+    let presented = http::origin::check(&request)
         .and_then(|()| PresentedCredential::take(&state, request.headers_mut(), peer.certificate.as_deref()));
     let presented = match presented {
         Ok(presented) => presented,
         Err(problem) => return refuse(request, problem).await,
     };
-    let caller = match invitations::invitee(&state, &presented)
-        .map(|id| invitations::admit(&state, id, &peer, &request))
+    let caller = match routes::cluster::invitations::invitee(&state, &presented)
+        .map(|id| routes::cluster::invitations::admit(&state, id, &peer, &request))
     {
         Some(Err(response)) => return refuse(request, *response).await,
         Some(Ok(invitee)) => Ok(invitee),
@@ -381,7 +360,7 @@ async fn authenticate(
     peer.slot.set_authenticated();
     request.extensions_mut().insert(caller.clone());
     request.extensions_mut().insert(presented.clone());
-    streams::while_authorized(next.run(request).await, state, caller, presented)
+    http::streams::while_authorized(next.run(request).await, state, caller, presented)
 }
 
 async fn refuse(request: Request, response: impl IntoResponse) -> Response {
@@ -393,7 +372,7 @@ async fn refuse(request: Request, response: impl IntoResponse) -> Response {
 
 fn authorize(caller: Caller, request: &Request) -> Result<Caller, Problem> {
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    tenant::may_use(&caller, request.method(), route)?;
+    http::tenant::may_use(&caller, request.method(), route)?;
     let needed = match (request.method(), route.unwrap_or_default()) {
         (&Method::GET | &Method::HEAD, _) | (_, "/v1/console-link") => Role::Reader,
         (_, "/v1/users" | "/v1/users/{name}" | "/v1/revocations" | "/v1/invitations") => Role::Admin,
@@ -416,7 +395,11 @@ fn authorize(caller: Caller, request: &Request) -> Result<Caller, Problem> {
 /// not limited.
 async fn limit_time(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     let mut limit = Duration::from_millis(state.config.api.request_time_max.0);
-    if request.extensions().get::<MatchedPath>().is_some_and(|route| route.as_str() == inventory::ROUTE) {
+    if request
+        .extensions()
+        .get::<MatchedPath>()
+        .is_some_and(|route| route.as_str() == routes::inventory::cloud::ROUTE)
+    {
         limit += INVENTORY_TIME_MAX;
     }
     let reads = request.method() == Method::GET;

@@ -1,10 +1,14 @@
 //! The OpenAPI 3.1 description, generated from the handlers.
 
-use super::{
-    answers, change, console, documents, enrol, events, explain, fence_check, flight, inventory, members,
-    operations, policy, power, problem, providers, read, spares,
-};
-use super::{board, instance_console, instance_power, web};
+use super::http::problem;
+use super::routes::cluster::{flight, members};
+use super::routes::dashboard;
+use super::routes::instances::{console as instance_console, power as instance_power};
+use super::routes::inventory::{cloud, documents, providers, spares};
+use super::routes::nodes::{console, enrol, fence_check, power};
+use super::routes::{change, events, operations, policy, read};
+use super::views::{explain, responses};
+use super::web;
 use axum::Json;
 use utoipa::OpenApi;
 
@@ -18,13 +22,13 @@ use utoipa::OpenApi;
         read::healthz,
         read::metrics,
         read::status,
-        board::summary::overview,
-        board::search::nodes,
-        board::search::racks,
-        board::search::instances,
-        board::search::failovers,
-        board::refusals::list,
-        board::refusals::one,
+        dashboard::summary::overview,
+        dashboard::search::nodes,
+        dashboard::search::racks,
+        dashboard::search::instances,
+        dashboard::search::failovers,
+        dashboard::refusals::list,
+        dashboard::refusals::one,
         web::sign_in::me,
         web::sign_in::link,
         web::sign_in::welcome,
@@ -43,7 +47,7 @@ use utoipa::OpenApi;
         operations::operations,
         spares::list,
         providers::list,
-        inventory::compare,
+        cloud::compare,
         read::failovers,
         read::failover,
         read::explanation,
@@ -74,10 +78,10 @@ use utoipa::OpenApi;
         power::drill,
         power::offer_disk,
         change::evacuate,
-        super::moves::move_instance,
+        super::routes::instances::moves::move_instance,
         change::backup,
         change::verify_disk,
-        super::restore::restore,
+        super::routes::instances::restore::restore,
         change::delete_node,
         change::delete_instance,
         change::delete_provider,
@@ -85,7 +89,7 @@ use utoipa::OpenApi;
         change::cancel,
         change::confirm_step,
         change::abort,
-        super::rename::rename,
+        super::routes::nodes::rename::rename,
         change::arm,
         change::disarm,
         documents::apply,
@@ -101,35 +105,35 @@ use utoipa::OpenApi;
         members::promote,
         members::remove,
         members::transfer,
-        super::users::list,
-        super::users::add,
-        super::users::set,
-        super::users::remove,
-        super::users::revoke,
-        super::certificates::list,
-        super::certificates::renew,
-        super::certificates::issue_for_console,
-        super::invitations::record,
-        super::orders::list,
-        super::order_state::read,
-        super::orders::cancel,
-        super::backup::take,
-        super::webhook::show,
-        super::webhook::set,
-        super::webhook::remove,
-        super::webhook::test,
-        super::webhook::own,
-        super::verify::compare,
-        super::verify::adopt,
+        super::routes::cluster::users::list,
+        super::routes::cluster::users::add,
+        super::routes::cluster::users::set,
+        super::routes::cluster::users::remove,
+        super::routes::cluster::users::revoke,
+        super::routes::cluster::certificates::list,
+        super::routes::cluster::certificates::renew,
+        super::routes::cluster::certificates::issue_for_console,
+        super::routes::cluster::invitations::record,
+        super::routes::orders::list,
+        super::routes::order_state::read,
+        super::routes::orders::cancel,
+        super::routes::cluster::backup::take,
+        super::routes::cluster::webhook::show,
+        super::routes::cluster::webhook::set,
+        super::routes::cluster::webhook::remove,
+        super::routes::cluster::webhook::test,
+        super::routes::cluster::webhook::own,
+        super::routes::verify::compare,
+        super::routes::verify::adopt,
         events::list,
         events::follow,
         flight::record
     ),
     components(schemas(
-        answers::ClusterStatus,
-        answers::NodeLine,
-        answers::InstanceLine,
-        answers::FailoverLine,
+        responses::ClusterStatus,
+        responses::NodeLine,
+        responses::InstanceLine,
+        responses::FailoverLine,
         explain::Explanation,
         problem::Problem
     ))

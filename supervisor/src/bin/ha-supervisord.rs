@@ -11,14 +11,18 @@ use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use supervisor::auth::{Role, Tokens, create_token};
-use supervisor::config::{Config, Home};
-use supervisor::expiry::Validity;
-use supervisor::init::{self, Addresses};
-use supervisor::notices::webhook;
-use supervisor::seal::Seal;
-use supervisor::service::{self, SERVICE_DIR, SERVICE_USER};
-use supervisor::{clock, daemon, files, inspect, invitation, ownership, recovery, renewal, telemetry, tls};
+use supervisor::base::config::{Config, Home};
+use supervisor::base::{clock, files, telemetry};
+use supervisor::daemon;
+use supervisor::security::auth::{Role, Tokens, create_token};
+use supervisor::security::expiry::Validity;
+use supervisor::security::seal::Seal;
+use supervisor::security::tls;
+use supervisor::setup::init::{self, Addresses};
+use supervisor::setup::service::{self, SERVICE_DIR, SERVICE_USER};
+use supervisor::setup::{inspect, invitation, ownership, recovery};
+use supervisor::tasks::notices::webhook;
+use supervisor::tasks::renewal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
@@ -368,7 +372,7 @@ fn invite(home: &Home, id: MemberId, addresses: &Addresses, ttl: Millis, out: Op
         bail!("{} exists already, and is never overwritten; give another --out", out.display());
     }
     let invited = init::InviteBundle::new(home, id, addresses.clone(), Timestamp::now(), ttl)?;
-    let until = supervisor::time::utc(invited.invitation.until);
+    let until = supervisor::base::time::utc(invited.invitation.until);
     let is_listed =
         runtime()?.block_on(invitation::record(home, &Config::load(home)?, &invited.invitation))?;
     let Some(out) = out else {
@@ -473,7 +477,7 @@ fn renew(home: &Home) -> Result<()> {
     let config = load(home)?;
     runtime()?.block_on(renewal::renew_now(home, &config))?;
     for Validity { name, until, .. } in Validity::watched(home)? {
-        print(&format!("{name}.pem is valid until {}.\n", supervisor::time::utc(until)))?;
+        print(&format!("{name}.pem is valid until {}.\n", supervisor::base::time::utc(until)))?;
     }
     print(
         "A running member uses them within a minute. Copy ca.pem to Prometheus and other clients before their copy expires.\n",

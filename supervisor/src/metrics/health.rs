@@ -1,8 +1,8 @@
 //! Metrics of members, agents, certificates and placements, for the alerts and the dashboard.
 
 use super::{MetricsError, ScrapeContext, add};
-use crate::expiry::Validity;
-use policies::problems::{expected_agents, is_silent};
+use crate::security::expiry::Validity;
+use policies::query::problems::{expected_agents, is_silent};
 use policies::{Cause, Wall};
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 

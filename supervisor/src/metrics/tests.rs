@@ -1,9 +1,9 @@
 //! Tests of the metrics, and of the docs, alerts and dashboard that refer to them.
 
 use super::*;
-use crate::expiry::Validity;
-use crate::story::{healthy, mid_failover};
-use policies::problems;
+use crate::fixture::{healthy, mid_failover};
+use crate::security::expiry::Validity;
+use policies::query::problems;
 use policies::*;
 
 pub(super) fn text(metrics: &Metrics, state: &ClusterState) -> String {
@@ -140,10 +140,10 @@ pub(super) fn everything() -> String {
     );
     (state.instances, state.plans) = (calm.instances, failing.plans);
     let (by, until) = (String::new(), Some(Wall(u64::MAX)));
-    let (role, credential) = (crate::auth::Role::Reader, crate::auth::credential_of(""));
-    let user = policies::access::User { role, project: None, credential, by, at: Wall(0), until };
+    let (role, credential) = (crate::security::auth::Role::Reader, crate::security::auth::credential_of(""));
+    let user = policies::model::access::User { role, project: None, credential, by, at: Wall(0), until };
     std::sync::Arc::make_mut(&mut state.access).users.insert("anna".parse().unwrap(), user);
-    let held = crate::story::held().state.instances;
+    let held = crate::fixture::held().state.instances;
     state.instances.extend(held.iter().map(|(name, record)| (name.clone(), record.clone())));
     state.plans.values_mut().for_each(|plan| plan.phase = Phase::Done);
     text(&metrics, &state)
@@ -154,7 +154,7 @@ fn members_agents_placements_and_failovers_are_shown() {
     let metrics = Metrics::new("demo", MemberId(1)).unwrap();
     let text = text(&metrics, &healthy().state)
         + &text(&metrics, &mid_failover().state)
-        + &text(&metrics, &crate::story::held().state);
+        + &text(&metrics, &crate::fixture::held().state);
     for line in [
         r#"ha_service_condition{condition="running",name="orders",node="n1"} 1"#,
         r#"ha_failover_total{result="failed"} 0"#,

@@ -133,7 +133,7 @@ impl<O: Drivers> Loop<O> {
     }
 
     fn propose(&mut self, ticket: u64, command: Command) {
-        // The entry that disarms the cluster must be committed first (`concerns.rs`).
+        // The entry that disarms the cluster must be committed first (`tasks/member_issues.rs`).
         if matches!(command, Command::Lead { step: Step::Begin(_), .. })
             && (self.store.suspects_loss() || self.store.is_copy())
         {

@@ -1,18 +1,18 @@
 //! The API over real TLS with real stores: who is let in, who is sent where, what is committed, what is refused.
 
 use crate::daemon::*;
-use policies::flight::FlightEntry;
+use policies::detect::flight::FlightEntry;
 use policies::{Documents, MemberId};
 use reqwest::Method;
 use std::net::SocketAddr;
 use std::time::Duration;
-use supervisor::api::answers::{ClusterStatus, Committed, EventList, MemberList, NodeDetail};
+use supervisor::api::views::responses::{ClusterStatus, Committed, EventList, MemberList, NodeDetail};
 use supervisor::api::{AddMemberRequest, ApplyRequest, ErrorCode, ReasonRequest};
-use supervisor::auth::{Role, create_token};
+use supervisor::base::clock;
+use supervisor::base::config::Home;
 use supervisor::client::{Client, ClientError};
-use supervisor::clock;
-use supervisor::config::Home;
-use supervisor::init;
+use supervisor::security::auth::{Role, create_token};
+use supervisor::setup::init;
 
 fn code(error: &ClientError) -> Option<ErrorCode> {
     match error {
@@ -306,8 +306,8 @@ async fn a_member_gives_what_it_observed() {
 async fn idle_strangers_make_room_for_an_operator() {
     use tokio::io::AsyncReadExt;
     let dir = tempfile::tempdir().unwrap();
-    let home = supervisor::config::Home::new(dir.path());
-    supervisor::init::init(&home, policies::MemberId(1), "test", addresses(), jiff::Timestamp::now())
+    let home = supervisor::base::config::Home::new(dir.path());
+    supervisor::setup::init::init(&home, policies::MemberId(1), "test", addresses(), jiff::Timestamp::now())
         .unwrap();
     let config = std::fs::read_to_string(home.config()).unwrap();
     std::fs::write(home.config(), config + "[api]\nconnections_max = 4\nheader_time_max = \"1h\"\n").unwrap();

@@ -9,8 +9,8 @@ use policies::{
 use provisioning::{Backend, ClusterContext, DesiredState, Provider, carry_out, check};
 use reqwest::Method;
 use supervisor::api::ApplyRequest;
-use supervisor::config::Home;
-use supervisor::init;
+use supervisor::base::config::Home;
+use supervisor::setup::init;
 use tokio::time::Instant;
 
 /// What describes two nodes and an instance; its image is one more `[provider.images.NAME]`.

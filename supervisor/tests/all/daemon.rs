@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "each test uses its own part")]
 
-use policies::flight::{Fact, FlightEntry, NodeFact, NodeProfile, NodeRole};
+use policies::detect::flight::{Fact, FlightEntry, NodeFact, NodeProfile, NodeRole};
 use policies::{BootId, Engine, Epoch, Input, MemberId, Millis, Refusal, View, Wall};
 use raft_store::{FlightReader, FlightWriter, Member, Store, StoreEvent};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,19 +11,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 use supervisor::api::{self, ApiState};
-use supervisor::auth::Tokens;
+use supervisor::base::clock;
+use supervisor::base::config::{Config, Home};
 use supervisor::client::Client;
-use supervisor::clouds::Clouds;
-use supervisor::config::{Config, Home};
-use supervisor::executor::Executor;
-use supervisor::init::{self, Addresses};
+use supervisor::execute::drivers::Devices;
+use supervisor::execute::executor::Executor;
 use supervisor::metrics::Metrics;
-use supervisor::outside::Devices;
-use supervisor::renewal::Certificates;
 use supervisor::runtime::RuntimeQuery;
-use supervisor::seal::Seal;
-use supervisor::tenants::Tenants;
-use supervisor::{clock, tls};
+use supervisor::security::auth::Tokens;
+use supervisor::security::clouds::Clouds;
+use supervisor::security::seal::Seal;
+use supervisor::security::tenants::Tenants;
+use supervisor::security::tls;
+use supervisor::setup::init::{self, Addresses};
+use supervisor::tasks::renewal::Certificates;
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
 

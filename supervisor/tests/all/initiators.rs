@@ -5,7 +5,9 @@ use crate::daemon::*;
 use axum::routing::get;
 use policies::*;
 use std::sync::Arc;
-use supervisor::{executor::Executor, outside::Devices, seal::Seal};
+use supervisor::execute::drivers::Devices;
+use supervisor::execute::executor::Executor;
+use supervisor::security::seal::Seal;
 
 /// What a new leader with this state asks first.
 fn first_check(state: ClusterState) -> (Check, Box<Provider>, Initiators) {

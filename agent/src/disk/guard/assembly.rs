@@ -1,18 +1,20 @@
 //! Assembles the mirror at boot, according to the leader's orders.
 
 use super::{Guard, POLL_EVERY, SPEED_LIMITS};
-use crate::disk::boot_saver::BootSaver;
-use crate::disk::comparer::Comparer;
-use crate::disk::iscsi::Initiator;
-use crate::disk::layout::{Disk, Layout, METADATA};
-use crate::disk::local::LocalHalf;
-use crate::disk::mirror::{MirrorDevices, MirrorHealth, MirrorTable};
-use crate::disk::mount_watcher::MountWatcher;
+use crate::disk::client::LeaderClient;
+use crate::disk::device::iscsi::Initiator;
+use crate::disk::device::layout::label;
+use crate::disk::device::layout::{Disk, Layout, METADATA};
+use crate::disk::device::local::LocalHalf;
+use crate::disk::device::local::read_setup;
+use crate::disk::device::mirror::{MirrorDevices, MirrorHealth, MirrorTable};
+use crate::disk::device::superblock::{self, SuperblockReset};
+use crate::disk::guard::boot_saver::BootSaver;
+use crate::disk::guard::comparer::Comparer;
+use crate::disk::guard::mount_watcher::MountWatcher;
 use crate::disk::rules::{self, DiskContent, DiskLabel, Freshness, StartMode};
 use crate::disk::start::{GuardSettings, READY, has_argument};
-use crate::disk::superblock::{self, SuperblockReset};
-use crate::disk::talk::LeaderClient;
-use crate::disk::{KernelLog, boot_files, label, offer, put, text, udev};
+use crate::disk::{KernelLog, boot_files, offer, put, text, udev};
 use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -98,7 +100,7 @@ impl Guard {
         let own = Disk::labelled().filter(|(_, label)| label.node == self.node);
         let (disk, label) = own.max_by_key(|(_, label)| label.placed == placed).unzip();
         let (setup, inherited) =
-            (disk.as_ref().map(Disk::setup).transpose()?.flatten(), settled.inherited.as_ref());
+            (disk.as_ref().map(read_setup).transpose()?.flatten(), settled.inherited.as_ref());
         self.devices.layout = match (&setup, inherited, &disk) {
             (Some(setup), ..) => setup.layout.clone(),
             (None, Some(layout), _) => layout.clone(),
@@ -229,7 +231,7 @@ fn wait_for_orders(
             Ok(DiskResponse::Runs(orders)) => return orders,
             Ok(DiskResponse::Halts(reason)) => {
                 log.print(format_args!("powering off: {reason}, so its disk must not start"));
-                log.print(format_args!("cannot power off: {}", crate::kexec::power_off()));
+                log.print(format_args!("cannot power off: {}", crate::node::kexec::power_off()));
             }
             Ok(DiskResponse::Offers(_)) => {
                 if let Err(error) = offer::serve(leader, &mut |line| log.print(line)) {

@@ -1,6 +1,6 @@
 //! Interfaces and routes, as `ip -json` prints them.
 
-use crate::hold::program::{self, LOCAL_MAX};
+use crate::hold::system::program::{self, LOCAL_MAX};
 use nix::errno::Errno;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

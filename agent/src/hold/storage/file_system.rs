@@ -2,7 +2,7 @@
 
 use super::{MountSource, block};
 use crate::disk::text;
-use crate::hold::program::{self, LOCAL_MAX};
+use crate::hold::system::program::{self, LOCAL_MAX};
 use std::path::Path;
 use std::time::Duration;
 use vocabulary::{FileSystem, Mount};

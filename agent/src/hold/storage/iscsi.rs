@@ -5,9 +5,9 @@
 
 use super::block::{BlockDevice, file_name};
 use super::session::{LOGIN_MAX, RemoteVolume, StorageSession};
-use crate::disk::settings::is_word;
+use crate::config::disk::is_word;
 use crate::disk::{entries, text};
-use crate::hold::program::{self, ProcessOutput};
+use crate::hold::system::program::{self, ProcessOutput};
 use std::fs;
 use std::path::{Path, PathBuf};
 use vocabulary::Chap;

@@ -3,7 +3,7 @@
 use super::portal::Portal;
 use super::{MountSource, retry};
 use crate::disk::entries;
-use crate::hold::program;
+use crate::hold::system::program;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;

@@ -3,7 +3,7 @@
 use super::block::{BlockDevice, file_name};
 use super::session::{LOGIN_MAX, RemoteVolume, StorageSession};
 use crate::disk::{entries, text};
-use crate::hold::program;
+use crate::hold::system::program;
 use std::path::PathBuf;
 
 pub(super) fn session(remote: &RemoteVolume) -> Result<Option<StorageSession>, String> {

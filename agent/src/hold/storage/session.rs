@@ -3,7 +3,7 @@
 use super::block::BlockDevice;
 use super::portal::Portal;
 use super::{iscsi, nvme, wait_for};
-use crate::hold::program;
+use crate::hold::system::program;
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
 use std::path::PathBuf;

@@ -1,10 +1,10 @@
 //! The real process: what it sends over the loopback, how it ends, and what it says about a bad configuration.
 
-use ha_agent::answer::{self, HeartbeatReply};
-use ha_agent::hardware::Hardware;
-use ha_agent::inventory;
-use ha_agent::key::Key;
-use ha_agent::wire::{BEAT_BYTES, Beat, NodeTag, boot_id_of, verify};
+use ha_agent::node::hardware::Hardware;
+use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, boot_id_of, verify};
+use ha_agent::protocol::inventory;
+use ha_agent::protocol::key::Key;
+use ha_agent::protocol::reply::{self, HeartbeatReply};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs;
@@ -256,7 +256,7 @@ fn a_watchdog_is_armed_once_a_majority_has_answered() {
             let (length, from) = socket.recv_from(&mut buffer).expect("no heartbeat before the deadline");
             let beat = verify(&buffer[..length], &key()).unwrap();
             if beat.wants_reply {
-                let answer = answer::encode(&HeartbeatReply::to(&beat, MemberId(member)), &key());
+                let answer = reply::encode(&HeartbeatReply::to(&beat, MemberId(member)), &key());
                 socket.send_to(&answer, from).unwrap();
                 break;
             }
@@ -302,7 +302,8 @@ fn a_member_is_learnt_from_another_and_outlasts_a_restart_but_not_a_watchdog() {
     fs::write(&file, &text).unwrap();
     rig.start(&file);
     let (_, agent) = rig.members[0].recv_from(&mut [0; BEAT_BYTES]).unwrap();
-    let roster = ha_agent::roster::Roster { version: 1, members: [(MemberId(2), Some(second))].into() };
+    let roster =
+        ha_agent::protocol::roster::Roster { version: 1, members: [(MemberId(2), Some(second))].into() };
     rig.members[0].send_to(&roster.encode(&key()), agent).unwrap();
     rig.next(1);
     rig.end(Signal::SIGHUP);

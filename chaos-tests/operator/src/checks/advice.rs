@@ -1,7 +1,7 @@
 //! Each next step that the list of problems advises is accepted, and stops no healthy service unannounced.
 
 use crate::world::{MINUTE, World};
-use policies::problems::{MemberFacts, problems};
+use policies::query::problems::{MemberFacts, problems};
 use policies::*;
 
 /// Long enough for a shutdown that waits for an older command.

@@ -1,6 +1,6 @@
 //! From every state, documented orders end each failover, and once all is repaired they bring every instance back.
 
-use crate::draw::reason;
+use crate::generate::reason;
 use crate::site::{NODES, SiteKind, number_of};
 use crate::world::{MINUTE, System, World};
 use policies::*;

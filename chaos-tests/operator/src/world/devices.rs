@@ -3,7 +3,7 @@
 use super::{Event, SECOND, System, World};
 use crate::checks;
 use crate::site::{SCRATCH, SiteKind, number_of};
-use policies::watch::WatchChange;
+use policies::detect::watch::WatchChange;
 use policies::*;
 
 const BOOT: u64 = 40 * SECOND;

@@ -2,10 +2,10 @@
 //!
 //! Raft, the network and drivers are left out, which makes it fast; the simulator has those.
 
-mod by_hand;
 mod devices;
 mod faults;
 mod machine;
+mod manual;
 mod watch;
 
 pub(crate) use machine::{Machine, System};
@@ -267,7 +267,7 @@ impl World {
 
     /// An order that the documentation tells an operator to give.
     pub(crate) fn must(&mut self, by: &str, command: Command) {
-        let order = crate::draw::in_short(&command);
+        let order = crate::generate::in_short(&command);
         if let Err(why) = self.commit(by, command) {
             self.report("way_out", format!("{order} is refused: {why}"));
         }
@@ -277,7 +277,7 @@ impl World {
         let is_order = crate::Kind::of(&command).is_some();
         if is_order {
             self.before_order(&command);
-            self.note(|| format!("ORDER {by}: {}", crate::draw::in_short(&command)));
+            self.note(|| format!("ORDER {by}: {}", crate::generate::in_short(&command)));
         }
         let before = is_order.then(|| self.state.clone());
         let index = LogIndex(self.state.applied.0 + 1);

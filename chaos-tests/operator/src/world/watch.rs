@@ -3,7 +3,7 @@
 use super::{Event, System, World};
 use crate::checks;
 use crate::site::{NODES, SiteKind};
-use policies::watch::{WatchChange, WatchLimits};
+use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::*;
 
 #[derive(Clone, Debug)]

@@ -11,8 +11,8 @@ use clap::{Args, Parser, Subcommand};
 use policies::Millis;
 use simulator::planted::{self, Program};
 use simulator::sim::campaign::{RunResult, RunSpec, play_all, shrink};
+use simulator::sim::explain;
 use simulator::sim::script::{Mode, Script};
-use simulator::sim::story;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -154,7 +154,7 @@ fn main() -> Result<ExitCode> {
         }
         Verb::Explain { what } => {
             let run = what.into();
-            print!("{}", story::explain(&run));
+            print!("{}", explain::explain(&run));
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -311,7 +311,7 @@ fn replay(run: &RunSpec, trace: bool) -> Result<ExitCode> {
         run.seed,
         script.faults.len()
     );
-    print!("{}", story::script(&script));
+    print!("{}", explain::script(&script));
     let report = run.here(trace);
     for (at, line) in &report.lines {
         println!("{:>10.3} {line}", *at as f64 / 1e6);

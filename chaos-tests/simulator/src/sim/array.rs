@@ -3,7 +3,7 @@
 //! Why it exists: they decide what a node can really touch, whatever anybody believes.
 //! What it never does: take a right away without being told, or know which machine is the rightful one.
 
-use super::scene::IMAGE;
+use super::setup::IMAGE;
 use super::world::WorldState;
 use checkers::{DeviceCommand, Fact};
 use policies::{

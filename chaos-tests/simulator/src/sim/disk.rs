@@ -4,10 +4,10 @@
 //! What it never does: know what is stored.
 
 use super::half_broken::Breakage;
-use super::small::FOR_EVER;
+use super::small_modes::FOR_EVER;
 use super::world::World;
 use policies::MemberId;
-use raft_store::ground::BlockStore;
+use raft_store::base::environment::BlockStore;
 use std::io;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Faults and operator actions, as plain values that are generated before the run starts.
 //!
 //! Why it exists: a list of troubles can be printed, cut down to the few that matter, and played again.
-//! What it never does: happen; that is `trouble.rs`.
+//! What it never does: happen; that is `inject.rs`.
 
 use super::array::ProviderFaultMode;
 use super::half_broken::Breakage;

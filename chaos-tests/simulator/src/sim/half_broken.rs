@@ -2,7 +2,7 @@
 
 use super::fault::Fault;
 use super::script::{Mode, Script, node_names};
-use super::small::{FOR_EVER, rack};
+use super::small_modes::{FOR_EVER, rack};
 use super::world::WorldState;
 use operator::Dice;
 use policies::{MemberId, Millis};

@@ -1,6 +1,6 @@
 //! A model of `ha-agent hold`: takes and releases an instance step by step, as the order in force says.
 //!
-//! It follows the protocol of `vocabulary::holder`, and shares no code with the agent. `holder_link.rs` fetches its orders.
+//! It follows the protocol of `vocabulary::message::holder`, and shares no code with the agent. `holder_link.rs` fetches its orders.
 
 use super::holder_link::HolderLink;
 use super::machine::SystemState;

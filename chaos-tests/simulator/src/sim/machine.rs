@@ -5,8 +5,8 @@
 
 use super::world::WorldState;
 use checkers::{DeviceCommand, Fact};
-use ha_agent::key::Key;
-use ha_agent::wire::{Beat, NodeTag, encode};
+use ha_agent::protocol::heartbeat::{Beat, NodeTag, encode};
+use ha_agent::protocol::key::Key;
 use operator::Dice;
 use policies::{
     BootId, BootRole, DownReport, Epoch, FenceDevice, Heartbeat, MemberId, Millis, Node, NodeId, Sealed,
@@ -52,7 +52,7 @@ pub struct Machine {
     pub name: NodeId,
     pub(super) key: Key,
     /// Once it was sent a mark.
-    pub(super) agent: Option<super::witness::AgentProcess>,
+    pub(super) agent: Option<super::watermarks::AgentProcess>,
     pub power: bool,
     pub life: SystemState,
     /// Counts its starts; also its boot id.
@@ -213,7 +213,7 @@ impl WorldState {
         if let Some(waker) = process.ingest_waker.take() {
             waker.wake();
         }
-        if !datagram.starts_with(&ha_agent::mark::HEAD) {
+        if !datagram.starts_with(&ha_agent::protocol::watermark::HEAD) {
             self.checkers.heard(now, self.names.described(node), member);
         }
     }

@@ -6,22 +6,22 @@
 //! by [`ClientCall`].
 
 use super::disk::SimDisk;
+use super::drivers::SimDrivers;
 use super::holder_link::SentPoll as HolderPoll;
 use super::libc::{self, Clock};
 use super::net::SimWire;
-use super::outside::SimDrivers;
-use super::scene::SimSetup;
+use super::setup::SimSetup;
 use super::world::{ExitCause, World};
 use checkers::{ClientResponse, Fact};
 use policies::{DiskReport, DiskResponse, HolderResponse, Input, Level, MemberId, NodeId, Proposal, View};
-use raft_store::ground::Environment;
+use raft_store::base::environment::Environment;
 use raft_store::{FlightWriter, Member, ProposeError, Store, StoreEvent, StoreSettings};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
-use supervisor::clock;
-use supervisor::executor::Executor;
-use supervisor::ingest::{Batch, Command, Counters, IngestError, IngestHandle, IngestTable};
+use supervisor::base::clock;
+use supervisor::detect::ingest::{Batch, Command, Counters, IngestError, IngestHandle, IngestTable};
+use supervisor::execute::executor::Executor;
 use supervisor::metrics::Metrics;
 use supervisor::runtime::Runtime;
 use tokio::sync::{broadcast, mpsc, watch};
@@ -184,7 +184,7 @@ impl MemberTask {
         let for_holders = HolderChannels { reports: reporter, applied: applied.clone() };
         tokio::spawn(self.answer(store.clone(), for_holders, calls));
         if self.setup.reconciles_issues {
-            tokio::spawn(supervisor::concerns::run(store.clone()));
+            tokio::spawn(supervisor::tasks::member_issues::run(store.clone()));
             tokio::spawn(super::copies::report_warnings(world.clone(), store.clone()));
         }
         let outside = Arc::new(SimDrivers {
@@ -203,7 +203,7 @@ impl MemberTask {
         let ingest =
             IngestHandle::spawn(|commands, batches| listen(world.clone(), member, commands, batches, table));
         if let Some(echoes) = echoes {
-            tokio::spawn(supervisor::witnesses::run(store.clone(), ingest.commands.clone(), echoes));
+            tokio::spawn(supervisor::detect::witnesses::run(store.clone(), ingest.commands.clone(), echoes));
         }
         let Ok(metrics) = Metrics::new("sim", member) else { return "no metrics".to_owned() };
         let (view, viewed) = watch::channel(Arc::new(View::default()));
@@ -324,7 +324,7 @@ async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
         }
         if view.leads.is_some() {
             world.with(|inner| {
-                super::inside::note_reasons(inner, &view);
+                super::colocated::note_reasons(inner, &view);
                 inner.fact(Fact::Viewed { view });
             });
         }
@@ -368,14 +368,15 @@ async fn serve(store: &Store, for_holders: &HolderChannels, call: ClientCall) ->
             Some(CallResult::Answer { request, answer })
         }
         ClientCall::Disk { node, asked, report } => {
-            let answer = supervisor::disks::handle_report(store, &node, report).await.ok();
+            let answer = supervisor::execute::disks::handle_report(store, &node, report).await.ok();
             Some(CallResult::Disk { node, asked, answer })
         }
         ClientCall::Hold(poll) => {
             let (reports, news, known) =
                 (&for_holders.reports, for_holders.applied.subscribe(), poll.known.clone());
             let answer =
-                supervisor::holders::poll(store, reports, news, &poll.node, &poll.report, known).await;
+                supervisor::execute::holders::poll(store, reports, news, &poll.node, &poll.report, known)
+                    .await;
             Some(CallResult::Hold(poll, answer))
         }
         ClientCall::Admit(member) => {

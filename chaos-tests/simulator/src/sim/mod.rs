@@ -3,8 +3,8 @@
 //! What this is: three or five members, each the real engine, the real store (openraft and redb), the real loop and
 //! executor, on simulated disks, networks, clocks, BMCs, volumes and switches.
 //! Why it exists: a fault that needs three coincidences is found here in minutes, and found again by its seed.
-//! What it never does: change a line of the product. What members stand on is given to them (`raft_store::ground`,
-//! `supervisor::outside`); the clock and the random numbers of the C library are replaced for this process (`libc`).
+//! What it never does: change a line of the product. What members stand on is given to them (`raft_store::base::environment`,
+//! `supervisor::execute::drivers`); the clock and the random numbers of the C library are replaced for this process (`libc`).
 //!
 //! ```text
 //! script     what a seed decides: knobs, and a list of faults with their times
@@ -23,36 +23,36 @@
     reason = "a simulator that is wrong must stop at once, as an assertion does; it runs on 64 bits"
 )]
 
-pub mod ambush;
 pub mod array;
 pub mod campaign;
+mod colocated;
+pub mod combinations;
 mod copies;
 pub mod disk;
+pub mod drivers;
+pub mod explain;
 pub mod fault;
 mod firmware;
 mod guard;
 pub mod half_broken;
 mod holder;
 mod holder_link;
-mod inside;
+pub mod inject;
 pub mod libc;
 pub mod machine;
 pub mod member;
 mod names;
 pub mod net;
 mod orders;
-pub mod outside;
-pub mod scene;
 pub mod script;
 mod service_faults;
 pub mod services;
+pub mod setup;
 pub mod simulation;
-mod small;
-pub mod story;
+mod small_modes;
 pub mod trace;
-pub mod trouble;
 mod upgrade;
-mod witness;
+mod watermarks;
 pub mod world;
 
 pub use world::ExitCause;

@@ -7,7 +7,7 @@
 use super::half_broken::Breakage;
 use super::world::{World, WorldState};
 use policies::MemberId;
-use raft_store::ground::{BoxFuture, Dialer, IdentityCheck, Incoming, Listener, PeerStream};
+use raft_store::base::environment::{BoxFuture, Dialer, IdentityCheck, Incoming, Listener, PeerStream};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::pin::Pin;

@@ -6,12 +6,12 @@
 use super::array::ProviderFaultMode;
 use super::fault::{Fault, OperatorAction};
 use super::machine::BmcFaultMode;
-use super::scene::{SimInventory, name, sealed};
 use super::script::{Mode, Script, death, down, member, node, random_provider_mode};
-use super::small::{FOR_EVER, rack};
+use super::setup::{SimInventory, name, sealed};
+use super::small_modes::{FOR_EVER, rack};
 use super::world::{ExitCause, WorldState};
 use checkers::DeviceCommand;
-use ha_agent::key::Key;
+use ha_agent::protocol::key::Key;
 use operator::{Dice, GeneratedOrder, Kind};
 use policies::{
     Command, Documents, InstanceId, LogIndex, MemberId, Millis, Network, Node, NodeId, NodeState, Object,
@@ -19,7 +19,7 @@ use policies::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use supervisor::seal::{Seal, Secret};
+use supervisor::security::seal::{Seal, Secret};
 
 /// In ms, without an outage.
 const LENGTH: u64 = 80_000;

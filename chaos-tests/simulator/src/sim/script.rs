@@ -4,12 +4,12 @@
 //! rates, so that rare combinations are not drowned by common ones.
 //! What it never does: depend on what happens; the same seed gives the same script in every version of the product.
 
-use super::ambush;
 use super::array::ProviderFaultMode;
+use super::combinations;
 use super::fault::{Fault, OperatorAction};
 use super::machine::BmcFaultMode;
 use super::services::{self, Site};
-use super::small;
+use super::small_modes;
 use super::world::ExitCause;
 use operator::Dice;
 use policies::{After, MemberId, Millis, NodeId, Policy};
@@ -277,9 +277,9 @@ impl Script {
         let (instances, spares) = match mode {
             Mode::Safety => (8, 4),
             Mode::Liveness => (6, 6),
-            Mode::Copies => return small::with_copies(seed),
-            Mode::Inside => return small::inside(seed),
-            Mode::Disks => return small::with_disks(seed),
+            Mode::Copies => return small_modes::with_copies(seed),
+            Mode::Inside => return small_modes::inside(seed),
+            Mode::Disks => return small_modes::with_disks(seed),
             Mode::Services => return services::draw(seed),
             Mode::Orders => return super::orders::script(seed),
             Mode::HalfBroken => return super::half_broken::script(seed),
@@ -318,7 +318,7 @@ impl Script {
         let dumps = &mut Dice::of(seed, "crash dumps");
         script.policy.fencing.crash_dump_max =
             if dumps.chance(200) { Millis(dumps.between(100, 1_500)) } else { Millis(0) };
-        script.faults.extend(ambush::lay(&mut Dice::of(seed, "ambush"), &script));
+        script.faults.extend(combinations::lay(&mut Dice::of(seed, "ambush"), &script));
         let backups = backups(&mut Dice::of(seed, "backups"), &script);
         script.policy.backups.kept = if backups.is_empty() { 0 } else { 2 };
         script.faults.extend(backups);

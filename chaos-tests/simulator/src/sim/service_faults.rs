@@ -3,8 +3,8 @@
 use super::fault::{Fault, NodeFault, NodeSelector, OperatorAction, ServiceFault};
 use super::holder::{HolderFaults, address_part};
 use super::machine::{BmcFaultMode, SystemState};
-use super::scene::name;
 use super::services::{FLOATING, floating_address};
+use super::setup::name;
 use super::world::{ExitCause, WorldState};
 use checkers::HeldResource;
 use policies::{

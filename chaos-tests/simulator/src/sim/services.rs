@@ -2,9 +2,9 @@
 
 use super::fault::{Fault, NodeFault, NodeSelector, OperatorAction, ServiceFault};
 use super::machine::BmcFaultMode;
-use super::scene::name;
 use super::script::{Mode, Script, death, member, random_provider_mode};
-use super::small::{FOR_EVER, rack};
+use super::setup::name;
+use super::small_modes::{FOR_EVER, rack};
 use core::net::{IpAddr, Ipv4Addr};
 use operator::Dice;
 use policies::{

@@ -3,15 +3,15 @@
 //! Why it exists: one thread, one queue, one clock; the same script gives the same history, byte for byte.
 //! What it never does: use anything of the machine it runs on.
 
+use super::colocated::ColocatedMembers;
 use super::fault::{Fault, OperatorAction};
 use super::half_broken::{REPLACED_WITHIN, STEADY_FOR};
-use super::inside::ColocatedMembers;
 use super::libc;
 use super::machine::{BmcFaultMode, Machine, SystemState as NodeLife, password};
 use super::member::{ClientCall, Incarnation};
 use super::orders::Operator;
-use super::scene::{SimInventory, SimSetup, inventory};
 use super::script::{BEGIN, Mode, Script, node_names};
+use super::setup::{SimInventory, SimSetup, inventory};
 use super::trace::Trace;
 use super::upgrade::Upgrade;
 use super::world::{ExitCause, World, WorldState};
@@ -23,7 +23,7 @@ use policies::{
 use raft_store::{SnapshotConfig, Store, Timing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use supervisor::seal::Seal;
+use supervisor::security::seal::Seal;
 
 /// The step of the world, in µs: no packet and no device is faster. Smaller steps find the same bugs and cost more.
 const QUANTUM: u64 = 5_000;
@@ -98,7 +98,9 @@ impl Simulation {
         let setup = SimSetup {
             founder: MemberId(1),
             timing: match script.mode.is_small() {
-                true => Timing { startup_grace: supervisor::witnesses::WITNESS_WAIT, ..Timing::default() },
+                true => {
+                    Timing { startup_grace: supervisor::detect::witnesses::WITNESS_WAIT, ..Timing::default() }
+                }
                 false => Timing::default(),
             },
             snapshots: SnapshotConfig { after_entries: script.snapshot_after, keep_entries: 10 },
@@ -356,7 +358,7 @@ impl Simulation {
         }
         life.step_wall(turn.stepped);
         if !turn.paused && self.world.with(|inner| inner.process(member).doomed.is_none()) {
-            supervisor::clock::set_offset(self.world.with(|inner| inner.process(member).time_offset));
+            supervisor::base::clock::set_offset(self.world.with(|inner| inner.process(member).time_offset));
             life.run(turn.length, turn.jump);
         }
         if self.world.with(|inner| inner.process(member).doomed.is_some()) {

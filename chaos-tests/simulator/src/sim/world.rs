@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
 
 /// A heartbeat on the wire.
-pub type Datagram = [u8; ha_agent::wire::BEAT_BYTES];
+pub type Datagram = [u8; ha_agent::protocol::heartbeat::BEAT_BYTES];
 
 /// The world, shared by everything in it. One thread: the lock is never waited for.
 #[derive(Clone, Debug)]

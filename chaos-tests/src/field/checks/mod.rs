@@ -40,7 +40,7 @@ pub(super) fn broken(facts: &ScenarioFacts) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::field::calm::calm;
+    use crate::field::fixture::calm;
 
     #[test]
     fn nothing_is_broken_when_nothing_went_wrong() {

@@ -2,7 +2,7 @@
 
 use super::ensure;
 use crate::demo::HarnessError;
-use crate::demo::table::{spread, table};
+use crate::harness::table::{spread, table};
 use crate::lab::bench::{Run, SpareKind, millis, one, ratio};
 use crate::lab::lab::Lab;
 use crate::lab::phases::seconds;

@@ -3,19 +3,19 @@
 use super::ensure;
 use super::setup::{LocalDisks, disk_file, further_file};
 use crate::demo::HarnessError;
-use crate::demo::error::system;
-use crate::demo::wait::WaitStatus;
-use crate::lab::fabric::NicRole;
+use crate::harness::error::system;
+use crate::harness::wait::WaitStatus;
+use crate::lab::hardware::fabric::NicRole;
 use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
 use crate::lab::ledger::{self, CounterRecord};
-use crate::lab::moving::{CompletedMove, PendingMove};
+use crate::lab::moves::{CompletedMove, PendingMove};
 use crate::lab::trial::{go_on, stop};
 use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, causes};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use supervisor::api::answers::InstanceDetail;
+use supervisor::api::views::responses::InstanceDetail;
 
 /// Before this byte, each half has its own metadata.
 const MIRRORED_FROM: u64 = 1 << 20;

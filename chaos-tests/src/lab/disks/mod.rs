@@ -13,12 +13,12 @@ pub use setup::{Install, LocalDisks};
 
 use super::documents;
 use super::lab::Lab;
-use super::moving::PendingMove;
+use super::moves::PendingMove;
 use super::phases::seconds;
-use crate::clock::now;
-use crate::demo::error::system;
-use crate::demo::tally::TrialResults;
 use crate::demo::{HarnessError, WorkDir};
+use crate::harness::clock::now;
+use crate::harness::error::system;
+use crate::harness::results::TrialResults;
 use crate::rack::Fault;
 use clap::ValueEnum;
 use std::fmt;
@@ -76,7 +76,7 @@ pub enum Trial {
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&crate::command::word(self))
+        f.pad(&crate::harness::command::word(self))
     }
 }
 

@@ -3,13 +3,13 @@
 use super::checks::sent;
 use super::ensure;
 use super::setup::{self, Firmware};
-use crate::clock::now;
 use crate::demo::HarnessError;
-use crate::demo::process::answer;
-use crate::demo::wait::{WaitStatus, until_every};
+use crate::harness::clock::now;
+use crate::harness::process::answer;
+use crate::harness::wait::{WaitStatus, until_every};
 use crate::lab::at;
 use crate::lab::lab::Lab;
-use crate::lab::moving::PendingMove;
+use crate::lab::moves::PendingMove;
 use crate::lab::phases::seconds;
 use crate::rack::Fault;
 use policies::{Epoch, Millis};

@@ -1,8 +1,8 @@
 //! The disks and firmware of a lab whose instance is Debian on a local disk.
 
 use crate::demo::HarnessError;
-use crate::demo::error::system;
-use crate::demo::process::run;
+use crate::harness::error::system;
+use crate::harness::process::run;
 use crate::lab::guest::agent_config;
 use crate::lab::lab::OUTSIDE;
 use crate::lab::{Layout, MACHINES, at, documents};
@@ -39,7 +39,7 @@ impl Install {
     /// One of `chaos-tests/lab/debian`, with its first two arguments.
     fn script(self, name: &str, lab: &Path) -> Command {
         let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/debian").join(name));
-        script.arg(packages(lab)).arg(crate::command::word(&self));
+        script.arg(packages(lab)).arg(crate::harness::command::word(&self));
         script
     }
 

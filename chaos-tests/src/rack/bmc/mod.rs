@@ -5,16 +5,17 @@
 //! is a socket and a small task, and it can be slow, dead, short of sessions and a liar.
 //! What it never does: it has no thread of its own, and gives nothing away to who does not know the password.
 
+mod commands;
+pub mod ipmi_sim;
 mod records;
 mod session;
 #[cfg(test)]
 mod tests;
-mod unit;
 
 pub use session::{Account, Bmc, BmcContext};
 
-use super::chassis::{Chassis, Control};
 use super::journal::JournalEvent;
+use super::machine::chassis::{Chassis, Control};
 use super::world::World;
 use fencing::ipmi::codec::DATAGRAM_MAX;
 use policies::{NodeId, Power};

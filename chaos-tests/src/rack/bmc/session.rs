@@ -5,9 +5,9 @@
 //! What it never does: no clock, no socket, no power; time and surroundings are arguments. It answers no packet whose
 //! code or sequence number is wrong.
 
-use super::unit::{BmcState, Caller, Reply, SideEffect};
-use crate::rack::chassis::Control;
+use super::commands::{BmcState, Caller, Reply, SideEffect};
 use crate::rack::machine::MachineState;
+use crate::rack::machine::chassis::Control;
 use fencing::contract::Firmware;
 use fencing::ipmi::codec::{self, BMC_ADDRESS, Datagram, LanMessage, Payload, ProtectedPacket};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};

@@ -1,7 +1,7 @@
 //! The BMC against a console that is written with the same codec but keeps its own keys and counters.
 
 use super::session::{Account, Bmc, BmcContext, DatagramResult};
-use crate::rack::chassis::Control;
+use crate::rack::machine::chassis::Control;
 use fencing::ipmi::codec::{self, Datagram, LanMessage, Payload};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
 use fencing::ipmi::rakp::{OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp3, Rakp4, RmcpStatus};

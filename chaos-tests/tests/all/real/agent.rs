@@ -4,8 +4,8 @@ use super::bmc::ipmitool_ok;
 use super::with_agent;
 use crate::rack::*;
 use chaos_tests::rack::{Fault, MachineState, Path, RackSpec};
-use ha_agent::key::Key;
-use ha_agent::wire::{self, Beat};
+use ha_agent::protocol::heartbeat::{self, Beat};
+use ha_agent::protocol::key::Key;
 use policies::{DownReport, Epoch};
 use std::collections::BTreeSet;
 use tokio::net::UdpSocket;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 async fn beat(member: &UdpSocket, key: &Key) -> Beat {
     let mut datagram = [0; 128];
     let (length, _) = timeout(PATIENCE, member.recv_from(&mut datagram)).await.unwrap().unwrap();
-    wire::verify(&datagram[..length], key).unwrap()
+    heartbeat::verify(&datagram[..length], key).unwrap()
 }
 
 async fn receive_down_report(member: &UdpSocket, key: &Key) -> DownReport {

@@ -10,14 +10,14 @@ use axum::Router;
 use axum::routing::get;
 use chaos_tests::lab::guest::GuestImage;
 use chaos_tests::rack::{BehaviorChange, Description, Fault, Rack, RackSpec};
-use ha_agent::watchdog::bound;
+use ha_agent::config::bound;
 use policies::{Boot, Documents, Millis, NodeId, ProviderKind};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use supervisor::base::config::Home;
 use supervisor::client::Client;
-use supervisor::config::Home;
 
 /// Long enough for an emulated machine to start on a loaded computer.
 const PATIENCE: Duration = Duration::from_secs(300);

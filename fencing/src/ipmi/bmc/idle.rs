@@ -5,11 +5,11 @@
 
 use super::super::codec::LanMessage;
 use super::super::live::LiveSession;
-use super::super::port::lock;
 use super::BmcInner;
 use ipmi_rs_core::app::GetDeviceId;
 use ipmi_rs_core::connection::Message;
-use std::sync::{Arc, Mutex, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::MutexGuard;
 use tokio::task::JoinSet;
@@ -56,8 +56,8 @@ pub(in super::super) async fn keep_alive(bmcs: Arc<Mutex<Vec<Weak<BmcInner>>>>, 
     let mut ticks = tokio::time::interval((idle_max / KEEP_ALIVE_TICKS).max(Duration::from_millis(1)));
     loop {
         ticks.tick().await;
-        lock(&bmcs).retain(|bmc| bmc.strong_count() > 0);
-        let known: Vec<_> = lock(&bmcs).iter().filter_map(Weak::upgrade).collect();
+        bmcs.lock().retain(|bmc| bmc.strong_count() > 0);
+        let known: Vec<_> = bmcs.lock().iter().filter_map(Weak::upgrade).collect();
         let mut requests = JoinSet::new();
         for bmc in known.into_iter().filter(|bmc| bmc.idle(idle_max).is_some()) {
             if requests.len() >= KEEP_ALIVES_IN_FLIGHT_MAX {

@@ -7,7 +7,7 @@ mod machine;
 mod script;
 
 use machine::Machine;
-use policies::watch::{Watch, WatchChange, WatchSlot};
+use policies::detect::watch::{Watch, WatchChange, WatchSlot};
 use policies::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -541,7 +541,7 @@ fn coverage(world: &mut World) -> Result<(), String> {
     let coverage = Coverage::of(&world.truth, &view);
     for (name, cover) in &coverage.instances {
         let text = match (cover, coverage.last_resorts.get(name)) {
-            (_, Some(it)) => format!("{it}; {}", it.next_step()),
+            (_, Some(it)) => format!("{it}; {}", policies::query::problems::last_resort_advice(it)),
             (Cover::Spare(spare) | Cover::Lesser { spare, .. }, None) => spare.to_string(),
             (Cover::Moving(plan), None) => plan.to_string(),
             (Cover::Uncovered(why), None) => format!("[{}] {why}", variant(why)),

@@ -1,6 +1,6 @@
 //! A cloud that follows a script, in one of several moods: Keystone, Ironic, Neutron and Cinder at one address.
 
-use super::mood::{CloudVariant, OURS};
+use super::cloud_variant::{CloudVariant, OURS};
 use super::{DeviceLog, Script};
 use axum::body::Body;
 use axum::extract::{Request, State};

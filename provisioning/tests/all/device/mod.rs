@@ -1,8 +1,8 @@
 //! A device that follows a script: the rack's HTTP interface or a switch's database, with every way to misbehave.
 
 pub(crate) mod cloud;
+pub(crate) mod cloud_variant;
 mod exec;
-pub(crate) mod mood;
 mod openflow;
 mod ovsdb;
 
@@ -29,7 +29,7 @@ pub(crate) enum DeviceKind {
     Exec,
     /// A storage host: the rack's words, for volumes only.
     Iscsi,
-    Cloud(mood::CloudVariant),
+    Cloud(cloud_variant::CloudVariant),
 }
 
 #[derive(Clone, Copy, Debug)]

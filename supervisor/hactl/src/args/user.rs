@@ -1,7 +1,7 @@
 //! Arguments of `hactl user`.
 
 use clap::{Args, Subcommand, ValueEnum};
-use policies::access::Role;
+use policies::model::access::Role;
 use policies::{TenantId, UserId, Wall};
 use std::path::PathBuf;
 
@@ -27,7 +27,7 @@ pub(crate) enum UserVerb {
         #[arg(long, value_enum, group = "change")]
         role: Option<RoleName>,
         /// When its access ends: 90d, 06:00 or 2027-03-01T06:00.
-        #[arg(long, value_name = "TIME", value_parser = crate::until::from_now, group = "change")]
+        #[arg(long, value_name = "TIME", value_parser = crate::args::until::from_now, group = "change")]
         until: Option<Wall>,
         /// Its access does not end.
         #[arg(long, conflicts_with = "until", group = "change")]
@@ -62,7 +62,7 @@ pub(crate) struct UserAdd {
     #[arg(long)]
     pub(crate) project: Option<TenantId>,
     /// When its access ends: 90d, 06:00 or 2027-03-01T06:00 (default: never).
-    #[arg(long, value_name = "TIME", value_parser = crate::until::from_now)]
+    #[arg(long, value_name = "TIME", value_parser = crate::args::until::from_now)]
     pub(crate) until: Option<Wall>,
     /// Print a token instead, for the web console, Prometheus or a script.
     #[arg(long)]

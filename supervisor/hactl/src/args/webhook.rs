@@ -1,7 +1,7 @@
 //! Arguments of `hactl webhook`.
 
 use clap::{Subcommand, ValueEnum};
-use policies::webhook::WebhookFormat;
+use policies::model::webhook::WebhookFormat;
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum WebhookVerb {

@@ -2,20 +2,21 @@
 
 use super::layout::one_line;
 use super::{Screen, Tone, counted, failovers, or_dash};
-use crate::archive::BundleContents;
-use crate::context::ContextDetail;
-use policies::problems::ABORT_EFFECT;
+use crate::local::archive::BundleContents;
+use crate::local::context::ContextDetail;
+use policies::query::problems::ABORT_EFFECT;
 use policies::{
     Action, Backup, BootDevice, Event, FenceDevice, Intent, NodeOperation, NodeRecord, Order, Outcome, Pause,
     Power, SelectionReason, ServiceCondition, ServiceHealth,
 };
 use std::collections::BTreeMap;
-use supervisor::api::answers::{
+use supervisor::api::views::explain::{Explanation, outcome_text};
+use supervisor::api::views::progress;
+use supervisor::api::views::responses::{
     ApplyResponse, ChangeKind, Committed, FailoverDetail, InstanceDetail, NodeDetail, NodePower, PolicyDetail,
 };
-use supervisor::api::explain::{Explanation, outcome_text};
-use supervisor::api::{EffectivePolicy, OtherPolicy, PolicyVersion, VersionStatus, progress};
-use supervisor::time;
+use supervisor::api::{EffectivePolicy, OtherPolicy, PolicyVersion, VersionStatus};
+use supervisor::base::time;
 
 /// Maximum number of node operations of each kind in `hactl node show`, newest first. `-o json` has all stored ones.
 const OPERATIONS_SHOWN_MAX: usize = 5;
@@ -538,7 +539,7 @@ pub(crate) fn committed(committed: &Committed) -> String {
 
 /// Formats the response to `hactl apply`: one line per object, like `kubectl`.
 pub(crate) fn applied(described: &ApplyResponse, screen: &Screen) -> String {
-    let line = |object: &supervisor::api::answers::ObjectChange| {
+    let line = |object: &supervisor::api::views::responses::ObjectChange| {
         let change = match object.change {
             ChangeKind::Created => screen.tint(Tone::Good, "created"),
             ChangeKind::Configured => screen.tint(Tone::Warning, "configured"),

@@ -2,7 +2,7 @@
 
 use super::{Screen, Tone, applied, table};
 use supervisor::api::KeyChange;
-use supervisor::api::answers::{ApplyResponse, ObjectChange};
+use supervisor::api::views::responses::{ApplyResponse, ObjectChange};
 
 pub(crate) fn diff(objects: &[ObjectChange], suffix: &str, screen: &Screen) -> String {
     let line = |KeyChange { key, old, new }: &KeyChange| {

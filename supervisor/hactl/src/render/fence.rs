@@ -3,7 +3,7 @@
 use super::{Screen, Tone};
 use policies::{DeviceCheck, FenceFault, FenceReadiness, Permission, Power};
 use supervisor::api::NodeCheck;
-use supervisor::time;
+use supervisor::base::time;
 
 pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
     let NodeCheck { name, levels, fenceable, .. } = check;

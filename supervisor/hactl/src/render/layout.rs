@@ -24,7 +24,7 @@ pub(super) fn one_line(text: &str) -> String {
         |at| text.get(at..).is_some_and(|rest: &str| COLOURS.iter().any(|it| rest.starts_with(it)));
     let mut line = String::new();
     for (at, char) in text.char_indices() {
-        if policies::text::is_unsafe_char(char) && !is_colour(at) {
+        if policies::util::text::is_unsafe_char(char) && !is_colour(at) {
             line.extend(char.escape_default());
         } else {
             line.push(char);

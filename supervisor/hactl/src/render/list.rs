@@ -1,15 +1,17 @@
 //! List views: one line per object, with fixed columns. `-o wide` inserts more before the last ones.
 
 use super::{Screen, Tone, or_dash};
-use crate::context::ContextDetail;
+use crate::local::context::ContextDetail;
 use policies::Outcome;
 use policies::{After, Millis, NodeState, OWNERS_ORDER, Phase, ServiceCondition, ServiceHealth, Verdict};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use supervisor::api::OperationLine;
-use supervisor::api::answers::{FailoverLine, InstanceLine, MemberLine, MemberList, NodeLine, PolicyDetail};
-use supervisor::api::facts::state_word;
-use supervisor::time;
+use supervisor::api::views::facts::state_word;
+use supervisor::api::views::responses::{
+    FailoverLine, InstanceLine, MemberLine, MemberList, NodeLine, PolicyDetail,
+};
+use supervisor::base::time;
 
 /// Assembles a list's columns. The last ones may contain sentences, so the wide ones come before them.
 pub(super) fn columns<T>(screen: &Screen, first: Vec<T>, wide: Vec<T>, last: Vec<T>) -> Vec<T> {

@@ -8,10 +8,10 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
-use supervisor::api::answers::{ClusterStatus, FailoverLine, NodeLine};
-use supervisor::api::facts::state_word;
-use supervisor::api::overview::InstancePlacement;
-use supervisor::time;
+use supervisor::api::views::facts::state_word;
+use supervisor::api::views::overview::InstancePlacement;
+use supervisor::api::views::responses::{ClusterStatus, FailoverLine, NodeLine};
+use supervisor::base::time;
 
 /// Lines each for the problem and failover sections on a 24-line screen. On taller screens each gets a quarter.
 const SECTION_LINES_MIN: usize = 4;

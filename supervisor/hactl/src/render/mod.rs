@@ -3,7 +3,6 @@
 //! Operators rely on this output during incidents, so each screen is compared with a golden file in `testdata/`. This module never
 //! accesses the clock, the terminal or the cluster.
 
-mod beforehand;
 mod detail;
 mod diff;
 mod fence;
@@ -12,15 +11,13 @@ mod layout;
 mod list;
 mod live;
 mod orders;
+mod preview;
 mod replay;
+mod spares;
 mod status;
-mod stock;
 mod users;
 mod webhook;
 
-pub(crate) use beforehand::{
-    coverage, isolation_notes, losing, policy_lint, policy_plan, power_on_only_warning,
-};
 pub(crate) use detail::{
     applied, bundle, committed, context, effective_policy, events, explanation, failover, instance, node,
     policy, policy_history, power,
@@ -32,9 +29,12 @@ pub(crate) use layout::sanitize;
 pub(crate) use list::{contexts, failovers, instances, members, nodes, operations, policies};
 pub(crate) use live::{LiveView, live};
 pub(crate) use orders::{comparison, orders};
+pub(crate) use preview::{
+    coverage, isolation_notes, losing, policy_lint, policy_plan, power_on_only_warning,
+};
 pub(crate) use replay::{ReplayOutput, replay_report};
+pub(crate) use spares::{providers, spares};
 pub(crate) use status::{check, stale_notice, status};
-pub(crate) use stock::{providers, spares};
 pub(crate) use users::users;
 pub(crate) use webhook::{webhook_tests, webhooks};
 
@@ -42,7 +42,7 @@ use jiff::tz::TimeZone;
 use layout::table;
 use policies::counted;
 use policies::{CheckResult, Finding, Wall};
-use supervisor::time;
+use supervisor::base::time;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Screen {

@@ -3,7 +3,7 @@
 use super::layout::one_line;
 use super::{Screen, Tone, or_dash};
 use supervisor::api::{OrderLine, VerifyResponse};
-use supervisor::time;
+use supervisor::base::time;
 
 pub(crate) fn orders(orders: &[OrderLine], screen: &Screen) -> String {
     let row = |OrderLine { kind, name, by, reason, at, waiting, until, restore, .. }: &OrderLine| {

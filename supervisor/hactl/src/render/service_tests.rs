@@ -4,7 +4,7 @@ use super::tests::{golden, screen, status_alone};
 use super::*;
 use crate::story::*;
 use policies::*;
-use supervisor::api::explain::explain;
+use supervisor::api::views::explain::explain;
 
 fn status_text(fixture: &ClusterFixture) -> String {
     status(&status_alone(fixture), &screen())

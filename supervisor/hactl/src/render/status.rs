@@ -3,13 +3,13 @@
 use super::layout::one_line;
 use super::list::health;
 use super::{Screen, Tone, counted, failovers, or_dash};
-use policies::problems::{Impact, ProblemCode, Severity};
+use policies::query::problems::{Impact, ProblemCode, Severity};
 use policies::{Millis, first_of};
 use std::collections::{BTreeMap, BTreeSet};
-use supervisor::api::answers::{AttentionItem, ClusterStatus, MemberLine, ProblemLine};
-use supervisor::api::overview::{InstancePlacement, Overview};
+use supervisor::api::views::overview::{InstancePlacement, Overview};
+use supervisor::api::views::responses::{AttentionItem, ClusterStatus, MemberLine, ProblemLine};
+use supervisor::base::time;
 use supervisor::metrics::variant_name;
-use supervisor::time;
 
 /// Maximum number of problems shown without `-o wide`; the rest are counted.
 const ATTENTION_MAX: usize = 8;

@@ -4,7 +4,7 @@ use super::tests::{golden, members, screen, status_alone, status_of, status_with
 use super::*;
 use crate::story::*;
 use policies::*;
-use supervisor::api::answers::{ClusterStatus, MemberList};
+use supervisor::api::views::responses::{ClusterStatus, MemberList};
 
 /// `web` runs on n1, and n2 would take over.
 fn cover() -> Coverage {
@@ -157,7 +157,7 @@ fn screens_fit_80_columns_and_colours_move_nothing() {
 #[test]
 fn every_advised_order_is_a_command_line() {
     use clap::Parser;
-    use problems::{Advice, Remedy::*};
+    use query::problems::{Advice, Remedy::*};
     let (web, n1, plan) = (|| name("web"), || name("n1"), PlanId(9));
     let requests = [
         Request::Evacuate(web()),

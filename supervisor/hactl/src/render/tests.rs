@@ -5,12 +5,12 @@ use super::*;
 use crate::story::*;
 use policies::*;
 use std::path::Path;
-use supervisor::api::answers::{
+use supervisor::api::views::explain::explain;
+use supervisor::api::views::facts::Facts;
+use supervisor::api::views::responses::{
     ApplyResponse, AttentionItem, ClusterStatus, Committed, LevelPower, MemberLine, MemberList, NodePower,
     ProblemLine,
 };
-use supervisor::api::explain::explain;
-use supervisor::api::facts::Facts;
 
 impl ClusterFixture {
     pub(crate) fn facts(&self) -> Facts<'_> {
@@ -82,7 +82,7 @@ fn status_says_each_sentence_once() {
     let mut found = status_of(&mid_failover());
     let mut add = |about: String, what: &str| {
         let (line, severity) =
-            (AttentionItem { about, what: what.into(), next: None }, problems::Severity::Warning);
+            (AttentionItem { about, what: what.into(), next: None }, query::problems::Severity::Warning);
         let problem = ProblemLine { code: "later".into(), severity, line, instance: None, impact: None };
         found.problems.get_or_insert_default().push(problem);
     };
@@ -232,7 +232,7 @@ fn wide_lists_have_more_columns() {
 
 #[test]
 fn contexts_are_listed_and_shown_without_what_is_in_their_files() {
-    let lab = crate::context::ContextDetail {
+    let lab = crate::local::context::ContextDetail {
         name: Some("lab".into()),
         current: true,
         file: "/home/me/hactl.toml".into(),
@@ -242,7 +242,7 @@ fn contexts_are_listed_and_shown_without_what_is_in_their_files() {
         key: Some("/home/me/lab/me.key".into()),
         token_file: None,
     };
-    let prod = crate::context::ContextDetail {
+    let prod = crate::local::context::ContextDetail {
         name: Some("prod".into()),
         current: false,
         cert: None,
@@ -258,8 +258,8 @@ fn contexts_are_listed_and_shown_without_what_is_in_their_files() {
 
 #[test]
 fn a_bundle_says_what_is_in_it() {
-    let part = |name: &str, bytes| crate::archive::PartSize { name: name.into(), bytes };
-    let contents = crate::archive::BundleContents {
+    let part = |name: &str, bytes| crate::local::archive::PartSize { name: name.into(), bytes };
+    let contents = crate::local::archive::BundleContents {
         file: "hactl-debug-demo-20261123T052000Z.tar.gz".into(),
         bytes: 4_200,
         parts: vec![
@@ -267,7 +267,7 @@ fn a_bundle_says_what_is_in_it() {
             part("events.json", 3_500_000),
             part("members/m1/metrics.txt", 20_000),
         ],
-        missing: vec![crate::archive::MissingPart {
+        missing: vec![crate::local::archive::MissingPart {
             name: "members/m3/members.json".into(),
             why: "no member can be reached: 10.2.0.3:7201: connection refused".into(),
         }],
@@ -618,7 +618,7 @@ fn answers_to_orders() {
     let mut documents = documents();
     documents.nodes[1].probe.tcp = None;
     documents.nodes.push(configured_node(4));
-    let objects = supervisor::api::compare::compare(&fixture.state, &mut documents);
+    let objects = supervisor::api::views::compare::compare(&fixture.state, &mut documents);
     assert_eq!(documents.nodes.len(), 2);
     golden("apply", &applied(&ApplyResponse { objects, index: Some(index) }, &screen()));
 }
@@ -634,8 +634,8 @@ fn colours_are_for_terminals() {
 
 #[test]
 fn a_replay_shows_what_would_be_different_and_what_nobody_knows() {
-    use policies::flight::{Fact, FlightEntry, NodeFact, NodeProfile, NodeRole};
-    use policies::replay::{ReplayParams, in_order, replay};
+    use policies::detect::flight::{Fact, FlightEntry, NodeFact, NodeProfile, NodeRole};
+    use policies::query::replay::{ReplayParams, in_order, replay};
     let at = |at: u64, fact| FlightEntry { at: Wall(BEGIN + at), fact };
     let sign = |ms, node: &str, sign| at(ms, Fact::Node(name(node), sign));
     let tape = |member: u64| {

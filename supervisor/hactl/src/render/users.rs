@@ -2,7 +2,7 @@
 
 use super::{Screen, or_dash};
 use supervisor::api::UserLine;
-use supervisor::time;
+use supervisor::base::time;
 
 pub(crate) fn users(users: &[UserLine], screen: &Screen) -> String {
     let row = |UserLine { name, role, project, credential, until, by }: &UserLine| {

@@ -1,9 +1,9 @@
 //! `hactl webhook show` and `test`.
 
 use super::Screen;
-use policies::webhook::WebhookFormat;
+use policies::model::webhook::WebhookFormat;
 use supervisor::api::{TestWebhookResponse, WebhookLine, WebhookList};
-use supervisor::time;
+use supervisor::base::time;
 
 pub(crate) fn webhooks(webhooks: &WebhookList, screen: &Screen) -> String {
     let cluster = match &webhooks.cluster {

@@ -5,7 +5,7 @@
 
 use super::session::{self, WebSession};
 use crate::api::{ApiState, ErrorCode, Problem, TENANT_TOKEN};
-use crate::clock;
+use crate::base::clock;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -32,7 +32,7 @@ impl LeaderProxy {
             .tls_backend_preconfigured(tls)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
-            .dns_resolver(crate::names::Resolver)
+            .dns_resolver(crate::base::resolver::Resolver)
             .connect_timeout(CONNECT_TIME_MAX)
             .pool_idle_timeout(IDLE_MAX)
             .build()?;
@@ -69,7 +69,7 @@ impl LeaderProxy {
                     header::CONTENT_TYPE,
                     header::CONTENT_ENCODING,
                     header::CACHE_CONTROL,
-                    crate::api::CONSOLE_HOW,
+                    crate::api::CONSOLE_STATUS,
                 ];
                 let headers = copied
                     .into_iter()

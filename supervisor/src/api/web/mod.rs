@@ -3,15 +3,16 @@
 //! It is separate because the API's listener requests client certificates, which a browser would also present for cross-site requests.
 //! It serves no cluster data itself, and leaves authorization to the API.
 
-pub(super) mod door;
 mod forward;
 mod page;
 pub(super) mod session;
 pub(super) mod sign_in;
+pub(super) mod sign_in_tracker;
 
-use super::{ApiState, Problem, limit_time, origin};
-use crate::config::Home;
-use crate::tls::{self, Credentials, TlsError};
+use super::http::origin;
+use super::{ApiState, Problem, limit_time};
+use crate::base::config::Home;
+use crate::security::tls::{self, Credentials, TlsError};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::HeaderValue;

@@ -3,7 +3,7 @@
 //! Browsers revalidate them on every load, so an upgraded member never pairs an old page with a new API.
 
 use super::CSP;
-use crate::api::gzip;
+use crate::api::http::gzip;
 use axum::Router;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, header};

@@ -2,14 +2,16 @@
 //!
 //! Passwords, tokens and codes are never retained or logged here.
 
-use super::door::{AttemptSource, CODE_TTL};
 use super::session::{self, WebSession};
-use crate::api::change::JsonBody;
-use crate::api::proof::{ClientCredential, PresentedCredential};
-use crate::api::{ApiPeer, ApiState, ErrorCode, Problem, tenant};
-use crate::auth::{Caller, Role, Scope};
-use crate::seal::hex;
-use crate::{clock, tenants};
+use super::sign_in_tracker::{AttemptSource, CODE_TTL};
+use crate::api::http::credential::{ClientCredential, PresentedCredential};
+use crate::api::http::tenant;
+use crate::api::routes::change::JsonBody;
+use crate::api::{ApiPeer, ApiState, ErrorCode, Problem};
+use crate::base::clock;
+use crate::security::auth::{Caller, Role, Scope};
+use crate::security::seal::hex;
+use crate::security::tenants;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;

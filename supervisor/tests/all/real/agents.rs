@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use supervisor::api::ApplyRequest;
+use supervisor::base::config::{Config, Home};
 use supervisor::client::Client;
-use supervisor::config::{Config, Home};
 
 async fn shows(client: &Client, path: &str, words: &str) -> String {
     let deadline = Instant::now() + 3 * PATIENCE;
@@ -67,7 +67,7 @@ async fn operate(client: &Client) {
     apply(2, "plug = '7'", READ_WRITE).await.unwrap();
     let shown = shows(client, "/v1/nodes/n1", "\"confirmed\"").await;
     assert!(!shown.contains(READ_WRITE) && !shown.contains("sealed:v1"), "{shown}");
-    for same in [READ_WRITE, supervisor::seal::UNCHANGED] {
+    for same in [READ_WRITE, supervisor::security::seal::UNCHANGED] {
         assert_eq!(apply(1, "plug = '1'", same).await.unwrap()["index"], Value::Null);
     }
     order("/v1/arm").await;
@@ -87,7 +87,7 @@ async fn operate(client: &Client) {
 async fn the_right_outlet_proves_a_fence_and_one_that_does_not_exist_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path().join("m1"));
-    supervisor::init::init(&home, MemberId(1), "test", addresses(), jiff::Timestamp::now()).unwrap();
+    supervisor::setup::init::init(&home, MemberId(1), "test", addresses(), jiff::Timestamp::now()).unwrap();
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let member =
         async { supervisor::daemon::run(&home, Config::load(&home).unwrap(), stopped).await.unwrap() };

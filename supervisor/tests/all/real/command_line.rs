@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::process::Stdio;
-use supervisor::config::Home;
+use supervisor::base::config::Home;
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::sync::mpsc;
@@ -28,7 +28,7 @@ pub(super) async fn sh(dir: &Path, script: &str) -> Result<String, String> {
 pub(super) fn member_aged(days: i64) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let made = Timestamp::now() - (days * 24).hours();
-    supervisor::init::init(&Home::new(dir.path()), MemberId(1), "prod", addresses(), made).unwrap();
+    supervisor::setup::init::init(&Home::new(dir.path()), MemberId(1), "prod", addresses(), made).unwrap();
     dir
 }
 

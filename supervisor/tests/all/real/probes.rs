@@ -5,9 +5,9 @@ use crate::daemon::{PATIENCE, addresses};
 use policies::{MemberId, Probe, ProbeFault};
 use std::process::Command;
 use std::time::{Duration, Instant};
+use supervisor::base::config::{Config, Home};
 use supervisor::client::Client;
-use supervisor::config::{Config, Home};
-use supervisor::probe::{ProbePurpose, Prober, may_ping};
+use supervisor::detect::probe::{ProbePurpose, Prober, may_ping};
 
 /// Set in the process that runs in the member's namespace.
 const INSIDE: &str = "HA_TEST_INSIDE";
@@ -167,7 +167,8 @@ fn a_member_that_may_not_ping_says_so_beforehand_and_judges_a_dead_node() {
     in_network(WITHOUT_RAW_SOCKETS, async {
         let dir = tempfile::tempdir().unwrap();
         let home = Home::new(dir.path().join("m1"));
-        supervisor::init::init(&home, MemberId(1), "test", addresses(), jiff::Timestamp::now()).unwrap();
+        supervisor::setup::init::init(&home, MemberId(1), "test", addresses(), jiff::Timestamp::now())
+            .unwrap();
         let (stop, stopped) = tokio::sync::watch::channel(false);
         let operator = async {
             let client = Client::open(&home.hactl(), PATIENCE).unwrap();

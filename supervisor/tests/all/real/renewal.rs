@@ -7,10 +7,11 @@ use jiff::{Timestamp, ToSpan};
 use policies::MemberId;
 use serde_json::{Value, json};
 use std::time::Instant;
+use supervisor::base::clock;
+use supervisor::base::config::Home;
 use supervisor::client::Client;
-use supervisor::config::Home;
-use supervisor::expiry::Validity;
-use supervisor::{clock, init};
+use supervisor::security::expiry::Validity;
+use supervisor::setup::init;
 
 async fn until_renewed(member: &Client) {
     let (deadline, nine_years) = (Instant::now() + PATIENCE, clock::system().0 + 9 * 365 * 86_400_000);

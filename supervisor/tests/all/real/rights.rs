@@ -8,9 +8,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Instant;
+use supervisor::base::config::{Config, Home};
 use supervisor::client::Client;
-use supervisor::config::{Config, Home};
-use supervisor::init::Addresses;
+use supervisor::setup::init::Addresses;
 
 struct Invitee {
     home: Home,
@@ -172,7 +172,7 @@ async fn every_members_console_has_a_certificate_within_apples_rules() {
              < /dev/null > shown.pem; openssl x509 -in shown.pem -noout -ext extendedKeyUsage"
         );
         assert!(sh(home.dir(), &script).await.unwrap().contains("TLS Web Server Authentication"));
-        let shown = supervisor::expiry::Validity::read(home, "shown").unwrap();
+        let shown = supervisor::security::expiry::Validity::read(home, "shown").unwrap();
         assert!(shown.until.since(shown.from).0 <= 825 * 86_400_000, "{shown:?}");
     }
     for host in

@@ -3,19 +3,20 @@
 use super::command_line::{member_aged, sh};
 use super::recovery::{post, start};
 use crate::daemon::{Daemon, PATIENCE, addresses, one_member};
-use policies::access::{AccessChange, Credential, Role};
-use policies::problems::Severity;
-use policies::webhook::{Alert, WebhookChange};
+use policies::model::access::{AccessChange, Credential, Role};
+use policies::model::webhook::{Alert, WebhookChange};
+use policies::query::problems::Severity;
 use policies::{Command, LeaderEpoch, Level, MemberId, Proposal, Step, Wall};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::{Duration, Instant};
-use supervisor::backup::Backup;
+use supervisor::base::clock;
+use supervisor::base::config::Home;
 use supervisor::client::Client;
-use supervisor::config::Home;
-use supervisor::seal::Seal;
-use supervisor::{clock, init};
+use supervisor::security::seal::Seal;
+use supervisor::setup::backup::Backup;
+use supervisor::setup::init;
 use tokio::process::Child;
 
 /// Waits for what a member does every 15 s.

@@ -1,8 +1,8 @@
 //! A scripted leader: gives the order that a test sets, and keeps the reports.
 
 use crate::real::isolation::DEADLINE;
-use ha_agent::key::Key;
-use ha_agent::sealed::HOLDER;
+use ha_agent::protocol::key::Key;
+use ha_agent::protocol::sealed::HOLDER;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
@@ -31,7 +31,7 @@ struct State {
 pub(super) struct Call {
     stream: TcpStream,
     request: HolderRequest,
-    reply: ha_agent::sealed::Responder,
+    reply: ha_agent::protocol::sealed::Responder,
 }
 
 impl Call {

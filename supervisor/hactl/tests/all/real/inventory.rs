@@ -6,9 +6,9 @@ use crate::program::*;
 use policies::{Documents, Node, NodeId};
 use reqwest::Method;
 use supervisor::api::AmendRequest;
-use supervisor::api::answers::ApplyResponse;
-use supervisor::auth::{Role, create_token};
-use supervisor::seal::{Seal, Secret};
+use supervisor::api::views::responses::ApplyResponse;
+use supervisor::security::auth::{Role, create_token};
+use supervisor::security::seal::{Seal, Secret};
 
 fn node(daemon: &Daemon, name: &str) -> Node {
     daemon.store.read(|state| (*state.nodes[&name.parse::<NodeId>().unwrap()].node).clone())
@@ -104,7 +104,7 @@ async fn apply_takes_an_export_back_and_names_what_a_short_document_removes() {
     assert_eq!(password(&daemon, "n1"), "p-secret");
 
     let (token, _) =
-        create_token(&daemon.home.tokens(), "r", Role::Reader, supervisor::clock::wall()).unwrap();
+        create_token(&daemon.home.tokens(), "r", Role::Reader, supervisor::base::clock::wall()).unwrap();
     assert_eq!(run(&daemon, &["export", "--context", token_context(&daemon, &token).to_str().unwrap()]).0, 6);
     daemon.end().await;
 }

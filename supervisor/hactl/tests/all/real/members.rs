@@ -3,8 +3,8 @@
 use crate::daemon::*;
 use crate::program::*;
 use policies::MemberId;
-use supervisor::config::Home;
-use supervisor::init;
+use supervisor::base::config::Home;
+use supervisor::setup::init;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_address_changes_nothing_and_without_a_quorum_stale_data_is_marked() {

@@ -7,7 +7,7 @@ use nix::pty::openpty;
 use policies::*;
 use std::io::Write;
 use std::process::Stdio;
-use supervisor::clock;
+use supervisor::base::clock;
 
 pub(super) fn write(daemon: &Daemon, name: &str, text: &str) -> String {
     let path = daemon.home.dir().join(name);

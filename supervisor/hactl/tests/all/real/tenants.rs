@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use supervisor::clock;
+use supervisor::base::clock;
 use tokio::net::TcpListener;
 
 /// The body of a recorded answer of Keystone.

@@ -3,13 +3,13 @@
 use super::orders::{propose, raise};
 use crate::daemon::*;
 use crate::program::*;
-use policies::access::AccessChange;
+use policies::model::access::AccessChange;
 use policies::{Command, MemberId, Wall};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
-use supervisor::auth::{Role, create_token};
-use supervisor::pki::{self, IssuedCert};
+use supervisor::security::auth::{Role, create_token};
+use supervisor::security::pki::{self, IssuedCert};
 
 fn as_user(daemon: &Daemon, context: &Path, line: &str) -> (i32, String) {
     let args = Vec::from_iter(line.split(' '));
@@ -78,7 +78,7 @@ async fn a_token_s_expiry_is_reported_and_then_ends_its_access() {
             AccessChange::Set { name: "ci".parse().unwrap(), role: Role::Reader, until: Some(until) };
         propose(&daemon, Command::Access(change))
     };
-    ends(Wall(supervisor::clock::wall().0 + 86_400_000)).await;
+    ends(Wall(supervisor::base::clock::wall().0 + 86_400_000)).await;
     assert!(run(&daemon, &["status"]).1.contains("hactl user set ci --until"));
     assert!(
         daemon.client().get_text("/metrics").await.unwrap().contains("ha_user_expiry_timestamp_seconds{")

@@ -11,10 +11,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, ChildStdout, Stdio};
 use std::time::Instant;
-use supervisor::auth::{Role, create_token};
-use supervisor::clock;
-use supervisor::config::Home;
-use supervisor::init;
+use supervisor::base::clock;
+use supervisor::base::config::Home;
+use supervisor::security::auth::{Role, create_token};
+use supervisor::setup::init;
 
 pub(crate) const NODE: &str = "[[node]]\nname = \"n1\"\n[[node.fencing]]\ndriver = \"ipmi\"\naddress = \"127.0.0.1:623\"\n\
                     user = \"ha\"\npassword = \"calvin-secret\"\n";

@@ -6,7 +6,7 @@ use crate::program::*;
 use axum::http::{HeaderMap, StatusCode};
 use policies::Wall;
 use serde_json::{Value, json};
-use supervisor::auth::{Role, create_token};
+use supervisor::security::auth::{Role, create_token};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_admin_sets_the_webhook_and_nobody_sees_its_secrets() {

@@ -1,0 +1,139 @@
+//! What the system sees above the mirror: whole disks with partitions, so that GRUB, `efibootmgr` and `sfdisk` work.
+//!
+//! ```text
+//! ha-disk1, ha-disk2 ...     ha-data1p1 ...       partitions
+//! ha-disk                    ha-data1 ...         the system disk, with zeros for the guard's sectors; each further disk
+//! ```
+//!
+//! A kernel upgrade may put this program into a RAM disk using the hook of release 1a15dda, which adds neither `partx` nor `dm_zero`.
+//! The server must boot without them.
+
+use super::layout::label;
+use super::layout::{DATA, Disk, Layout, METADATA, Partition};
+use super::mapper::{self, DmTarget, UsedBy};
+use crate::disk::start::program;
+use crate::disk::{run, text};
+use std::io;
+use std::path::Path;
+use std::process::Command;
+
+const SYSTEM: &str = "ha-disk";
+const FURTHER: &str = "ha-data";
+/// The types of an MBR's extended partition, which only contains others.
+const EXTENDED: [&str; 3] = ["0x5", "0xf", "0x85"];
+
+pub(crate) struct ViewDevice {
+    name: String,
+    uuid: String,
+    table: Vec<DmTarget>,
+}
+
+impl ViewDevice {
+    /// Creates or updates the device, and returns its id.
+    pub(crate) fn load(&self) -> io::Result<String> {
+        mapper::set(&self.name, &self.table, UsedBy::System { uuid: &self.uuid })
+    }
+
+    /// Loads its table again. A partition keeps the size that an operator may have given it since.
+    pub(crate) fn reload(&self) -> io::Result<()> {
+        let used_by = UsedBy::System { uuid: &self.uuid };
+        match self.uuid.starts_with("part") {
+            true => mapper::linear_table(&self.name)?
+                .map_or(Ok(()), |target| mapper::set(&self.name, &[target], used_by).map(drop)),
+            false => self.load().map(drop),
+        }
+    }
+}
+
+/// Whether the block device with this sysfs directory is a mirrored disk or partition.
+pub(crate) fn is_mirrored(device: &Path) -> bool {
+    text(device.join("dm/name")).is_ok_and(|name| name.starts_with(SYSTEM) || name.starts_with(FURTHER))
+}
+
+/// `head` and `mirror` are device ids. `has_zero` says whether the kernel has the `zero` target.
+pub(crate) fn disks(layout: &Layout, head: &str, mirror: &str, has_zero: bool) -> Vec<ViewDevice> {
+    let mut end = layout.system().saturating_sub(DATA);
+    let table = vec![
+        // One stripe maps as `linear` does. GRUB would follow a first target that is linear, and take `head` for the disk
+        // (`grub_util_get_dm_node_linear_info`).
+        DmTarget { sectors: METADATA, kind: "striped", parameters: format!("1 8 {head} 0") },
+        DmTarget {
+            sectors: DATA - METADATA,
+            kind: if has_zero { "zero" } else { "error" },
+            parameters: String::new(),
+        },
+        DmTarget::linear(end, mirror, 0),
+    ];
+    let mut disks = vec![ViewDevice { name: SYSTEM.to_owned(), uuid: "HA-disk".to_owned(), table }];
+    for (number, sectors) in (1..).zip(&layout.further) {
+        let table = vec![DmTarget::linear(*sectors, mirror, end)];
+        disks.push(ViewDevice {
+            name: format!("{FURTHER}{number}"),
+            uuid: format!("HA-data{number}"),
+            table,
+        });
+        end += sectors;
+    }
+    disks
+}
+
+/// Reads the partition table of `disk`, which is loaded and has this id. `source` is the device with the system disk's table.
+pub(crate) fn partitions(disk: &ViewDevice, id: &str, source: &Disk) -> io::Result<Vec<ViewDevice>> {
+    let (node, is_system) = (mapper::node(id)?, disk.name == SYSTEM);
+    let found =
+        if program("partx").is_some() { read_table(&node, is_system)? } else { source.partitions()? };
+    // As kpartx and parted name them. GRUB and libblkid recognise a partition by such a UUID.
+    let device = |Partition { number, start, sectors }| ViewDevice {
+        name: format!("{}{}{number}", disk.name, if is_system { "" } else { "p" }),
+        uuid: format!("part{number}-{}", disk.uuid),
+        table: vec![DmTarget::linear(sectors, id, start)],
+    };
+    // A partition before `DATA` is a BIOS boot partition, which a UEFI machine does not use.
+    Ok(found.into_iter().filter(|it| !is_system || it.start >= DATA).map(device).collect())
+}
+
+fn read_table(node: &Path, is_system: bool) -> io::Result<Vec<Partition>> {
+    // partx fails in the same way for a disk that cannot be read and for one without a table.
+    label::read(node, 0..METADATA)?;
+    let columns = ["--show", "--noheadings", "--output", "NR,START,SECTORS,TYPE"];
+    let listed = match run(Command::new("partx").args(columns).arg(node).env("LC_ALL", "C")) {
+        Err(error) if !is_system && error.to_string().contains("failed to read partition table") => {
+            String::new()
+        }
+        listed => listed?,
+    };
+    Ok(listed.lines().filter_map(partition).collect())
+}
+
+fn partition(line: &str) -> Option<Partition> {
+    let mut words = line.split_whitespace();
+    let mut next = || words.next()?.parse().ok();
+    let partition = Partition { number: next()?, start: next()?, sectors: next()? };
+    Some(partition).filter(|it| it.sectors > 0 && !words.any(|kind| EXTENDED.contains(&kind)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn further_disks_follow_the_system_disk_in_the_mirror() {
+        let disks = disks(&Layout::new(10_000, vec![500, 300]), "1:0", "1:1", true);
+        let tables = Vec::from_iter(disks.iter().map(|it| (it.name.as_str(), it.table.last().unwrap())));
+        let linear = |sectors, start| DmTarget::linear(sectors, "1:1", start);
+        assert_eq!(
+            tables,
+            [
+                ("ha-disk", &linear(7952, 0)),
+                ("ha-data1", &linear(500, 7952)),
+                ("ha-data2", &linear(300, 8452))
+            ]
+        );
+    }
+
+    #[test]
+    fn an_extended_partition_gets_no_device() {
+        assert_eq!(partition(" 5  4096 99 0x83"), Some(Partition { number: 5, start: 4096, sectors: 99 }));
+        assert_eq!(partition(" 2  2048 9999 0x5"), None);
+    }
+}

@@ -1,0 +1,296 @@
+//! Finds the disks that a running system needs mirrored, or the reason why a spare could not start from their copy. Changes nothing.
+
+use crate::config::disk::DiskConfig;
+use crate::disk::device::layout::{DATA, DISKS_MAX, Disk};
+use crate::disk::device::stack::{self, SystemMount};
+use crate::disk::device::view;
+use crate::disk::entries;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+#[cfg(test)]
+mod tests;
+
+/// The first that is mounted decides which disk is the system disk: a spare's firmware must find the boot loader on it.
+const SYSTEM_MOUNTS: [&str; 4] = ["/boot/efi", "/efi", "/boot", "/"];
+/// Names below /dev that refer to the same device on a spare, as /dev/GROUP/VOLUME does.
+const STABLE_NAMES: [&str; 11] = [
+    "mapper/",
+    "md",
+    "disk/by-uuid/",
+    "disk/by-label/",
+    "disk/by-partuuid/",
+    "disk/by-partlabel/",
+    "disk/by-id/dm-",
+    "disk/by-id/md-",
+    "sr",
+    "cdrom",
+    "zram",
+];
+
+/// Runs a program and returns its output; `None` if it is not installed.
+type ProgramRunner<'a> = &'a dyn Fn(&[&str]) -> Option<Result<String, String>>;
+
+pub(crate) struct SystemInspector<'a> {
+    pub(crate) root: &'a Path,
+    pub(crate) run: ProgramRunner<'a>,
+    /// Whether the system already runs on the mirror.
+    pub(crate) is_guarded: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct DiskSelection {
+    /// The disks to mirror, system disk first. Empty if the mirror already has them.
+    pub(crate) disks: Vec<Disk>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl DiskSelection {
+    fn has(&self, device: &Path) -> bool {
+        view::is_mirrored(device) || self.disks.iter().any(|disk| disk.0 == device)
+    }
+
+    fn lacking(&self, device: &Path) -> BTreeSet<Disk> {
+        stack::lacking(device, &|it| self.has(it))
+    }
+
+    fn add(&mut self, device: &Path) {
+        self.disks.extend(self.lacking(device));
+    }
+}
+
+fn names<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
+    Vec::from_iter(disks.into_iter().map(|disk| disk.node().display().to_string())).join(" and ")
+}
+
+fn outside_the_mirror(point: &Path, disks: &BTreeSet<Disk>) -> String {
+    format!(
+        "{point:?} lies on {}, which a spare would lack; add it to `protect` or `expendable` in [disk]",
+        names(disks)
+    )
+}
+
+impl SystemInspector<'_> {
+    pub(crate) fn select_disks(&self, config: &DiskConfig) -> Result<DiskSelection, String> {
+        let mounts = stack::mounts(self.root, &self.read("proc/self/mountinfo"));
+        let mut selection = self.choose_disks(&mounts, config)?;
+        if self.is_guarded && !selection.disks.is_empty() {
+            return Err(format!(
+                "the system needs {}, which the running mirror lacks; let a RAID 1 finish its rebuild, or end the protection and enable it anew",
+                names(&selection.disks)
+            ));
+        }
+        self.check_disks(&selection.disks)?;
+        if let Some(SystemMount { point, device, .. }) =
+            stack::unprotected(&mounts, &|it| selection.has(it), &config.expendable).first()
+        {
+            return Err(match device {
+                Some(device) => outside_the_mirror(point, &selection.lacking(device)),
+                None => format!(
+                    "{point:?} is on Btrfs, ZFS or bcachefs, which cannot be mirrored; add it to `expendable` in [disk]"
+                ),
+            });
+        }
+        self.check_fstab(&mut selection, &config.expendable)?;
+        self.check_crypttab(&mut selection, &config.expendable)?;
+        match self
+            .read("proc/cmdline")
+            .split_whitespace()
+            .filter_map(|word| word.strip_prefix("root="))
+            .next_back()
+        {
+            Some(source) if !self.is_unstable(source) => Ok(selection),
+            Some(source) => Err(format!("the kernel's command line has root={source}; use root=UUID=...")),
+            None => Err("the kernel's command line names no root file system; add root=UUID=...".to_owned()),
+        }
+    }
+
+    fn choose_disks(&self, mounts: &[SystemMount], config: &DiskConfig) -> Result<DiskSelection, String> {
+        let mut selection = DiskSelection::default();
+        let mounted = |point: &Path| mounts.iter().rfind(|it| it.point == point);
+        let root = mounted(Path::new("/")).ok_or("/ is not a mount point")?;
+        if root.is_pooled() {
+            return Err("the root file system is Btrfs, ZFS or bcachefs; use ext4 or XFS".to_owned());
+        }
+        // In an image that is being built, the system disk is a loop device.
+        let image = root.device.as_deref().and_then(Path::parent).filter(|it| it.join("loop").exists());
+        selection.disks.extend(image.map(|it| Disk(it.to_owned())));
+        let is_local = root.device.as_ref().is_some_and(|it| !stack::lacking(it, &|_| false).is_empty());
+        if !(is_local || image.is_some() || self.is_guarded) {
+            return Err("the root file system is not on a local disk".to_owned());
+        }
+        for device in SYSTEM_MOUNTS.iter().filter_map(|point| mounted(Path::new(point))?.device.as_ref()) {
+            selection.add(device);
+        }
+        for point in &config.protect {
+            let device = mounted(point).and_then(|it| it.device.as_ref());
+            selection.add(device.ok_or_else(|| {
+                format!("`protect` names {point:?}, where no ext4, XFS or similar file system is mounted")
+            })?);
+        }
+        // LVM does not activate a group that lacks a physical volume.
+        let listed = (self.run)(&["pvs", "--noheadings", "--options", "vg_name,pv_name"])
+            .transpose()?
+            .unwrap_or_default();
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (group, volume) in listed.lines().filter_map(|line| line.trim().split_once(' ')) {
+            groups.entry(group).or_default().extend(self.device(volume.trim()));
+        }
+        loop {
+            let is_partly_mirrored = |volumes: &&Vec<PathBuf>| {
+                (1..volumes.len())
+                    .contains(&volumes.iter().filter(|it| selection.lacking(it).is_empty()).count())
+            };
+            let Some(volumes) = groups.values().find(is_partly_mirrored) else { return Ok(selection) };
+            volumes.iter().for_each(|volume| selection.add(volume));
+        }
+    }
+
+    fn check_disks(&self, disks: &[Disk]) -> Result<(), String> {
+        let [system, further @ ..] = disks else { return Ok(()) };
+        if disks.len() > DISKS_MAX {
+            return Err(format!("it needs {} disks, and a mirror takes {DISKS_MAX}", disks.len()));
+        }
+        if let Some(disk) = disks.iter().find(|disk| disk.is_removable()) {
+            return Err(format!(
+                "{} is a removable disk; move its data, or turn hot-plug off for its port in the firmware",
+                names([disk])
+            ));
+        }
+        if let Some(disk) = disks.iter().find(|disk| !disk.has_small_sectors()) {
+            return Err(format!("the sectors of {} are larger than 512 bytes", names([disk])));
+        }
+        if !system.has_partitions() || !entries(system.0.join("holders")).is_empty() {
+            return Err(format!(
+                "{} is used as a whole, as by firmware RAID, so it has no room for the mirror's metadata",
+                names([system])
+            ));
+        }
+        // Proxmox puts a BIOS boot partition there, which UEFI does not use.
+        let is_uefi = self.root.join("sys/firmware/efi").exists();
+        let partitions = system.partitions().map_err(|error| error.to_string())?;
+        if let Some(it) =
+            partitions.iter().find(|it| it.start < DATA && !(is_uefi && it.start + it.sectors <= DATA))
+        {
+            return Err(format!(
+                "partition {} of {} starts at sector {}, and the mirror needs the space before sector {DATA}",
+                it.number,
+                names([system]),
+                it.start
+            ));
+        }
+        let all =
+            Vec::from_iter(entries(self.root.join("sys/block")).into_iter().map(Disk).filter(Disk::is_local));
+        let is_unique = |disk: &Disk| {
+            disk.wwid().is_some() && all.iter().filter(|it| it.wwid() == disk.wwid()).count() == 1
+        };
+        further.iter().find(|disk| !is_unique(disk)).map_or(Ok(()), |disk| {
+            Err(format!(
+                "{} has no WWID or serial number of its own, so it could not be recognised at a start",
+                names([disk])
+            ))
+        })
+    }
+
+    fn check_fstab(&self, selection: &mut DiskSelection, expendable: &[PathBuf]) -> Result<(), String> {
+        for [source, point, kind, options] in self.table("etc/fstab") {
+            let (point, has_option) =
+                (stack::unescaped(&point), |name| options.split(',').any(|it| it == name));
+            let is_optional = has_option("nofail") || has_option("noauto");
+            let lacking = self.device(&source).map(|it| selection.lacking(&it)).unwrap_or_default();
+            if stack::is_expendable(&point, expendable) {
+                if !is_optional && !lacking.is_empty() {
+                    return Err(format!(
+                        "a spare would wait for {point:?} and not start; add `nofail` to it in /etc/fstab"
+                    ));
+                }
+            } else if self.is_unstable(&source) {
+                return Err(format!("/etc/fstab names {source:?}; use UUID= or LABEL= (see `lsblk -f`)"));
+            } else if kind == "swap" {
+                let warning = format!(
+                    "a spare lacks the swap space on {}, and waits 90 s for it; add `nofail` to it in /etc/fstab",
+                    names(&lacking)
+                );
+                selection.warnings.extend(Some(warning).filter(|_| !lacking.is_empty() && !is_optional));
+            } else if !lacking.is_empty() && !has_option("noauto") {
+                return Err(outside_the_mirror(&point, &lacking));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_crypttab(&self, selection: &mut DiskSelection, expendable: &[PathBuf]) -> Result<(), String> {
+        for [name, source, key, options] in self.table("etc/crypttab") {
+            let device = self.device(&source);
+            if device.as_ref().is_some_and(|it| !selection.lacking(it).is_empty()) {
+                continue;
+            }
+            if self.is_unstable(&source) {
+                return Err(format!("/etc/crypttab names {source:?}; use UUID= (see `lsblk -f`)"));
+            }
+            if !["", "none", "-"].contains(&key.as_str()) {
+                let is_random = key.ends_with("random");
+                if key.starts_with("/dev/") && !is_random
+                    || key.contains(':')
+                    || stack::is_expendable(Path::new(&key), expendable)
+                {
+                    return Err(format!(
+                        "a spare would lack {key:?}, the key of {name}; keep it on a mirrored disk, or use Tang"
+                    ));
+                }
+                continue;
+            }
+            // A binding may be recorded only in the header. If that is unreadable, assume a passphrase.
+            let node = device.map(|it| names([&Disk(it)])).unwrap_or_default();
+            let output_of = |command: &[&str]| (self.run)(command).and_then(Result::ok).unwrap_or_default();
+            let (header, clevis) = (
+                output_of(&["cryptsetup", "luksDump", &node]),
+                output_of(&["clevis", "luks", "list", "-d", &node]),
+            );
+            if clevis.lines().any(|binding| binding.contains("tang") && !binding.contains("tpm2")) {
+                continue;
+            }
+            if [options, header, clevis].iter().any(|it| it.contains("tpm2")) {
+                return Err(format!(
+                    "the key of {name} is bound to this machine's TPM, so a spare could not unlock it; use a key file or Tang"
+                ));
+            }
+            selection
+                .warnings
+                .push(format!("each failover waits for somebody to type the passphrase of {name}"));
+        }
+        Ok(())
+    }
+
+    fn read(&self, file: &str) -> String {
+        String::from_utf8_lossy(&std::fs::read(self.root.join(file)).unwrap_or_default()).into_owned()
+    }
+
+    /// The first four fields of each entry.
+    fn table(&self, file: &str) -> Vec<[String; 4]> {
+        let fields = |line: &str| {
+            let mut command = line.split_whitespace().take_while(|word| !word.starts_with('#')).fuse();
+            [(); 4].map(|()| command.next().unwrap_or_default().to_owned())
+        };
+        self.read(file).lines().map(fields).filter(|[first, ..]| !first.is_empty()).collect()
+    }
+
+    /// The sysfs directory of the device that fstab or crypttab calls `source`.
+    fn device(&self, source: &str) -> Option<PathBuf> {
+        let file = match source.split_once('=') {
+            Some((tag, value)) => format!("dev/disk/by-{}/{}", tag.to_lowercase(), value.trim_matches('"')),
+            None => format!("dev/{}", source.strip_prefix("/dev/")?),
+        };
+        let node = self.root.join(file).canonicalize().ok()?;
+        self.root.join("sys/class/block").join(node.file_name()?).canonicalize().ok()
+    }
+
+    /// Whether this name would bypass the mirror, and not exist on a spare.
+    fn is_unstable(&self, source: &str) -> bool {
+        let is_logical_volume = |name: &str| name.split('/').count() == 2;
+        let is_stable =
+            |name: &str| is_logical_volume(name) || STABLE_NAMES.iter().any(|it| name.starts_with(it));
+        source.strip_prefix("/dev/").is_some_and(|name| !is_stable(name))
+            && self.device(source).is_none_or(|it| !stack::lacking(&it, &|_| false).is_empty())
+    }
+}

@@ -1,0 +1,4 @@
+//! Sends heartbeats to the members.
+
+pub(crate) mod learner;
+pub mod sender;

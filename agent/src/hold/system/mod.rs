@@ -1,0 +1,8 @@
+//! The node's own system: programs, systemd, mounts and users.
+
+pub(crate) mod conditions;
+pub(crate) mod mounts;
+pub(crate) mod owners;
+pub mod program;
+pub(crate) mod systemd;
+pub(crate) mod unit_files;

@@ -1,0 +1,155 @@
+//! Reads the kernel's mount table, and what `/etc/fstab` would mount.
+
+use crate::hold::record::VolumeConnection;
+use crate::hold::storage::MountSource;
+use nix::sys::stat::makedev;
+use std::fs;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use vocabulary::MountPath;
+
+const MOUNTINFO: &str = "/proc/self/mountinfo";
+
+pub(crate) struct MountTable(Vec<MountEntry>);
+
+struct MountEntry {
+    device: u64,
+    path: String,
+    source: String,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum MountState {
+    Nothing,
+    Volume,
+    /// The uppermost mount has this other source.
+    Other {
+        source: String,
+        hides_volume: bool,
+    },
+}
+
+impl MountTable {
+    pub(crate) fn read() -> Result<MountTable, String> {
+        let bytes =
+            fs::read(MOUNTINFO).map_err(|error| format!("cannot read {MOUNTINFO}: {error}; mount /proc"))?;
+        Ok(MountTable::parse(&String::from_utf8_lossy(&bytes)))
+    }
+
+    /// proc_pid_mountinfo(5). A [`MountPath`] has no character that the kernel escapes.
+    fn parse(text: &str) -> MountTable {
+        let entry = |line: &str| {
+            let (left, right) = line.split_once(" - ")?;
+            let mut fields = left.split(' ');
+            let ((major, minor), path) = (fields.nth(2)?.split_once(':')?, fields.nth(1)?.to_owned());
+            let device = makedev(major.parse().ok()?, minor.parse().ok()?);
+            Some(MountEntry { device, path, source: right.split(' ').nth(1)?.to_owned() })
+        };
+        MountTable(text.lines().filter_map(entry).collect())
+    }
+
+    pub(crate) fn at(&self, path: &MountPath, volume: Option<&VolumeConnection>) -> MountState {
+        let is_volume = |entry: &MountEntry| volume.is_some_and(|it| entry.is_of(&it.source.what, it.device));
+        let mut entries = self.0.iter().rev().filter(|it| it.path == path.as_str());
+        match entries.next() {
+            None => MountState::Nothing,
+            Some(top) if is_volume(top) => MountState::Volume,
+            Some(top) => {
+                MountState::Other { source: top.source.clone(), hides_volume: entries.any(is_volume) }
+            }
+        }
+    }
+}
+
+impl MountEntry {
+    fn is_of(&self, what: &str, device: Option<u64>) -> bool {
+        match device {
+            // btrfs has a device number of its own.
+            Some(device) => {
+                self.device == device
+                    || self.source.starts_with("/dev/") && device_of(&self.source) == Some(device)
+            }
+            None => self.source.trim_end_matches('/') == what.trim_end_matches('/'),
+        }
+    }
+}
+
+fn device_of(path: &str) -> Option<u64> {
+    fs::metadata(path).ok().filter(|it| it.file_type().is_block_device()).map(|it| it.rdev())
+}
+
+pub(crate) fn connection(source: MountSource) -> Result<VolumeConnection, String> {
+    match device_of(&source.what).filter(|_| source.is_block) {
+        None if source.is_block => Err(format!("{} is not a block device; check `lsblk`", source.what)),
+        device => Ok(VolumeConnection { source, device }),
+    }
+}
+
+/// As `systemd-escape --path --suffix=mount`; see systemd.unit(5).
+pub(crate) fn unit_name(path: &MountPath) -> String {
+    let escape = |(at, sign): (usize, char)| match sign {
+        '/' => "-".to_owned(),
+        '.' if at > 0 => sign.to_string(),
+        _ if sign == '_' || sign.is_ascii_alphanumeric() => sign.to_string(),
+        _ => format!("\\x{:02x}", u32::from(sign)),
+    };
+    path.as_str().chars().skip(1).enumerate().map(escape).chain([".mount".to_owned()]).collect()
+}
+
+/// Returns a warning if a boot would mount the path without an order.
+pub(crate) fn mounted_at_boot(path: &MountPath) -> Option<String> {
+    let is_listed = is_in_fstab(&fs::read_to_string("/etc/fstab").ok()?, path);
+    is_listed
+        .then(|| format!("/etc/fstab mounts {path} at boot, even if another node holds it; remove that line"))
+}
+
+fn is_in_fstab(fstab: &str, path: &MountPath) -> bool {
+    fstab.lines().any(|line| match Vec::from_iter(line.split_whitespace()).as_slice() {
+        [source, point, rest @ ..]
+            if !source.starts_with('#') && point.trim_end_matches('/') == path.as_str() =>
+        {
+            let has = |option| rest.get(1).is_some_and(|options| options.split(',').any(|it| it == option));
+            !has("noauto") || has("x-systemd.automount")
+        }
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn path(text: &str) -> MountPath {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn a_mount_unit_is_named_as_systemd_expects() {
+        assert_eq!(unit_name(&path("/.srv/a-b/c.d_e@+")), "\\x2esrv-a\\x2db-c.d_e\\x40\\x2b.mount");
+    }
+
+    #[test]
+    fn a_mount_is_known_by_its_device_or_its_export() {
+        let table = MountTable::parse(
+            "36 35 7:3 / /a rw shared:1 - ext4 /dev/gone rw\n37 35 0:50 / /b rw - nfs4 nas:/x/ rw\n",
+        );
+        let [disk, export] = table.0.as_slice() else { panic!() };
+        assert!(
+            disk.is_of("/dev/other", Some(makedev(7, 3))) && !disk.is_of("/dev/gone", Some(makedev(7, 4)))
+        );
+        assert!(export.is_of("nas:/x", None) && !export.is_of("nas:/y", None));
+        assert_eq!(table.at(&path("/c"), None), MountState::Nothing);
+    }
+
+    #[test]
+    fn only_an_fstab_line_that_mounts_by_itself_counts() {
+        for (line, counts) in [
+            ("/dev/sdb /srv/ ext4 defaults 0 0", true),
+            ("/dev/sdb\t/srv ext4 noauto,x-systemd.automount", true),
+            ("/dev/sdb /srv ext4 ro,noauto", false),
+            ("#/dev/sdb /srv ext4 defaults", false),
+            ("/dev/sdb /srv2 ext4 defaults", false),
+        ] {
+            assert_eq!(is_in_fstab(line, &path("/srv")), counts, "{line}");
+        }
+    }
+}

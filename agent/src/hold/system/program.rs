@@ -1,0 +1,204 @@
+//! Runs the system's programs with a time limit. Messages never repeat the arguments, which may hold secrets.
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
+use std::ffi::OsStr;
+use std::io::{self, Read};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// The limit for a program that only talks to the kernel. It is reached only on a node that is in trouble.
+pub const LOCAL_MAX: Duration = Duration::from_secs(10);
+/// Bytes kept of each output. `ip -j -d address` prints about 1 kB for each interface.
+const OUTPUT_MAX: u64 = 8 << 20;
+/// Maximum characters of a program's error output in a message, which must fit into a report together with the advice.
+const ERROR_TEXT_MAX: usize = 160;
+
+/// The standard output of a program that has succeeded within `limit`.
+pub fn run(
+    program: &str,
+    args: impl IntoIterator<Item = impl AsRef<OsStr>>,
+    limit: Duration,
+) -> Result<String, String> {
+    output(program, args, limit)?.success()
+}
+
+/// The exit status and output of a finished program.
+#[derive(Debug)]
+pub struct ProcessOutput {
+    program: String,
+    status: ExitStatus,
+    pub stdout: String,
+    pub stderr: String,
+}
+
+impl ProcessOutput {
+    /// `None` if a signal ended it.
+    pub fn code(&self) -> Option<i32> {
+        self.status.code()
+    }
+
+    /// The standard output, or the program's error message on one line.
+    pub fn success(self) -> Result<String, String> {
+        if self.status.success() { Ok(self.stdout) } else { Err(self.error_message()) }
+    }
+
+    pub fn error_message(&self) -> String {
+        let text = if self.stderr.trim().is_empty() { &self.stdout } else { &self.stderr };
+        let words = text.split(|it: char| it.is_whitespace() || it.is_control()).filter(|it| !it.is_empty());
+        let line = String::from_iter(Vec::from_iter(words).join(" ").chars().take(ERROR_TEXT_MAX));
+        let failed = format!("{} failed ({})", self.program, self.status);
+        if line.is_empty() { failed } else { format!("{failed}: {line}") }
+    }
+}
+
+/// Like [`run`], for callers that interpret the exit status themselves.
+pub fn output(
+    program: &str,
+    args: impl IntoIterator<Item = impl AsRef<OsStr>>,
+    limit: Duration,
+) -> Result<ProcessOutput, String> {
+    let cannot = |error: io::Error| match error.kind() {
+        io::ErrorKind::NotFound => not_installed(program),
+        _ => format!("cannot run {program}: {error}"),
+    };
+    let (stdout, to_stdout) = Capture::start().map_err(cannot)?;
+    let (stderr, to_stderr) = Capture::start().map_err(cannot)?;
+    let mut command = Command::new(program);
+    command.args(args).env("LC_ALL", "C").process_group(0);
+    let child = command.stdin(Stdio::null()).stdout(to_stdout).stderr(to_stderr).spawn().map_err(cannot)?;
+    let Some(status) = wait(child, limit).map_err(cannot)? else {
+        return Err(format!("{program} did not finish in {limit:?} and was killed; see `journalctl -k`"));
+    };
+    let (stdout, stderr) = (stdout.finish().map_err(cannot)?, stderr.finish().map_err(cannot)?);
+    Ok(ProcessOutput { program: program.to_owned(), status, stdout, stderr })
+}
+
+/// `None` after `limit`. The child's process group is then killed, but not waited for: it may be stuck in the kernel.
+fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
+    let pid = Pid::from_raw(child.id().cast_signed());
+    let (ended, has_ended) = mpsc::channel();
+    // WNOWAIT keeps the pid reserved, so the signal cannot hit an unrelated process.
+    let watch = move || waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
+    let watcher = thread::Builder::new().spawn(move || {
+        while watch() == Err(Errno::EINTR) {}
+        ended.send(())
+    });
+    if watcher.is_ok() && has_ended.recv_timeout(limit).is_ok() {
+        return child.wait().map(Some);
+    }
+    killpg(pid, Signal::SIGKILL)?;
+    thread::Builder::new().spawn(move || child.wait())?;
+    watcher.map(|_| None)
+}
+
+/// Captures one output stream of a child. Unlike a pipe, a socket can be shut down while a daemon that the child started keeps it open.
+struct Capture {
+    socket: UnixStream,
+    reader: Option<JoinHandle<io::Result<Vec<u8>>>>,
+}
+
+impl Capture {
+    fn start() -> io::Result<(Capture, OwnedFd)> {
+        let (socket, other_end) = UnixStream::pair()?;
+        let mut source = socket.try_clone()?;
+        let reader = thread::Builder::new().spawn(move || {
+            let mut bytes = Vec::new();
+            source.by_ref().take(OUTPUT_MAX).read_to_end(&mut bytes)?;
+            match io::copy(&mut source, &mut io::sink())? {
+                0 => Ok(bytes),
+                _ => Err(io::Error::other(format!("it printed more than {} MiB", OUTPUT_MAX >> 20))),
+            }
+        })?;
+        Ok((Capture { socket, reader: Some(reader) }, other_end.into()))
+    }
+
+    fn finish(mut self) -> io::Result<String> {
+        self.socket.shutdown(Shutdown::Read)?;
+        let bytes = self.reader.take().and_then(|it| it.join().ok());
+        Ok(String::from_utf8_lossy(&bytes.ok_or_else(|| io::Error::other("its output was lost"))??).into())
+    }
+}
+
+impl Drop for Capture {
+    fn drop(&mut self) {
+        // Ends the reader. This cannot fail on a socket pair.
+        self.socket.shutdown(Shutdown::Read).ok();
+    }
+}
+
+/// Returns installation advice if `program` is not on the `PATH`.
+pub fn missing(program: &str) -> Option<String> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_there = std::env::split_paths(&path).any(|directory| directory.join(program).is_file());
+    (!is_there).then(|| not_installed(program))
+}
+
+fn not_installed(program: &str) -> String {
+    let package = match program {
+        "ip" => "iproute2 (RHEL: iproute)",
+        "iscsiadm" => "open-iscsi (RHEL: iscsi-initiator-utils)",
+        "nvme" => "nvme-cli",
+        "mount.nfs" => "nfs-common (RHEL: nfs-utils)",
+        "multipath" => "multipath-tools (RHEL: device-mapper-multipath)",
+        "e2fsck" | "dumpe2fs" => "e2fsprogs",
+        "blkid" | "blockdev" => "util-linux",
+        "modprobe" => "kmod",
+        _ => "it",
+    };
+    format!("{program} is not installed; install {package}")
+}
+
+/// Loads a kernel module, unless the file `evidence` shows that the kernel has it.
+pub(crate) fn load_module(module: &str, evidence: &str) -> Result<(), String> {
+    if Path::new(evidence).exists() {
+        return Ok(());
+    }
+    let loaded = run("modprobe", [module], LOCAL_MAX).map(drop);
+    loaded.map_err(|reason| format!("the kernel lacks {module}; install its modules ({reason})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Instant;
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn a_failure_has_the_complaint_on_one_line_and_no_argument() {
+        assert_eq!(run("sh", ["-c", "echo out; echo noise >&2"], LONG).unwrap(), "out\n");
+        let reason = run("sh", ["-c", "printf 'no\\n\\033such\\n' >&2; exit 3", "s3cret"], LONG).unwrap_err();
+        assert_eq!(reason, "sh failed (exit status: 3): no such");
+        assert_eq!(run("no-such-program", ["a"], LONG).unwrap_err(), missing("no-such-program").unwrap());
+        assert_eq!(missing("sh"), None);
+    }
+
+    #[test]
+    fn a_program_that_does_not_end_is_killed() {
+        let began = Instant::now();
+        let reason = run("sh", ["-c", "sleep 600; true"], Duration::from_millis(50)).unwrap_err();
+        assert!(reason.contains("did not finish") && began.elapsed() < LONG, "{reason}");
+    }
+
+    #[test]
+    fn a_daemon_that_keeps_the_output_open_is_not_waited_for() {
+        let pid = run("sh", ["-c", "sleep 600 & echo $!"], LONG).unwrap();
+        nix::sys::signal::kill(Pid::from_raw(pid.trim().parse().unwrap()), Signal::SIGKILL).unwrap();
+    }
+
+    #[test]
+    fn output_is_whole_or_an_error() {
+        assert_eq!(run("head", ["-c", "1000000", "/dev/zero"], LONG).unwrap().len(), 1_000_000);
+        assert!(run("head", ["-c", "9000000", "/dev/zero"], LONG).unwrap_err().contains("more than 8 MiB"));
+    }
+}

@@ -1,0 +1,179 @@
+//! The unit files and drop-ins that the holder gives systemd.
+//!
+//! A *guard* in `/etc` lets an allowed unit start only with the holder's permit, which a reboot erases. The files in `/run` tie an
+//! instance's units to its mounts. A spare loads them beforehand, because a reload would slow the take-over down.
+
+use super::{mounts, systemd};
+use crate::hold::run_dir::{self, device_link, permit_file};
+use crate::hold::units_and_check;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use vocabulary::{Service, ServiceMount, UnitName, VolumeSource, VolumeUrl};
+
+const PERSISTENT: &str = "/etc/systemd/system";
+const RUNTIME: &str = "/run/systemd/system";
+pub(crate) const GUARD: &str = "50-ha-agent-guard.conf";
+const BINDING: &str = "51-ha-agent-mounts.conf";
+/// Marks the mount units that the holder has written.
+const HEADER: &str = "# Written by `ha-agent hold`, which overwrites changes.\n";
+const NFS_PORT: u16 = 2049;
+
+/// Contents by path.
+pub(crate) type Files = BTreeMap<PathBuf, String>;
+
+fn drop_in(dir: &str, unit: &str, name: &str) -> PathBuf {
+    Path::new(dir).join(format!("{unit}.d")).join(name)
+}
+
+pub(crate) fn has_guards() -> Result<bool, String> {
+    Ok(!present(PERSISTENT, GUARD)?.is_empty())
+}
+
+/// Guards these units and no others.
+pub(crate) fn set_guards(run_dir: &Path, units: &[UnitName]) -> Result<(), String> {
+    let guard = |unit: &UnitName| {
+        let text = format!(
+            "{HEADER}# The cluster starts this unit on the node that holds its instance. To start it yourself, remove it from\n\
+             # [hold] in agent.toml.\n[Unit]\nAssertPathExists={}\n",
+            permit_file(run_dir, unit.as_str()).display()
+        );
+        (drop_in(PERSISTENT, unit.as_str(), GUARD), text)
+    };
+    replace(run_dir, &present(PERSISTENT, GUARD)?, &units.iter().map(guard).collect())
+}
+
+/// The mount units of a service, and the drop-ins of its units.
+pub(crate) fn of_service(run_dir: &Path, service: &Service) -> Files {
+    let mount_units = Vec::from_iter(service.mounts.iter().map(|it| mounts::unit_name(&it.mount.path)));
+    let mut files = Files::new();
+    for (name, mount) in mount_units.iter().zip(&service.mounts) {
+        files.insert(Path::new(RUNTIME).join(name), mount_unit(run_dir, name, mount));
+    }
+    for unit in units_and_check(service) {
+        let mut lines = String::new();
+        if !mount_units.is_empty() {
+            lines += &format!("BindsTo={0}\nAfter={0}\n", mount_units.join(" "));
+        }
+        if !service.units.contains(unit) {
+            // A check runs every few seconds: systemd must neither limit that, nor log each run.
+            lines += "StartLimitIntervalSec=0\n[Service]\nLogLevelMax=notice\nSyslogLevel=notice\n";
+        }
+        if !lines.is_empty() {
+            files.insert(drop_in(RUNTIME, unit.as_str(), BINDING), format!("{HEADER}[Unit]\n{lines}"));
+        }
+    }
+    files
+}
+
+/// `_netdev` and `After=` make a shutdown unmount it while the network and the storage's daemons are still there.
+fn mount_unit(run_dir: &Path, name: &str, wanted: &ServiceMount) -> String {
+    let ServiceMount { mount, source, .. } = wanted;
+    let mut options = Vec::from_iter(mount.options.iter().map(ToString::to_string));
+    let mut file_system = mount.file_system.as_ref().map(|it| it.as_str());
+    let url = match source {
+        VolumeSource::Shared(volume) => volume.url.as_ref(),
+        VolumeSource::Provider => None,
+    };
+    let what = match url {
+        Some(VolumeUrl::Nfs { host, port, path }) => {
+            file_system.get_or_insert("nfs");
+            options.extend((*port != NFS_PORT).then(|| format!("port={port}")));
+            if host.contains(':') { format!("[{host}]:{path}") } else { format!("{host}:{path}") }
+        }
+        Some(VolumeUrl::Iscsi { .. } | VolumeUrl::NvmeTcp { .. }) | None => {
+            device_link(run_dir, name).display().to_string()
+        }
+    };
+    // Last, so that no other option overrides them.
+    options.push("nosuid,nodev,_netdev".to_owned());
+    format!(
+        "{HEADER}[Unit]\nAssertPathExists={}\n\
+         After=iscsid.service iscsi.service open-iscsi.service iscsi-shutdown.service multipathd.service\n\
+         [Mount]\nWhat={what}\nWhere={}\nType={}\nOptions={}\nTimeoutSec=10min\n",
+        permit_file(run_dir, name).display(),
+        mount.path,
+        file_system.unwrap_or_default(),
+        options.join(","),
+    )
+}
+
+/// Makes these the holder's only files in `/run`.
+pub(crate) fn set_runtime(run_dir: &Path, files: &Files) -> Result<(), String> {
+    replace(run_dir, &present(RUNTIME, BINDING)?, files)
+}
+
+/// Removes the holder's files in `/run` other than these, and writes none.
+pub(crate) fn keep_runtime(run_dir: &Path, files: &Files) -> Result<(), String> {
+    let mut surplus = present(RUNTIME, BINDING)?;
+    surplus.retain(|file| !files.contains_key(file));
+    replace(run_dir, &surplus, &Files::new())
+}
+
+/// Like [`set_runtime`], but to save a reload it leaves files of other instances, unless they are for a `related` unit.
+pub(crate) fn ensure_runtime(run_dir: &Path, files: &Files, related: &[String]) -> Result<(), String> {
+    let is_related = |file: &PathBuf| {
+        related
+            .iter()
+            .any(|unit| *file == drop_in(RUNTIME, unit, BINDING) || *file == Path::new(RUNTIME).join(unit))
+    };
+    let mut old = present(RUNTIME, BINDING)?;
+    if files.iter().all(|(file, text)| run_dir::has_content(file, text)) {
+        old.retain(is_related);
+    }
+    replace(run_dir, &old, files)
+}
+
+/// Finds an administrator's mount unit with this name, which systemd would prefer to the holder's.
+pub(crate) fn foreign_mount_unit(name: &str) -> Option<PathBuf> {
+    let files = [PERSISTENT, RUNTIME].map(|dir| Path::new(dir).join(name));
+    files.into_iter().find(|file| file.symlink_metadata().is_ok() && !is_own(file))
+}
+
+fn is_own(file: &Path) -> bool {
+    std::fs::read_to_string(file).is_ok_and(|text| text.starts_with(HEADER))
+}
+
+/// The holder's drop-ins of this name, and its mount units.
+fn present(dir: &str, drop_in: &str) -> Result<Vec<PathBuf>, String> {
+    let own = |entry: PathBuf| match entry.extension()?.to_str()? {
+        "d" => Some(entry.join(drop_in)).filter(|file| file.exists()),
+        "mount" if dir == RUNTIME && is_own(&entry) => Some(entry),
+        _ => None,
+    };
+    Ok(run_dir::entries(Path::new(dir))?.into_iter().filter_map(own).collect())
+}
+
+fn replace(run_dir: &Path, old: &[PathBuf], new: &Files) -> Result<(), String> {
+    // This marker file survives if the holder is killed between a change and the reload.
+    let needs_reload = run_dir.join("needs-reload");
+    for file in old.iter().filter(|file| !new.contains_key(*file)) {
+        run_dir::update(&needs_reload, "", 0o644)?;
+        run_dir::remove(file)?;
+    }
+    for (file, text) in new.iter().filter(|(file, text)| !run_dir::has_content(file, text)) {
+        run_dir::update(&needs_reload, "", 0o644)?;
+        run_dir::update(file, text, 0o644)?;
+    }
+    if needs_reload.exists() {
+        systemd::reload()?;
+        run_dir::remove(&needs_reload)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_nfs_export_is_mounted_by_its_address() {
+        let mount = serde_json::json!({
+            "mount": { "volume": "files", "path": "/srv/a-b", "options": "vers=4.2" },
+            "provider": "nas",
+            "source": { "shared": { "url": "nfs://[2001:db8::1]:2050/tank" } },
+        });
+        let text = mount_unit(Path::new("/run/ha"), "x.mount", &serde_json::from_value(mount).unwrap());
+        let expected = "What=[2001:db8::1]:/tank\nWhere=/srv/a-b\nType=nfs\nOptions=vers=4.2,port=2050,nosuid,nodev,_netdev\n";
+        assert!(text.contains(expected), "{text}");
+    }
+}

@@ -1,0 +1,125 @@
+//! Authenticated requests from a node to a member, over plain HTTP.
+//!
+//! Both bodies are a random nonce and JSON, sealed by XChaCha20-Poly1305 under a key derived from the node's. A response also
+//! authenticates the request's nonce, so a replayed response is never accepted. Each protocol must make a replayed request harmless.
+
+use crate::protocol::key::Key;
+use chacha20poly1305::aead::{Aead, OsRng, Payload};
+use chacha20poly1305::{AeadCore, KeyInit, XChaCha20Poly1305, XNonce};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::io;
+use std::time::Duration;
+
+/// One protocol. Each direction of each protocol has its own key.
+#[derive(Clone, Copy, Debug)]
+pub struct SealedChannel {
+    requests: &'static str,
+    responses: &'static str,
+    /// Maximum size of a request or response body.
+    pub bytes_max: usize,
+}
+
+/// The guard of a local disk, by `POST /boot/disk/NODE` at the boot service.
+pub const DISKS: SealedChannel = SealedChannel {
+    requests: "ha-agent questions about disks version 1",
+    responses: "ha-agent answers about disks version 1",
+    bytes_max: 16 << 10,
+};
+
+/// The holder, by `POST /hold/NODE` at the TCP port with the number of the member's heartbeat port.
+pub const HOLDER: SealedChannel = SealedChannel {
+    requests: "ha-agent holder requests version 1",
+    responses: "ha-agent holder answers version 1",
+    bytes_max: 1 << 20,
+};
+
+/// Seals the response to one request.
+pub struct Responder {
+    context: &'static str,
+    nonce: XNonce,
+    key: Key,
+}
+
+impl SealedChannel {
+    /// Sends one request, and waits up to `limit` for the response.
+    ///
+    /// # Errors
+    /// No authentic response arrived.
+    pub fn call<T: DeserializeOwned>(
+        &self,
+        http: &ureq::Agent,
+        url: &str,
+        key: &Key,
+        request: &impl Serialize,
+        limit: Duration,
+    ) -> Result<T, Box<dyn std::error::Error>> {
+        let (nonce, body) = seal(self.requests, key, &[], request)?;
+        let request = http.post(url).config().proxy(None).timeout_recv_response(None);
+        let mut response = request.timeout_global(Some(limit)).build().send(body.as_slice())?;
+        let body = response.body_mut().with_config().limit(self.bytes_max as u64).read_to_vec()?;
+        Ok(match response.status().as_u16() {
+            200 => open(self.responses, key, &nonce, &body).ok_or("its answer is not authentic")?.1,
+            400 => return Err("it refuses this node's agent key".into()),
+            503 => return Err("not the leader".into()),
+            other => return Err(format!("HTTP status {other}").into()),
+        })
+    }
+
+    /// The request, if it was made with this key.
+    pub fn read_request<T: DeserializeOwned>(&self, body: &[u8], key: Key) -> Option<(T, Responder)> {
+        let (nonce, request) = open(self.requests, &key, &[], body)?;
+        Some((request, Responder { context: self.responses, nonce, key }))
+    }
+}
+
+impl Responder {
+    /// # Errors
+    /// The response cannot be encoded as JSON.
+    pub fn respond(self, response: &impl Serialize) -> io::Result<Vec<u8>> {
+        seal(self.context, &self.key, &self.nonce, response).map(|(_, body)| body)
+    }
+}
+
+fn cipher(context: &str, key: &Key) -> XChaCha20Poly1305 {
+    XChaCha20Poly1305::new(&blake3::derive_key(context, key.bytes()).into())
+}
+
+fn seal(context: &str, key: &Key, aad: &[u8], value: &impl Serialize) -> io::Result<(XNonce, Vec<u8>)> {
+    let (nonce, json) = (XChaCha20Poly1305::generate_nonce(OsRng), serde_json::to_vec(value)?);
+    let sealed = cipher(context, key).encrypt(&nonce, Payload { msg: &json, aad });
+    Ok((nonce, [&nonce[..], &sealed.map_err(|_| io::Error::other("too long to encrypt"))?].concat()))
+}
+
+fn open<T: DeserializeOwned>(context: &str, key: &Key, aad: &[u8], body: &[u8]) -> Option<(XNonce, T)> {
+    let (nonce, msg) = body.split_first_chunk::<24>()?;
+    let nonce = XNonce::from(*nonce);
+    let json = cipher(context, key).decrypt(&nonce, Payload { msg, aad }).ok()?;
+    Some((nonce, serde_json::from_slice(&json).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn only_the_whole_answer_to_this_request_is_read(bit in 0_usize..48 * 8, other in any::<Vec<u8>>()) {
+            let (key, other_key) = (Key::new([7; 32]), Key::new([8; 32]));
+            let new_request = || seal(DISKS.requests, &key, &[], &"login").unwrap();
+            let read = |channel: SealedChannel, body: &[u8]| channel.read_request::<String>(body, key.clone());
+            let ((nonce, request), (later, _)) = (new_request(), new_request());
+            let mut body = read(DISKS, &request).unwrap().1.respond(&"a secret").unwrap();
+            prop_assert!(!body.windows(6).any(|it| it == b"secret"));
+            let open_response = |key, nonce: XNonce, body: &[u8]| Some(open::<String>(DISKS.responses, key, &nonce, body)?.1);
+            prop_assert_eq!(open_response(&key, nonce, &body), Some("a secret".to_owned()));
+            prop_assert_eq!(open_response(&key, later, &body), None);
+            prop_assert_eq!(open_response(&other_key, nonce, &body), None);
+            body[bit / 8] ^= 1 << (bit % 8);
+            prop_assert_eq!(open_response(&key, nonce, &body), None);
+            prop_assert!(read(DISKS, &other).is_none());
+            prop_assert!(read(HOLDER, &request).is_none());
+        }
+    }
+}

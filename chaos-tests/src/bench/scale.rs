@@ -1,0 +1,266 @@
+//! The cost of many nodes for three real members: time to apply and to judge them, CPU and memory.
+//!
+//! Why it exists: the same load can be put on two builds, to compare them.
+//! What it never does: arm the cluster; it measures up to the verdict.
+
+use super::fleet::EmulatedFleet;
+use crate::demo::{HarnessError, WorkDir};
+use crate::harness::cluster::Cluster;
+use crate::harness::environment::RigEnvironment;
+use crate::harness::error::system;
+use crate::harness::process::{ProcessSpawner, end_all};
+use crate::harness::rig::keep;
+use crate::harness::table::{say, seconds, spread};
+use crate::harness::wait::{WaitStatus, until_every};
+use nix::time::ClockId;
+use nix::unistd::Pid;
+use policies::{MemberId, Verdict, Wall, causes};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use supervisor::api::views::responses::{EventList, NodeDetail, NodeLine};
+use supervisor::client::Client;
+
+/// Longest wait for verdicts or power readings.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+/// Longest wait for one response; an overloaded member may never send it.
+const QUERY_MAX: Duration = Duration::from_secs(30);
+/// Two rounds of power readings.
+const REST: Duration = Duration::from_secs(20);
+const VERDICTS: usize = 5;
+/// Longer heartbeat delays are reported. From 250 ms on, policy `quick` suspects healthy nodes.
+const LAG_MAX: Duration = Duration::from_millis(100);
+const AUDIT: &str = "ha_audit_differences_total";
+
+struct Member {
+    id: MemberId,
+    pid: u32,
+    client: Arc<Client>,
+}
+
+struct Bench {
+    cluster: Cluster,
+    members: Vec<Member>,
+    crowd: EmulatedFleet,
+}
+
+/// Measures a cluster with this many nodes, and prints each figure as soon as it is known.
+///
+/// # Errors
+/// [`HarnessError`] of the first step that fails or times out.
+pub async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), HarnessError> {
+    let RigEnvironment { mut seats, before_run, .. } = RigEnvironment::loopback()?;
+    // The demo's debug logging would distort the figures.
+    seats.values_mut().for_each(|seat| seat.around.environment.clear());
+    let heartbeats = seats.values().map(|seat| seat.heartbeat).collect();
+    let (program, dir) = (home.program("ha-supervisord"), home.dir());
+    say(&format!("{nodes} nodes, disarmed, {}; logs in {}", program.display(), dir.display()))?;
+    let cluster =
+        Cluster::start(home, dir, &ProcessSpawner::new(home.program("rack"))?, seats, before_run).await?;
+    let mut members = vec![];
+    let clients = cluster.clients()?.into_iter().flat_map(|client| client.each(QUERY_MAX)).map(Arc::new);
+    for (id, client) in cluster.logs().into_keys().zip(clients) {
+        let pid = cluster.pid(id).ok_or_else(|| HarnessError::Unexpected(format!("{id} has exited")))?;
+        row(&format!("pid, {id}"), &pid.to_string())?;
+        members.push(Member { id, pid, client });
+    }
+    let mut bench = Bench { cluster, members, crowd: EmulatedFleet::start(nodes, heartbeats).await? };
+    let began = crate::harness::clock::now();
+    let measured = bench.measure(dir).await;
+    // These figures also help to explain a failure.
+    let totals = bench.totals(began).await;
+    let ended = end_all(bench.cluster.into_processes().collect(), Duration::from_secs(5)).await;
+    measured.and(totals).and(ended)
+}
+
+impl Bench {
+    async fn measure(&mut self, dir: &Path) -> Result<(), HarnessError> {
+        let (file, nodes, active) = (dir.join("inventory.toml"), self.crowd.nodes, self.crowd.active);
+        keep(&file, &self.crowd.inventory)?;
+        let power_only = ["fencing.power_alone=true", "fencing.isolation_alone=never"];
+        let set = ["policy", "set", "quick", "--reason", "benchmark"];
+        self.cluster.hactl(set.into_iter().chain(power_only)).await?;
+        let began = Instant::now();
+        self.cluster.hactl(["apply", "-f", &file.to_string_lossy()]).await?;
+        self.step("hactl apply", &format!("{} s", seconds(began.elapsed())))?;
+
+        let applied = Instant::now();
+        self.count("active nodes healthy", active, applied, |node| node.verdict == Verdict::Healthy).await?;
+        let answers = |node: &NodeLine| matches!(node.power.as_deref(), Some("on" | "off"));
+        self.count("BMCs answering", nodes, applied, answers).await?;
+        self.rest().await?;
+
+        let began = Instant::now();
+        // It fails if any node needs attention. Detection is still worth measuring then.
+        let status = self.cluster.hactl(["status"]).await.map(drop);
+        let failed = if status.is_ok() { "" } else { ", failed" };
+        self.step("hactl status", &format!("{} s{failed}", seconds(began.elapsed())))?;
+
+        let mut times = vec![];
+        for run in 0..VERDICTS {
+            times.push(self.verdict(run * active / VERDICTS).await?);
+        }
+        let [median, least, most] = <[_; 3]>::from(spread(&times).unwrap_or_default()).map(seconds);
+        self.step(
+            "last heartbeat to verdict",
+            &format!("{median} s (median of {VERDICTS}; {least} to {most})"),
+        )?;
+        status
+    }
+
+    /// Waits until `wanted` nodes match. The list of all nodes is expensive, so it is read once a second.
+    async fn count(
+        &mut self,
+        what: &str,
+        wanted: usize,
+        applied: Instant,
+        matches: fn(&NodeLine) -> bool,
+    ) -> Result<(), HarnessError> {
+        let log = self.cluster.newest_log(MemberId(1));
+        until_every(Duration::from_secs(1), &format!("{wanted} {what}"), WAIT_MAX, &log, async || {
+            self.check()?;
+            Ok(match self.count_now(matches).await {
+                Ok(found) if found == wanted => WaitStatus::There(()),
+                Ok(found) => WaitStatus::NotYet(found.to_string()),
+                Err(error) => WaitStatus::NotYet(causes(&error)),
+            })
+        })
+        .await?;
+        self.step(what, &format!("all {wanted}, within {:.1} s after apply", applied.elapsed().as_secs_f64()))
+    }
+
+    async fn count_now(&self, matches: impl Fn(&NodeLine) -> bool) -> Result<usize, HarnessError> {
+        let nodes: Vec<NodeLine> = query("nodes", self.cluster.get("list nodes", "/v1/nodes")).await?;
+        Ok(nodes.into_iter().filter(matches).count())
+    }
+
+    async fn rest(&mut self) -> Result<(), HarnessError> {
+        let leader = self.leader().await?.id;
+        let role = |id| format!("{id} ({})", if id == leader { "leader" } else { "follower" });
+        let mut processes: Vec<_> = self.members.iter().map(|member| (role(member.id), member.pid)).collect();
+        processes.push(("load generator".to_owned(), std::process::id()));
+        let read = || processes.iter().map(|(_, pid)| cpu_time(*pid)).collect::<Result<Vec<_>, _>>();
+        let (before, began, since) = (read()?, Instant::now(), crate::harness::clock::now());
+        tokio::time::sleep(REST).await;
+        self.check()?;
+        let (after, took) = (read()?, began.elapsed());
+        for (((name, _), before), after) in processes.iter().zip(before).zip(after) {
+            let share = 100.0 * (after - before).div_duration_f64(took);
+            row(&format!("CPU at rest, {name}"), &format!("{share:.1} % of a core"))?;
+        }
+        let changed = self.count_now(|node| node.judged > since).await?;
+        self.step("verdicts changed at rest", &changed.to_string())
+    }
+
+    /// The time from a node's last heartbeat until the leader's committed state says that it has failed.
+    async fn verdict(&mut self, node: usize) -> Result<Duration, HarnessError> {
+        let healthy = |verdict: &Verdict| *verdict == Verdict::Healthy;
+        self.wait_for(node, "healthy", healthy).await?;
+        let last_heartbeat = self.crowd.set_silent(node, true)?;
+        self.wait_for(node, "failed", |verdict| matches!(verdict, Verdict::Failed(_))).await?;
+        let took = last_heartbeat.elapsed();
+        self.crowd.set_silent(node, false)?;
+        self.wait_for(node, "healthy", healthy).await?;
+        Ok(took)
+    }
+
+    async fn wait_for(
+        &mut self,
+        node: usize,
+        word: &str,
+        is: fn(&Verdict) -> bool,
+    ) -> Result<(), HarnessError> {
+        let leader = self.leader().await?;
+        let (client, log) = (Arc::clone(&leader.client), self.cluster.newest_log(leader.id));
+        // A local read of one record needs no round of Raft.
+        let (path, what) = (format!("/v1/nodes/node-{node}?local=true"), format!("node-{node} to be {word}"));
+        until_every(Duration::from_millis(10), &what, WAIT_MAX, &log, async || {
+            self.check()?;
+            let NodeDetail { record, .. } = query(&path, client.get(&path)).await?;
+            Ok(if is(&record.verdict) {
+                WaitStatus::There(())
+            } else {
+                WaitStatus::NotYet(record.verdict.to_string())
+            })
+        })
+        .await
+    }
+
+    async fn totals(&mut self, since: Wall) -> Result<(), HarnessError> {
+        self.report_lag()?;
+        self.check()?;
+        for Member { id, pid, .. } in &self.members {
+            row(&format!("peak memory, {id}"), &format!("{} MB", peak_memory(*pid)? / 1_000_000))?;
+        }
+        let mut takeovers = 0;
+        for Member { id, client, .. } in &self.members {
+            // The only events about a member are its takeovers.
+            let path = format!("/v1/events?about=member/{id}&since={}&limit=1000", since.0);
+            takeovers += query(&path, client.get::<EventList>(&path)).await?.events.len();
+        }
+        row("leader changes", &takeovers.to_string())?;
+        for Member { id, client, .. } in &self.members {
+            let metrics = query("/metrics", client.get_text("/metrics")).await?;
+            let values: Vec<_> = metrics.lines().filter_map(|line| line.strip_prefix(AUDIT)).collect();
+            let values = if values.is_empty() { "absent".to_owned() } else { values.join(" ") };
+            row(&format!("{AUDIT}, {id}"), values.trim())?;
+        }
+        Ok(())
+    }
+
+    async fn leader(&self) -> Result<&Member, HarnessError> {
+        let log = self.cluster.newest_log(MemberId(1));
+        until_every(Duration::from_millis(100), "a leader", QUERY_MAX, &log, async || {
+            let id = query("members", self.cluster.leader()).await?;
+            let leader = self.members.iter().find(|member| Some(member.id) == id);
+            Ok(leader.map_or_else(|| WaitStatus::NotYet("no leader".to_owned()), WaitStatus::There))
+        })
+        .await
+    }
+
+    fn check(&mut self) -> Result<(), HarnessError> {
+        self.cluster.check().and_then(|()| self.crowd.check())
+    }
+
+    fn step(&self, what: &str, result: &str) -> Result<(), HarnessError> {
+        row(what, result).and_then(|()| self.report_lag())
+    }
+
+    fn report_lag(&self) -> Result<(), HarnessError> {
+        match self.crowd.take_lag() {
+            lag if lag <= LAG_MAX => Ok(()),
+            lag => say(&format!("  warning: the load generator fell {lag:.0?} behind; rerun with less load")),
+        }
+    }
+}
+
+fn row(what: &str, result: &str) -> Result<(), HarnessError> {
+    say(&format!("{what:<32}{result}"))
+}
+
+async fn query<T, E: std::error::Error + 'static>(
+    what: &str,
+    request: impl Future<Output = Result<T, E>>,
+) -> Result<T, HarnessError> {
+    let why = match tokio::time::timeout(QUERY_MAX, request).await {
+        Ok(Ok(response)) => return Ok(response),
+        Ok(Err(error)) => causes(&error),
+        Err(_) => format!("no response in {QUERY_MAX:?}"),
+    };
+    Err(HarnessError::Unexpected(format!("cannot query {what}: {why}; see the members' logs")))
+}
+
+/// User and system time of all threads.
+fn cpu_time(pid: u32) -> Result<Duration, HarnessError> {
+    let time = ClockId::pid_cpu_clock_id(Pid::from_raw(pid.cast_signed())).and_then(ClockId::now);
+    time.map(Duration::from).map_err(|errno| system(format!("read the CPU time of pid {pid}"))(errno.into()))
+}
+
+/// Peak resident set size in bytes.
+fn peak_memory(pid: u32) -> Result<u64, HarnessError> {
+    let path = format!("/proc/{pid}/status");
+    let status = std::fs::read_to_string(&path).map_err(system(format!("read {path}")))?;
+    let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
+    let kib = kib.and_then(|kib| kib.parse::<u64>().ok());
+    kib.map(|kib| kib * 1024).ok_or_else(|| HarnessError::Unexpected(format!("{path} has no VmHWM")))
+}

@@ -1,0 +1,104 @@
+//! A leader that keeps running but cannot do its job. A node hangs at the same moment.
+
+use crate::demo::HarnessError;
+use crate::field::inject::disk_model::DiskFaults;
+use crate::field::inject::net::Host;
+use crate::field::rig::ScenarioRig;
+use crate::harness::wait::WaitStatus;
+use crate::rack::Fault;
+use policies::MemberId;
+use std::time::Duration;
+
+/// The longest time without a write to the instance's volume.
+const REPLACED_WITHIN: Duration = Duration::from_secs(15);
+/// Afterwards the leadership must stay where it is for so long.
+const STEADY_FOR: Duration = Duration::from_secs(10);
+
+pub(crate) async fn port_closed(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
+    let port = member_port(rig, leader).await?;
+    rig.net.block(Host::Member(leader), &format!("tcp dport {port}"))?;
+    fail_over(rig, leader, Some("takes no connections")).await
+}
+
+pub(crate) async fn cannot_connect(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
+    for other in rig.others(leader) {
+        let rule = format!(
+            "ip saddr {} tcp dport {}",
+            Host::Member(leader).address(),
+            member_port(rig, other).await?
+        );
+        rig.net.block(Host::Member(other), &rule)?;
+    }
+    fail_over(rig, leader, Some("cannot connect to any other member")).await
+}
+
+/// Followers get its heartbeats, but not the entries of a failover.
+pub(crate) async fn loses_large_packets(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
+    for other in rig.others(leader) {
+        let rule = format!("ip saddr {} ip length > 1000", Host::Member(leader).address());
+        rig.net.block(Host::Member(other), &rule)?;
+    }
+    fail_over(rig, leader, None).await
+}
+
+pub(crate) async fn without_bmcs(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
+    rig.net.block(Host::Rack, &format!("ip saddr {} meta l4proto udp", Host::Member(leader).address()))?;
+    fail_over(rig, leader, Some("no contact with the fence device")).await
+}
+
+pub(crate) async fn without_providers(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
+    rig.net.block(Host::Rack, &format!("ip saddr {} meta l4proto tcp", Host::Member(leader).address()))?;
+    fail_over(rig, leader, Some("no contact with provider")).await
+}
+
+pub(crate) async fn disk_hangs(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
+    let leader = rig.leader().await?;
+    let disk = rig.disk(leader)?;
+    disk.set(DiskFaults { fsync_hangs: true, ..DiskFaults::default() });
+    let result = fail_over(rig, leader, Some("its disk hangs")).await;
+    disk.set(DiskFaults::default());
+    result
+}
+
+async fn member_port(rig: &ScenarioRig<'_>, member: MemberId) -> Result<String, HarnessError> {
+    let line = rig.status().await?.members.into_iter().find(|it| it.id == member);
+    let port = line.and_then(|it| Some(it.address.rsplit_once(':')?.1.to_owned()));
+    port.ok_or_else(|| HarnessError::Unexpected(format!("{member} has no address")))
+}
+
+/// `cause`: what the status must say about the member.
+async fn fail_over(
+    rig: &mut ScenarioRig<'_>,
+    broken: MemberId,
+    cause: Option<&str>,
+) -> Result<String, HarnessError> {
+    let (victim, _) = rig.victim()?;
+    rig.strike(&victim, Fault::Hang).await?;
+    let pause = rig.await_failover().await?;
+    if pause > REPLACED_WITHIN {
+        return Err(HarnessError::Unexpected(format!("the failover took {pause:.1?}")));
+    }
+    let next = rig.other_leader(broken).await?;
+    if let Some(cause) = cause {
+        let about = format!("member/{broken}");
+        let is_named = async || match rig.status().await.map(|it| it.attention) {
+            Ok(all) if all.iter().any(|it| it.about == about && it.what.contains(cause)) => {
+                WaitStatus::There(())
+            }
+            other => WaitStatus::NotYet(format!("{other:?}")),
+        };
+        rig.look_for(&format!("the status to say {cause:?}"), is_named).await?;
+    }
+    let stays = async || match rig.leader().await {
+        Ok(leader) if leader == next => Ok(()),
+        other => Err(format!("{next} has not stayed leader: {other:?}")),
+    };
+    rig.look_on(STEADY_FOR, stays).await?;
+    rig.net.heal()?;
+    Ok(format!("{next} took over from {broken}; the failover took {pause:.1?}"))
+}

@@ -1,0 +1,55 @@
+//! Rules for the source of every crate.
+
+use crate::source::{bare, has_word, lines_with};
+
+/// Longest source file, in lines. Longer ones are two things in one file.
+pub(crate) const LINES_MAX: usize = 800;
+
+/// A pause is only right between two looks at a condition, in a function that names its deadline, and in an emulated
+/// device that answers after its `delay`.
+pub(crate) fn sleeps(path: &str, tests: &str) -> Vec<String> {
+    let mut findings = vec![];
+    for function in tests.split("fn ").map(|function| function.replace("sleep(delay)", "")) {
+        if has_word(&function, "sleep(") && !function.contains("deadline") {
+            let name = function.split(['(', '<']).next().unwrap_or_default();
+            findings.push(format!("{path}: {name} sleeps; wait for a condition with a deadline"));
+        }
+    }
+    findings
+}
+
+/// What tokio has for tests only: `.ci/run` builds with the simulator, whose features hide that it is missing elsewhere.
+pub(crate) fn stopped_clocks(path: &str, code: &str) -> Vec<String> {
+    let words = ["start_paused", "time::pause", "time::resume", "time::advance"];
+    lines_with(path, code, &words, "needs tokio's `test-util`")
+}
+
+pub(crate) fn unfinished(path: &str, text: &str) -> Vec<String> {
+    let code = bare(text);
+    let mut findings = lines_with(path, &code, &["todo!", "unimplemented!"], "is left for later");
+    for (at, _) in code.match_indices("#[ignore") {
+        // Only the body of a process that other tests start is no test of its own; it is named `child`. And `make test-openstack`
+        // runs what needs real services.
+        let function = code[at..].split("fn ").nth(1).unwrap_or_default();
+        let needs_services =
+            path.contains("/tests/") && (path.ends_with("live.rs") || path.contains("/live/"));
+        if !function.starts_with("child(") && !needs_services {
+            findings.push(format!("{path}: `#[ignore]` hides a test"));
+        }
+    }
+    // The reason itself is a string, and is gone from the bare text; its key is not.
+    for start in ["#[allow(", "#![allow(", "#[expect(", "#![expect("] {
+        for (at, _) in code.match_indices(start) {
+            let exception = code[at..].split(']').next().unwrap_or_default();
+            if !exception.contains("reason =") {
+                findings.push(format!("{path}: `{exception}]` gives no reason"));
+            }
+        }
+    }
+    findings
+}
+
+pub(crate) fn too_long(path: &str, text: &str) -> Option<String> {
+    let lines = text.lines().count();
+    (lines > LINES_MAX).then(|| format!("{path}: {lines} lines, at most {LINES_MAX}"))
+}

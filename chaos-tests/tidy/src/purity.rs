@@ -1,0 +1,68 @@
+//! Rules for the decision crates.
+
+use crate::source::{bare, lines_with};
+
+pub(crate) fn impure(path: &str, code: &str) -> Vec<String> {
+    let forbidden = [
+        "async",
+        "await",
+        "tokio",
+        "std::time",
+        "Instant",
+        "SystemTime",
+        "rand",
+        "std::fs",
+        "std::net",
+        "std::io",
+        "std::env",
+        "HashMap",
+        "HashSet",
+        "println!",
+        "eprintln!",
+        "tracing",
+        "log",
+        "std::thread",
+        "std::process",
+    ];
+    lines_with(
+        path,
+        code,
+        &forbidden,
+        "in a decision crate, which must not use I/O, clocks, randomness or unordered maps",
+    )
+}
+
+pub(crate) fn wildcards_are_denied(path: &str, lib: &str) -> Option<String> {
+    let denied = bare(lib).contains("#![deny(clippy::wildcard_enum_match_arm)]");
+    (!denied).then(|| format!("{path} does not deny clippy::wildcard_enum_match_arm"))
+}
+
+/// The serialized names of an enum's variants, in CamelCase. Relies on `rustfmt`: a variant begins with four blanks and a capital.
+pub(crate) fn variants(source: &str, name: &str) -> Vec<String> {
+    let body = source.split_once(&format!("pub enum {name} {{\n")).map_or("", |(_, body)| body);
+    let body = body.split_once("\n}").map_or(body, |(body, _)| body);
+    let (mut found, mut renamed) = (vec![], None);
+    for line in body.lines().filter_map(|line| line.strip_prefix("    ")) {
+        if let Some(name) = line.strip_prefix("#[serde(rename = \"").and_then(|rest| rest.split('"').next()) {
+            renamed = Some(name.split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect());
+        } else if line.starts_with(|c: char| c.is_ascii_uppercase()) {
+            found.push(
+                renamed
+                    .take()
+                    .unwrap_or_else(|| line.chars().take_while(char::is_ascii_alphanumeric).collect()),
+            );
+        }
+    }
+    found
+}
+
+/// Variants that no expected line of this kind (`wait`, `no`, `end`) names.
+pub(crate) fn unshown(name: &str, variants: &[String], kind: &str, scenarios: &[&str]) -> Vec<String> {
+    let expected =
+        scenarios.iter().filter_map(|text| text.split_once("\n----\n")).map(|(_, expected)| expected);
+    let is_kind = |line: &&str| line.split_whitespace().nth(1) == Some(kind);
+    let lines: Vec<&str> = expected.flat_map(str::lines).filter(is_kind).collect();
+    let shown = |variant: &&String| lines.iter().any(|line| line.contains(&format!("[{variant}]")));
+    let missing = variants.iter().filter(|variant| !shown(variant));
+    missing.map(|variant| format!("{name}::{variant} appears in no scenario")).collect()
+}

@@ -1,0 +1,216 @@
+//! Each check reports what it should, and nothing else.
+
+use crate::conventions::{LINES_MAX, sleeps, stopped_clocks, too_long, unfinished};
+use crate::dependencies::forbidden;
+use crate::imports::edges;
+use crate::layers::{crowded, cycles, stray_methods, upward};
+use crate::pinned::{self, Pin};
+use crate::planted::{of_operator, of_simulator, unproven};
+use crate::purity::{impure, unshown, variants, wildcards_are_denied};
+use crate::source::{bare, code_of, tests_of};
+use crate::texts::{foreign_notes, registries, unlisted};
+
+#[test]
+fn on_a_crate_that_knows_too_much() {
+    let manifest = |name: &str, dependencies: &str| format!("[package]\nname = \"{name}\"\n{dependencies}");
+    let bad = [
+        ("policies", "[dependencies]\nfencing = { workspace = true }"),
+        ("vocabulary", "[dependencies]\npolicies.workspace = true"),
+        ("tidy", "[dev-dependencies.vocabulary]\nworkspace = true"),
+        ("hactl", "[dependencies]\nprovisioning = { workspace = true }"),
+        ("fencing", "[dependencies]\npolicies = { workspace = true }"),
+        ("fencing", "[dependencies]\nraft-store = \"1\""),
+        ("provisioning", "[dev-dependencies]\nfencing = { path = \"../fencing\" }"),
+        ("supervisor", "[dependencies]\nopenraft = \"1\""),
+        ("supervisor", "[dependencies]\nlog = { package = \"openraft\", version = \"1\" }"),
+        ("supervisor", "[dev-dependencies]\nchaos-tests = { workspace = true }"),
+        ("ha-agent", "[target.'cfg(unix)'.dependencies]\nsled = \"1\""),
+        ("stranger", ""),
+        ("policies", "[workspace.dependencies]\nlog = { package = \"sled\", version = \"1\" }"),
+        ("policies", "dependencies"),
+    ];
+    for (name, dependencies) in bad {
+        assert_eq!(forbidden("x", &manifest(name, dependencies)).len(), 1, "{name}: {dependencies}");
+    }
+    let good = manifest("raft-store", "[dependencies]\nopenraft = \"1\"\npolicies = \"1\"");
+    assert_eq!(forbidden("x", &good), Vec::<String>::new());
+    assert_eq!(forbidden("x", "[workspace.dependencies]\nsled = \"1\"\n"), Vec::<String>::new());
+}
+
+#[test]
+fn on_modules_that_import_each_other_in_a_cycle() {
+    let files = [
+        ("lib.rs", "mod a;\npub use a::A;\npub use b::*;\npub use c::{C as See, Other};\npub use others::*;"),
+        ("a.rs", "use crate::{\n    d::Down,\n    b::{self, B},\n};\npub struct A;"),
+        ("b.rs", "name!(\n    /// Made by a macro.\n    Made\n);\npub struct B(crate::See);"),
+        ("c/mod.rs", "pub struct C;"),
+        ("c/inner.rs", "//! crate::d::Down\nfn f() { super::super::A::new() }"),
+        ("d.rs", "pub struct Down;\n#[cfg(test)]\nmod tests { use crate::a::A; }"),
+        ("e.rs", "use crate::{a::A, Stranger};\nuse super::Made;"),
+        ("e/tests.rs", "use crate::f::F;"),
+        ("f.rs", "use crate::e::E;"),
+    ];
+    let cycle = "a -> b -> c -> a is a cycle
+    x/src/a.rs:1 imports crate::b::self
+    x/src/b.rs:5 imports crate::See
+    x/src/c/inner.rs:2 imports super::super::A::new";
+    let cycles = |files: &[_]| cycles(&[], &edges("x/src", files));
+    assert_eq!(cycles(&files), [cycle]);
+    let made = [files[0], files[2], ("c.rs", "use crate::Made;")];
+    assert_eq!(cycles(&made).len(), 1, "the root has it from b");
+    assert_eq!(cycles(&[files[0], files[2], files[3], files[5]]), Vec::<String>::new());
+}
+
+#[test]
+fn on_an_import_from_a_higher_layer() {
+    let files = [("a/low.rs", ""), ("a/high/x.rs", "use crate::b::B;"), ("b.rs", "use super::a::low::L;")];
+    let findings = |layers| upward(layers, &edges("src", &files));
+    assert_eq!(findings(&["a", "b"]), ["src/a/high/x.rs:1 imports crate::b::B, but b is above a"]);
+    assert_eq!(findings(&["a", "b", "a/high"]), Vec::<String>::new());
+    assert_eq!(findings(&["a"]).len(), 2, "b is in no layer");
+}
+
+#[test]
+fn on_a_crowded_folder() {
+    let paths: Vec<String> =
+        (0..17).flat_map(|n| [format!("src/m{n}.rs"), format!("src/m{n}/part.rs")]).collect();
+    assert_eq!(crowded(paths.iter().map(String::as_str)), ["src: 17 modules, at most 16"]);
+    assert_eq!(crowded(paths[2..].iter().map(String::as_str)), Vec::<String>::new());
+}
+
+#[test]
+fn on_methods_far_from_their_type() {
+    let methods = "impl<'a> State<'a> {}\nimpl Display for State<'_> {}";
+    let files =
+        [("state.rs", "pub struct State<'a>;"), ("state/apply.rs", methods), ("statement.rs", methods)];
+    assert_eq!(stray_methods(&files), ["statement.rs: the methods of State belong in state.rs or state/"]);
+}
+
+#[test]
+fn on_impure_code() {
+    for bad in [
+        "async fn look() {}",
+        "use std::time::Duration;",
+        "let now = Instant::now();",
+        "use std::collections::HashMap;",
+        "println!();",
+        "tracing::info!();",
+        "let x: u64 = rand::random();",
+    ] {
+        assert!(!impure("x", &code_of(bad).0).is_empty(), "{bad}");
+    }
+    let good = "// no async, no clock\nlet brand = \"tokio\"; /// std::fs\n#[cfg(test)]\nmod tests {\n use std::fs;\n}";
+    assert_eq!(impure("x", &code_of(good).0), Vec::<String>::new());
+}
+
+#[test]
+fn on_a_wildcard_that_is_allowed() {
+    assert!(wildcards_are_denied("x", "// #![deny(clippy::wildcard_enum_match_arm)]\n").is_some());
+    assert!(wildcards_are_denied("x", "#![deny(clippy::wildcard_enum_match_arm)]\n").is_none());
+}
+
+#[test]
+fn on_a_reason_without_a_scenario() {
+    let source = "pub enum Why {\n    #[serde(rename = \"one\")]\n    First,\n    Two {\n        /// Field.\n        field: Up,\n    },\n}\nOther";
+    let variants = variants(source, "Why");
+    assert_eq!(variants, ["One", "Two"]);
+    let scenario = "Title [Two].\nat 1s\n----\n   1.000 wait n1 [One] text\n   2.000 end  x [Two] text\n";
+    assert_eq!(unshown("Why", &variants, "wait", &[scenario]), ["Why::Two appears in no scenario"]);
+}
+
+#[test]
+fn on_a_checker_without_a_planted_bug() {
+    let files = [("log.rs", "\nimpl Checker for Log {}"), ("mod.rs", ""), ("way_out.rs", "")];
+    assert_eq!(of_simulator(files.into_iter()), ["log"]);
+    assert_eq!(of_operator(files.into_iter()), ["log", "way_out"]);
+    let bugs = [
+        "what = \"plans\"\nfinds = [\"linear\", \"log\"]\n[[edit]]\nfind = '''\nplans'''",
+        "finds = [\"way out\"]\nmode = \"operator\"",
+    ];
+    assert_eq!(unproven(&["log", "plans", "way_out"], false, &bugs).len(), 2);
+    assert_eq!(unproven(&["log"], true, &bugs).len(), 1);
+    assert_eq!(unproven(&["way_out"], true, &bugs), Vec::<String>::new());
+}
+
+#[test]
+fn on_a_sleep_in_a_test() {
+    let bad = "#[cfg(test)]\nmod tests {\n#[test]\nfn a() { thread::sleep(x); }\n}";
+    let good = "fn body() { sleep(x); }\n#[cfg(test)]\nmod tests {\n// sleep(\nfn wait() { while now < deadline { sleep(x); } }\nfn late() { sleep(delay) }\n}";
+    assert_eq!(sleeps("src/a.rs", &tests_of("src/a.rs", bad)).len(), 1);
+    assert_eq!(sleeps("src/a.rs", &tests_of("src/a.rs", good)), Vec::<String>::new());
+    assert_eq!(sleeps("a/tests/b.rs", &tests_of("a/tests/b.rs", "fn a() { sleep(x) }")).len(), 1);
+}
+
+#[test]
+fn on_a_clock_that_is_stopped() {
+    let bad = "fn a() { tokio::time::pause(); }\n#[cfg(test)]\nmod tests {}";
+    assert_eq!(stopped_clocks("x", &code_of(bad).0).len(), 1);
+    let good = "fn a() {}\n#[cfg(test)]\nmod tests { fn b() { tokio::time::pause(); } }";
+    assert_eq!(stopped_clocks("x", &code_of(good).0), Vec::<String>::new());
+}
+
+#[test]
+fn on_what_is_left_for_later() {
+    for bad in [
+        "fn a() { todo!() }",
+        "fn a() { unimplemented!() }",
+        "#[test]\n#[ignore = \"later\"]\nfn a() {}",
+        "#[allow(dead_code)]\nfn a() {}",
+        "#![expect(\n    unused\n)]",
+    ] {
+        assert_eq!(unfinished("x", bad).len(), 1, "{bad}");
+    }
+    let good = "#[allow(dead_code, reason = \"each binary uses a part\")]\n// todo!()\nlet x = \"#[ignore]\";\n#[ignore = \"a process of its own\"]\nasync fn child() {}";
+    assert_eq!(unfinished("x", good), Vec::<String>::new());
+    let live = "#[test]\n#[ignore = \"needs real services\"]\nfn a() {}";
+    assert_eq!(unfinished("fencing/tests/ironic_live.rs", live), Vec::<String>::new());
+    assert_eq!(unfinished("fencing/src/ipmi/live.rs", live).len(), 1, "it is no test of the testbed's");
+}
+
+#[test]
+fn on_a_long_file_a_registry_a_foreign_note_and_an_unlisted_record() {
+    assert!(too_long("x", &"\n".repeat(LINES_MAX + 1)).is_some());
+    assert!(too_long("x", &"\n".repeat(LINES_MAX)).is_none());
+    assert_eq!(registries("x", concat!("see https://crates", ".io/crates/x")).len(), 1);
+    assert_eq!(registries("x", "see the registry").len(), 0);
+    assert_eq!(foreign_notes("x", concat!("as measured (facts", "/lab.md, section 2)")).len(), 1);
+    assert_eq!(foreign_notes("x", "see artifacts/lab.md").len(), 0);
+    assert_eq!(unlisted(&["0001-a.md", "0002-b.md"], "| [0001](0001-a.md) |").len(), 1);
+}
+
+#[test]
+fn and_tests_are_found_however_their_module_is_declared() {
+    for tests in ["#[cfg(test)]\nmod tests { b }", "#[cfg(test)]\n#[allow(c)]\npub(crate) mod tests { b }"] {
+        assert_eq!(code_of(&format!("a;\n{tests}")), ("a;\n".to_owned(), tests.to_owned()));
+    }
+    for code in ["#[cfg(test)]\nmod tests;\nfn a() {}", "#[cfg(test)]\nfn mode() {}"] {
+        assert_eq!(code_of(code).1, "", "{code}");
+    }
+}
+
+#[test]
+fn and_strings_and_comments_are_no_code() {
+    let text = "a \"b \\\" c\" d // e\nf r#\"g \" h\"# i '\"' j /* k\n */ l 'm";
+    assert_eq!(bare(text), "a  d \nf  i  j \n l 'm");
+}
+
+#[test]
+fn on_a_serialized_name_that_changes() {
+    let source = |name: &str, variant: &str| {
+        let derive = "#[derive(Serialize)] #[serde(tag = \"do\", rename_all = \"snake_case\")]";
+        pinned::types(&format!("{derive} enum {name} {{ {variant} }} struct Private {{ a: u8 }}")).unwrap()
+    };
+    let old = source("Command", "ByHand { who: u8 }");
+    assert_eq!(old.iter().map(Pin::line).collect::<Vec<_>>(), ["type Command: by_hand by_hand.who tag=do"]);
+    let lost = |name, variant| pinned::lost(&old, &source(name, variant)).len();
+    assert_eq!(lost("Command", "Manual { who: u8 }"), 1);
+    assert_eq!(lost("Command", "ByHand { user: u8 }"), 1);
+    assert_eq!(lost("Command", "ByHand { who: u8 }, Added"), 0);
+    assert_eq!(lost("Entry", "#[serde(rename = \"by_hand\")] Manual { who: u8 }"), 0);
+
+    let metric = |row: &str| pinned::metrics(row).collect::<Vec<_>>();
+    let old = metric("| `ha_a` | gauge | node, reason | Text. |");
+    assert_eq!(old, [Pin::parse("metric ha_a: node reason").unwrap()]);
+    assert_eq!(pinned::lost(&old, &metric("| `ha_b` | gauge | node, reason | Text. |")), old);
+    assert_eq!(pinned::lost(&old, &metric("| `ha_a` | gauge | node | Text. |")), old);
+}

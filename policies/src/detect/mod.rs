@@ -1,0 +1,7 @@
+//! One member's view of the nodes: heartbeats, probes, abstention and the flight record.
+
+pub(crate) mod abstention;
+pub mod flight;
+pub(crate) mod observations;
+pub(crate) mod reachability;
+pub mod watch;

@@ -1,0 +1,238 @@
+//! This member's observations: watch table changes and probe results, combined into one observation per node. It never compares members
+//! or decides anything.
+
+use crate::detect::abstention::Liveness;
+use crate::detect::watch::WatchChange;
+use crate::state::{NodeRecord, NodeState};
+use crate::util::schedule::Schedule;
+use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::*;
+use vocabulary::{DownReport, FewPaths, Observation, ProbeFault, ProbeFaults, ProbeResult};
+
+/// Pause between rounds of probes to a silent node. They detect when a degraded node dies.
+pub(crate) const REPROBE_AFTER: Millis = Millis(1000);
+
+/// One member's observations of all nodes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observations {
+    nodes: BTreeMap<NodeId, LocalObservation>,
+    pub(crate) probe_faults: ProbeFaults,
+    /// Nodes that were seen alive and are now silent.
+    pub(crate) fallen_silent: BTreeSet<NodeId>,
+    /// When each node's observation may next change.
+    changes: Schedule,
+    probes: Schedule,
+}
+
+/// One member's observation state for one node.
+#[derive(Clone, Debug)]
+pub(crate) struct LocalObservation {
+    state: ObservedState,
+    probe: ProbeResult,
+    /// Since when no probe has been usable, within the current silence.
+    unusable_since: Option<Mono>,
+}
+
+#[derive(Clone, Debug)]
+enum ObservedState {
+    Alive { epoch: Epoch, write_stale: Option<Millis>, few_paths: Option<FewPaths> },
+    Silent { since: Mono, never: bool },
+    ReportedDown(DownReport),
+}
+
+impl LocalObservation {
+    /// The state of a node that has not been seen yet.
+    pub(crate) fn new(has_probe: bool, now: Mono) -> Self {
+        let probe = if has_probe { ProbeResult::Pending } else { ProbeResult::NoProbe };
+        LocalObservation {
+            state: ObservedState::Silent { since: now, never: true },
+            probe,
+            unusable_since: None,
+        }
+    }
+
+    /// Applies a watch table change. Returns true if the node must be probed now.
+    pub(crate) fn change(&mut self, change: &WatchChange, has_probe: bool) -> bool {
+        match (change, &mut self.state) {
+            (WatchChange::Alive { epoch, .. }, state) => {
+                *state = ObservedState::Alive { epoch: *epoch, write_stale: None, few_paths: None };
+            }
+            (WatchChange::WriteStale { age }, ObservedState::Alive { write_stale, .. }) => {
+                *write_stale = Some(*age);
+            }
+            (WatchChange::WriteFresh, ObservedState::Alive { write_stale, .. }) => *write_stale = None,
+            (WatchChange::PathsFew(few), ObservedState::Alive { few_paths, .. }) => *few_paths = Some(*few),
+            (WatchChange::PathsEnough, ObservedState::Alive { few_paths, .. }) => *few_paths = None,
+            (
+                WatchChange::WriteStale { .. }
+                | WatchChange::WriteFresh
+                | WatchChange::PathsFew(_)
+                | WatchChange::PathsEnough,
+                ObservedState::Silent { .. } | ObservedState::ReportedDown(_),
+            ) => {}
+            // Silence is expected after a down report.
+            (WatchChange::Silent { .. }, ObservedState::ReportedDown(_)) => {}
+            (
+                WatchChange::Silent { since },
+                state @ (ObservedState::Alive { .. } | ObservedState::Silent { .. }),
+            ) => {
+                *state = ObservedState::Silent { since: *since, never: false };
+            }
+            (WatchChange::NeverSeen { since }, state) => {
+                *state = ObservedState::Silent { since: *since, never: true }
+            }
+            (WatchChange::DownReport(report), state) => *state = ObservedState::ReportedDown(*report),
+        }
+        let silent = matches!(self.state, ObservedState::Silent { .. });
+        if silent {
+            self.probe = if has_probe { ProbeResult::Pending } else { ProbeResult::NoProbe };
+            self.unusable_since = None;
+        }
+        silent && has_probe
+    }
+
+    /// Records a probe result.
+    pub(crate) fn record_probe(&mut self, replied: Option<bool>) {
+        self.probe = match replied {
+            Some(true) => ProbeResult::Replied,
+            Some(false) => ProbeResult::NoReply,
+            None => ProbeResult::Pending,
+        };
+    }
+
+    /// True if the node is silent. One that this member never saw counts only if it is `known` to others.
+    pub(crate) fn is_silent(&self, known: bool) -> bool {
+        matches!(self.state, ObservedState::Silent { never, .. } if known || !never)
+    }
+
+    /// The observation that is reported to the other members.
+    pub(crate) fn observation(&self, now: Mono) -> Observation {
+        match &self.state {
+            ObservedState::Alive { epoch, write_stale, few_paths } => {
+                Observation::Alive { epoch: *epoch, write_stale: *write_stale, few_paths: *few_paths }
+            }
+            ObservedState::Silent { since, never } => {
+                let lasting = coarse(now.since(*since));
+                Observation::Silent { lasting, never: *never, probe: self.probe }
+            }
+            ObservedState::ReportedDown(report) => Observation::ReportedDown(*report),
+        }
+    }
+}
+
+impl Observations {
+    /// Applies a watch table change. Returns true if the node must be probed now.
+    pub(crate) fn change(&mut self, node: &NodeId, change: &WatchChange, has_probe: bool, now: Mono) -> bool {
+        let local = self.nodes.entry(node.clone()).or_insert_with(|| LocalObservation::new(has_probe, now));
+        self.probe_faults.nodes.remove(node);
+        let needs_probe = local.change(change, has_probe);
+        match local.is_silent(false) {
+            true => self.fallen_silent.insert(node.clone()),
+            false => self.fallen_silent.remove(node),
+        };
+        self.changes.set(node, Some(now));
+        self.probes.set(node, needs_probe.then(|| now + REPROBE_AFTER));
+        needs_probe
+    }
+
+    /// Records a probe result. `without_after`: how long a probe may have this fault before it is ignored.
+    pub(crate) fn record_probe(
+        &mut self,
+        node: &NodeId,
+        replied: Result<bool, ProbeFault>,
+        without_after: Option<Millis>,
+        now: Mono,
+    ) {
+        let Some(local) = self.nodes.get_mut(node).filter(|local| local.is_silent(true)) else { return };
+        local.record_probe(replied.ok());
+        // Counted from when the probe became unusable: a lost route is not the node's fault.
+        local.unusable_since = without_after.map(|_| local.unusable_since.unwrap_or(now));
+        if local.unusable_since.zip(without_after).is_some_and(|(since, after)| now.since(since) >= after) {
+            local.probe = ProbeResult::NoProbe;
+        }
+        match replied {
+            Ok(_) => self.probe_faults.nodes.remove(node),
+            Err(fault) => self.probe_faults.nodes.insert(node.clone(), fault),
+        };
+        self.changes.set(node, Some(now));
+        self.probes.set(node, Some(now + REPROBE_AFTER));
+    }
+
+    /// The silent nodes that are due for another probe.
+    pub(crate) fn due_probes(&mut self, now: Mono) -> Vec<NodeId> {
+        let nodes = self.probes.take_due(now);
+        for node in &nodes {
+            self.probes.set(node, Some(now + REPROBE_AFTER));
+        }
+        nodes
+    }
+
+    /// Forgets a node that is no longer watched.
+    pub(crate) fn forget(&mut self, node: &NodeId) {
+        self.nodes.remove(node);
+        self.fallen_silent.remove(node);
+        self.changes.set(node, Some(Mono(0)));
+        self.probes.set(node, None);
+        self.probe_faults.nodes.remove(node);
+    }
+
+    /// The node's current epoch, if it is alive.
+    pub(crate) fn alive_epoch(&self, node: &NodeId) -> Option<Epoch> {
+        match self.nodes.get(node).map(|local| &local.state) {
+            Some(ObservedState::Alive { epoch, .. }) => Some(*epoch),
+            Some(ObservedState::Silent { .. } | ObservedState::ReportedDown(_)) | None => None,
+        }
+    }
+
+    /// For how long the node has been silent; 0 if it is not.
+    pub(crate) fn silent_for(&self, node: &NodeId, now: Mono) -> Millis {
+        match self.nodes.get(node).map(|local| &local.state) {
+            Some(ObservedState::Silent { since, .. }) => now.since(*since),
+            Some(ObservedState::Alive { .. } | ObservedState::ReportedDown(_)) | None => Millis(0),
+        }
+    }
+
+    /// True if the node was seen alive and is now silent.
+    pub(crate) fn fell_silent(&self, node: &NodeId) -> bool {
+        self.nodes.get(node).is_some_and(|local| local.is_silent(false))
+    }
+
+    /// How a node that should be alive counts in the tally. One that only other members have seen counts as silent.
+    pub(crate) fn witness(&self, record: &NodeRecord) -> Option<Liveness> {
+        let local = self.nodes.get(&record.node.name);
+        let is_silent = |known| local.is_some_and(|local| local.is_silent(known));
+        Liveness::of(record.state == NodeState::Spare, &record.verdict, is_silent)
+    }
+
+    /// The observation that is reported to the other members.
+    pub(crate) fn of(&self, node: &NodeId, now: Mono) -> Option<Observation> {
+        self.nodes.get(node).map(|local| local.observation(now))
+    }
+
+    /// The nodes whose observation may have changed since the last call, through an event or a longer silence.
+    pub(crate) fn take_changed(&mut self, now: Mono) -> Vec<NodeId> {
+        let nodes = self.changes.take_due(now);
+        for node in &nodes {
+            if let Some(LocalObservation { state: ObservedState::Silent { since, .. }, .. }) =
+                self.nodes.get(node)
+            {
+                let lasting = now.since(*since);
+                self.changes.set(node, Some(*since + coarse(lasting) + Millis(granularity(lasting))));
+            }
+        }
+        nodes
+    }
+}
+
+/// Rounds a silence down, more coarsely as it grows, so that reports do not change all the time.
+fn coarse(length: Millis) -> Millis {
+    Millis(length.0 / granularity(length) * granularity(length))
+}
+
+fn granularity(length: Millis) -> u64 {
+    match length.0 {
+        0..2_000 => 100,
+        2_000..60_000 => 1_000,
+        _ => 60_000,
+    }
+}

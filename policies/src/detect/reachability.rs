@@ -1,0 +1,204 @@
+//! Finds the devices that this member cannot reach although another one can.
+//!
+//! Only the leader uses devices, so only it notices failures. It reports a few of them, and the other members try those. A member that
+//! is cut off keeps trying, even as a follower, and so notices the recovery.
+
+use crate::model::plan::Verdict;
+use crate::state::{ClusterState, NodeState};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::*;
+use vocabulary::{Contact, ReachTarget, Reachability};
+
+/// Maximum number of failures that a member reports. Lower: dead devices hide a partition longer. Higher: more logins by followers.
+const REPORTED_MAX: usize = 8;
+
+/// Pauses between attempts through a fence agent, which may lock an account or take a PDU's only session: across all devices, for a
+/// device that a failover needs, and for any other device.
+const AGENT_PAUSE: Millis = Millis(3000);
+const AGENT_RETRY_NEEDED: Millis = Millis(5000);
+const AGENT_RETRY: Millis = Millis(300_000);
+
+/// Timing of the comparison.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CheckTiming {
+    /// Pause between two attempts on one target.
+    retry: Millis,
+    /// How long a target must keep failing here after another member has reached it. Lower: a BMC restart moves the leadership.
+    confirm: Millis,
+}
+
+const NORMAL: CheckTiming = CheckTiming { retry: Millis(10_000), confirm: Millis(10_000) };
+/// While a failover runs or is due.
+const URGENT: CheckTiming = CheckTiming { retry: Millis(1000), confirm: Millis(2000) };
+
+impl CheckTiming {
+    pub(crate) fn of(state: &ClusterState) -> CheckTiming {
+        let is_due =
+            state.armed.armed && state.nodes.to_reconcile().any(|it| is_needed(state, &it.node.name));
+        if is_due || state.running().next().is_some() { URGENT } else { NORMAL }
+    }
+}
+
+fn is_needed(state: &ClusterState, node: &NodeId) -> bool {
+    let is_down = |it: &crate::state::NodeRecord| {
+        matches!((&it.state, &it.verdict), (NodeState::Active { .. }, Verdict::Failed(_)))
+            && !state.may_be_silent(it)
+    };
+    state.plan_of_node(node).is_some() || state.nodes.get(node).is_some_and(is_down)
+}
+
+/// True if a failover that runs or is due may need the target.
+pub(crate) fn is_needed_now(state: &ClusterState, target: &ReachTarget) -> bool {
+    match target {
+        ReachTarget::FenceDevice(node) => is_needed(state, node),
+        ReachTarget::Heartbeats | ReachTarget::Holders | ReachTarget::Provider(_) => {
+            state.running().next().is_some()
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+struct TargetState {
+    /// The last result and its time; `None`: it was not tried yet.
+    contact: Option<(Contact, Mono)>,
+    since: Mono,
+    tried: Option<Mono>,
+    /// Since when another member reaches it while this one does not.
+    contradicted: Option<Mono>,
+    is_cut_off: bool,
+}
+
+impl TargetState {
+    fn new(now: Mono) -> TargetState {
+        TargetState { contact: None, since: now, tried: None, contradicted: None, is_cut_off: false }
+    }
+
+    fn fails(&self) -> bool {
+        matches!(self.contact, Some((Contact::Failed | Contact::Overdue, _)))
+    }
+}
+
+/// The targets that fail for this member, or that another member reports as failing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Targets {
+    entries: BTreeMap<ReachTarget, TargetState>,
+    agent_tried: Option<Mono>,
+}
+
+impl Targets {
+    pub(crate) fn record(&mut self, target: ReachTarget, contact: Contact, now: Mono) {
+        let entry = self
+            .entries
+            .entry(target)
+            .or_insert_with(|| TargetState { tried: Some(now), ..TargetState::new(now) });
+        if contact == Contact::Answered || !entry.fails() {
+            *entry = TargetState { tried: entry.tried, ..TargetState::new(now) };
+        }
+        entry.contact = Some((contact, now));
+    }
+
+    /// Records a success only if the target is already tracked; most are not.
+    pub(crate) fn record_success(&mut self, target: ReachTarget, now: Mono) {
+        if self.entries.contains_key(&target) {
+            self.record(target, Contact::Answered, now);
+        }
+    }
+
+    pub(crate) fn forget(&mut self, target: &ReachTarget) {
+        self.entries.remove(target);
+    }
+
+    /// Compares with what the other members report. Returns this member's report, and the targets to try now.
+    pub(crate) fn compare<'a>(
+        &mut self,
+        state: &ClusterState,
+        others: impl Iterator<Item = &'a (ReachTarget, Reachability)>,
+        leads: bool,
+        now: Mono,
+    ) -> (Vec<(ReachTarget, Reachability)>, Vec<ReachTarget>) {
+        let (reached, queried): (Vec<_>, Vec<_>) =
+            others.partition(|(_, reach)| *reach == Reachability::Reached);
+        let [reached, queried] =
+            [reached, queried].map(|it| BTreeSet::from_iter(it.into_iter().map(|(target, _)| target)));
+        for target in queried.iter().filter(|target| target.is_device()) {
+            self.entries.entry((*target).clone()).or_insert_with(|| TargetState::new(now));
+        }
+        let timing = CheckTiming::of(state);
+        let own = self.own_failures(state, timing);
+        let is_shown =
+            |target: &ReachTarget| own.contains(target) || queried.contains(target) || !target.is_device();
+        self.entries
+            .retain(|target, entry| exists(state, target) && (is_shown(target) || leads && entry.fails()));
+        let (mut report, mut due) = (vec![], vec![]);
+        for (target, entry) in self.entries.iter_mut().filter(|(target, _)| is_shown(target)) {
+            entry.contradicted =
+                (entry.fails() && reached.contains(target)).then(|| entry.contradicted.unwrap_or(now));
+            let failed_at =
+                entry.contact.map(|(contact, at)| if contact == Contact::Overdue { now } else { at });
+            let is_confirmed = |since: Mono| entry.is_cut_off || failed_at >= Some(since + timing.confirm);
+            entry.is_cut_off = entry.contradicted.is_some_and(is_confirmed);
+            let reach = match (entry.fails(), entry.is_cut_off) {
+                (true, true) => Reachability::CutOff,
+                (true, false) => Reachability::Unreached,
+                (false, _) => Reachability::Reached,
+            };
+            // Otherwise the members would keep making each other check ever more devices.
+            if entry.contact.is_some() && (!entry.fails() || own.contains(target) || !target.is_device()) {
+                report.push((target.clone(), reach));
+            }
+            let has_agent = has_agent(state, target);
+            let pause = match has_agent {
+                true if is_needed_now(state, target) => AGENT_RETRY_NEEDED,
+                true => AGENT_RETRY,
+                false => timing.retry,
+            };
+            let waits = has_agent && self.agent_tried.is_some_and(|at| now.since(at) < AGENT_PAUSE);
+            // A working device must stay free for the leader.
+            let pause = if entry.fails() { pause } else { pause.max(NORMAL.retry) };
+            if target.is_device() && !waits && entry.tried.is_none_or(|at| now.since(at) >= pause) {
+                entry.tried = Some(now);
+                self.agent_tried = if has_agent { Some(now) } else { self.agent_tried };
+                due.push(target.clone());
+            }
+        }
+        (report, due)
+    }
+
+    /// The failures that this member reports. A late response counts only while a failover waits for it: slow BMCs are common.
+    fn own_failures(&self, state: &ClusterState, timing: CheckTiming) -> BTreeSet<ReachTarget> {
+        let counts = |target: &ReachTarget, entry: &TargetState| match entry.contact {
+            Some((Contact::Failed, _)) => true,
+            Some((Contact::Overdue, at)) => {
+                at > entry.since || timing.confirm == URGENT.confirm && is_needed_now(state, target)
+            }
+            Some((Contact::Answered, _)) | None => false,
+        };
+        let mut failing =
+            Vec::from_iter(self.entries.iter().filter(|(it, entry)| it.is_device() && counts(it, entry)));
+        failing.sort_by_cached_key(|(it, entry)| {
+            Reverse((is_needed_now(state, it), entry.contradicted.is_some(), entry.since))
+        });
+        failing.into_iter().take(REPORTED_MAX).map(|(target, _)| target.clone()).collect()
+    }
+}
+
+fn has_agent(state: &ClusterState, target: &ReachTarget) -> bool {
+    match target {
+        ReachTarget::FenceDevice(node) => {
+            state.nodes.get(node).and_then(|it| it.node.fencing.first()).is_some_and(|it| it.is_agent())
+        }
+        ReachTarget::Provider(name) => {
+            state.providers.get(name).is_some_and(|it| matches!(it.kind, vocabulary::ProviderKind::Agent(_)))
+        }
+        ReachTarget::Heartbeats | ReachTarget::Holders => false,
+    }
+}
+
+fn exists(state: &ClusterState, target: &ReachTarget) -> bool {
+    match target {
+        ReachTarget::FenceDevice(node) => state.nodes.get(node).is_some_and(|it| !it.node.fencing.is_empty()),
+        ReachTarget::Provider(name) => state.providers.contains_key(name),
+        ReachTarget::Heartbeats | ReachTarget::Holders => true,
+    }
+}

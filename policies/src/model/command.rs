@@ -1,0 +1,769 @@
+//! Entries of the replicated log: the only thing that changes state. Applied in `apply.rs`.
+
+mod chunks;
+mod level;
+mod rejected;
+
+pub use rejected::Rejected;
+
+use crate::model::access::AccessChange;
+use crate::model::plan::{Decision, Evidence, Phase, Verdict};
+use crate::model::waiting::Waiting;
+use crate::model::webhook::WebhookChange;
+use crate::policy::applies::Applies;
+use crate::policy::{
+    Acting, Backups, BadPolicy, Brakes, Detection, Fencing, LocalDisks, Policy, Services, Spares, Takeover,
+};
+use crate::util::values::Values;
+use core::net::IpAddr;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use vocabulary::*;
+use vocabulary::{
+    Action, Capabilities, DiskReport, FenceDevice, HolderStatus, Instance, Level, Node, Outcome, Provider,
+    Wiring,
+};
+
+/// One entry of the replicated log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// Set by the proposer; `apply` never reads the clock.
+    pub at: Wall,
+    /// Who issued the command: `admin`, `token/prometheus`, `member/m1`.
+    pub by: String,
+    pub command: Command,
+}
+
+/// The documents of one `hactl apply -f`, applied atomically.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Documents {
+    /// `[[provider]]`
+    #[serde(default, rename = "provider", skip_serializing_if = "Vec::is_empty")]
+    pub providers: Vec<Provider>,
+    /// `[[node]]`
+    #[serde(default, rename = "node", skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<Node>,
+    /// `[[instance]]`
+    #[serde(default, rename = "instance", skip_serializing_if = "Vec::is_empty")]
+    pub instances: Vec<Instance>,
+    /// `[[policy]]`
+    #[serde(default, rename = "policy", skip_serializing_if = "Vec::is_empty")]
+    pub policies: Vec<PolicyDocument>,
+}
+
+/// A named policy in a document.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "PolicyTable", into = "PolicyTable")]
+pub struct PolicyDocument {
+    pub name: PolicyId,
+    pub policy: Policy,
+}
+
+/// The serialized form of a policy: its name next to its sections. (Serde cannot reject unknown keys next to a flattened field.)
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PolicyTable {
+    name: PolicyId,
+    #[serde(default, skip_serializing_if = "Applies::is_empty")]
+    applies: Applies,
+    detection: Detection,
+    fencing: Fencing,
+    takeover: Takeover,
+    brakes: Brakes,
+    #[serde(default)]
+    spares: Spares,
+    #[serde(default)]
+    acting: Acting,
+    #[serde(default, skip_serializing_if = "Backups::is_default")]
+    backups: Backups,
+    #[serde(default, skip_serializing_if = "LocalDisks::is_unset")]
+    disks: LocalDisks,
+    #[serde(default, skip_serializing_if = "Services::is_default")]
+    services: Services,
+}
+
+impl From<PolicyTable> for PolicyDocument {
+    fn from(table: PolicyTable) -> Self {
+        let PolicyTable {
+            name,
+            applies,
+            detection,
+            fencing,
+            takeover,
+            brakes,
+            spares,
+            acting,
+            backups,
+            disks,
+            services,
+        } = table;
+        let policy = Policy {
+            applies,
+            detection,
+            fencing,
+            takeover,
+            brakes,
+            spares,
+            acting,
+            backups,
+            disks,
+            services,
+        };
+        PolicyDocument { name, policy }
+    }
+}
+
+impl From<PolicyDocument> for PolicyTable {
+    fn from(PolicyDocument { name, policy }: PolicyDocument) -> Self {
+        let Policy {
+            applies,
+            detection,
+            fencing,
+            takeover,
+            brakes,
+            spares,
+            acting,
+            backups,
+            disks,
+            services,
+        } = policy;
+        PolicyTable {
+            name,
+            applies,
+            detection,
+            fencing,
+            takeover,
+            brakes,
+            spares,
+            acting,
+            backups,
+            disks,
+            services,
+        }
+    }
+}
+
+/// A requested change to the cluster state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    /// An operator's remark, kept in the history.
+    Note {
+        text: String,
+    },
+    /// `hactl apply`: create or update providers, nodes, instances and policies. All or nothing.
+    #[serde(rename = "describe")]
+    ApplyInventory(Box<Documents>),
+    /// One chunk of an `ApplyInventory` that needs several entries. Nothing takes effect before the `last` chunk.
+    #[serde(rename = "piece")]
+    Chunk {
+        /// The log index of the previous chunk. `None` discards the staged chunks and starts again.
+        after: Option<LogIndex>,
+        documents: Arc<Documents>,
+        last: bool,
+    },
+    /// `hactl policy set`.
+    SetPolicy {
+        /// Which policy; created if new.
+        name: PolicyId,
+        policy: Box<Policy>,
+        /// Compare-and-set: the index of the version that was changed.
+        check: Option<LogIndex>,
+        #[serde(default)]
+        reason: String,
+    },
+    /// `hactl policy delete`.
+    DeletePolicy {
+        name: PolicyId,
+        /// Compare-and-set: the index of the version that was read.
+        check: Option<LogIndex>,
+        reason: String,
+    },
+    /// `hactl node delete` and similar commands: remove an object from the inventory.
+    Delete {
+        what: Object,
+        reason: String,
+    },
+    /// An order that reduces coverage, given with `--force`.
+    Forced {
+        /// The forced order. Only some commands can be forced.
+        order: Box<Command>,
+        /// The coverage losses, as shown to the caller.
+        gaps: Vec<String>,
+    },
+    /// Change where notices go, or record which alerts are firing.
+    Webhook(WebhookChange),
+    /// Enable automatic failover.
+    Arm {
+        reason: String,
+    },
+    /// Disable automatic failover. The cluster keeps watching and judging nodes.
+    Disarm {
+        reason: String,
+        /// When the cluster is re-armed automatically.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        until: Option<Wall>,
+    },
+    /// No new instance for this node.
+    Cordon {
+        node: NodeId,
+        /// True to cordon, false to lift it.
+        on: bool,
+    },
+    /// Start or end the maintenance of a node.
+    Maintain {
+        node: NodeId,
+        /// The reason; `None` ends the maintenance.
+        reason: Option<String>,
+        /// When the maintenance expires.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        until: Option<Wall>,
+    },
+    /// Record that the node's instance is off on purpose, or is starting. Sends no power command.
+    Pause {
+        node: NodeId,
+        pause: Pause,
+        reason: String,
+        until: Option<Wall>,
+    },
+    /// Stop an instance. It stays stopped, wherever it is moved, until it is started.
+    Stop {
+        instance: InstanceId,
+        reason: String,
+    },
+    Start {
+        instance: InstanceId,
+        reason: String,
+    },
+    /// Give a node another name.
+    Rename {
+        node: NodeId,
+        /// The node's configuration under the new name.
+        to: Box<Node>,
+        reason: String,
+    },
+    /// An operator has manually performed this failing step of the failover.
+    ConfirmStep {
+        plan: PlanId,
+        token: LogIndex,
+        reason: String,
+    },
+    /// End a failover that is past the point of no return (`abort.rs`).
+    Abort {
+        plan: PlanId,
+        reason: String,
+    },
+    /// Move an instance after a fence of its node, whatever the node's health.
+    Evacuate {
+        instance: InstanceId,
+        reason: String,
+    },
+    /// Cordon a node and move its instance gracefully: its system is asked to shut down, and the node is fenced once it is off or the
+    /// timeout expires.
+    Drain {
+        node: NodeId,
+        reason: String,
+        /// How long its system has to shut down.
+        shutdown: Millis,
+    },
+    /// Move an instance as a drain does, without the cordon. A held instance is stopped by its holder, and its node stays on.
+    Move {
+        instance: InstanceId,
+        /// `None`: the best spare.
+        to: Option<NodeId>,
+        reason: String,
+    },
+    /// Fence a node, whatever its health. If it carries an instance, a failover follows.
+    Fence {
+        node: NodeId,
+        reason: String,
+    },
+    /// An operator confirms that a node being fenced is off. This replaces the power proof, but not the isolation.
+    ConfirmOff {
+        node: NodeId,
+        /// How the operator knows that the node is off.
+        reason: String,
+    },
+    /// Cancel a failover. Only possible before any action was taken (R6).
+    Cancel {
+        plan: PlanId,
+        reason: String,
+    },
+    /// Approve a failover that is waiting for an operator ([`crate::Mode::Approval`]).
+    Approve {
+        /// The instance that is to move.
+        instance: InstanceId,
+        reason: String,
+    },
+    /// Let a quarantined node become a spare again, once every older command against it has drained.
+    Release {
+        node: NodeId,
+        reason: String,
+    },
+    /// Run a manual power action on a node, once. The order is its own intent (R1): its log index is the token.
+    #[serde(rename = "by_hand")]
+    ManualPower {
+        node: NodeId,
+        #[serde(rename = "hand")]
+        action: PowerAction,
+        reason: String,
+    },
+    /// Take one snapshot of each of an instance's volumes. Each snapshot is a separate operation.
+    Backup {
+        instance: InstanceId,
+        reason: String,
+    },
+    /// Like `Evacuate`, but also restores the instance's volumes from a backup.
+    Restore {
+        instance: InstanceId,
+        backup: BackupId,
+        /// Restore on the instance's own node instead of a spare.
+        #[serde(default)]
+        in_place: bool,
+        reason: String,
+    },
+    /// Switch a quarantined node on, so that one host can read its old disk (`old_disk.rs`).
+    OfferDisk {
+        node: NodeId,
+        to: IpAddr,
+        reason: String,
+    },
+    /// Compare an instance's local disk with its copy (`disk_check.rs`).
+    VerifyDisk {
+        instance: InstanceId,
+        repair: bool,
+        reason: String,
+    },
+    /// A report from the guard of a node's local disk (`disk_copy.rs`).
+    Disk {
+        node: NodeId,
+        report: DiskReport,
+    },
+    /// Switch a free spare on, wait until it answers, and switch it off.
+    Drill {
+        node: NodeId,
+        reason: String,
+    },
+    /// Withdraw an order that has not begun.
+    Withdraw {
+        request: Request,
+        reason: String,
+    },
+    /// The state may be out of date: disarm, and do nothing until an operator arms again (`verify.rs`).
+    #[serde(rename = "distrust")]
+    MarkUnverified {
+        reason: String,
+    },
+    /// Correct an unverified state: record that the instance runs on this node.
+    Adopt {
+        instance: InstanceId,
+        node: NodeId,
+        /// What the node's agent reports; 0 if it knows none.
+        epoch: Epoch,
+        reason: String,
+    },
+    /// Stop accepting this member's certificate once it has left the cluster.
+    Retire {
+        member: MemberId,
+    },
+    /// Change who may use the API.
+    Access(AccessChange),
+    /// A new leader begins; its log index is the leadership epoch (R10).
+    TookOver {
+        member: MemberId,
+        /// Identifies the current run of the member's process.
+        boot: BootId,
+    },
+    /// A decision of the leader. Applied only if its leadership epoch is still the newest.
+    Lead {
+        leader: LeaderEpoch,
+        step: Step,
+    },
+}
+
+/// Why an instance is not running although nothing has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Pause {
+    ShutDown,
+    /// The leader ends it when the node is up.
+    Starting,
+}
+
+/// An order that may have to wait.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    Evacuate(InstanceId),
+    Move(InstanceId),
+    Drain(NodeId),
+    Fence(NodeId),
+    Release(NodeId),
+}
+
+impl Request {
+    /// The order's verb and object, as operators type them.
+    pub fn verb_and_object(&self) -> (&'static str, &str) {
+        match self {
+            Request::Evacuate(name) => ("evacuate", name.as_str()),
+            Request::Move(name) => ("move", name.as_str()),
+            Request::Drain(name) => ("drain", name.as_str()),
+            Request::Fence(name) => ("fence", name.as_str()),
+            Request::Release(name) => ("release", name.as_str()),
+        }
+    }
+}
+
+impl std::fmt::Display for Request {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (verb, name) = self.verb_and_object();
+        write!(f, "{verb} {name}")
+    }
+}
+
+/// A manual action on a node, sent through its first fencing level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PowerAction {
+    /// Power the node on.
+    PowerOn,
+    /// Power the node off, and confirm that it is off.
+    PowerOff,
+    /// Make the kernel crash and write a dump.
+    Interrupt,
+    /// Request a clean shutdown, and confirm that the node is off.
+    ShutDown,
+}
+
+impl PowerAction {
+    /// Converts this to the action that is executed.
+    pub fn action(self, node: &NodeId) -> Action {
+        let node = node.clone();
+        match self {
+            PowerAction::PowerOn => Action::PowerOn { node },
+            PowerAction::PowerOff => Action::PowerOff { node, level: 0 },
+            PowerAction::ShutDown => Action::ShutDown { node },
+            PowerAction::Interrupt => Action::Interrupt { node },
+        }
+    }
+}
+
+/// Something in the inventory, by its name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Object {
+    Node(NodeId),
+    Instance(InstanceId),
+    Provider(ProviderId),
+}
+
+impl std::fmt::Display for Object {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Object::Node(name) => write!(f, "node/{name}"),
+            Object::Instance(name) => write!(f, "instance/{name}"),
+            Object::Provider(name) => write!(f, "provider/{name}"),
+        }
+    }
+}
+
+/// An entry that only the leader may propose.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Every member supports this level: later entries are applied by its rules.
+    Raise {
+        level: Level,
+    },
+    /// Steps that each have a [`Step::topic`], in one entry. All are applied, or none.
+    Batch(Vec<Step>),
+    /// The verdict on a node has changed.
+    Judge {
+        node: NodeId,
+        verdict: Verdict,
+        evidence: Evidence,
+    },
+    /// Records why no action is taken on a failed node.
+    Withhold {
+        node: NodeId,
+        why: Waiting,
+    },
+    /// Make a plan: reserves the spare (R7).
+    Begin(Box<Decision>),
+    /// Replace a plan whose takeover failed: fence the abandoned spare and continue with another (R4).
+    Replace {
+        /// The abandoned plan.
+        plan: PlanId,
+        /// The new choice; its `from` is the old plan's spare.
+        decision: Box<Decision>,
+    },
+    /// An operation is about to be carried out (R1). Its log index is the token of the effect.
+    Operate {
+        owner: OperationOwner,
+        action: Action,
+    },
+    /// How an operation ended.
+    Resolve {
+        token: LogIndex,
+        outcome: Outcome,
+    },
+    /// The proof is complete: the instance now belongs to the spare, under a new epoch.
+    Place {
+        plan: PlanId,
+        /// How long the power-off has been attempted, on the leader's clock.
+        tried: Millis,
+    },
+    /// The service was seen on the spare.
+    Finish {
+        plan: PlanId,
+        seen: String,
+    },
+    /// The spare has the volumes and addresses, but the service does not start. Another spare would do no better.
+    Fail {
+        plan: PlanId,
+        why: String,
+    },
+    /// A holder's report differs from its last.
+    Holder {
+        node: NodeId,
+        /// See [`vocabulary::HolderReport::seen`].
+        seen: LogIndex,
+        status: Box<HolderStatus>,
+    },
+    HolderSilent {
+        node: NodeId,
+    },
+    /// The `probe.http` of a node with an agent has started or stopped failing.
+    HttpProbed {
+        node: NodeId,
+        answers: bool,
+    },
+    /// The plan needs an operator, or no longer does (`None`).
+    #[serde(rename = "stick")]
+    MarkStuck {
+        plan: PlanId,
+        /// Exactly what is missing.
+        why: Option<String>,
+    },
+    /// A deadline has passed: that of a disarm (`None`), of the node's maintenance, or for the start of the node's instance.
+    #[serde(rename = "lapse")]
+    Expire {
+        node: Option<NodeId>,
+    },
+    /// An order that would cut power has waited for too long.
+    #[serde(rename = "expire")]
+    ExpireOrder {
+        request: Request,
+    },
+    /// These operations can no longer take effect.
+    Finalize {
+        tokens: Vec<LogIndex>,
+    },
+    /// A node that was [`Pause::Starting`] is up.
+    Started {
+        node: NodeId,
+    },
+    /// A released node has drained, and was cleaned if it is a cloud's: it is a spare again.
+    Cleaned {
+        node: NodeId,
+    },
+    /// Advance a drill. If the step switches power, its log index is the token of the effect.
+    Drill {
+        node: NodeId,
+        step: DrillStep,
+    },
+    /// A node's agent found hardware that differs from the record.
+    Discover {
+        node: NodeId,
+        found: Box<Capabilities>,
+    },
+    /// The state read from the outlets of this fencing level, configured as `device`, while the node was sending heartbeats.
+    Wired {
+        node: NodeId,
+        level: usize,
+        device: Box<FenceDevice>,
+        wiring: Wiring,
+    },
+    // The level 1 encodings of `Operate` (`level.rs`).
+    Intend {
+        plan: PlanId,
+        action: Action,
+    },
+    Keep {
+        instance: InstanceId,
+        action: Action,
+    },
+    CutAgain {
+        node: NodeId,
+    },
+    Claim {
+        node: NodeId,
+    },
+    Clean {
+        node: NodeId,
+    },
+}
+
+/// The failover, node or backup that an operation belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OperationOwner {
+    Failover(PlanId),
+    Node(NodeId),
+    /// A backup of this instance; the action names which.
+    Backup(InstanceId),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrillStep {
+    /// This policy schedules a drill.
+    Schedule(PolicyId),
+    SwitchOn,
+    SwitchOff(DrillResult),
+    End(DrillResult),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrillResult {
+    Passed(String),
+    Failed(String),
+    /// The drill is inconclusive.
+    Aborted(String),
+}
+
+impl Command {
+    /// Returns the command without its `Forced` wrapper.
+    pub fn unforced(&self) -> &Command {
+        if let Command::Forced { order, .. } = self { order } else { self }
+    }
+
+    /// Whether the command can reduce coverage.
+    pub(crate) fn can_be_forced(&self) -> bool {
+        match self {
+            Command::ApplyInventory(_)
+            | Command::Chunk { .. }
+            | Command::SetPolicy { .. }
+            | Command::DeletePolicy { .. }
+            | Command::Delete { .. }
+            | Command::Cordon { .. }
+            | Command::Drain { .. }
+            | Command::Maintain { .. } => true,
+            Command::Note { .. }
+            | Command::Forced { .. }
+            | Command::Arm { .. }
+            | Command::Disarm { .. }
+            | Command::Pause { .. }
+            | Command::Stop { .. }
+            | Command::Start { .. }
+            | Command::Rename { .. }
+            | Command::ConfirmStep { .. }
+            | Command::Abort { .. }
+            | Command::Evacuate { .. }
+            | Command::Move { .. }
+            | Command::Fence { .. }
+            | Command::ConfirmOff { .. }
+            | Command::Cancel { .. }
+            | Command::Approve { .. }
+            | Command::Release { .. }
+            | Command::ManualPower { .. }
+            | Command::Drill { .. }
+            | Command::Withdraw { .. }
+            | Command::MarkUnverified { .. }
+            | Command::Adopt { .. }
+            | Command::Access(_)
+            | Command::Retire { .. }
+            | Command::Backup { .. }
+            | Command::Restore { .. }
+            | Command::OfferDisk { .. }
+            | Command::VerifyDisk { .. }
+            | Command::Disk { .. }
+            | Command::Webhook(_)
+            | Command::TookOver { .. }
+            | Command::Lead { .. } => false,
+        }
+    }
+}
+
+/// What a step records about a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    Verdict,
+    Refusal,
+    Hardware,
+    Holder,
+    Http,
+}
+
+impl Step {
+    /// `Some` for steps that only record something about a node. There can be one for every node at once, so they may share an entry.
+    pub fn topic(&self) -> Option<(Topic, &NodeId)> {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "an entry of its own is right for any step")]
+        match self {
+            Step::Judge { node, .. } => Some((Topic::Verdict, node)),
+            Step::Withhold { node, .. } => Some((Topic::Refusal, node)),
+            Step::Discover { node, .. } => Some((Topic::Hardware, node)),
+            Step::Holder { node, .. } | Step::HolderSilent { node } => Some((Topic::Holder, node)),
+            Step::HttpProbed { node, .. } => Some((Topic::Http, node)),
+            _ => None,
+        }
+    }
+
+    /// The steps of a batch, or this step alone.
+    pub fn each(&self) -> &[Step] {
+        if let Step::Batch(steps) = self { steps } else { std::slice::from_ref(self) }
+    }
+}
+
+/// What an applied command did.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Applied {
+    /// The events for the history, oldest first.
+    pub events: Vec<Event>,
+}
+
+/// One line of history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// The entry that caused it.
+    pub index: LogIndex,
+    /// When, by the stamp of the entry.
+    pub at: Wall,
+    /// Nodes, instances and failovers that it is about, as `node/n1`, `instance/web`, `failover/f12`.
+    pub about: Vec<String>,
+    pub text: String,
+    /// What happened, for programs (`docs/events.md`). Empty if release f055d52 recorded it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub code: String,
+    /// Structured data for `code`. It reveals nothing to a tenant beyond the text and the tenant's own instances and failovers.
+    #[serde(default, skip_serializing_if = "Values::is_empty")]
+    pub values: Values,
+}
+
+impl Event {
+    pub fn hide_console_text(&mut self) {
+        if self.code == "step_ended" {
+            let mut values = serde_json::Value::from(std::mem::take(&mut self.values));
+            super::console_text::hide_console_text(&mut values);
+            self.values = values.into();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistyped_section_of_a_policy_is_refused() {
+        let good = format!("[[policy]]\nname = \"mine\"\n{}", include_str!("../../presets/quick.toml"))
+            .replace("\n[", "\n[policy.")
+            .replace("[policy.[policy]]", "[[policy]]");
+        let documents: Documents = toml::from_str(&good).unwrap();
+        assert_eq!(toml::from_str::<Documents>(&toml::to_string(&documents).unwrap()), Ok(documents));
+        assert!(toml::from_str::<Documents>(&good.replace("[policy.brakes]", "[policy.breaks]")).is_err());
+        assert!(toml::from_str::<Documents>(&format!("{good}\n[policy.more]\nx = 1\n")).is_err());
+    }
+}

@@ -1,0 +1,126 @@
+//! The cluster level that each command needs. Older members could not apply it, or would apply it differently.
+
+use super::{Command, Documents, PowerAction, Request, Step};
+use crate::model::waiting::Waiting;
+use vocabulary::{Confirmation, FenceDevice, Level, Outcome, Provider, ProviderKind};
+
+impl Command {
+    /// The lowest level at which this may be proposed.
+    pub fn required_level(&self) -> Level {
+        match self {
+            Command::ApplyInventory(documents) => documents.required_level(),
+            Command::Forced { order, .. } => order.required_level(),
+            Command::Lead { step, .. } => step.required_level(),
+            Command::Access(change) => change.required_level(),
+            Command::SetPolicy { policy, .. } => policy.required_level(),
+            Command::Disk { report, .. } if report.checks.is_some() => Level::SERVICES,
+            Command::Stop { .. }
+            | Command::VerifyDisk { .. }
+            | Command::Start { .. }
+            | Command::Rename { .. }
+            | Command::Webhook(_)
+            | Command::ConfirmStep { .. }
+            | Command::Abort { .. }
+            | Command::Move { .. }
+            | Command::Withdraw { request: Request::Move(_), .. } => Level::SERVICES,
+            Command::Chunk { documents, .. } => documents.required_level().max(Level::PROOFS),
+            Command::ManualPower { action: PowerAction::ShutDown, .. }
+            | Command::Drill { .. }
+            | Command::Pause { .. }
+            | Command::Withdraw { .. }
+            | Command::MarkUnverified { .. }
+            | Command::Adopt { .. }
+            | Command::Restore { .. }
+            | Command::OfferDisk { .. }
+            | Command::Disk { .. }
+            | Command::Retire { .. } => Level::PROOFS,
+            Command::Note { .. }
+            | Command::DeletePolicy { .. }
+            | Command::Delete { .. }
+            | Command::Arm { .. }
+            | Command::Disarm { .. }
+            | Command::Cordon { .. }
+            | Command::Maintain { .. }
+            | Command::Evacuate { .. }
+            | Command::Drain { .. }
+            | Command::Fence { .. }
+            | Command::ConfirmOff { .. }
+            | Command::Cancel { .. }
+            | Command::Approve { .. }
+            | Command::Release { .. }
+            | Command::ManualPower { .. }
+            | Command::Backup { .. }
+            | Command::TookOver { .. } => Level::FIRST,
+        }
+    }
+}
+
+impl Step {
+    pub(crate) fn required_level(&self) -> Level {
+        match self {
+            Step::Withhold {
+                why:
+                    Waiting::CannotFinish { .. }
+                    | Waiting::NotSeenRunning { .. }
+                    | Waiting::UnprotectedMounts { .. },
+                ..
+            }
+            | Step::ExpireOrder { .. }
+            | Step::Finalize { .. }
+            | Step::Fail { .. }
+            | Step::Holder { .. }
+            | Step::HolderSilent { .. }
+            | Step::HttpProbed { .. } => Level::SERVICES,
+            Step::Batch(steps) => steps.iter().map(Step::required_level).fold(Level::PROOFS, Level::max),
+            Step::Resolve { outcome: Outcome::Done(Confirmation::Asked(_)), .. }
+            | Step::Operate { .. }
+            | Step::Started { .. }
+            | Step::Wired { .. }
+            | Step::Drill { .. } => Level::PROOFS,
+            Step::Raise { .. }
+            | Step::Judge { .. }
+            | Step::Withhold { .. }
+            | Step::Begin(_)
+            | Step::Replace { .. }
+            | Step::Intend { .. }
+            | Step::Keep { .. }
+            | Step::Resolve { .. }
+            | Step::Place { .. }
+            | Step::Finish { .. }
+            | Step::MarkStuck { .. }
+            | Step::Expire { .. }
+            | Step::CutAgain { .. }
+            | Step::Claim { .. }
+            | Step::Clean { .. }
+            | Step::Cleaned { .. }
+            | Step::Discover { .. } => Level::FIRST,
+        }
+    }
+}
+
+impl Documents {
+    /// The lowest level that has every key and value of these documents.
+    pub(crate) fn required_level(&self) -> Level {
+        let has_agents = self
+            .nodes
+            .iter()
+            .flat_map(|node| &node.fencing)
+            .any(|device| device.is_agent() || device.bmc().is_some_and(FenceDevice::is_agent))
+            || self.providers.iter().any(|provider| provider.kind.agent().is_some());
+        let trusts =
+            |it: &Provider| matches!(&it.kind, ProviderKind::Openstack { trust, .. } if !trust.is_empty());
+        let has_new_keys = self.instances.iter().any(|it| it.member.is_some() || it.disk.is_some());
+        let has_services = self.instances.iter().any(|it| it.is_held() || it.check.is_some())
+            || self.nodes.iter().any(|it| it.member.is_some() || !it.links.is_empty())
+            || self.providers.iter().any(|it| it.kind.shared_volumes().is_some());
+        let mut agents = self.nodes.iter().flat_map(|node| &node.fencing).flat_map(FenceDevice::agents);
+        let level = if has_services || agents.any(vocabulary::AgentDevice::needs_level_3) {
+            Level::SERVICES
+        } else if has_agents || has_new_keys || self.providers.iter().any(trusts) {
+            Level::PROOFS
+        } else {
+            Level::FIRST
+        };
+        self.policies.iter().map(|it| it.policy.required_level()).fold(level, Level::max)
+    }
+}

@@ -1,0 +1,51 @@
+//! The stored state of comparisons between a local disk and its copy.
+
+use crate::policy::window::second;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use vocabulary::*;
+use vocabulary::{Bytes, VerifyOrder};
+
+/// A comparison that was ordered and has not finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingVerification {
+    pub order: VerifyOrder,
+    /// `None` until the guard has begun.
+    pub percent: Option<u8>,
+}
+
+/// The result of the last comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerificationResult {
+    pub id: LogIndex,
+    pub at: Wall,
+    /// `None`: the guard cannot compare.
+    pub differing: Option<Bytes>,
+}
+
+impl VerificationResult {
+    pub fn is_identical(&self) -> bool {
+        self.differing == Some(Bytes(0))
+    }
+}
+
+impl fmt::Display for PendingVerification {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let doing = if self.order.repair { "repairing and comparing" } else { "comparing" };
+        match self.percent {
+            Some(percent) => write!(f, "{doing}, {percent} %"),
+            None => write!(f, "{doing} begins when disk and copy are in sync"),
+        }
+    }
+}
+
+impl fmt::Display for VerificationResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let at = second(self.at);
+        match self.differing {
+            Some(Bytes(0)) => write!(f, "disk and copy were identical at {at}"),
+            Some(size) => write!(f, "disk and copy differed in up to {size} at {at}"),
+            None => write!(f, "disk and copy were not compared at {at}, because the guard is too old"),
+        }
+    }
+}

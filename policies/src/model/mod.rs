@@ -1,0 +1,11 @@
+//! The data types of the log, of failovers and of access control.
+
+pub mod access;
+pub mod command;
+pub(crate) mod console_text;
+pub(crate) mod disk_verification;
+pub mod plan;
+pub(crate) mod proposals;
+pub(crate) mod severity;
+pub(crate) mod waiting;
+pub mod webhook;

@@ -1,0 +1,712 @@
+//! A failover plan: its decision, its steps so far, and its fence proof. A plan never changes its choices; it is replaced instead.
+
+mod console_text;
+
+use crate::model::waiting::Waiting;
+use crate::policy::window::second;
+use crate::policy::{After, Policy};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use vocabulary::counted;
+use vocabulary::*;
+use vocabulary::{
+    Abstention, Action, Confirmation, Instance, Milestone, Node, Observation, Outcome, Power, Provider,
+    Refusal, SnapshotName, UnknownReason, Volume,
+};
+
+/// The cluster's judgement of a node. The action taken on it is [`crate::NodeState`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// Nobody has judged it yet.
+    #[default]
+    Unknown,
+    /// Enough members see it alive.
+    Healthy,
+    /// Its kernel responds, but its agent is silent or its writes are stale. A longer timeout applies.
+    #[serde(rename = "gray")]
+    Degraded,
+    /// Dead, for this reason.
+    Failed(Cause),
+}
+
+impl Verdict {
+    /// For use in a sentence, where `gray` reads "degraded".
+    pub(crate) fn prose_name(&self) -> String {
+        if *self == Verdict::Degraded { "degraded".to_owned() } else { self.to_string() }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Verdict::Unknown => f.pad("unknown"),
+            Verdict::Healthy => f.pad("healthy"),
+            Verdict::Degraded => f.pad("gray"),
+            Verdict::Failed(cause) => f.pad(&format!("failed: {cause}")),
+        }
+    }
+}
+
+/// Why a node counts as failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// Enough members get neither heartbeats nor probe replies.
+    Silent,
+    /// Its BMC reads power off while it is silent: positive proof, no waiting.
+    PowerOff,
+    /// It sent a down report.
+    #[serde(rename = "gasped")]
+    ReportedDown,
+    #[serde(rename = "gray_too_long")]
+    DegradedTooLong,
+    /// An operator ordered it.
+    Ordered,
+    /// It did not start in time when it took over.
+    DidNotStart,
+    /// The node is healthy, but restarts did not help its service.
+    ServiceFailed,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Cause::Silent => "silent and unreachable",
+            Cause::PowerOff => "silent, and its BMC reports power off",
+            Cause::ReportedDown => "it reported a kernel panic",
+            Cause::DegradedTooLong => "reachable, but degraded for longer than detection.gray_after",
+            Cause::Ordered => "requested by an operator",
+            Cause::DidNotStart => "it did not start in time",
+            Cause::ServiceFailed => "its service has failed",
+        })
+    }
+}
+
+/// The observations that a verdict is based on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Evidence {
+    pub members: BTreeMap<MemberId, Observation>,
+    /// The members that abstained, with their reasons.
+    #[serde(rename = "doubts")]
+    pub abstentions: BTreeMap<MemberId, Abstention>,
+    /// The power state read from the BMC, if it responded.
+    pub power: Option<Power>,
+    /// How many members see the node as dead.
+    pub dead: u32,
+    /// How many members are needed for the verdict.
+    pub needed: u32,
+}
+
+impl fmt::Display for Evidence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.dead {
+            0 => write!(f, "no member reports it down")?,
+            dead => write!(f, "reported down by {}, {} required", counted(dead, "member"), self.needed)?,
+        }
+        for (member, observation) in &self.members {
+            write!(f, "; {member}: {observation}")?;
+        }
+        for (member, reason) in &self.abstentions {
+            write!(f, "; {member}: {reason}")?;
+        }
+        match self.power {
+            Some(Power::On) => write!(f, "; BMC: power on"),
+            Some(Power::Off) => write!(f, "; BMC: power off"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A condition that was checked before a plan was made.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gate {
+    /// What was checked.
+    pub name: String,
+    pub found: String,
+}
+
+/// The choice that a plan carries out, with all that led to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decision {
+    /// The instance to move; `None` if the node is only fenced.
+    pub instance: Option<InstanceId>,
+    pub from: NodeId,
+    /// The target node; `None` if the node is only fenced. For a restore in place it is `from`.
+    pub spare: Option<NodeId>,
+    pub cause: Cause,
+    /// The evidence for the verdict.
+    pub evidence: Evidence,
+    /// The policy and the log index of its version.
+    pub policy: (PolicyId, LogIndex),
+    /// What was checked, in order.
+    pub gates: Vec<Gate>,
+    /// The spares that were not taken, best first, each with the reason.
+    pub runners_up: Vec<(NodeId, String)>,
+    /// How long the system of the old node has to shut down before the node is fenced; absent: it is fenced at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown: Option<Millis>,
+    /// How the spare is made to run the instance.
+    #[serde(default, skip_serializing_if = "StartMethod::is_power_on")]
+    pub start: StartMethod,
+    /// Set if the instance restarts from an older state. Revoking the volumes then does not stop the old node, so its power must be
+    /// off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
+    /// The instance is stopped: the spare gets everything, but does not start it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stays_stopped: bool,
+    /// The [`crate::Order::id`] of the order that it carries out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order: Option<LogIndex>,
+    /// Whether the instance's owner gave that order.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_owner: bool,
+    /// The instance should have been running when that order was carried out, and was not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_down: bool,
+}
+
+/// How [`Cause::Ordered`] reads if the order is an owner's.
+pub const OWNERS_ORDER: &str = "requested by its owner";
+
+impl Decision {
+    /// True if an order, and no failure, takes the instance down.
+    pub fn is_planned(&self) -> bool {
+        self.cause == Cause::Ordered && !self.was_down
+    }
+
+    pub fn cause_text(&self) -> String {
+        if self.by_owner { OWNERS_ORDER.to_owned() } else { self.cause.to_string() }
+    }
+
+    /// True if the fenced node gets its instance back, and is not quarantined.
+    pub fn is_in_place(&self) -> bool {
+        self.spare.as_ref() == Some(&self.from)
+    }
+
+    /// The spare, unless it is the node that is fenced.
+    pub(crate) fn other_node(&self) -> Option<&NodeId> {
+        self.spare.as_ref().filter(|spare| **spare != self.from)
+    }
+}
+
+/// The older state that an instance restarts from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Rollback {
+    /// A backup of all its volumes, as an operator ordered.
+    Backup(BackupId),
+    /// An older state of its local disk, whose copy is behind.
+    Disk(RecoveryPoint),
+}
+
+impl fmt::Display for Rollback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Rollback::Backup(backup) => write!(f, "its volumes are put back to backup {backup}"),
+            Rollback::Disk(older) => {
+                write!(f, "its disk loses what was written after {}", second(older.as_of))
+            }
+        }
+    }
+}
+
+/// A state of a local disk that a spare could start from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryPoint {
+    /// The state contains every write that was acknowledged until this time.
+    pub as_of: Wall,
+    /// `None`: it is on the volume itself.
+    pub snapshot: Option<SnapshotName>,
+}
+
+/// How a spare is made to run an instance; the quickest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StartMethod {
+    /// The spare runs its own system, and its holder is ordered to start the service.
+    Warm,
+    /// The agent of a hot spare starts the instance's kernel. Falls back to `PowerCycle` on a timeout.
+    Kexec,
+    /// It is off, and is switched on.
+    #[default]
+    PowerOn,
+    /// A hot spare is powered off and on, because nothing else would make it boot the instance.
+    PowerCycle,
+    /// Its cloud deploys the instance on it, and switches it on.
+    Deploy,
+}
+
+impl StartMethod {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
+    fn is_power_on(&self) -> bool {
+        *self == StartMethod::PowerOn
+    }
+}
+
+/// A failover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// Its name: the log index of the entry that created it.
+    pub id: PlanId,
+    /// When, by the leader's stamp.
+    pub at: Wall,
+    /// What was decided, and on what grounds.
+    pub decision: Decision,
+    /// The epoch that the instance gets with the new placement.
+    pub epoch: Epoch,
+    pub phase: Phase,
+    /// Exactly what is missing. Set until an operator acts or the external cause clears.
+    pub stuck: Option<String>,
+    /// The intents of all its steps, oldest first.
+    pub intents: Vec<Intent>,
+    /// Why later steps were allowed.
+    pub proof: Option<FenceProof>,
+    pub entered: Vec<(Phase, Wall)>,
+    /// The milestones that the spare's holder has reached, and when each was recorded. The check may pass after the plan is done.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub milestones: Vec<(Milestone, Wall)>,
+    /// The instance's project when the failover began. Only that project may read the console's lines in its diagnosis.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<TenantId>,
+}
+
+impl Plan {
+    /// The node that it fences, and its spare.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
+        std::iter::once(&self.decision.from).chain(self.decision.other_node())
+    }
+
+    /// Whether the plan was begun for the move order accepted at this log index. A repeated order has the first one's id.
+    pub fn carries_out(&self, order: LogIndex) -> bool {
+        let Decision { cause, instance, order: own, .. } = &self.decision;
+        self.id.0 > order.0
+            && *cause == Cause::Ordered
+            && instance.is_some()
+            && own.is_none_or(|own| own <= order)
+    }
+
+    /// The step that tells the old node's holder to release the instance.
+    pub fn service_stop(&self) -> Option<&Intent> {
+        self.intents.first().filter(|intent| matches!(intent.action, Action::StopService { .. }))
+    }
+
+    /// The step that tells the spare's holder to take it.
+    pub fn service_start(&self) -> Option<&Intent> {
+        self.intents.iter().rfind(|intent| matches!(intent.action, Action::StartService { .. }))
+    }
+
+    /// True if the old node needs no power-off (R3): its holder has reported the release, and no isolation has ended unproven.
+    pub fn is_released(&self) -> bool {
+        self.service_stop().is_some_and(Intent::is_done) && !self.intents.iter().any(Intent::is_unproven)
+    }
+
+    pub fn reached(&self) -> Option<Milestone> {
+        self.milestones.last().map(|(milestone, _)| *milestone)
+    }
+
+    /// Whether the spare is known to run, so that silence indicates a failure.
+    pub(crate) fn has_live_spare(&self) -> bool {
+        self.phase >= Phase::Moving
+            && (self.decision.start == StartMethod::Warm || !self.milestones.is_empty())
+    }
+
+    /// True while its spare is being switched off to be switched on again.
+    pub fn is_restarting(&self) -> bool {
+        let newest_first = self.intents.iter().rev().map(|intent| &intent.action);
+        let mut on = newest_first.take_while(|action| !self.restarts(action));
+        self.restart().is_some() && !on.any(|action| matches!(action, Action::PowerOn { .. }))
+    }
+
+    /// The newest command that switches the spare off, for it to boot anew. Not part of any proof.
+    pub(crate) fn restart(&self) -> Option<&Intent> {
+        self.intents.iter().rev().find(|intent| self.restarts(&intent.action))
+    }
+
+    /// The first command that powers the spare off. From then on, the spare is started cold.
+    pub(crate) fn restarted_first(&self) -> Option<&Intent> {
+        self.intents.iter().find(|intent| self.restarts(&intent.action))
+    }
+
+    /// True if this action switches the spare off.
+    pub(crate) fn restarts(&self, action: &Action) -> bool {
+        matches!(action, Action::PowerOff { node, .. } if self.decision.other_node() == Some(node))
+    }
+
+    /// The newest step by which the old node was seen off.
+    pub(crate) fn powered_off(&self) -> Option<&Intent> {
+        let is_off =
+            |action: &Action| matches!(action, Action::PowerOff { node, .. } if *node == self.decision.from);
+        self.intents.iter().rev().find(|intent| is_off(&intent.action) && intent.is_done())
+    }
+
+    /// Whether this action's result was confirmed.
+    pub(crate) fn did(&self, action: &Action) -> bool {
+        self.intents.iter().any(|intent| intent.action == *action && intent.is_done())
+    }
+
+    /// True if this action was begun.
+    pub(crate) fn tried(&self, action: &Action) -> bool {
+        self.intents.iter().any(|intent| intent.action == *action)
+    }
+
+    /// True if this action was tried and its end is recorded.
+    pub(crate) fn ended(&self, action: &Action) -> bool {
+        self.intents.iter().any(|intent| intent.action == *action && intent.end.is_some())
+    }
+}
+
+/// The progress of a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// The spare is reserved; nothing was done yet. The only phase that can be cancelled (R6).
+    Reserved,
+    /// The old node was asked to shut down, or its holder to stop the service.
+    Stopping,
+    /// The old node is being cut off.
+    Fencing,
+    /// The fence is proven; volumes, ports and boot source move to the spare.
+    Moving,
+    /// The spare starts.
+    Starting,
+    /// The service was seen on the spare (or, without an instance, the node is fenced).
+    Done,
+    /// Another plan took over.
+    Replaced,
+    /// Cancelled before any action was taken.
+    Cancelled,
+    /// The spare has the instance, but its service did not start.
+    Failed,
+    /// An operator has ended it unfinished.
+    Aborted,
+}
+
+impl Phase {
+    /// True if nothing is left to do.
+    pub fn is_over(self) -> bool {
+        match self {
+            Phase::Reserved | Phase::Stopping | Phase::Fencing | Phase::Moving | Phase::Starting => false,
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => true,
+        }
+    }
+
+    /// True while the proof that the old node is fenced is still to come.
+    pub(crate) fn is_before_proof(self) -> bool {
+        match self {
+            Phase::Reserved | Phase::Stopping | Phase::Fencing => true,
+            Phase::Moving
+            | Phase::Starting
+            | Phase::Done
+            | Phase::Replaced
+            | Phase::Cancelled
+            | Phase::Failed
+            | Phase::Aborted => false,
+        }
+    }
+}
+
+impl fmt::Display for Phase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Phase::Reserved => "reserved",
+            Phase::Stopping => "stopping",
+            Phase::Fencing => "fencing",
+            Phase::Moving => "moving",
+            Phase::Starting => "starting",
+            Phase::Done => "done",
+            Phase::Replaced => "replaced",
+            Phase::Cancelled => "cancelled",
+            Phase::Failed => "failed",
+            Phase::Aborted => "aborted",
+        })
+    }
+}
+
+/// The committed record that a step is about to be carried out (R1).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Intent {
+    /// Its log index: the token of the effect (R8).
+    pub token: LogIndex,
+    /// The leadership that recorded it.
+    pub leader: LeaderEpoch,
+    pub at: Wall,
+    pub action: Action,
+    /// How it ended and when; `None`: not known to have ended.
+    pub end: Option<(Outcome, Wall)>,
+    /// A leader has waited until no copy of the command could take effect any more (R5).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_final: bool,
+}
+
+impl Intent {
+    /// False once the intent is final, and for actions that only read or are never sent.
+    pub(crate) fn may_take_effect(&self) -> bool {
+        !self.is_final
+            && !self.action.is_for_holder()
+            && !matches!(self.action, Action::Diagnose { .. } | Action::Snapshot { .. })
+    }
+
+    /// Whether the intended state was confirmed.
+    pub fn is_done(&self) -> bool {
+        matches!(&self.end, Some((Outcome::Done(seen), _)) if self.action.is_confirmed_by(seen))
+    }
+
+    /// True if it is over and proves nothing ([`Confirmation::Asked`]).
+    pub fn is_unproven(&self) -> bool {
+        self.is_done() && matches!(self.end, Some((Outcome::Done(Confirmation::Asked(_)), _)))
+    }
+
+    /// The lines of the BMC's diagnosis of the failure.
+    pub fn diagnosis(&self) -> &[String] {
+        match &self.end {
+            Some((Outcome::Done(Confirmation::Diagnosed(lines)), _)) => lines,
+            Some((
+                Outcome::Done(
+                    Confirmation::OffTwice { .. }
+                    | Confirmation::On
+                    | Confirmation::Accepted
+                    | Confirmation::ReadBack(_)
+                    | Confirmation::Asked(_),
+                )
+                | Outcome::Refused(_)
+                | Outcome::Unknown(_),
+                _,
+            ))
+            | None => &[],
+        }
+    }
+
+    /// The error message, if the step was refused or its outcome is unknown.
+    pub fn trouble(&self) -> Option<String> {
+        match &self.end {
+            None => None,
+            Some((Outcome::Done(seen), _)) => (!self.action.is_confirmed_by(seen))
+                .then(|| format!("the result does not confirm the step: {seen:?}")),
+            Some((Outcome::Refused(refusal), _)) => Some(Refusal::to_string(refusal)),
+            Some((Outcome::Unknown(reason), _)) => Some(UnknownReason::to_string(reason)),
+        }
+    }
+}
+
+/// The method, of those that a policy allows, that completed the proof.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProofMethod {
+    /// Power seen off twice, volumes revoked, ports closed.
+    PowerAndIsolation,
+    /// Volumes revoked and ports closed; power was tried for this long and not proven.
+    IsolationAlone {
+        /// How long power was tried.
+        tried: Millis,
+    },
+    /// Power seen off twice; the instance has nothing that could be revoked provably.
+    PowerAlone,
+    /// An operator confirmed that the node is off; volumes revoked, ports closed.
+    OperatorAndIsolation { by: String, reason: String },
+    /// The node's holder reported that it has nothing of the instance; volumes revoked, ports closed. The node stays on.
+    Released,
+    /// Nothing is proven: an operator has aborted the failover. No instance is moved on this proof.
+    Aborted { by: String },
+}
+
+/// The record that the old node can touch neither network nor volumes. Only [`prove`] makes one that lets an instance move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FenceProof {
+    accepted: ProofMethod,
+    power: Option<LogIndex>,
+    isolation: Vec<LogIndex>,
+    /// Isolations that were requested but cannot be verified.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unproven: Vec<LogIndex>,
+    /// Shared volumes, addresses or a whole instance that the node is kept from only by being off.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unrevoked: Vec<String>,
+}
+
+impl FenceProof {
+    pub(crate) fn aborted(by: &str) -> FenceProof {
+        let accepted = ProofMethod::Aborted { by: by.to_owned() };
+        FenceProof { accepted, power: None, isolation: vec![], unproven: vec![], unrevoked: vec![] }
+    }
+    pub fn is_aborted(&self) -> bool {
+        matches!(self.accepted, ProofMethod::Aborted { .. })
+    }
+    pub(crate) fn isolates_nothing(&self) -> bool {
+        self.isolation.is_empty() && !self.holds_only_while_off() && self.accepted != ProofMethod::Released
+    }
+    /// Records that the node would start the instance again from its own disk if it had power.
+    pub(crate) fn note_nothing_isolated(&mut self, instance: &InstanceId) {
+        self.unrevoked.push(format!("running {instance}"));
+    }
+    /// A later fence of a quarantined node proves nothing about what the earlier one has left open.
+    pub(crate) fn inherit(&mut self, earlier: &FenceProof) {
+        let aborted = earlier.is_aborted().then(|| "the work of an aborted failover".to_owned());
+        let new = earlier.unrevoked.iter().cloned().chain(aborted).filter(|it| !self.unrevoked.contains(it));
+        self.unrevoked.extend(Vec::from_iter(new));
+        if self.unproven.is_empty() {
+            self.unproven.clone_from(&earlier.unproven);
+        }
+    }
+    /// The method that completed the proof.
+    pub fn accepted(&self) -> &ProofMethod {
+        &self.accepted
+    }
+    /// False if the node may still run with its mounts and addresses, cut off from the rest.
+    pub(crate) fn leaves_nothing_held(&self) -> bool {
+        !matches!(self.accepted, ProofMethod::IsolationAlone { .. } | ProofMethod::Aborted { .. })
+    }
+    /// True if the node might reach a volume or network again as soon as it has power.
+    pub fn holds_only_while_off(&self) -> bool {
+        !self.unproven.is_empty() || !self.unrevoked.is_empty() || self.is_aborted()
+    }
+    /// The intents whose outcomes it rests on.
+    pub fn rests_on(&self) -> impl Iterator<Item = LogIndex> {
+        self.power.into_iter().chain(self.isolation.iter().copied())
+    }
+}
+
+impl fmt::Display for FenceProof {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let isolated = counted(self.isolation.len(), "isolation step");
+        match &self.accepted {
+            ProofMethod::PowerAndIsolation => write!(f, "power seen off twice, {isolated} verified"),
+            ProofMethod::IsolationAlone { tried } => {
+                write!(f, "{isolated} verified; power-off unconfirmed after {tried}, accepted by policy")
+            }
+            ProofMethod::PowerAlone if self.holds_only_while_off() => write!(f, "power seen off twice"),
+            ProofMethod::PowerAlone => write!(f, "power seen off twice; nothing to isolate"),
+            ProofMethod::OperatorAndIsolation { by, reason } => {
+                write!(f, "{by} confirmed that it is off ({reason}), {isolated} verified")
+            }
+            ProofMethod::Aborted { by } => {
+                write!(f, "nothing is proven, because {by} aborted the failover; it must stay off")
+            }
+            ProofMethod::Released if self.isolation.is_empty() => {
+                write!(f, "its holder has released everything")
+            }
+            ProofMethod::Released => write!(f, "its holder has released everything, {isolated} verified"),
+        }?;
+        if !self.unrevoked.is_empty() {
+            write!(f, "; it stays off because nothing else keeps it from {}", self.unrevoked.join(", "))?;
+        }
+        match self.unproven.len() {
+            0 => Ok(()),
+            unproven => {
+                write!(f, "; {} cannot be verified, so it must stay off", counted(unproven, "isolation step"))
+            }
+        }
+    }
+}
+
+pub type Providers = BTreeMap<ProviderId, Provider>;
+
+/// True if every node can reach the volume, so that it is neither revoked nor attached.
+pub(crate) fn is_shared(providers: &Providers, volume: &Volume) -> bool {
+    providers.get(&volume.provider).is_some_and(|provider| provider.kind.shared_volumes().is_some())
+}
+
+/// The resources that isolation cannot revoke from the instance's node: shared volumes, and addresses that are behind none of its
+/// networks' ports.
+pub fn unrevocable(providers: &Providers, instance: &Instance) -> Vec<String> {
+    let vlans = || instance.networks.iter().filter_map(|network| network.vlans());
+    let is_behind_port = |vlan: Option<u16>| match vlan {
+        Some(vlan) => vlans().any(|it| it.tagged.contains(&vlan)),
+        None => !instance.networks.is_empty(),
+    };
+    let volumes = instance.volumes.iter().filter(|volume| is_shared(providers, volume));
+    let addresses = instance.addresses.iter().filter(|address| !is_behind_port(address.vlan));
+    let volumes = volumes.map(|it| format!("volume {}", it.volume));
+    volumes.chain(addresses.map(|it| format!("address {}", it.address.ip))).collect()
+}
+
+/// The actions, other than a power-off, that cut `node` off from everything that `instance` owns.
+pub fn isolation(providers: &Providers, node: &Node, instance: Option<&Instance>) -> Vec<Action> {
+    let volumes = instance.into_iter().flat_map(Instance::all_volumes);
+    let volumes = volumes.filter(|volume| !is_shared(providers, volume)).map(|volume| Action::Revoke {
+        node: node.name.clone(),
+        provider: volume.provider.clone(),
+        volume: volume.volume.clone(),
+    });
+    let ports = node.ports.iter().map(|port| Action::ClosePort {
+        node: node.name.clone(),
+        provider: port.provider.clone(),
+        port: port.port.clone(),
+    });
+    volumes.chain(ports).collect()
+}
+
+/// Judges whether the outcomes so far prove that the old node is cut off (R2, R3).
+///
+/// `tried` is how long the power-off has been attempted. `vouched` is the operator who confirmed that the node is off, and the reason.
+///
+/// # Errors
+/// What is missing.
+pub fn prove(
+    providers: &Providers,
+    plan: &Plan,
+    node: &Node,
+    instance: Option<&Instance>,
+    policy: &Policy,
+    tried: Millis,
+    vouched: Option<(&str, &str)>,
+) -> Result<FenceProof, Waiting> {
+    let done = |action: &Action| plan.intents.iter().rev().find(|i| i.action == *action && i.is_done());
+    let power = plan.powered_off().map(|intent| intent.token);
+    let required = isolation(providers, node, instance);
+    let missing: Vec<String> = required.iter().filter(|a| done(a).is_none()).map(Action::to_string).collect();
+    if !missing.is_empty() {
+        return Err(Waiting::IsolationMissing { missing });
+    }
+    let ends = || required.iter().filter_map(done);
+    let isolation: Vec<LogIndex> = ends().filter(|i| !i.is_unproven()).map(|i| i.token).collect();
+    let unproven: Vec<LogIndex> = ends().filter(|i| i.is_unproven()).map(|i| i.token).collect();
+    if plan.is_released() {
+        return Ok(FenceProof {
+            accepted: ProofMethod::Released,
+            power,
+            isolation,
+            unproven,
+            unrevoked: vec![],
+        });
+    }
+    let unrevoked = instance.map_or(vec![], |instance| unrevocable(providers, instance));
+    // Configuring shared volumes or a holder implies power as the fence.
+    let isolated = !required.is_empty()
+        || !unrevoked.is_empty()
+        || policy.fencing.power_alone
+        || instance.is_none_or(Instance::is_held);
+    // If nothing is isolated, or not all of it verifiably, isolation alone never becomes a proof.
+    let is_whole = !isolation.is_empty()
+        && unproven.is_empty()
+        && unrevoked.is_empty()
+        && plan.decision.rollback.is_none();
+    let isolation_alone = if is_whole { policy.fencing.isolation_alone } else { After::Never };
+    let accepted = match (power, vouched, isolation_alone) {
+        (Some(_), _, _) | (None, Some(_), _) if !isolated => {
+            return Err(Waiting::NothingToIsolate { node: node.name.clone() });
+        }
+        (Some(_), _, _) if !isolation.is_empty() => ProofMethod::PowerAndIsolation,
+        (Some(_), _, _) => ProofMethod::PowerAlone,
+        (None, Some((by, reason)), _) => {
+            ProofMethod::OperatorAndIsolation { by: by.to_owned(), reason: reason.to_owned() }
+        }
+        (None, None, After::Time(after)) if tried >= after => ProofMethod::IsolationAlone { tried },
+        (None, None, After::Time(_) | After::Never) => {
+            return Err(Waiting::PowerProofMissing {
+                node: node.name.clone(),
+                last: plan
+                    .intents
+                    .iter()
+                    .rev()
+                    .filter(|i| matches!(i.action, Action::PowerOff { .. }))
+                    .find_map(Intent::trouble)
+                    .or_else(|| node.fencing.is_empty().then(|| "it has no fence device".to_owned())),
+                isolation_alone,
+            });
+        }
+    };
+    Ok(FenceProof { accepted, power, isolation, unproven, unrevoked })
+}

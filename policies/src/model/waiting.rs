@@ -1,0 +1,591 @@
+//! Reasons why the planner waits. The same message appears in the log, the metric, `hactl explain` and the scenario files.
+
+use crate::policy::After;
+use crate::policy::window::{WindowPosition, minute, second};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use vocabulary::counted;
+use vocabulary::*;
+use vocabulary::{Check, FenceFault, Finding, INCONCLUSIVE_MAX, Milestone, ProbeFault};
+
+/// How long a member keeps abstaining after a mass silence. Nodes return one by one, because a restarted switch brings up its ports
+/// over seconds. Lower: nodes that are about to return are fenced. Higher: a node that really died waits longer.
+pub(crate) const ABSTENTION_SETTLE_TIME: Millis = Millis(30_000);
+
+/// What a reason is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    Node(NodeId),
+    Instance(InstanceId),
+    /// A failover.
+    Plan(PlanId),
+}
+
+/// Why the planner does not go on with a node, an instance or a plan.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Waiting {
+    /// This member does not lead.
+    NotLeader {
+        /// The leader, if known.
+        leader: Option<MemberId>,
+    },
+    /// This member is elected, but its `TookOver` is not committed yet (R10).
+    TakingOver,
+    /// An operator disarmed the cluster, or it was never armed.
+    Disarmed { reason: String },
+    /// The node is in maintenance.
+    Maintenance { node: NodeId, reason: String },
+    /// Suspected, and not enough members see it dead.
+    MembersDisagree {
+        /// Members that see it dead.
+        dead: u32,
+        needed: u32,
+    },
+    /// Members abstain, and too few are left for a verdict.
+    #[serde(rename = "members_doubt")]
+    MembersAbstain {
+        /// Number of members that abstain.
+        #[serde(rename = "doubting")]
+        abstaining: u32,
+        needed: u32,
+        /// The reason given by one of them.
+        why: String,
+    },
+    /// Enough members see it dead, but they are in too few failure domains.
+    DomainsTooFew {
+        /// Different domains among them.
+        domains: u32,
+        needed: u32,
+    },
+    /// The node is suspected and is being probed.
+    #[serde(rename = "asking_kernel")]
+    Probing,
+    /// Silent, and members whose vote is needed cannot probe it. Never enters the log.
+    CannotProbe {
+        fault: ProbeFault,
+        /// The silence after which it is judged by heartbeats alone; `None`: never.
+        after: Option<Millis>,
+    },
+    /// No member has seen it alive in its current configuration. It does not count as failed, but is not protected either.
+    NeverHeard,
+    /// The instance is new, and its node has not been seen running it.
+    NotSeenRunning { node: NodeId },
+    /// An ordered move would stop a working service and then be blocked for this reason.
+    CannotFinish { why: Box<Waiting> },
+    /// The node is degraded: it is reachable, so the longer timeout applies.
+    #[serde(rename = "gray")]
+    Degraded { after: Millis },
+    /// Too many nodes have failed. The cause is probably on our side, or something that they share.
+    Hold {
+        /// Where: `the cluster` or a failure domain.
+        place: String,
+        /// Failed or just fenced nodes there.
+        failed: u32,
+        max: u32,
+        /// What they have in common, if anything.
+        common: Option<String>,
+    },
+    /// An operator called the failover off before anything was done.
+    CalledOff { by: String, reason: String },
+    /// A hold has just ended, and the nodes that are still down may be about to return.
+    HoldSettles {
+        /// How long after the hold.
+        after: Millis,
+    },
+    /// The limit of concurrent fences is reached.
+    FencesInFlight {
+        /// Fences in flight.
+        now: u32,
+        max: u32,
+    },
+    /// The limit of fences within ten minutes is reached.
+    FencesPer10Min {
+        /// Fences begun in that time.
+        now: u32,
+        max: u32,
+    },
+    /// Without the member on this node, the remaining voters would not be a majority.
+    QuorumNeeds {
+        node: NodeId,
+        member: MemberId,
+        /// Voters that are down, or about to be stopped.
+        missing: Vec<MemberId>,
+    },
+    /// The leader runs on the node, so it must hand over first.
+    HandsOver {
+        node: NodeId,
+        member: MemberId,
+        /// The members that can succeed it.
+        heirs: Vec<MemberId>,
+    },
+    /// Decided, but outside the policy's windows, where a stricter mode applies.
+    OutsideWindow {
+        /// When the next window begins.
+        begins: Wall,
+        /// The reason for waiting until then.
+        meanwhile: Box<Waiting>,
+    },
+    /// Decided, but the policy is in shadow mode.
+    Shadow {
+        /// The node that would be fenced.
+        node: NodeId,
+        /// The spare that would take over.
+        spare: NodeId,
+    },
+    /// Decided, and waiting for an operator's approval.
+    Approval {
+        /// The instance that would move.
+        instance: InstanceId,
+        /// The spare that would take over.
+        spare: NodeId,
+        /// When it begins without approval.
+        unapproved_after: After,
+    },
+    /// The policy protects the local disk, and there is no copy that a spare could start from.
+    NoDiskCopy {
+        /// False: the node's guard has not reported.
+        is_begun: bool,
+    },
+    /// The copy of the local disk lacks more than the policy allows to lose.
+    DiskBehind { instance: InstanceId, as_of: Wall },
+    /// The copy of the local disk lacks the data of these mount points.
+    UnprotectedMounts { instance: InstanceId, mounts: Vec<String> },
+    /// No spare fits.
+    NoFittingSpare {
+        /// Each spare that was considered, and what it lacks.
+        missing: Vec<(NodeId, String)>,
+    },
+    /// A failover would begin but not finish: a provider lacks something that it needs, or a check has been inconclusive for too long.
+    NotReady {
+        /// Each object and its provider's finding.
+        lacks: Vec<(Check, Finding)>,
+    },
+    /// No fence device of the node passed its check. This is an advance warning and is never logged: a fence is tried regardless.
+    Unfenceable { node: NodeId, fault: FenceFault },
+    /// One more failed node would cause a [`Waiting::Hold`]. Only the coverage reports it; it is never logged.
+    WouldHold { place: String, max: u32, failed: Vec<String> },
+    /// If the node failed too, so many would be silent that the members would abstain.
+    #[serde(rename = "would_doubt")]
+    WouldAbstain { silent: u32, watched: u32 },
+    /// Volumes and ports of the old node are not all cut off.
+    IsolationMissing { missing: Vec<String> },
+    /// The old node is isolated, but not proven to be off.
+    PowerProofMissing {
+        node: NodeId,
+        /// How the last attempt ended.
+        last: Option<String>,
+        /// When isolation alone will do.
+        isolation_alone: After,
+    },
+    /// These steps cannot be verified, so only a confirmed power-off completes the fence.
+    IsolationUnproven { steps: Vec<String> },
+    /// Power is proven, but the node has no port and the instance no volume to revoke, and the policy wants more.
+    NothingToIsolate { node: NodeId },
+    /// An older, contradicting command may still take effect (R5).
+    Draining { older: String, token: LogIndex },
+    /// A step is under way.
+    InFlight {
+        /// Steps under way.
+        steps: Vec<String>,
+    },
+    /// A step failed and will be tried again.
+    Retrying {
+        step: String,
+        /// How the last attempt ended.
+        last: String,
+    },
+    /// The old node's kernel was interrupted and may be writing its crash dump; its power is cut after that.
+    CrashDump {
+        node: NodeId,
+        /// The time limit, from the NMI.
+        max: Millis,
+    },
+    /// The hot spare sent no heartbeat in time after kexec, so it is power-cycled.
+    StartsCold {
+        node: NodeId,
+        epoch: Epoch,
+        /// The time limit that passed.
+        after: Millis,
+    },
+    /// The spare was started; its first heartbeat of the new epoch is awaited.
+    FirstHeartbeat { node: NodeId, epoch: Epoch },
+    /// The old node's holder has not reported the release yet.
+    ServiceStopping {
+        node: NodeId,
+        /// How long it has before the node is fenced.
+        max: Millis,
+        trouble: Option<String>,
+    },
+    /// The spare's holder has not started the units yet.
+    ServiceStarting { node: NodeId, reached: Option<Milestone>, trouble: Option<String> },
+    /// Another node may still have a volume or an address of the instance.
+    HeldElsewhere { node: NodeId, what: String },
+    /// A failover is under way.
+    PlanRunning { plan: PlanId },
+    /// The node failed, but has no instance to move.
+    NothingToMove,
+    /// The node is fenced and must not run; it comes back through `hactl node release`.
+    Quarantined,
+    /// The node was released, and its cloud could not clean it.
+    Unclean { why: String },
+    /// The node is quarantined but powered on: someone switched it on, or its BMC responds again.
+    QuarantinedButOn { node: NodeId },
+    /// The old node may be running, and may still reach its volumes or networks; the failover pauses until it is off.
+    OldNodeOn { node: NodeId },
+    /// The old node reads as off but still appears alive, and it is not isolated from its volumes.
+    StillRunning { node: NodeId },
+    /// The node is quarantined, but heartbeats still arrive under its name.
+    QuarantinedButAlive { node: NodeId },
+}
+
+/// Maximum number of spares in a shortened reason. A large cluster can have a thousand that do not fit.
+const SPARES_NAMED_MAX: usize = 10;
+
+impl Waiting {
+    /// True if a move would lose data of the local disk, which an approval accepts.
+    pub(crate) fn is_data_loss(&self) -> bool {
+        matches!(self, Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. })
+    }
+
+    /// The same with only the first few spares.
+    #[must_use]
+    pub fn shortened(&self) -> Waiting {
+        let Waiting::NoFittingSpare { missing } = self else { return self.clone() };
+        Waiting::NoFittingSpare { missing: missing.iter().take(SPARES_NAMED_MAX).cloned().collect() }
+    }
+
+    /// True if a silent node gets no verdict for this reason.
+    pub fn delays_verdict(&self) -> bool {
+        matches!(
+            self,
+            Waiting::Probing
+                | Waiting::CannotProbe { .. }
+                | Waiting::NeverHeard
+                | Waiting::MembersAbstain { .. }
+                | Waiting::MembersDisagree { .. }
+                | Waiting::DomainsTooFew { .. }
+        )
+    }
+
+    /// True if it is one of the policy's limits on fencing.
+    pub fn is_limit(&self) -> bool {
+        matches!(
+            self,
+            Waiting::Hold { .. }
+                | Waiting::WouldHold { .. }
+                | Waiting::WouldAbstain { .. }
+                | Waiting::HoldSettles { .. }
+                | Waiting::FencesInFlight { .. }
+                | Waiting::FencesPer10Min { .. }
+        )
+    }
+
+    /// Wraps the reason in `OutsideWindow` if the policy's windows are closed.
+    pub(crate) fn during(self, hour: &WindowPosition) -> Waiting {
+        match hour {
+            WindowPosition::Any | WindowPosition::Inside { .. } => self,
+            WindowPosition::Outside { begins, .. } => {
+                Waiting::OutsideWindow { begins: *begins, meanwhile: Box::new(self) }
+            }
+        }
+    }
+}
+
+/// Writes the next step, except for `{:#}`: the list of problems gives its own.
+fn advise(f: &mut fmt::Formatter<'_>, step: fmt::Arguments<'_>) -> fmt::Result {
+    if f.alternate() { Ok(()) } else { f.write_fmt(step) }
+}
+
+pub(crate) fn write_would_abstain(f: &mut fmt::Formatter<'_>, silent: u32, watched: u32) -> fmt::Result {
+    write!(
+        f,
+        "{silent} of {watched} nodes would be silent; the members would suspect their own network and not fence"
+    )
+}
+
+impl fmt::Display for Waiting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Waiting::NotLeader { leader: Some(leader) } => {
+                write!(f, "this member is not the leader; the leader is {leader}")
+            }
+            Waiting::NotLeader { leader: None } => {
+                write!(f, "this member sees no leader; failovers are paused until there is a quorum")
+            }
+            Waiting::TakingOver => write!(f, "a new leader is taking over"),
+            Waiting::Disarmed { reason } => {
+                write!(f, "the cluster is disarmed ({reason})")?;
+                advise(f, format_args!("; run `hactl arm` to enable automatic failover"))
+            }
+            Waiting::Maintenance { node, reason } => {
+                write!(f, "{node} is in maintenance ({reason}); automatic failover is off")
+            }
+            Waiting::MembersDisagree { dead, needed } => {
+                write!(f, "reported down by {}, {needed} required", counted(*dead, "member"))
+            }
+            Waiting::MembersAbstain { abstaining: doubting, needed, why } => {
+                write!(
+                    f,
+                    "{} abstaining ({why}), {needed} required for a verdict; voting resumes at most {ABSTENTION_SETTLE_TIME} after most active nodes respond again",
+                    counted(*doubting, "member")
+                )
+            }
+            Waiting::DomainsTooFew { domains, needed } => {
+                write!(f, "reported down from {}, {needed} required", counted(*domains, "failure domain"))
+            }
+            Waiting::Probing => write!(f, "suspected down; probing it"),
+            Waiting::CannotProbe { fault, after: Some(after) } => {
+                write!(f, "silent, and {fault}; it counts as failed after {after} without a heartbeat")
+            }
+            Waiting::CannotProbe { fault, after: None } => {
+                write!(f, "silent, and {fault}; no verdict until that is fixed")?;
+                advise(f, format_args!(". If it is dead: `hactl instance evacuate`"))
+            }
+            Waiting::NeverHeard => {
+                write!(f, "no heartbeat or probe reply since it was configured")?;
+                advise(f, format_args!("; check its agent, agent key and probe address"))
+            }
+            Waiting::NotSeenRunning { node } => {
+                write!(
+                    f,
+                    "{node} has not been seen running it since it was described, so it may run elsewhere"
+                )?;
+                advise(f, format_args!("; start it there, or run `hactl instance evacuate`"))
+            }
+            Waiting::CannotFinish { why } => {
+                write!(
+                    f,
+                    "the move would stop it and could not finish, so it waits until that is mended or its node is off: "
+                )?;
+                why.fmt(f)
+            }
+            Waiting::Degraded { after } => write!(
+                f,
+                "degraded: reachable, but heartbeats or health checks are failing; treated as failed once that has lasted {after}"
+            ),
+            Waiting::Hold { place, failed, max, common } => {
+                write!(
+                    f,
+                    "automatic fencing is on hold: {} failed in {place} (limit {max})",
+                    counted(*failed, "node")
+                )?;
+                match common {
+                    Some(common) => write!(f, "; all are in {common}"),
+                    None => Ok(()),
+                }
+            }
+            Waiting::CalledOff { by, reason } => {
+                write!(
+                    f,
+                    "{by} cancelled the failover ({reason}); no retry until the node's verdict changes"
+                )?;
+                advise(f, format_args!(" or you run `hactl instance evacuate`"))
+            }
+            Waiting::HoldSettles { after } => {
+                write!(f, "a fencing hold has just ended; nodes that are still down get {after} to recover")
+            }
+            Waiting::FencesInFlight { now, max } => {
+                write!(
+                    f,
+                    "fencing limit reached ({now} in progress, limit {max}); waiting for a fence to finish"
+                )
+            }
+            Waiting::FencesPer10Min { now, max } => {
+                write!(
+                    f,
+                    "fencing limit reached ({now} in 10 min, limit {max}); each fence counts for 10 min"
+                )
+            }
+            Waiting::QuorumNeeds { node, member, missing } => {
+                write!(
+                    f,
+                    "member {} runs on {node}, and the cluster would have no quorum without it; ",
+                    member.0
+                )?;
+                let ids: Vec<String> = missing.iter().map(|member| member.0.to_string()).collect();
+                match ids.as_slice() {
+                    [] => write!(f, "add two more members"),
+                    [one] => write!(f, "wait until member {one} is back, or start it"),
+                    several => write!(f, "wait until members {} are back, or start them", several.join(", ")),
+                }
+            }
+            Waiting::HandsOver { node, member, .. } => {
+                write!(f, "the leader, member {}, runs on {node}; wait until it has handed over", member.0)
+            }
+            Waiting::OutsideWindow { begins, meanwhile } => {
+                let begins = minute(*begins);
+                write!(f, "outside the policy's windows until {begins}; ")?;
+                meanwhile.fmt(f)
+            }
+            Waiting::Shadow { node, spare } => {
+                write!(f, "shadow mode, no action taken: {node} would be fenced and {spare} would take over")
+            }
+            Waiting::Approval { instance, spare, unapproved_after } => {
+                write!(f, "moving {instance} to {spare} needs approval")?;
+                advise(f, format_args!(": run `hactl failover approve {instance}`"))?;
+                match unapproved_after {
+                    After::Never => Ok(()),
+                    After::Time(after) => write!(f, "; it starts without approval after {after}"),
+                }
+            }
+            Waiting::NoDiskCopy { is_begun: false } => {
+                write!(f, "its local disk has no copy")?;
+                advise(f, format_args!("; run `ha-agent disk enable` on its node, and restart it"))
+            }
+            Waiting::NoDiskCopy { is_begun: true } => {
+                write!(f, "the copy of its local disk is incomplete; its node must run until it is whole")
+            }
+            Waiting::DiskBehind { instance, as_of } => {
+                let as_of = second(*as_of);
+                write!(
+                    f,
+                    "the copy of its local disk is behind: a spare would lose what was written after {as_of}"
+                )?;
+                advise(f, format_args!("; to accept that, run `hactl failover approve {instance}`"))
+            }
+            Waiting::UnprotectedMounts { instance, mounts } => {
+                write!(
+                    f,
+                    "a spare would lack data of {}, which the mirror does not cover",
+                    mounts.join(", ")
+                )?;
+                advise(f, format_args!("; to accept that, run `hactl failover approve {instance}`"))
+            }
+            Waiting::NoFittingSpare { missing } if missing.is_empty() => write!(f, "no spare left"),
+            Waiting::NoFittingSpare { missing } => {
+                write!(f, "no spare fits")?;
+                missing.iter().try_for_each(|(node, what)| write!(f, "; {node}: {what}"))
+            }
+            Waiting::NotReady { lacks } => {
+                write!(f, "not ready for a failover")?;
+                lacks.iter().try_for_each(|(check, finding)| match finding {
+                    Finding::Fine | Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed => {
+                        write!(f, "; {check}: {finding}")
+                    }
+                    Finding::Unprovable(why) => {
+                        write!(
+                            f,
+                            "; its node has no fence device, and isolation of {check} cannot be proven: {why}"
+                        )
+                    }
+                    Finding::Inconclusive(message) => {
+                        write!(f, "; {check}: status unknown for more than {INCONCLUSIVE_MAX}: {message}")
+                    }
+                })
+            }
+            Waiting::WouldHold { place, max, failed } if f.alternate() => write!(
+                f,
+                "automatic fencing would be on hold: {place} would exceed its limit of {max} failed nodes ({})",
+                failed.join(", ")
+            ),
+            Waiting::WouldHold { place, max, failed } => write!(
+                f,
+                "automatic fencing would be on hold: {place} would exceed its limit of {max} failed nodes; \
+                 repair the failed nodes ({}) or put them into maintenance; a fenced one counts for 10 min",
+                failed.join(", ")
+            ),
+            Waiting::WouldAbstain { silent, watched } => {
+                write_would_abstain(f, *silent, *watched)?;
+                advise(f, format_args!("; repair the silent nodes or put them into maintenance"))
+            }
+            Waiting::Unfenceable { node, fault } => {
+                write!(f, "{node} cannot be fenced: {fault}")?;
+                advise(f, format_args!("; run `hactl node check {node}`"))
+            }
+            Waiting::IsolationMissing { missing } => write!(f, "not yet isolated: {}", missing.join(", ")),
+            Waiting::IsolationUnproven { steps } => {
+                write!(
+                    f,
+                    "power-off must be confirmed, because these steps cannot be verified: {}",
+                    steps.join(", ")
+                )
+            }
+            Waiting::PowerProofMissing { node, last, isolation_alone } => {
+                match last {
+                    None => write!(f, "waiting for {node} to power off")?,
+                    Some(last) => write!(f, "cannot confirm that {node} is off ({last})")?,
+                }
+                match isolation_alone {
+                    After::Never if last.is_none() => Ok(()),
+                    After::Never => advise(
+                        f,
+                        format_args!("; check that it is off yourself, then run `hactl confirm-off {node}`"),
+                    ),
+                    After::Time(after) => write!(f, "; isolation alone is accepted after {after}"),
+                }
+            }
+            Waiting::NothingToIsolate { node } => {
+                write!(f, "{node} is off, but has no port or volume to isolate")?;
+                advise(f, format_args!("; set fencing.power_alone in the policy to accept power-off alone"))
+            }
+            Waiting::Draining { older, token } => {
+                write!(f, "cooling down: {older} ({token}) could still take effect")
+            }
+            Waiting::InFlight { steps } => write!(f, "in progress: {}", steps.join(", ")),
+            Waiting::Retrying { step, last } => write!(f, "will retry: {step} ({last})"),
+            Waiting::CrashDump { node, max } => {
+                write!(f, "sent an NMI to {node}; waiting up to {max} for its crash dump")
+            }
+            Waiting::StartsCold { node, epoch, after } => {
+                write!(
+                    f,
+                    "no heartbeat from {node} within {after} of kexec into epoch {epoch}; power-cycling it"
+                )
+            }
+            Waiting::FirstHeartbeat { node, epoch } => {
+                write!(f, "waiting for the first heartbeat from {node} in epoch {epoch}")
+            }
+            Waiting::ServiceStopping { node, max, trouble } => {
+                write!(f, "waiting for {node} to stop the service; it is fenced after {max}")?;
+                trouble.iter().try_for_each(|trouble| write!(f, " ({trouble})"))
+            }
+            Waiting::ServiceStarting { node, reached, trouble } => {
+                let step = match reached {
+                    None => "mount the volumes",
+                    Some(Milestone::Mounted) => "add the addresses",
+                    Some(Milestone::AddressesAdded | Milestone::UnitsStarted | Milestone::CheckPassed) => {
+                        "start the units"
+                    }
+                };
+                write!(f, "waiting for {node} to {step}")?;
+                trouble.iter().try_for_each(|trouble| write!(f, " ({trouble})"))
+            }
+            Waiting::HeldElsewhere { node, what } => {
+                write!(f, "{node} may still have {what}")?;
+                advise(f, format_args!("; wait for its holder to release it, or run `hactl fence {node}`"))
+            }
+            Waiting::PlanRunning { plan } => write!(f, "failover {plan} is in progress"),
+            Waiting::NothingToMove => write!(f, "it has no instance: nothing to move"),
+            Waiting::Quarantined => {
+                write!(f, "quarantined: fenced and not yet released (`hactl node release`)")
+            }
+            Waiting::Unclean { why } => {
+                write!(f, "quarantined: it could not be cleaned ({why})")?;
+                advise(f, format_args!("; fix that, then run `hactl node release` again"))
+            }
+            Waiting::QuarantinedButOn { node } => {
+                write!(f, "{node} is quarantined but powered on; powering it off")
+            }
+            Waiting::OldNodeOn { node } => {
+                write!(f, "paused: {node} may be running and its isolation is not proven")?;
+                advise(
+                    f,
+                    format_args!(
+                        "; if it cannot be powered off from here, unplug it and run `hactl node maintenance on {node}`"
+                    ),
+                )
+            }
+            Waiting::StillRunning { node } => {
+                write!(
+                    f,
+                    "waiting for the heartbeats of {node} to stop; if they go on, cut its power yourself and check its BMC"
+                )
+            }
+            Waiting::QuarantinedButAlive { node } => {
+                write!(f, "{node} is quarantined but still sends heartbeats")?;
+                advise(f, format_args!("; check its power and its BMC"))
+            }
+        }
+    }
+}

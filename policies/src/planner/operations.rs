@@ -1,0 +1,107 @@
+//! Node operations: operators' commands, backups, and the cluster's own actions outside failovers.
+//!
+//! Each is executed once, by the leader that recorded it, and never delays a failover.
+
+use super::{PlanContext, PlanOutput};
+use crate::model::command::{OperationOwner, Step};
+use crate::model::plan::Intent;
+use crate::model::waiting::{Subject, Waiting};
+use crate::policy::Policy;
+use crate::state::apply::steps::contradicts;
+use crate::state::apply::steps::node_operation::{MAKE_VOLUME, OperationRule};
+use crate::state::{InstanceRecord, NodeRecord, NodeState};
+use vocabulary::{AccessEffect, Action, Effect, Millis, Outcome, Refusal, UnknownReason};
+
+/// Pause before a failed volume creation is retried. Lower: more log entries. Higher: later protection.
+const MAKE_VOLUME_RETRY: Millis = Millis(15_000);
+
+impl PlanContext<'_> {
+    pub(super) fn make_disk_volume(&self, record: &InstanceRecord, output: &mut PlanOutput) {
+        let home = self.state.nodes.get(&record.node).filter(|_| record.lacks_disk_volume());
+        let Some(home) = home.filter(|home| !home.has_open_operation()) else { return };
+        match home.operation_intents().rfind(|intent| matches!(intent.action, Action::MakeVolume { .. })) {
+            Some(last) => self.retry_after(MAKE_VOLUME_RETRY, home, last, &MAKE_VOLUME, output),
+            None => self.begin_operation(&MAKE_VOLUME, home, output),
+        }
+    }
+
+    /// Begins the row's operation, if it is due for this node.
+    pub(super) fn begin_operation(&self, row: &OperationRule, record: &NodeRecord, output: &mut PlanOutput) {
+        if let Ok(due) = (row.due)(self.state, record, self.wall) {
+            self.propose_operation(OperationOwner::Node(record.node.name.clone()), &due.action, output);
+        }
+    }
+
+    pub(super) fn node_operations(&self, record: &NodeRecord, output: &mut PlanOutput) {
+        if let Some(older) = self.before_offer(record) {
+            output.wait(Subject::Node(record.node.name.clone()), older);
+        } else if record.has_open_operation() {
+            let policy = self.state.policy_of_node(&record.node.name).map(|(_, it)| &it.policy);
+            self.drive_intents(
+                record.operation_intents(),
+                &Subject::Node(record.node.name.clone()),
+                policy,
+                output,
+            );
+        }
+    }
+
+    /// R5: a late copy of what fenced the node would switch it off again.
+    fn before_offer(&self, record: &NodeRecord) -> Option<Waiting> {
+        let on = &record.offered_to().and(record.open_operation())?.intent.action;
+        let undoes = |intent: &Intent| contradicts(on, &intent.action, false);
+        self.undrained(|_, intent| undoes(intent)).or_else(|| self.undrained_operation(record, undoes))
+    }
+
+    /// Snapshots all volumes of an instance at once, so that the snapshots are close in time.
+    pub(super) fn back_up(&self, record: &InstanceRecord, output: &mut PlanOutput) {
+        let Some(backup) = record.backing_up() else { return };
+        let policy = self.state.policies.get(&record.policy).map(|it| &it.policy);
+        let instance = &record.instance.name;
+        for action in backup.remaining() {
+            self.propose_operation(OperationOwner::Backup(instance.clone()), action, output);
+        }
+        self.drive_intents(backup.intents.iter(), &Subject::Instance(instance.clone()), policy, output);
+    }
+
+    /// Executes the open intents that this leader recorded, once. The outcome of another leader's intent is unknown, and it is not
+    /// repeated.
+    fn drive_intents<'i>(
+        &self,
+        intents: impl Iterator<Item = &'i Intent>,
+        subject: &Subject,
+        policy: Option<&Policy>,
+        output: &mut PlanOutput,
+    ) {
+        for intent in intents.filter(|intent| intent.end.is_none()) {
+            let (token, action) = (intent.token, intent.action.clone());
+            if self.leader_state.in_flight.contains_key(&token) || intent.leader == self.leader {
+                let steps = vec![action.to_string()];
+                output.wait(subject.clone(), Waiting::InFlight { steps });
+                let limit = OperationRule::of(&action).zip(policy).map(|(row, policy)| (row.limit)(policy));
+                if let Some(limit) = limit.filter(|_| !self.leader_state.in_flight.contains_key(&token)) {
+                    self.send(Effect { token, plan: None, action }, limit, output);
+                }
+            } else {
+                let outcome = Outcome::Unknown(UnknownReason::LeadershipEnded);
+                output.propose(self.leader, Step::Resolve { token, outcome });
+            }
+        }
+    }
+
+    /// Refuses a command that would stop a needed member. If it were queued, it would run when nobody expects it.
+    fn send(&self, effect: Effect, limit: Millis, output: &mut PlanOutput) {
+        let node = effect.action.node();
+        let serves =
+            |it: &NodeRecord| it.node.member.is_some() || matches!(it.state, NodeState::Active { .. });
+        let serves = self.state.nodes.get(node).is_some_and(serves);
+        if serves
+            && effect.action.access_effect() == AccessEffect::Removes
+            && let Err(reason) = self.may_stop(node)
+        {
+            output.note_successors(&reason);
+            return output.refused.push((effect.token, Refusal::MemberNeeded(reason.to_string())));
+        }
+        output.effects.push((effect, limit));
+    }
+}

@@ -1,0 +1,124 @@
+//! Prevents harmful moves: the state may be out of date, the node is still starting, or the move could not finish.
+
+use super::{PlanContext, PlanOutput};
+use crate::model::command::Command;
+use crate::model::plan::Verdict;
+use crate::model::waiting::{Subject, Waiting};
+use crate::rules::gates;
+use crate::state::{InstanceRecord, NodeOperation, NodeRecord, NodeState, Order, Verification};
+use vocabulary::*;
+use vocabulary::{Check, Observation, Outcome};
+
+/// How long a new leader trusts its predecessor's finding that a move cannot finish, while its own checks complete.
+const CHECKS_MAX: Millis = Millis(60_000);
+
+impl PlanContext<'_> {
+    /// Keeps an instance on a working node while a step of the move is known to fail.
+    pub(super) fn can_finish(
+        &self,
+        record: &InstanceRecord,
+        from: &NodeRecord,
+        is_clean: bool,
+    ) -> Result<(), Waiting> {
+        let node = &from.node.name;
+        // After an election or a rename, its next heartbeat may still be on its way.
+        let watched = self
+            .leader_state
+            .alive_since
+            .get(node)
+            .copied()
+            .unwrap_or_default()
+            .max(self.leader_state.took_over);
+        let is_up = self.leader_state.is_seen(node, self.now)
+            || from.verdict == Verdict::Healthy && self.now.since(watched) < CHECKS_MAX;
+        if !matches!(from.state, NodeState::Active { .. }) || !is_up {
+            return Ok(());
+        }
+        let trouble = |check: &Check| self.leader_state.checks.trouble(check, self.now);
+        let needs_fence = !is_clean || !self.state.can_release(record);
+        let levels = needs_fence.then(|| self.leader_state.fences.levels(node));
+        match (gates::failing_step(self.state, record, from, levels, &trouble), &from.withheld) {
+            (Some(reason), _) => Err(Waiting::CannotFinish { why: Box::new(reason) }),
+            (None, Some(reason @ Waiting::CannotFinish { .. }))
+                if self.now.since(self.leader_state.took_over) < CHECKS_MAX =>
+            {
+                Err(reason.clone())
+            }
+            (None, _) => Ok(()),
+        }
+    }
+
+    /// Plans while the state is unverified: only operators' own device commands run.
+    pub(super) fn plan_unverified(
+        &self,
+        order: &Order,
+        nodes: &[&NodeRecord],
+        instances: &[&InstanceRecord],
+    ) -> PlanOutput {
+        let mut output = PlanOutput::default();
+        let reason = || Waiting::Disarmed { reason: order.reason.clone() };
+        for plan in self.state.running() {
+            output.wait(Subject::Plan(plan.id), reason());
+        }
+        for record in nodes {
+            self.node_operations(record, &mut output);
+            if record.fence_order.is_some() || matches!(record.state, NodeState::Cleaning { .. }) {
+                output.wait(Subject::Node(record.node.name.clone()), reason());
+            }
+        }
+        for record in instances {
+            self.back_up(record, &mut output);
+            if record.evacuate.is_some() {
+                output.wait(Subject::Instance(record.instance.name.clone()), reason());
+            }
+        }
+        output
+    }
+
+    /// Detects a failover lost in a rollback of all members: no member has seen the instance's node since the member started, and a
+    /// spare is running. It scans every spare, so call it only when a failover is about to begin.
+    pub(super) fn forgotten_failover(&self, record: &InstanceRecord) -> Option<Command> {
+        let is_never_seen =
+            |observation: &Observation| matches!(observation, Observation::Silent { never: true, .. });
+        let was_verified = matches!(self.state.verification, Verification::Done(at) if at.0 > self.leader.0);
+        if self.state.level.is_first()
+            || was_verified
+            || !self.leader_state.fresh_observations(&record.node, self.now).all(is_never_seen)
+        {
+            return None;
+        }
+        self.add_spare_search_work();
+        let may_run_it = |spare: &&NodeRecord| {
+            let name = &spare.node.name;
+            // A heartbeat without an epoch only shows that the node runs. That matters if the state records it as off.
+            let woke = spare.verdict != Verdict::Healthy
+                || self
+                    .leader_state
+                    .alive_since
+                    .get(name)
+                    .is_some_and(|since| *since > self.leader_state.took_over);
+            self.leader_state.fresh_observations(name, self.now).any(|observation| match observation {
+                Observation::Alive { epoch: Epoch::STANDBY, .. }
+                | Observation::Silent { .. }
+                | Observation::ReportedDown(_) => false,
+                // A holder always reports the epoch.
+                Observation::Alive { epoch: Epoch(0), .. } => woke && !record.instance.is_held(),
+                Observation::Alive { epoch, .. } => *epoch > record.epoch,
+            })
+        };
+        let mut spares = self.state.nodes.spares().filter(|it| it.drilling().is_none());
+        let (spare, instance) = (&spares.find(may_run_it)?.node.name, &record.instance.name);
+        let reason = format!("spare {spare} may be running {instance}; the members' data may be an old copy");
+        Some(Command::MarkUnverified { reason })
+    }
+
+    /// A node that an operator has powered on without maintenance gets as long to start as a spare does.
+    pub(super) fn may_be_starting(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Waiting> {
+        let NodeOperation { order, intent } = from.operations.last()?;
+        let ordered = self.leader_state.intents.get(&intent.token).map(|(began, _)| began);
+        let is_starting = order.until.is_some_and(|until| self.wall < until)
+            && !matches!(intent.end, Some((Outcome::Refused(_), _)))
+            && self.leader_state.alive_since.get(&record.node) <= ordered;
+        is_starting.then(|| Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch })
+    }
+}

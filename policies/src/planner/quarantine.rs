@@ -1,0 +1,176 @@
+//! Handles fenced nodes: keeps them off, and cleans them once they are released.
+//!
+//! A fence only lasts if it is monitored. This module never grants the node any access.
+
+use super::*;
+use crate::model::waiting::Subject;
+use crate::rules::leader_state::{LastPower, POWER_AGE_MAX};
+use crate::state::apply::steps::node_operation;
+use vocabulary::Power;
+
+impl PlanContext<'_> {
+    /// Checks a quarantined node for signs of life, and reports why it stays quarantined.
+    pub(super) fn quarantined(
+        &self,
+        record: &NodeRecord,
+        proof: &FenceProof,
+        unclean: Option<&str>,
+        output: &mut PlanOutput,
+    ) {
+        let node = record.node.name.clone();
+        let subject = Subject::Node(node.clone());
+        match unclean {
+            _ if record.offered_to().is_some() => output.wait(subject, Waiting::Quarantined),
+            _ if self.is_on_again(record, proof) => {
+                output.wait(subject, Waiting::QuarantinedButOn { node });
+                self.power_off_again(record, output);
+            }
+            _ if self.still_sends_heartbeats(record, proof) => {
+                output.wait(subject, Waiting::QuarantinedButAlive { node });
+            }
+            Some(reason) => output.wait(subject, Waiting::Unclean { why: reason.to_owned() }),
+            None => output.wait(subject, Waiting::Quarantined),
+        }
+    }
+
+    /// How long a node may still be reported alive after its power-off.
+    fn settle_time(&self, node: &NodeId) -> Millis {
+        let policy = self.state.policy_of_node(node);
+        let silence = policy.map_or(Millis(0), |(_, record)| record.policy.detection.suspect_after);
+        Millis(silence.0.saturating_mul(2))
+    }
+
+    /// True if a fenced node still sends heartbeats although it should be silent by now.
+    fn still_sends_heartbeats(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
+        let node = &record.node.name;
+        let settle_time = self.settle_time(node);
+        self.observations.alive_epoch(node).is_some()
+            && !fence_tokens(record, proof)
+                .any(|token| self.leader_state.ended_within(token, settle_time, self.now))
+    }
+
+    /// True if a power reading newer than the last power-off shows a fenced node on. An isolated node is ignored while a failover
+    /// involves it. A node that is not isolated cannot wait, and a heartbeat or an unfinished power-off also counts.
+    fn is_on_again(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
+        let node = &record.node.name;
+        let is_recent = |token| self.leader_state.ended_within(token, POWER_AGE_MAX, self.now);
+        let reads_on =
+            self.leader_state.power(node) == Some(Power::On) && !fence_tokens(record, proof).any(is_recent);
+        match proof.holds_only_while_off() {
+            true => {
+                reads_on || self.still_sends_heartbeats(record, proof) || has_unconfirmed_power_off(record)
+            }
+            false => reads_on && self.state.plan_of_node(node).is_none(),
+        }
+    }
+
+    /// Waits for a former node of the plan's instance that is not isolated and may be on. Any sign counts, however old or soon after
+    /// the fence, because it only delays the failover. So a false BMC reading cannot start a second writer while any member sees the
+    /// node alive.
+    pub(super) fn second_writer(&self, plan: &Plan) -> Option<Waiting> {
+        let may_be_on = |node: &NodeId| {
+            self.leader_state.presence(node, self.now).power == LastPower::Read(Power::On)
+                || self.leader_state.is_seen(node, self.now)
+        };
+        let mut running = unisolated_and_running(self.state, may_be_on);
+        let (_, record) = running.find(|(it, _)| it.decision.instance == plan.decision.instance)?;
+        let node = record.node.name.clone();
+        // A healthy node still appears alive for a moment after its power-off.
+        let mut steps = plan.proof.iter().flat_map(FenceProof::rests_on);
+        let is_fading = steps
+            .any(|token| self.leader_state.ended_within(token, self.settle_time(&node), self.now))
+            && self.leader_state.presence(&node, self.now).power == LastPower::Read(Power::Off);
+        Some(if is_fading { Waiting::StillRunning { node } } else { Waiting::OldNodeOn { node } })
+    }
+
+    /// Powers a fenced node off again, whoever powered it on. No order prevents this if the node would become a second writer.
+    fn power_off_again(&self, record: &NodeRecord, output: &mut PlanOutput) {
+        let is_suspended =
+            (!self.state.armed.armed || record.maintenance.is_some()) && !record.must_stay_off();
+        if is_suspended || record.node.fencing.is_empty() || self.state.blocking(record, true).is_some() {
+            return;
+        }
+        let step = &node_operation::POWER_OFF;
+        match record.power_offs().next_back() {
+            Some(last) => self.retry(record, last, record.power_offs().count(), step, output),
+            None => self.begin_operation(step, record, output),
+        }
+    }
+
+    /// Retries a step after a pause that grows with the number of attempts.
+    fn retry(
+        &self,
+        record: &NodeRecord,
+        last: &Intent,
+        tries: usize,
+        step: &node_operation::OperationRule,
+        output: &mut PlanOutput,
+    ) {
+        let Some((_, policy)) = self.state.policy_of_node(&record.node.name) else { return };
+        let pause = backoff(policy.policy.fencing.retry_after, tries as u64);
+        self.retry_after(pause, record, last, step, output);
+    }
+
+    /// Retries a step once `pause` has passed.
+    pub(super) fn retry_after(
+        &self,
+        pause: Millis,
+        record: &NodeRecord,
+        last: &Intent,
+        step: &node_operation::OperationRule,
+        output: &mut PlanOutput,
+    ) {
+        if self.leader_state.ended_ago(last.token, self.now) >= pause {
+            return self.begin_operation(step, record, output);
+        }
+        let (step, last) = (last.action.to_string(), last.trouble().unwrap_or_else(|| "done".to_owned()));
+        output.wait(Subject::Node(record.node.name.clone()), Waiting::Retrying { step, last });
+    }
+
+    /// Advances a released node: older commands drain, its cloud cleans it, the cleaning drains. An inconclusive attempt is repeated.
+    pub(super) fn clean(&self, record: &NodeRecord, output: &mut PlanOutput) {
+        let node = record.node.name.clone();
+        let subject = Subject::Node(node.clone());
+        let last = record.cleans().next_back();
+        match (record.clean_action(), last) {
+            // It is driven like any other node operation.
+            (Some(_), Some(last)) if last.end.is_none() => {}
+            (Some(_), Some(last)) if !last.is_done() => {
+                self.retry(record, last, record.cleans().count(), &node_operation::CLEAN, output);
+            }
+            (cleaner, last) => {
+                let planned = self.undrained(|_, intent| *intent.action.node() == node);
+                match (planned.or_else(|| self.undrained_operation(record, |_| true)), cleaner, last) {
+                    (Some(older), _, _) => output.wait(subject, older),
+                    (None, Some(_), None) => self.begin_operation(&node_operation::CLEAN, record, output),
+                    (None, _, _) => output.propose(self.leader, Step::Cleaned { node }),
+                }
+            }
+        }
+    }
+}
+
+/// The fenced nodes that are not isolated and may be running, each with the failover that fenced it.
+pub(crate) fn unisolated_and_running(
+    state: &ClusterState,
+    may_be_on: impl Fn(&NodeId) -> bool,
+) -> impl Iterator<Item = (&Plan, &NodeRecord)> {
+    let unisolated =
+        state.plans.values().filter(|it| it.proof.as_ref().is_some_and(FenceProof::holds_only_while_off));
+    unisolated.filter_map(move |plan| {
+        let record = state.nodes.get(&plan.decision.from).filter(|it| it.must_stay_off())?;
+        (may_be_on(&record.node.name) || has_unconfirmed_power_off(record)).then_some((plan, record))
+    })
+}
+
+/// The tokens of the node's fence and of its later power-offs.
+fn fence_tokens(record: &NodeRecord, proof: &FenceProof) -> impl Iterator<Item = LogIndex> {
+    proof.rests_on().chain(record.power_offs().map(|intent| intent.token))
+}
+
+/// True if another power-off began during this quarantine and is not confirmed. In maintenance, the operator is responsible.
+fn has_unconfirmed_power_off(record: &NodeRecord) -> bool {
+    let NodeState::Quarantined { plan, .. } = &record.state else { return false };
+    let last = record.power_offs().next_back();
+    record.maintenance.is_none() && last.is_some_and(|last| last.token.0 > plan.0 && !last.is_done())
+}

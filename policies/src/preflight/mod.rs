@@ -1,0 +1,6 @@
+//! Checks that find out in advance whether a failover would work.
+
+pub(crate) mod fence_readiness;
+pub(crate) mod lint;
+pub mod readiness;
+pub(crate) mod risk;

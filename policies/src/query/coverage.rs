@@ -1,0 +1,756 @@
+//! Forecasts which spare would take over each instance, and which failure domains could be lost.
+//!
+//! Without a forecast, an unsuitable spare is discovered only when it is needed. This module runs the same checks as a failover and
+//! gives the same reasons. It reserves and guarantees nothing: the result can change at any time.
+
+use crate::detect::abstention::is_mass_silence;
+use crate::engine::view::{NodeView, View};
+use crate::model::plan::{Intent, Verdict, unrevocable};
+use crate::model::waiting::Waiting;
+use crate::planner::quarantine::unisolated_and_running;
+use crate::policy::relaxation::Relaxation;
+use crate::policy::relaxation_levels::RelaxationLevel;
+use crate::policy::{Mode, Spares};
+use crate::preflight::fence_readiness::{FenceReadiness, start_blocker};
+use crate::preflight::readiness::CheckResult;
+use crate::preflight::risk::{LastResort, Risk, safest};
+use crate::rules::gates::{self, GateInput, Trigger};
+use crate::rules::leader_state::{BRAKE_WINDOW, LastPower, Presence};
+use crate::rules::limits::FailureCounts;
+use crate::rules::placement::{
+    PlacementRequest, Preference, SpareCandidate, candidates, choose, choose_named, in_other_failover,
+    location_misfit, misfit, preference,
+};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use vocabulary::*;
+use vocabulary::{Check, Instance, Power};
+
+/// What would happen to every instance if its node were lost now, and to all of them if a failure domain were.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage {
+    pub instances: BTreeMap<InstanceId, Cover>,
+    /// Each failure domain in which an instance runs, as `rack/r1`.
+    pub losses: BTreeMap<String, Loss>,
+    /// The provider checks needed for failovers that failed or were inconclusive.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub troubles: Vec<CheckResult>,
+    /// The nodes whose fence check found something, except those in maintenance.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fences: BTreeMap<NodeId, FenceReadiness>,
+    /// Covered instances whose only spares might fail to start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub last_resorts: BTreeMap<InstanceId, LastResort>,
+    /// The shared volumes and addresses for which an instance's failover needs a confirmed power-off.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub needs_power_off: BTreeMap<InstanceId, Vec<String>>,
+    /// Instances whose spare would be powered on, but not configured to run the instance.
+    #[serde(rename = "untold", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub power_on_only: BTreeSet<InstanceId>,
+    /// Instances that are stopped on purpose. They need no spare, and are in none of the above.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped: BTreeSet<InstanceId>,
+}
+
+/// What would happen to one instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cover {
+    /// This spare would take over.
+    Spare(NodeId),
+    /// This spare would take over, because none meets all of the policy's preferences.
+    Lesser {
+        spare: NodeId,
+        /// The preferences that are relaxed.
+        gives_up: Vec<Relaxation>,
+    },
+    /// It is being moved by this failover.
+    Moving(PlanId),
+    /// The instance would not recover automatically.
+    Uncovered(Waiting),
+}
+
+/// What would happen if everything in a failure domain were lost at once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loss {
+    /// The spare for each instance in the domain. `None` if no spare is left for it, or if it is uncovered even when it fails alone.
+    pub spares: BTreeMap<InstanceId, Option<NodeId>>,
+    /// The relaxed preferences of each instance that gets a lesser spare.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub gives_up: BTreeMap<InstanceId, Vec<Relaxation>>,
+    /// Why no failover would start at all.
+    pub held: Option<HoldReason>,
+}
+
+/// Why the loss of a domain would be left to operators.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HoldReason {
+    /// A `brakes` limit of this policy would be exceeded.
+    Brake {
+        policy: PolicyId,
+        key: String,
+        /// Nodes that would have failed.
+        failed: u32,
+        max: u32,
+    },
+    /// So many nodes would be silent that the members would abstain.
+    #[serde(rename = "doubt")]
+    Abstention {
+        /// Nodes that would be silent.
+        silent: u32,
+        /// Nodes that are watched.
+        watched: u32,
+    },
+}
+
+impl std::fmt::Display for HoldReason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            HoldReason::Brake { policy, key, failed, max } => {
+                write!(
+                    f,
+                    "{failed} nodes would be down at once; automatic fencing stops above {max} ({key} in policy {policy})"
+                )
+            }
+            HoldReason::Abstention { silent, watched } => {
+                crate::model::waiting::write_would_abstain(f, *silent, *watched)
+            }
+        }
+    }
+}
+
+impl Loss {
+    /// Whether every instance would recover automatically.
+    pub fn is_covered(&self) -> bool {
+        self.held.is_none() && self.spares.values().all(Option::is_some)
+    }
+}
+
+impl Coverage {
+    /// Computes the coverage of this state from the leader's latest readings.
+    pub fn of(state: &ClusterState, view: &View) -> Coverage {
+        let is_recent = |intent: &Intent| view.at.since(intent.at) < BRAKE_WINDOW;
+        // Any other silence is judged within moments.
+        let has_shut_down = |node: &NodeId| {
+            let is_down_report =
+                |observation| matches!(observation, &vocabulary::Observation::ReportedDown(_));
+            let record = state.nodes.get(node).filter(|it| it.verdict == Verdict::Degraded);
+            record.is_some_and(|it| it.evidence.members.values().any(is_down_report))
+        };
+        let counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &has_shut_down);
+        Coverage::compute(state, view, &counts, view.would_abstain.as_ref())
+    }
+
+    /// Like `of`, but as if no node had failed or been fenced: the limits are temporary, and an operator's order does not change them.
+    pub(crate) fn without_limits(state: &ClusterState, view: &View) -> Coverage {
+        Coverage::compute(state, view, &FailureCounts::default(), None)
+    }
+
+    fn compute(
+        state: &ClusterState,
+        view: &View,
+        counts: &FailureCounts,
+        abstention: Option<&Waiting>,
+    ) -> Coverage {
+        let troubles = FailedChecks::of(view);
+        let candidates = troubles.candidates(state, view);
+        let policies = state.policies.iter();
+        let relaxation_levels =
+            policies.map(|(name, record)| (name.clone(), record.policy.spares.relaxation_levels())).collect();
+        let may_be_on = |node: &NodeId| {
+            view.nodes.get(node).is_some_and(|it| {
+                it.heartbeat_epoch().is_some() || matches!(it.power, Some((Some(Power::On), _)))
+            })
+        };
+        let paused = unisolated_and_running(state, may_be_on).filter_map(|(plan, old)| {
+            let home = &state.instances.get(plan.decision.instance.as_ref()?)?.node;
+            Some((home.clone(), Waiting::OldNodeOn { node: old.node.name.clone() }))
+        });
+        let blocked = paused.chain(view.needed.clone()).collect();
+        let (relaxation_levels, troubles, candidates) =
+            (&relaxation_levels, &troubles, candidates.as_slice());
+        CoverageBuilder { state, now: view.at, relaxation_levels, candidates, troubles, classes: vec![] }
+            .build(view.fence_faults(state), &blocked, counts, abstention)
+    }
+
+    /// The spare that `hactl instance move` would take now.
+    ///
+    /// # Errors
+    /// Why the order would have to wait for one.
+    pub fn spare_for_move(
+        state: &ClusterState,
+        view: &View,
+        record: &InstanceRecord,
+        to: Option<&NodeId>,
+    ) -> Result<NodeId, Waiting> {
+        let none = |missing| Waiting::NoFittingSpare { missing };
+        let (from, policy) =
+            state.nodes.get(&record.node).zip(state.policies.get(&record.policy)).ok_or(none(vec![]))?;
+        let (instance, policy) = (&record.instance, &policy.policy);
+        let request = PlacementRequest {
+            instance,
+            spares: &policy.spares,
+            from,
+            kexecs: state.kexecs(instance, policy),
+        };
+        let candidates = FailedChecks::of(view).candidates(state, view);
+        let choice = match to {
+            Some(to) => choose_named(state, &candidates, &request, to),
+            None => choose(state, &candidates, &request),
+        };
+        choice.map(|choice| choice.spare).map_err(none)
+    }
+
+    /// The instances that would not recover automatically.
+    pub fn uncovered(&self) -> impl Iterator<Item = (&InstanceId, &Waiting)> {
+        self.instances.iter().filter_map(|(name, cover)| match cover {
+            Cover::Uncovered(reason) => Some((name, reason)),
+            Cover::Spare(_) | Cover::Lesser { .. } | Cover::Moving(_) => None,
+        })
+    }
+}
+
+/// A view's provider checks that did not pass, indexed by check.
+pub(crate) struct FailedChecks(BTreeMap<Arc<Check>, CheckResult>);
+
+impl FailedChecks {
+    pub(crate) fn of(view: &View) -> Self {
+        FailedChecks(view.troubles().map(|it| (Arc::clone(&it.check), it.clone())).collect())
+    }
+
+    /// All spares, with the leader's readings of them.
+    pub(crate) fn candidates<'a>(&self, state: &'a ClusterState, view: &View) -> Vec<SpareCandidate<'a>> {
+        let presence = |node: &NodeId| {
+            let node = view.nodes.get(node);
+            let power = node.and_then(|node| node.power);
+            let power = power.map_or(LastPower::NeverRead, |(power, _)| LastPower::of(power));
+            let fence_fault = node.and_then(|node| start_blocker(&node.fence.as_ref()?.levels));
+            let boot_risk = node.and_then(|node| Risk::of_boot(&node.fence.as_ref()?.levels));
+            let is_seen = node.is_some_and(|node| node.heartbeat_epoch().is_some());
+            Presence {
+                power,
+                fence_fault,
+                boot_risk,
+                is_seen,
+                waits_hot: node.is_some_and(NodeView::is_hot_standby),
+            }
+        };
+        candidates(state, presence, &|check| self.get(check), view.at)
+    }
+
+    fn get(&self, check: &Check) -> Option<CheckResult> {
+        self.0.get(check).cloned()
+    }
+}
+
+/// Instances with the same requirements, and the spares (in name order) that fit them regardless of their current node.
+struct RequirementClass<'a> {
+    instance: &'a Instance,
+    spares: &'a Spares,
+    fitting: Rc<[&'a SpareCandidate<'a>]>,
+}
+
+struct CoverageBuilder<'a> {
+    state: &'a ClusterState,
+    now: Wall,
+    /// The relaxation levels of each policy.
+    relaxation_levels: &'a BTreeMap<PolicyId, Vec<RelaxationLevel>>,
+    candidates: &'a [SpareCandidate<'a>],
+    troubles: &'a FailedChecks,
+    classes: Vec<RequirementClass<'a>>,
+}
+
+/// Kind and name of a failure domain.
+type Domain<'a> = (&'a str, &'a str);
+
+/// How many nodes are watched and how many of them have failed: in the cluster, and in each domain.
+#[derive(Default)]
+struct NodeCounts<'a> {
+    watched: u32,
+    failed: u32,
+    watched_in: BTreeMap<Domain<'a>, u32>,
+    failed_in: BTreeMap<Domain<'a>, u32>,
+}
+
+impl<'a> CoverageBuilder<'a> {
+    /// `blocked`: nodes whose failover would wait for another node or a member.
+    fn build(
+        mut self,
+        fences: BTreeMap<NodeId, FenceReadiness>,
+        blocked: &BTreeMap<NodeId, Waiting>,
+        counts: &FailureCounts,
+        abstention: Option<&Waiting>,
+    ) -> Coverage {
+        let troubles = self.troubles.0.values().cloned().collect();
+        let mut coverage = Coverage { troubles, fences, ..Coverage::default() };
+        let mut domains: BTreeMap<Domain, Vec<(&'a InstanceRecord, &'a NodeRecord)>> = BTreeMap::new();
+        for record in self.state.instances.values() {
+            let name = &record.instance.name;
+            let Some(from) = self.state.nodes.get(&record.node) else { continue };
+            if self.state.is_stopped(record) {
+                coverage.stopped.insert(name.clone());
+                continue;
+            }
+            let unrevoked = unrevocable(&self.state.providers, &record.instance);
+            coverage.needs_power_off.extend((!unrevoked.is_empty()).then(|| (name.clone(), unrevoked)));
+            let configures_spare =
+                record.instance.is_provisioned_on_spare() || self.state.protects_disk(record);
+            coverage.power_on_only.extend((!configures_spare).then(|| name.clone()));
+            if let Some(plan) = self.state.plan_of_instance(name) {
+                coverage.instances.insert(name.clone(), Cover::Moving(plan.id));
+                continue;
+            }
+            for (kind, domain) in &from.node.domains {
+                domains.entry((kind, domain)).or_default().push((record, from));
+            }
+            let trouble = |check: &Check| self.troubles.get(check);
+            let levels = coverage.fences.get(&record.node).map_or(&[][..], |it| &it.levels);
+            let cover = match self.closed_gate(record, from, counts).or_else(|| abstention.cloned()) {
+                Some(reason) if !reason.is_limit() => Cover::Uncovered(reason),
+                limit => {
+                    let obstacle = (self.state.disk_obstacle(record, self.now))
+                        .or_else(|| blocked.get(&record.node).cloned())
+                        .or_else(|| gates::failing_step(self.state, record, from, Some(levels), &trouble));
+                    let last_resorts = &mut coverage.last_resorts;
+                    // A limit clears by itself, so an obstacle that needs an operator is reported first.
+                    match (
+                        obstacle.map_or_else(|| self.cover(record, from, last_resorts), Cover::Uncovered),
+                        limit,
+                    ) {
+                        (Cover::Spare(_) | Cover::Lesser { .. }, Some(reason)) => {
+                            last_resorts.remove(name);
+                            Cover::Uncovered(reason)
+                        }
+                        (cover, _) => cover,
+                    }
+                }
+            };
+            coverage.instances.insert(name.clone(), cover);
+        }
+        let node_counts = NodeCounts::of(self.state);
+        for (domain, instances) in domains {
+            let held = hold_reason(self.state, domain, &instances, &node_counts);
+            let loss = Loss { held, ..self.place_all(domain, &instances, &coverage) };
+            coverage.losses.insert(format!("{}/{}", domain.0, domain.1), loss);
+        }
+        coverage
+    }
+
+    /// The reason that the planner would give for waiting if the node failed now.
+    fn closed_gate(
+        &self,
+        record: &InstanceRecord,
+        from: &NodeRecord,
+        counts: &FailureCounts,
+    ) -> Option<Waiting> {
+        let (state, node) = (self.state, record.node.clone());
+        let brakes = &state.policies.get(&record.policy)?.policy.brakes;
+        let (trigger, instance) = (Trigger::Failure, Some(record));
+        let closed =
+            gates::pass(&GateInput { state, counts, trigger, instance, from, brakes, is_forecast: true })
+                .err();
+        match (closed, &from.withheld) {
+            (reason @ Some(Waiting::Maintenance { .. }), _) => reason,
+            _ if from.verdict == Verdict::Unknown => Some(Waiting::NeverHeard),
+            _ if record.pause.is_some() => Some(Waiting::FirstHeartbeat { node, epoch: record.epoch }),
+            // A cancellation ends when the verdict changes, so it applies only to a node that has failed or is fenced.
+            (_, Some(reason @ Waiting::CalledOff { .. })) if from.verdict != Verdict::Healthy => {
+                Some(reason.clone())
+            }
+            (reason, _) => reason,
+        }
+    }
+
+    fn cover(
+        &mut self,
+        record: &'a InstanceRecord,
+        from: &'a NodeRecord,
+        last_resorts: &mut BTreeMap<InstanceId, LastResort>,
+    ) -> Cover {
+        let instance = &record.instance;
+        let Some(policy) = self.state.policies.get(&record.policy).map(|record| &record.policy) else {
+            return Cover::Uncovered(Waiting::NoFittingSpare { missing: vec![] });
+        };
+        let request = PlacementRequest {
+            instance,
+            spares: &policy.spares,
+            from,
+            kexecs: self.state.kexecs(instance, policy),
+        };
+        let hour = policy.acting.hour(self.now);
+        let (best, mode) = (self.best(record, from, |_| true), policy.acting.mode_in(&hour));
+        if let Some((Preference { risk: Some(risk), node, .. }, _)) = best
+            && mode != Mode::Shadow
+        {
+            last_resorts.insert(instance.name.clone(), LastResort { spare: node.clone(), risk });
+        }
+        match (best.map(|(spare, gives_up)| (spare.node.clone(), gives_up)), mode) {
+            (Some((spare, [])), Mode::Automatic | Mode::Approval) => Cover::Spare(spare),
+            (Some((spare, gives_up)), Mode::Automatic | Mode::Approval) => {
+                Cover::Lesser { spare, gives_up: gives_up.to_vec() }
+            }
+            (Some((spare, _)), Mode::Shadow) => {
+                let shadow = Waiting::Shadow { node: from.node.name.clone(), spare };
+                Cover::Uncovered(shadow.during(&hour))
+            }
+            (None, _) => {
+                let missing = choose(self.state, self.candidates, &request).err().unwrap_or_default();
+                Cover::Uncovered(Waiting::NoFittingSpare { missing })
+            }
+        }
+    }
+
+    /// Places the instances of a lost domain one after the other, as a leader would in the order of their names.
+    fn place_all(
+        &mut self,
+        (kind, domain): Domain,
+        instances: &[(&'a InstanceRecord, &'a NodeRecord)],
+        coverage: &Coverage,
+    ) -> Loss {
+        let mut used: BTreeSet<NodeId> = BTreeSet::new();
+        let mut loss = Loss::default();
+        for (record, from) in instances {
+            let name = &record.instance.name;
+            let has_one = match coverage.instances.get(name) {
+                Some(Cover::Spare(_) | Cover::Lesser { .. }) => true,
+                Some(Cover::Moving(_) | Cover::Uncovered(_)) | None => false,
+            };
+            let is_left = |spare: &NodeRecord| {
+                spare.node.domains.get(kind).is_none_or(|of_spare| of_spare != domain)
+                    && !used.contains(&spare.node.name)
+            };
+            let spare = has_one.then(|| self.best(record, from, is_left)).flatten();
+            if let Some((_, gives_up @ [_, ..])) = spare {
+                loss.gives_up.insert(name.clone(), gives_up.to_vec());
+            }
+            let spare = spare.map(|(spare, _)| spare.node.clone());
+            used.extend(spare.clone());
+            loss.spares.insert(name.clone(), spare);
+        }
+        loss
+    }
+
+    /// The remaining spare that the planner would choose, and the relaxations that it needs.
+    fn best(
+        &mut self,
+        record: &'a InstanceRecord,
+        from: &'a NodeRecord,
+        is_left: impl Fn(&NodeRecord) -> bool,
+    ) -> Option<(Preference<'a>, &'a [Relaxation])> {
+        let kexecs = self.state.kexecs(&record.instance, &self.state.policies.get(&record.policy)?.policy);
+        let choices = self.relaxation_levels.get(&record.policy)?.iter().filter_map(
+            |RelaxationLevel { gives_up, spares }| {
+                let request = PlacementRequest { instance: &record.instance, spares, from, kexecs };
+                Some((self.best_by(&request, &is_left)?, gives_up.as_slice()))
+            },
+        );
+        safest(choices, |(spare, _)| spare.risk)
+    }
+
+    fn best_by(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        is_left: &impl Fn(&NodeRecord) -> bool,
+    ) -> Option<Preference<'a>> {
+        let mut found: Option<Preference> = None;
+        for spare in self.fitting(request.instance, request.spares).iter() {
+            if !is_left(spare.record) || location_misfit(request, spare).is_some() {
+                continue;
+            }
+            let preference = preference(request, spare);
+            found = Some(found.map_or(preference, |best| best.min(preference)));
+            // Candidates are sorted hot first, then by name, so no later one is better.
+            if preference.is_best() {
+                break;
+            }
+        }
+        found
+    }
+
+    fn fitting(&mut self, instance: &'a Instance, spares: &'a Spares) -> Rc<[&'a SpareCandidate<'a>]> {
+        let same =
+            |class: &&RequirementClass| class.instance.needs_the_same_as(instance) && class.spares == spares;
+        if let Some(class) = self.classes.iter().find(same) {
+            return Rc::clone(&class.fitting);
+        }
+        let fits = |spare: &&SpareCandidate| {
+            misfit(instance, spares, spare).is_none() && in_other_failover(spare, None).is_none()
+        };
+        let fitting: Rc<[&SpareCandidate]> = self.candidates.iter().filter(fits).collect();
+        self.classes.push(RequirementClass { instance, spares, fitting: Rc::clone(&fitting) });
+        fitting
+    }
+}
+
+/// Why no failover would start if the domain were lost. In a real loss, nodes fenced in the last ten minutes count too; they are
+/// ignored here because that is temporary.
+fn hold_reason(
+    state: &ClusterState,
+    domain: Domain,
+    instances: &[(&InstanceRecord, &NodeRecord)],
+    node_counts: &NodeCounts,
+) -> Option<HoldReason> {
+    let count = |of: &BTreeMap<Domain, u32>| of.get(&domain).copied().unwrap_or(0);
+    let (silent, already) = (count(&node_counts.watched_in), count(&node_counts.failed_in));
+    if is_mass_silence(silent, node_counts.watched) {
+        return Some(HoldReason::Abstention { silent, watched: node_counts.watched });
+    }
+    let in_domain = silent + already;
+    let all = in_domain + node_counts.failed - already;
+    instances.iter().find_map(|(record, _)| {
+        let (policy, record) = state.policies.get_key_value(&record.policy)?;
+        let brakes = &record.policy.brakes;
+        let held = |key: &str, failed, max| {
+            let key = format!("brakes.{key}");
+            (failed > max).then(|| HoldReason::Brake { policy: policy.clone(), key, failed, max })
+        };
+        held("hold_above_failed_per_domain", in_domain, brakes.hold_above_failed_per_domain)
+            .or_else(|| held("hold_above_failed", all, brakes.hold_above_failed))
+    })
+}
+
+impl<'a> NodeCounts<'a> {
+    fn of(state: &'a ClusterState) -> Self {
+        let mut node_counts = NodeCounts::default();
+        for record in state.nodes.values().filter(|record| !state.may_be_silent(record)) {
+            let is_failed = matches!(record.verdict, Verdict::Failed(_));
+            let (watched, failed) = match record.state {
+                NodeState::Active { .. } => (!is_failed, is_failed),
+                NodeState::Spare => (!is_failed && record.verdict != Verdict::Unknown, is_failed),
+                NodeState::Fencing { .. } => (false, true),
+                NodeState::Reserved { .. } => (false, is_failed),
+                NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => (false, false),
+            };
+            node_counts.watched += u32::from(watched);
+            node_counts.failed += u32::from(failed);
+            for (kind, name) in &record.node.domains {
+                *node_counts.watched_in.entry((kind, name)).or_default() += u32::from(watched);
+                *node_counts.failed_in.entry((kind, name)).or_default() += u32::from(failed);
+            }
+        }
+        node_counts
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::model::command::{Command, Documents, Proposal, Step};
+    use crate::model::plan::{Cause, Evidence};
+    use crate::policy::relaxation::format_relaxations;
+    use crate::preflight::readiness::lacks;
+    use crate::rules::placement::Choice;
+    use proptest::prelude::*;
+    use vocabulary::{Finding, INCONCLUSIVE_MAX, SwitchPort};
+
+    /// A cluster whose nodes are all healthy: `n*` carry an instance each, `s*` are spares.
+    fn cluster(documents: &str) -> ClusterState {
+        let mut state = ClusterState::default();
+        let documents: Documents = toml::from_str(documents).unwrap();
+        let active: Vec<NodeId> = documents.instances.iter().map(|instance| instance.node.clone()).collect();
+        apply(&mut state, Command::ApplyInventory(Box::new(documents)));
+        apply(&mut state, Command::TookOver { member: MemberId(1), boot: BootId(1) });
+        for node in active {
+            judge(&mut state, &node, Verdict::Healthy);
+        }
+        state
+    }
+
+    fn apply(state: &mut ClusterState, command: Command) {
+        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        state.apply(LogIndex(state.applied.0 + 1), &proposal).unwrap();
+    }
+
+    fn judge(state: &mut ClusterState, node: &NodeId, verdict: Verdict) {
+        let leader = state.leadership.unwrap().epoch;
+        let step = Step::Judge { node: node.clone(), verdict, evidence: Evidence::default() };
+        apply(state, Command::Lead { leader, step });
+    }
+
+    pub(crate) fn node(name: &str, rack: &str) -> String {
+        format!(
+            "[[node]]\nname = \"{name}\"\ndomains = {{ rack = \"{rack}\" }}\nprobe = {{ tcp = \"10.0.0.1:22\" }}\n\
+             ports = [{{ provider = \"sw\", port = \"{name}\" }}]\n\
+             [[node.fencing]]\ndriver = \"ipmi\"\naddress = \"{name}:623\"\nuser = \"u\"\npassword = \"sealed\"\n"
+        )
+    }
+
+    pub(crate) fn instance(name: &str, node: &str, more: &str) -> String {
+        format!("[[instance]]\nname = \"{name}\"\nnode = \"{node}\"\npolicy = \"quick\"\n{more}\n")
+    }
+
+    pub(crate) const PROVIDER: &str =
+        "[[provider]]\nname = \"sw\"\nkind = \"rack\"\nurl = \"http://h\"\ntoken = \"sealed\"\n";
+
+    fn summary(coverage: &Coverage) -> Vec<String> {
+        let cover = |cover: &Cover| match cover {
+            Cover::Spare(node) => node.to_string(),
+            Cover::Lesser { spare, gives_up } => format!("{spare} without {}", format_relaxations(gives_up)),
+            Cover::Moving(plan) => format!("moving by {plan}"),
+            Cover::Uncovered(reason) => format!("uncovered: {reason}"),
+        };
+        let one = coverage.instances.iter().map(|(name, covered)| format!("{name}: {}", cover(covered)));
+        let loss = |(domain, loss): (&String, &Loss)| {
+            let spare = |(name, spare): (&InstanceId, &Option<NodeId>)| {
+                let without =
+                    loss.gives_up.get(name).map(|names| format!(" without {}", format_relaxations(names)));
+                let spare = spare.as_ref().map_or("none", NodeId::as_str);
+                format!(" {name}->{spare}{}", without.unwrap_or_default())
+            };
+            let spares: String = loss.spares.iter().map(spare).collect();
+            let held = loss.held.as_ref().map_or(String::new(), |held| format!(" held: {held}"));
+            format!("{domain}:{spares}{held}")
+        };
+        one.chain(coverage.losses.iter().map(loss)).collect()
+    }
+
+    #[test]
+    fn one_spare_covers_each_node_but_not_the_rack() {
+        let text = [PROVIDER.to_owned(), node("n1", "r1"), node("n2", "r1"), node("s1", "r2")].concat()
+            + &instance("db", "n1", "")
+            + &instance("web", "n2", "");
+        let coverage = Coverage::of(&cluster(&text), &View::default());
+        assert_eq!(summary(&coverage), ["db: s1", "web: s1", "rack/r1: db->s1 web->none"]);
+        assert!(!coverage.losses["rack/r1"].is_covered());
+    }
+
+    #[test]
+    fn what_is_uncovered_says_what_a_failover_would_say() {
+        let text = [PROVIDER.to_owned(), node("n1", "r1"), node("n2", "r1"), node("s1", "r1")].concat()
+            + &instance("db", "n1", "needs = { gpu = \"yes\" }")
+            + &instance("web", "n2", "");
+        let mut state = cluster(&text);
+        let maintain = |node: &str| Command::Maintain {
+            node: node.parse().unwrap(),
+            reason: Some("DIMMs".into()),
+            until: None,
+        };
+        apply(&mut state, maintain("n2"));
+        let view = View::default();
+        let summarize = |state: &ClusterState| summary(&Coverage::of(state, &view));
+        assert_eq!(
+            summarize(&state),
+            [
+                "db: uncovered: no spare fits; s1: label gpu=yes is missing",
+                "web: uncovered: n2 is in maintenance (DIMMs); automatic failover is off",
+                "rack/r1: db->none web->none"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_loss_that_the_brakes_hold_is_not_covered_however_many_spares_there_are() {
+        let mut text = PROVIDER.to_owned();
+        for i in 1..=9 {
+            // Five of nine in one rack: quick holds above three. In the other rack, most of a small cluster.
+            text += &node(&format!("n{i}"), if i <= 5 { "r1" } else { "r2" });
+            text += &node(&format!("s{i}"), "r3");
+            text += &instance(&format!("i{i}"), &format!("n{i}"), "");
+        }
+        let mut state = cluster(&text);
+        let view = View::default();
+        let held = |state: &ClusterState, rack: &str| Coverage::of(state, &view).losses[rack].held.clone();
+        assert_eq!(held(&state, "rack/r1"), Some(HoldReason::Abstention { silent: 5, watched: 9 }));
+        let key = |key: &str, failed, max| {
+            let policy = "quick".parse().unwrap();
+            Some(HoldReason::Brake { policy, key: format!("brakes.{key}"), failed, max })
+        };
+        assert_eq!(held(&state, "rack/r2"), key("hold_above_failed_per_domain", 4, 3));
+        let maintain =
+            Command::Maintain { node: "n6".parse().unwrap(), reason: Some("x".into()), until: None };
+        apply(&mut state, maintain);
+        assert_eq!(held(&state, "rack/r2"), None);
+        judge(&mut state, &"n1".parse().unwrap(), Verdict::Failed(Cause::Silent));
+        assert_eq!(held(&state, "rack/r2"), key("hold_above_failed", 4, 3));
+    }
+
+    /// A check result for a node's port: each kind of finding, recent and old.
+    fn checked(node: &str, finding: u8) -> Option<CheckResult> {
+        let (provider, port) = ("sw".parse().unwrap(), node.to_owned());
+        let check = Arc::new(Check::Port(SwitchPort { provider, port }));
+        let names = || "it says so".to_owned();
+        let (finding, lasting) = match finding {
+            0 => (Finding::Absent(names()), Millis(0)),
+            1 => (Finding::Faulty(names()), Millis(0)),
+            2 => (Finding::Inconclusive(names()), INCONCLUSIVE_MAX),
+            3 => (Finding::Inconclusive(names()), Millis(INCONCLUSIVE_MAX.0 + 1)),
+            4 => (Finding::Fine, INCONCLUSIVE_MAX),
+            _ => return None,
+        };
+        Some(CheckResult { check, finding, age: Millis(0), lasting })
+    }
+
+    proptest! {
+        /// The forecast matches what the planner would choose.
+        #[test]
+        fn the_cover_is_the_planners_choice(
+            nodes in proptest::collection::vec((0..4u8, 0..3u8, any::<bool>(), 0..2u8, 0..8u8), 1..24),
+            (differs, pool, strikes_max) in (any::<bool>(), any::<bool>(), any::<bool>()),
+            struck in proptest::collection::vec(any::<bool>(), 24),
+            give_up in Just(vec![Relaxation::Strikes, Relaxation::Labels, Relaxation::DiffersIn]).prop_shuffle(),
+            gives_up in 0..4usize,
+        ) {
+            let mut text = PROVIDER.to_owned();
+            let mut view = View::default();
+            for (i, (rack, label, spare, needs, port)) in nodes.iter().enumerate() {
+                let name = format!("{}{i}", if *spare { "s" } else { "n" });
+                let labels = format!("labels = {{ kind = \"k{label}\" }}\nports =");
+                text += &node(&name, &format!("r{rack}")).replace("ports =", &labels);
+                view.checks.extend(checked(&name, *port));
+                if !spare {
+                    text += &instance(&format!("i{i}"), &name, &format!("needs = {{ kind = \"k{needs}\" }}"));
+                }
+            }
+            let mut state = cluster(&text);
+            if let Some(quick) = state.policies.get_mut(&"quick".parse().unwrap()) {
+                let spares = &mut quick.policy.spares;
+                spares.differs_in = if differs { vec!["rack".to_owned()] } else { vec![] };
+                spares.labels = pool.then(|| ("kind".to_owned(), "k0".to_owned())).into_iter().collect();
+                spares.strikes_max = strikes_max.then_some(0);
+                spares.give_up = give_up.into_iter().take(gives_up).collect();
+            }
+            for (record, struck) in state.nodes.values_mut().zip(struck) {
+                record.strikes = struck.then_some(Wall(0)).into_iter().collect();
+            }
+            let coverage = Coverage::of(&state, &view);
+            let trouble = |check: &Check| view.troubles().find(|it| *it.check == *check).cloned();
+            let all = || candidates(&state, |_| crate::rules::placement::UNSEEN, &trouble, Wall(0));
+            let chosen = |record: &InstanceRecord, candidates: &[SpareCandidate]| {
+                let (instance, from) = (&record.instance, &state.nodes[&record.node]);
+                let spares = &state.policies[&record.policy].policy.spares;
+                choose(&state, candidates, &PlacementRequest { instance, spares, from, kexecs: false })
+            };
+            for record in state.instances.values() {
+                let (instance, from) = (&record.instance, &state.nodes[&record.node]);
+                let expected = match (lacks(instance, &from.node, &trouble), chosen(record, &all())) {
+                    (Some(reason), _) => Cover::Uncovered(reason),
+                    (None, Ok(Choice { spare, gives_up, .. })) if gives_up.is_empty() => Cover::Spare(spare),
+                    (None, Ok(Choice { spare, gives_up, .. })) => Cover::Lesser { spare, gives_up },
+                    (None, Err(missing)) => Cover::Uncovered(Waiting::NoFittingSpare { missing }),
+                };
+                prop_assert_eq!(&coverage.instances[&instance.name], &expected);
+                let loss = &coverage.losses[&format!("rack/{}", from.node.domains["rack"])];
+                let taken: Vec<_> = loss.spares.values().flatten().collect();
+                prop_assert_eq!(taken.iter().collect::<BTreeSet<_>>().len(), taken.len(), "one each");
+            }
+            // When a whole rack is lost, its instances are placed in turn on the remaining spares in other racks.
+            for (domain, loss) in &coverage.losses {
+                let rack = domain.trim_start_matches("rack/");
+                let mut left = all();
+                left.retain(|spare| spare.record.node.domains["rack"] != rack);
+                for (name, spare) in &loss.spares {
+                    let is_covered = !matches!(coverage.instances[name], Cover::Uncovered(_));
+                    let choice = chosen(&state.instances[name], &left).ok().filter(|_| is_covered);
+                    prop_assert_eq!(spare.as_ref(), choice.as_ref().map(|choice| &choice.spare));
+                    let gives_up = choice.map(|choice| choice.gives_up).filter(|names| !names.is_empty());
+                    prop_assert_eq!(loss.gives_up.get(name), gives_up.as_ref());
+                    left.retain(|other| Some(&other.record.node.name) != spare.as_ref());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Predicts the coverage that an order would remove.
+//!
+//! A cordon, maintenance, drain or deletion takes a spare away, and the operator may not think of the instances that it protects.
+//! Coverage is computed twice, on copies of the state: without the order and with it. This module never rejects an order: the operator
+//! may still force it.
+
+use crate::engine::view::View;
+use crate::model::command::{Command, Proposal, Rejected};
+use crate::model::plan::Verdict;
+use crate::model::waiting::Waiting;
+use crate::query::coverage::{Cover, Coverage, Loss};
+use crate::state::{ClusterState, NodeState};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use vocabulary::NodeId;
+
+/// An instance or failure domain that is covered now, but would not be after the order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoverageLoss {
+    /// `instance/web`, or a failure domain as named in the coverage, such as `rack/r1`.
+    pub about: String,
+    /// Why it would not be covered.
+    pub why: String,
+}
+
+impl fmt::Display for CoverageLoss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.about, self.why)
+    }
+}
+
+/// The coverage that this command would remove. Not reported: what is already uncovered, new nodes that have not been seen yet, and
+/// nodes in maintenance, which are unprotected on purpose.
+///
+/// An order that would be refused leaves everything as it is.
+pub fn coverage_losses(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<CoverageLoss> {
+    let mut before = state.clone();
+    assume_seen(&mut before, state);
+    let mut after = before.clone();
+    let applied: Result<_, Rejected> =
+        after.apply(crate::LogIndex(state.applied.0.saturating_add(1)), proposal);
+    if applied.is_err() {
+        return vec![];
+    }
+    let covered = Coverage::without_limits(&before, view);
+    if let Command::Drain { node, .. } = proposal.command.unforced() {
+        simulate_drain(&mut after, node, &covered);
+    }
+    assume_seen(&mut after, &before);
+    let (before, after) = (covered, Coverage::without_limits(&after, view));
+    let mut gaps = vec![];
+    for (name, cover) in &after.instances {
+        let was_covered = before.instances.get(name).is_some_and(is_covered);
+        if let Cover::Uncovered(why) = cover
+            && was_covered
+            && !is_intended(cover)
+        {
+            gaps.push(CoverageLoss { about: format!("instance/{name}"), why: why.to_string() });
+        }
+    }
+    let losses = after.losses.iter().filter_map(|(domain, loss)| {
+        let why = newly_uncovered(before.losses.get(domain)?, loss, &after.instances)?;
+        Some(CoverageLoss { about: domain.clone(), why })
+    });
+    gaps.extend(losses);
+    gaps
+}
+
+fn is_covered(cover: &Cover) -> bool {
+    match cover {
+        Cover::Spare(_) | Cover::Lesser { .. } | Cover::Moving(_) => true,
+        Cover::Uncovered(_) => false,
+    }
+}
+
+fn is_intended(cover: &Cover) -> bool {
+    matches!(cover, Cover::Uncovered(Waiting::Maintenance { .. } | Waiting::NoDiskCopy { .. }))
+}
+
+/// Why the loss of a domain would no longer be covered; `None` if it still would be, or was not before. An instance that is uncovered
+/// even when it fails alone is reported separately.
+fn newly_uncovered(
+    before: &Loss,
+    after: &Loss,
+    covers: &BTreeMap<crate::InstanceId, Cover>,
+) -> Option<String> {
+    if let (None, Some(held)) = (&before.held, &after.held) {
+        return Some(held.to_string());
+    }
+    let had_one = |name| before.spares.get(name).is_some_and(Option::is_some);
+    let alone = |name| covers.get(name).is_some_and(is_covered);
+    let mut left = after
+        .spares
+        .iter()
+        .filter(|(name, spare)| spare.is_none() && alone(*name) && (had_one(*name) || before.is_covered()));
+    let (first, _) = left.next()?;
+    Some(match left.count() {
+        0 => format!("losing it would leave no spare for {first}"),
+        more => format!("losing it would leave no spare for {first} and {more} more"),
+    })
+}
+
+/// Simulates the completed drain: the instance runs on the spare that covers it, and its old node is cordoned. Evacuations and fences
+/// are not simulated, because they are too urgent for a confirmation.
+fn simulate_drain(state: &mut ClusterState, drained: &NodeId, before: &Coverage) {
+    let Some(from) = state.nodes.get_mut(drained) else { return };
+    let NodeState::Active { instance } = from.state.clone() else { return };
+    let cover = before.instances.get(&instance);
+    let Some(Cover::Spare(spare) | Cover::Lesser { spare, .. }) = cover else { return };
+    from.state = NodeState::Spare;
+    if let Some(record) = state.instances.get_mut(&instance) {
+        (record.node, record.evacuate) = (spare.clone(), None);
+    }
+    if let Some(to) = state.nodes.get_mut(spare) {
+        to.state = NodeState::Active { instance };
+    }
+}
+
+/// A newly configured node has not been seen yet, which is temporary: assume its previous verdict, or healthy.
+fn assume_seen(state: &mut ClusterState, before: &ClusterState) {
+    for record in state.nodes.values_mut() {
+        let name = &record.node.name;
+        let is_active = matches!(record.state, NodeState::Active { .. });
+        if record.verdict == Verdict::Unknown && is_active {
+            let known = before.nodes.get(name).map(|known| &known.verdict);
+            let known = known.filter(|verdict| **verdict != Verdict::Unknown);
+            record.verdict = known.cloned().unwrap_or(Verdict::Healthy);
+        }
+    }
+    if state.instances.values().any(|record| record.is_new) {
+        state.instances.values_mut().for_each(|record| record.is_new = false);
+    }
+    state.settle();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::command::{Documents, Object};
+    use crate::query::coverage::tests::{PROVIDER, instance, node};
+    use vocabulary::{Millis, Wall};
+
+    fn proposal(command: Command) -> Proposal {
+        Proposal { at: Wall(0), by: "test".to_owned(), command }
+    }
+
+    fn described(parts: &[String]) -> Command {
+        let documents: Documents = toml::from_str(&parts.concat()).unwrap();
+        Command::ApplyInventory(Box::new(documents))
+    }
+
+    /// `web` and `db` in rack r1, `s1` and `s2` in r2; no node has been seen yet.
+    fn cluster() -> ClusterState {
+        let mut state = ClusterState::default();
+        let nodes = [node("n1", "r1"), node("n2", "r1"), node("s1", "r2"), node("s2", "r2")].concat();
+        let instances = [instance("web", "n1", ""), instance("db", "n2", "")].concat();
+        let command = described(&[PROVIDER.to_owned(), nodes, instances]);
+        state.apply(crate::LogIndex(1), &proposal(command)).unwrap();
+        state
+    }
+
+    fn loss_messages(state: &ClusterState, command: Command) -> Vec<String> {
+        coverage_losses(state, &View::default(), &proposal(command)).iter().map(ToString::to_string).collect()
+    }
+
+    fn cordon(node: &str) -> Command {
+        Command::Cordon { node: node.parse().unwrap(), on: true }
+    }
+
+    fn apply(state: &mut ClusterState, command: Command) {
+        state.apply(crate::LogIndex(state.applied.0 + 1), &proposal(command)).unwrap();
+    }
+
+    #[test]
+    fn only_what_was_covered_is_a_gap() {
+        let mut state = cluster();
+        let domain = "rack/r1: losing it would leave no spare for web";
+        assert_eq!(loss_messages(&state, cordon("s1")), [domain]);
+        let delete = |name: &str| Command::Delete {
+            what: Object::Node(name.parse().unwrap()),
+            reason: "scrapped".to_owned(),
+        };
+        assert_eq!(loss_messages(&state, delete("s1")), [domain]);
+        assert_eq!(loss_messages(&state, delete("n1")), [""; 0], "refused, for it carries web");
+        apply(&mut state, cordon("s1"));
+        let missing = "no spare fits; s1: cordoned; s2: cordoned";
+        assert_eq!(
+            loss_messages(&state, cordon("s2")),
+            [format!("instance/db: {missing}"), format!("instance/web: {missing}")]
+        );
+        apply(&mut state, cordon("s2"));
+        assert_eq!(loss_messages(&state, delete("s2")), [""; 0], "nothing was covered any more");
+    }
+
+    #[test]
+    fn a_drain_takes_the_spare_that_the_instance_moves_to() {
+        let mut state = cluster();
+        let drain = |node: &str| Command::Drain {
+            node: node.parse().unwrap(),
+            reason: "new DIMMs".to_owned(),
+            shutdown: Millis(1000),
+        };
+        assert_eq!(loss_messages(&state, drain("n1")), [""; 0], "s2 is left for both");
+        apply(&mut state, cordon("s2"));
+        let missing = "no spare fits; n1: cordoned; s2: cordoned";
+        assert_eq!(
+            loss_messages(&state, drain("n1")),
+            [format!("instance/db: {missing}"), format!("instance/web: {missing}")]
+        );
+        assert_eq!(
+            loss_messages(&state, drain("s1")).len(),
+            2,
+            "a spare that is drained is one that is cordoned"
+        );
+    }
+
+    #[test]
+    fn what_is_new_or_meant_is_no_gap() {
+        let state = cluster();
+        let maintain = |node: &str| Command::Maintain {
+            node: node.parse().unwrap(),
+            reason: Some("new DIMMs".to_owned()),
+            until: None,
+        };
+        assert_eq!(
+            loss_messages(&state, maintain("n1")),
+            [""; 0],
+            "that web is left alone is the order itself"
+        );
+        assert_eq!(loss_messages(&state, maintain("s1")).len(), 1);
+        // After it is reconfigured, n1 has no verdict yet.
+        let moved = node("n1", "r1").replace("10.0.0.1", "10.0.0.9");
+        assert_eq!(loss_messages(&state, described(&[moved])), [""; 0]);
+        let elsewhere = [node("n3", "r3"), instance("app", "n3", "")];
+        assert_eq!(loss_messages(&state, described(&elsewhere)), [""; 0]);
+        // In the same rack, it takes the spare that another instance relied on.
+        let mut state = ClusterState::default();
+        let nodes = [node("n1", "r1"), node("s1", "r2")].concat();
+        apply(&mut state, described(&[PROVIDER.to_owned(), nodes, instance("web", "n1", "")]));
+        let second = [node("n3", "r1"), instance("app", "n3", "")];
+        let domain = "rack/r1: losing it would leave no spare for web";
+        assert_eq!(loss_messages(&state, described(&second)), [domain]);
+    }
+
+    #[test]
+    fn only_what_may_take_cover_away_can_be_forced_and_once() {
+        let mut state = cluster();
+        let forced =
+            |order: Command| Command::Forced { order: Box::new(order), gaps: vec!["web: x".to_owned()] };
+        for order in [Command::Arm { reason: "x".to_owned() }, forced(cordon("s1"))] {
+            let (before, index) = (state.clone(), crate::LogIndex(state.applied.0 + 1));
+            let refused = state.apply(index, &proposal(forced(order))).unwrap_err();
+            assert!(matches!(refused, Rejected::BadValue { .. }), "{refused}");
+            state.applied = before.applied;
+            assert_eq!(state, before);
+        }
+        let applied = state.apply(crate::LogIndex(9), &proposal(forced(cordon("s1")))).unwrap();
+        let messages: Vec<&str> = applied.events.iter().map(|event| event.text.as_str()).collect();
+        assert_eq!(
+            messages,
+            ["test cordoned s1", "test forced this change, although it reduces coverage: web: x"]
+        );
+        assert!(applied.events.iter().all(|event| event.about == ["node/s1"]));
+    }
+
+    #[test]
+    fn a_policy_that_only_watches_covers_nothing() {
+        let state = cluster();
+        let name: crate::PolicyId = "quick".parse().unwrap();
+        let policy = state.policies[&name].policy.with([("acting.mode", "shadow")]).unwrap();
+        let set = Command::SetPolicy { name, policy: Box::new(policy), check: None, reason: String::new() };
+        let messages = loss_messages(&state, set);
+        assert!(
+            messages.len() == 2 && messages.iter().all(|gap| gap.contains("shadow mode")),
+            "{messages:?}"
+        );
+    }
+}

@@ -1,0 +1,256 @@
+//! The list of problems: what is wrong, how bad it is, and the next step.
+//!
+//! `hactl status`, the console, the webhook and the alert rules only render this list. It takes a few passes over the nodes.
+
+mod advice;
+mod cluster;
+mod failovers;
+mod instances;
+mod nodes;
+
+pub use crate::model::severity::Severity;
+pub use advice::{Advice, Remedy, last_resort_advice};
+pub use cluster::{MemberFacts, MemberFault, MemberSummary, webhook_faults};
+pub use failovers::ABORT_EFFECT;
+pub use instances::{Outage, outage};
+pub use nodes::{expected_agents, holder_fault, is_silent};
+
+use crate::engine::view::View;
+use crate::model::plan::Plan;
+use crate::model::waiting::Waiting;
+use crate::query::coverage::Coverage;
+use crate::state::{ClusterState, NodeRecord};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+use vocabulary::{InstanceId, MemberId, NodeId, PlanId, UserId, Wall};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    pub code: ProblemCode,
+    pub severity: Severity,
+    pub subject: ProblemSubject,
+    /// What is wrong, without the subject and the next step. It may quote people and devices.
+    pub text: String,
+    pub next: Option<Advice>,
+    /// The instance and the node that it concerns, whatever the subject is.
+    pub instance: Option<InstanceId>,
+    pub node: Option<NodeId>,
+    /// What it means for `instance`.
+    pub impact: Option<Impact>,
+    /// What the cluster waits for.
+    pub reason: Option<Waiting>,
+    pub since: Option<Wall>,
+}
+
+/// Ordered by urgency, highest first. The serialized names are part of the API and the metrics; docs/monitoring.md explains each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProblemCode {
+    NotActing,
+    Unverified,
+    NotJudging,
+    FailoverStuck,
+    InstanceDown,
+    StartExpired,
+    ServiceFailed,
+    ServiceDown,
+    Unjudged,
+    Unfenceable,
+    Disarmed,
+    FailoverRunning,
+    QuarantinedRunning,
+    NotIsolated,
+    Degraded,
+    ServiceUnknown,
+    NotStopped,
+    NeverHeard,
+    SpareFailed,
+    Quarantined,
+    Unclean,
+    MemberSilent,
+    MemberUnheard,
+    MemberAbstains,
+    MemberFault,
+    MemberCutOff,
+    MemberLearner,
+    MemberOutdated,
+    CertificateExpiring,
+    Unprotected,
+    FencingAtRisk,
+    AgentSilent,
+    SecondSender,
+    ProbeFault,
+    HolderFault,
+    HardwareMismatch,
+    DrillFailed,
+    LastResort,
+    DiskCopyFault,
+    BackupFailed,
+    UserExpiring,
+    WebhookMissing,
+    AgentKeyExposed,
+    ServiceWarning,
+    #[serde(rename = "untold")]
+    PowerOnOnly,
+    OrderWaiting,
+    Maintenance,
+    Busy,
+    Starting,
+    ServiceStarting,
+    Stopped,
+    LossUncovered,
+}
+
+impl ProblemCode {
+    /// True if it makes `hactl status` exit with 1. Scripts rely on this set, which is older than the severities.
+    pub fn is_fault(self) -> bool {
+        !matches!(
+            self,
+            ProblemCode::NotActing
+                | ProblemCode::NotJudging
+                | ProblemCode::Disarmed
+                | ProblemCode::MemberUnheard
+                | ProblemCode::MemberLearner
+                | ProblemCode::MemberOutdated
+                | ProblemCode::Unprotected
+                | ProblemCode::AgentSilent
+                | ProblemCode::AgentKeyExposed
+                | ProblemCode::ServiceWarning
+                | ProblemCode::WebhookMissing
+                | ProblemCode::PowerOnOnly
+                | ProblemCode::ServiceStarting
+                | ProblemCode::Stopped
+                | ProblemCode::LossUncovered
+        )
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Impact {
+    /// It runs nowhere.
+    Down,
+    /// Its node works and would fail over, but its service does not work.
+    ServiceDown,
+    /// It would not fail over now.
+    Unprotected,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProblemSubject {
+    Cluster,
+    Failover(PlanId),
+    Instance(InstanceId),
+    Node(NodeId),
+    Member(MemberId),
+    User(UserId),
+    /// A failure domain, as `rack/r1`.
+    Domain(String),
+}
+
+impl fmt::Display for ProblemSubject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ProblemSubject::Cluster => write!(f, "cluster"),
+            ProblemSubject::Failover(id) => write!(f, "failover/{id}"),
+            ProblemSubject::Instance(name) => write!(f, "instance/{name}"),
+            ProblemSubject::Node(name) => write!(f, "node/{name}"),
+            ProblemSubject::Member(id) => write!(f, "member/{id}"),
+            ProblemSubject::User(name) => write!(f, "user/{name}"),
+            ProblemSubject::Domain(domain) => write!(f, "{domain}"),
+        }
+    }
+}
+
+/// All problems at the time of the view, most severe first. Only the leader has coverage data; followers pass an empty one.
+pub fn problems(
+    state: &ClusterState,
+    view: &View,
+    coverage: &Coverage,
+    members: &MemberFacts,
+) -> Vec<Problem> {
+    let plans = state.running().flat_map(|plan| plan.nodes().map(move |node| (node, plan))).collect();
+    let context = ProblemContext { state, view, coverage, plans };
+    let mut all = context.of_failovers();
+    context.of_nodes(&mut all);
+    context.of_instances(&mut all);
+    context.of_orders(&mut all);
+    context.of_members(members, &mut all);
+    context.of_cluster(&mut all);
+    for problem in &mut all {
+        if problem.next.as_ref().is_some_and(|advice| advice.is_refused(state)) {
+            problem.next = Some(Advice::explain(&problem.subject));
+        }
+    }
+    all.sort_by_key(|problem| (Reverse(problem.severity), problem.code));
+    all
+}
+
+struct ProblemContext<'a> {
+    state: &'a ClusterState,
+    view: &'a View,
+    coverage: &'a Coverage,
+    /// The running failovers, by each of their nodes.
+    plans: BTreeMap<&'a NodeId, &'a Plan>,
+}
+
+impl ProblemContext<'_> {
+    fn node_reasons(&self, node: &NodeId) -> &[Waiting] {
+        self.view.nodes.get(node).map_or(&[], |node| &node.waiting)
+    }
+
+    fn instance_reasons(&self, name: &InstanceId) -> &[Waiting] {
+        self.view.instances.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Formats the reasons without their advice, adding the expected end of a timed wait.
+    fn text<'w>(&self, reasons: impl IntoIterator<Item = &'w Waiting>, node: Option<&NodeRecord>) -> String {
+        let text = |reason: &Waiting| {
+            format!(
+                "{:#}{}",
+                reason.shortened(),
+                super::wait_end::end_text(reason, self.state, node, self.view.at)
+            )
+        };
+        Vec::from_iter(reasons.into_iter().map(text)).join("; ")
+    }
+}
+
+impl Problem {
+    fn new(
+        code: ProblemCode,
+        severity: Severity,
+        subject: ProblemSubject,
+        text: impl Into<String>,
+    ) -> Problem {
+        let instance = if let ProblemSubject::Instance(name) = &subject { Some(name.clone()) } else { None };
+        let node = if let ProblemSubject::Node(name) = &subject { Some(name.clone()) } else { None };
+        let text = text.into();
+        Problem {
+            code,
+            severity,
+            subject,
+            text,
+            next: None,
+            instance,
+            node,
+            impact: None,
+            reason: None,
+            since: None,
+        }
+    }
+
+    fn next(self, advice: Advice) -> Problem {
+        Problem { next: Some(advice), ..self }
+    }
+
+    fn explained(self) -> Problem {
+        Problem { next: Some(Advice::explain(&self.subject)), ..self }
+    }
+
+    fn because(self, reason: Option<&Waiting>) -> Problem {
+        Problem { reason: reason.map(Waiting::shortened), ..self }
+    }
+}

@@ -1,0 +1,263 @@
+//! The next step for a problem: as text for people, and as the command that it would commit.
+
+use super::{ProblemContext, ProblemSubject};
+use crate::model::command::{Command, Pause, PowerAction, Request};
+use crate::model::plan::Verdict;
+use crate::model::waiting::Waiting;
+use crate::preflight::risk::{LastResort, Risk};
+use crate::state::apply::steps::node_operation::admit_order;
+use crate::state::{ClusterState, InstanceRecord, NodeState, Order};
+use std::fmt;
+use vocabulary::{InstanceId, Level, LogIndex, NodeId, PlanId, PolicyId, Wall};
+
+/// Placeholder for the operator's reason.
+const REASON: &str = "TEXT";
+
+/// A suggested next step. Its text ends with the command line, if there is one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advice {
+    /// When to take the step, and what it costs. The cluster cannot check this.
+    pub condition: Option<String>,
+    pub remedy: Remedy,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// A step with no command to commit: it is read-only, is done at the machine, or needs values from a person.
+    Manual(String),
+    Arm,
+    Start(InstanceId),
+    Evacuate(InstanceId),
+    Approve(InstanceId),
+    ConfirmOff(NodeId),
+    ConfirmStep(PlanId, LogIndex),
+    Cancel(PlanId),
+    Abort(PlanId),
+    AcceptPowerAlone(PolicyId),
+    Release(NodeId),
+    BeginMaintenance(NodeId),
+    EndMaintenance(NodeId),
+    Withdraw(Request),
+    Drill(NodeId),
+    PowerOn(NodeId),
+}
+
+pub fn last_resort_advice(last_resort: &LastResort) -> Advice {
+    let spare = last_resort.spare.clone();
+    match last_resort.risk {
+        Risk::BootUnverified => Advice::new(Remedy::Drill(spare)),
+        Risk::Unchecked => Advice::when("if it is off", Remedy::PowerOn(spare)),
+        Risk::DrillFailed => Advice::when("once it is repaired", Remedy::Drill(spare)),
+        Risk::BootOverride => Advice::manual(format!("hactl node check {spare}")),
+    }
+}
+
+impl Advice {
+    pub(crate) fn new(remedy: Remedy) -> Advice {
+        Advice { condition: None, remedy }
+    }
+
+    pub(crate) fn manual(text: impl Into<String>) -> Advice {
+        Advice::new(Remedy::Manual(text.into()))
+    }
+
+    pub(crate) fn when(condition: impl Into<String>, remedy: Remedy) -> Advice {
+        Advice { condition: Some(condition.into()), remedy }
+    }
+
+    pub(super) fn explain(subject: &ProblemSubject) -> Advice {
+        match subject {
+            ProblemSubject::Failover(_) | ProblemSubject::Instance(_) | ProblemSubject::Node(_) => {
+                Advice::manual(format!("hactl explain {subject}"))
+            }
+            ProblemSubject::Cluster
+            | ProblemSubject::Member(_)
+            | ProblemSubject::User(_)
+            | ProblemSubject::Domain(_) => Advice::manual("hactl events"),
+        }
+    }
+
+    /// True if the text warns that the step cuts a node's power or leaves an instance stopped.
+    pub fn stops_service(&self) -> bool {
+        matches!(self.remedy, Remedy::Evacuate(_) | Remedy::Approve(_) | Remedy::Abort(_))
+    }
+
+    /// True if the step is safe only after a person has checked the condition.
+    pub fn needs_check(&self) -> bool {
+        self.condition.is_some() && !matches!(self.remedy, Remedy::Withdraw(_))
+    }
+
+    /// What the advised line would commit.
+    pub fn command(&self, state: &ClusterState) -> Option<Command> {
+        let reason = REASON.to_owned();
+        Some(match self.remedy.clone() {
+            Remedy::Manual(_) => return None,
+            Remedy::Arm => Command::Arm { reason },
+            // A power-on follows as a second entry.
+            Remedy::Start(instance) if state.level < Level::SERVICES => {
+                let node = state.instances.get(&instance)?.node.clone();
+                Command::Pause { node, pause: Pause::Starting, reason, until: None }
+            }
+            Remedy::Start(instance) => Command::Start { instance, reason },
+            Remedy::Evacuate(instance) => Command::Evacuate { instance, reason },
+            Remedy::Approve(instance) => Command::Approve { instance, reason },
+            Remedy::ConfirmOff(node) => Command::ConfirmOff { node, reason },
+            Remedy::ConfirmStep(plan, token) => Command::ConfirmStep { plan, token, reason },
+            Remedy::Cancel(plan) => Command::Cancel { plan, reason },
+            Remedy::Abort(plan) => Command::Abort { plan, reason },
+            Remedy::AcceptPowerAlone(name) => {
+                let mut policy = Box::new(state.policies.get(&name)?.policy.clone());
+                policy.fencing.power_alone = true;
+                Command::SetPolicy { name, policy, check: None, reason }
+            }
+            Remedy::Release(node) => Command::Release { node, reason },
+            Remedy::BeginMaintenance(node) => Command::Maintain { node, reason: Some(reason), until: None },
+            Remedy::EndMaintenance(node) => Command::Maintain { node, reason: None, until: None },
+            Remedy::Withdraw(request) => Command::Withdraw { request, reason },
+            Remedy::Drill(node) => Command::Drill { node, reason },
+            Remedy::PowerOn(node) => Command::ManualPower { node, action: PowerAction::PowerOn, reason },
+        })
+    }
+
+    /// True if conflicting work or the cluster level would make the cluster reject the command.
+    pub(super) fn is_refused(&self, state: &ClusterState) -> bool {
+        let Some(command) = self.command(state) else { return false };
+        let order = Order::new("operator", REASON, Wall(0));
+        let cannot_power_on =
+            |node| admit_order(state, &PowerAction::PowerOn.action(node), order.clone()).is_err();
+        let is_impossible = if let Remedy::Start(name) = &self.remedy {
+            // Below level 3 a start is always a power-on.
+            let powers_on = |it| state.level < Level::SERVICES || state.start_powers_on(it);
+            let is_fenced = |node| state.nodes.get(node).is_some_and(|it| it.proof().is_some());
+            let record = state.instances.get(name).filter(|it| powers_on(it));
+            record.is_some_and(|it| is_fenced(&it.node) || cannot_power_on(&it.node))
+        } else if let Remedy::PowerOn(node) = &self.remedy {
+            cannot_power_on(node)
+        } else if let Remedy::Drill(node) = &self.remedy {
+            state.nodes.get(node).is_some_and(|it| it.check_no_drill().is_err() || it.undrillable().is_some())
+        } else {
+            false
+        };
+        is_impossible
+            || command.required_level() > state.level
+            || state.admit_command(&order, &command).is_err()
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.condition.iter().try_for_each(|condition| write!(f, "{condition}: "))?;
+        let args = match &self.remedy {
+            Remedy::Manual(text) => return f.write_str(text),
+            Remedy::EndMaintenance(node) => return write!(f, "hactl node maintenance off {node}"),
+            Remedy::Drill(node) => return write!(f, "hactl spare drill {node}"),
+            Remedy::Arm => "arm".to_owned(),
+            Remedy::Start(name) => format!("instance start {name}"),
+            Remedy::Evacuate(name) => format!("instance evacuate {name}"),
+            Remedy::Approve(name) => format!("failover approve {name}"),
+            Remedy::ConfirmOff(node) => format!("confirm-off {node}"),
+            Remedy::ConfirmStep(plan, token) => format!("failover confirm {plan} {token}"),
+            Remedy::Cancel(plan) => format!("failover cancel {plan}"),
+            Remedy::Abort(plan) => format!("failover abort {plan}"),
+            Remedy::AcceptPowerAlone(policy) => format!("policy set {policy} fencing.power_alone=true"),
+            Remedy::Release(node) => format!("node release {node}"),
+            Remedy::BeginMaintenance(node) => format!("node maintenance on {node}"),
+            Remedy::Withdraw(request) => format!("order cancel {request}"),
+            Remedy::PowerOn(node) => format!("node power on {node}"),
+        };
+        write!(f, "hactl {args} --reason {REASON}")
+    }
+}
+
+impl ProblemContext<'_> {
+    /// Advice for an instance that must move but is blocked.
+    pub(super) fn advice_for_blocked(&self, record: &InstanceRecord, reason: &Waiting) -> Option<Advice> {
+        let (name, node) = (&record.instance.name, &record.node);
+        let home = self.state.nodes.get(node)?;
+        let has_failed = matches!(home.verdict, Verdict::Failed(_));
+        let is_fenced = matches!(home.state, NodeState::Quarantined { .. });
+        let evacuate = |condition: String| {
+            let advice =
+                Advice::when(format!("{condition} (this cuts its power)"), Remedy::Evacuate(name.clone()));
+            (record.evacuate.is_none() && (has_failed || is_fenced)).then_some(advice)
+        };
+        let approve = |condition: String| {
+            let needs_approval = home.withheld.as_ref().is_some_and(Waiting::is_data_loss)
+                && self.state.rollback(record).is_err();
+            let advice = Advice::when(condition, Remedy::Approve(name.clone()));
+            (has_failed || home.has_failed_service() || needs_approval).then_some(advice)
+        };
+        if self.state.unverified().is_some() {
+            Some(Advice::manual("hactl verify"))
+        } else if let Waiting::OutsideWindow { meanwhile, .. } = reason {
+            self.advice_for_blocked(record, meanwhile)
+        } else if let Waiting::Approval { .. } = reason {
+            approve(format!("to move it (this may cut the power of {node})"))
+        } else if reason.is_data_loss() {
+            approve(format!("only if {node} cannot be repaired (this cuts its power and loses those writes)"))
+        } else if let Waiting::NotSeenRunning { .. } = reason {
+            evacuate(format!("only if {name} runs nowhere else and {node} is dead"))
+        } else if matches!(
+            reason,
+            Waiting::Disarmed { .. }
+                | Waiting::Hold { .. }
+                | Waiting::Shadow { .. }
+                | Waiting::CalledOff { .. }
+        ) {
+            evacuate(format!("only if {node} is really dead"))
+        } else {
+            self.advice_for_obstacle(record, reason)
+        }
+    }
+
+    /// How to remove what keeps an instance from failing over. None of this stops a service.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`hactl explain` covers the rest")]
+    pub(super) fn advice_for_obstacle(&self, record: &InstanceRecord, reason: &Waiting) -> Option<Advice> {
+        let (name, home) = (&record.instance.name, &record.node);
+        Some(Advice::manual(match reason {
+            Waiting::NoFittingSpare { .. } => "free or add a spare; see hactl spare list".to_owned(),
+            Waiting::QuorumNeeds { .. } => "start or add members; see hactl member list".to_owned(),
+            Waiting::WouldHold { .. } | Waiting::WouldAbstain { .. } | Waiting::Hold { .. } => {
+                let must_stay_off = self.state.nodes.to_reconcile().any(|it| it.must_stay_off());
+                let condition = if must_stay_off { " (unplug a fenced one first)" } else { "" };
+                format!(
+                    "repair each failed node, or run{condition}: hactl node maintenance on NODE --reason TEXT"
+                )
+            }
+            Waiting::FencesInFlight { .. } => "end the stuck failover; see hactl failover list".to_owned(),
+            Waiting::FencesPer10Min { .. } | Waiting::HoldSettles { .. } => {
+                "wait; the limit ends by itself".to_owned()
+            }
+            Waiting::Unfenceable { node, .. } => format!("hactl node check {node}"),
+            Waiting::PowerProofMissing { node, .. } => format!("give {node} a fence device"),
+            Waiting::NothingToIsolate { .. } => return Some(power_alone(&record.policy)),
+            Waiting::NotReady { .. } => format!("correct that; see hactl instance show {name}"),
+            Waiting::NeverHeard => check_agent(home),
+            Waiting::NotSeenRunning { node } => format!("start it on {node}, or correct its `node`"),
+            Waiting::NoDiskCopy { is_begun: false } => {
+                format!("on {home}, run `ha-agent disk enable` and restart the node")
+            }
+            Waiting::UnprotectedMounts { .. } => {
+                format!("on {home}, run `ha-agent disk enable --dry-run`; it says what to correct")
+            }
+            Waiting::HeldElsewhere { node, .. } => holder_journal(node),
+            Waiting::Shadow { .. } => format!("change the mode; see hactl policy get {}", record.policy),
+            Waiting::CannotFinish { why: reason } | Waiting::OutsideWindow { meanwhile: reason, .. } => {
+                return self.advice_for_obstacle(record, reason);
+            }
+            _ => return None,
+        }))
+    }
+}
+
+pub(super) fn power_alone(policy: &PolicyId) -> Advice {
+    Advice::when("if power-off alone is a safe fence here", Remedy::AcceptPowerAlone(policy.clone()))
+}
+
+pub(super) fn check_agent(node: &NodeId) -> String {
+    format!("check the agent, agent key and probe address of {node}")
+}
+
+pub(super) fn holder_journal(node: &NodeId) -> String {
+    format!("on {node}, see `journalctl -u ha-agent-hold`")
+}

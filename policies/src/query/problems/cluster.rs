@@ -1,0 +1,207 @@
+//! Problems of the whole cluster, its members and its users.
+
+use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use crate::model::plan::Verdict;
+use crate::model::waiting::Waiting;
+use crate::policy::window::utc;
+use crate::state::ClusterState;
+use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::Level;
+use vocabulary::{MemberId, Millis, NodeId, ReachTarget};
+
+/// Member data that only the daemon has. The default treats every member with a report in the view as a healthy voter.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberFacts {
+    pub all: Vec<MemberSummary>,
+    pub faults: Vec<MemberFault>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberSummary {
+    pub id: MemberId,
+    pub is_voter: bool,
+    /// The highest cluster level that it supports, if that is known.
+    pub level: Option<u32>,
+}
+
+/// A fault of a member's data, disk, connections, clock or certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberFault {
+    pub id: MemberId,
+    pub code: ProblemCode,
+    pub text: String,
+    pub next: String,
+}
+
+impl ProblemContext<'_> {
+    /// `all` must already contain the problems of instances.
+    pub(super) fn of_cluster(&self, all: &mut Vec<Problem>) {
+        let problem = |code, severity, text| Problem::new(code, severity, ProblemSubject::Cluster, text);
+        if let Some(reason) = &self.view.not_acting {
+            let next = Advice::manual("if this lasts, start or reconnect a majority; see hactl member list");
+            all.push(
+                problem(ProblemCode::NotActing, Severity::Critical, reason.to_string())
+                    .because(Some(reason))
+                    .next(next),
+            );
+        }
+        let order = &self.state.armed.order;
+        if let Some(order) = self.state.unverified() {
+            let text = format!("its records may be out of date, so it only monitors: {}", order.reason);
+            let unverified = problem(ProblemCode::Unverified, Severity::Critical, text)
+                .next(Advice::manual("hactl verify"));
+            all.push(Problem { since: Some(order.at), ..unverified });
+        } else if !self.state.armed.armed {
+            let reason = Waiting::Disarmed { reason: order.reason.clone() };
+            let fences = |it: &Problem| {
+                matches!(
+                    it.code,
+                    ProblemCode::InstanceDown | ProblemCode::ServiceFailed | ProblemCode::FailoverStuck
+                )
+            };
+            let condition =
+                all.iter().any(fences).then(|| "if what is down may be fenced and moved".to_owned());
+            let disarmed = problem(ProblemCode::Disarmed, Severity::Warning, format!("{reason:#}"))
+                .because(Some(&reason));
+            let since = Some(order.at).filter(|at| at.0 > 0);
+            all.push(Problem { since, ..disarmed.next(Advice { condition, remedy: Remedy::Arm }) });
+        }
+        for (name, user) in &self.state.access.users {
+            let Some(until) = user.expiry_to_report(self.view.at) else { continue };
+            let extend = format!("to extend it: hactl user set {name} --until TIME");
+            let (verb, next) = match self.view.at < until {
+                true => ("expires", extend),
+                false => ("expired", format!("remove the user, or {extend}")),
+            };
+            let (text, next) = (format!("its access {verb} on {}", utc(until)), Advice::manual(next));
+            all.push(
+                Problem::new(
+                    ProblemCode::UserExpiring,
+                    Severity::Warning,
+                    ProblemSubject::User(name.clone()),
+                    text,
+                )
+                .next(next),
+            );
+        }
+        // Skipped if an instance is down or unprotected: that is the cause, and is already listed.
+        if !all.iter().any(|it| matches!(it.impact, Some(Impact::Down | Impact::Unprotected))) {
+            for (domain, _) in self.coverage.losses.iter().filter(|(_, loss)| !loss.is_covered()) {
+                let (subject, text) =
+                    (ProblemSubject::Domain(domain.clone()), "losing it would cause an outage");
+                let next = Advice::manual(format!("hactl coverage --losing {domain}"));
+                all.push(Problem::new(ProblemCode::LossUncovered, Severity::Info, subject, text).next(next));
+            }
+        }
+    }
+
+    pub(super) fn of_members(&self, members: &MemberFacts, all: &mut Vec<Problem>) {
+        let reported =
+            self.view.members.keys().map(|id| MemberSummary { id: *id, is_voter: true, level: None });
+        let listed = if members.all.is_empty() { reported.collect() } else { members.all.clone() };
+        let newest = listed.iter().filter_map(|member| member.level).max();
+        let nodes = self.state.member_nodes();
+        for MemberSummary { id, is_voter, level } in listed.iter().copied() {
+            if !is_voter {
+                let next = format!("repeat hactl member add, or withdraw it: hactl member remove {}", id.0);
+                all.push(warning(
+                    ProblemCode::MemberLearner,
+                    id,
+                    "is a learner and does not vote".to_owned(),
+                    next,
+                ));
+            }
+            if level.is_some() && level < newest {
+                all.push(warning(
+                    ProblemCode::MemberOutdated,
+                    id,
+                    "runs an older release".to_owned(),
+                    "upgrade it".to_owned(),
+                ));
+            }
+            if !self.view.is_up(id) && (is_voter || self.view.members.contains_key(&id)) {
+                let is_explained =
+                    members.faults.iter().any(|it| it.id == id && it.code == ProblemCode::MemberCutOff);
+                all.extend((!is_explained).then(|| self.silent(id, nodes.get(&id).copied())));
+            } else if let Some(abstention) = self.view.members.get(&id).and_then(|it| it.abstention.as_ref())
+            {
+                let next = format!("check the network between {id} and the nodes");
+                all.push(warning(ProblemCode::MemberAbstains, id, abstention.to_string(), next));
+            }
+            all.extend(self.cut_off(id));
+        }
+        let faults = members.faults.iter().cloned();
+        all.extend(faults.map(|MemberFault { id, code, text, next }| warning(code, id, text, next)));
+        all.extend(self.not_judging(&listed));
+    }
+
+    /// Missing heartbeats are reported with their nodes.
+    fn cut_off(&self, id: MemberId) -> Option<Problem> {
+        let member = self.view.members.get(&id).filter(|_| self.view.is_up(id))?;
+        let targets = member.cut_off.iter().filter(|it| **it != ReachTarget::Heartbeats);
+        let targets = crate::first_of(targets.map(ToString::to_string), 3);
+        let text = format!("has no contact with {}, although other members have", targets.join(", "));
+        let next = format!(
+            "check the routes, firewall and installed programs of {id}; meanwhile it leaves leading to others"
+        );
+        (!targets.is_empty()).then(|| warning(ProblemCode::MemberCutOff, id, text, next))
+    }
+
+    /// `node` is the node that the member runs on.
+    fn silent(&self, id: MemberId, node: Option<&NodeId>) -> Problem {
+        let (code, text) = match self.view.members.get(&id) {
+            Some(it) => (
+                ProblemCode::MemberSilent,
+                format!("has not reported for {}", Millis::secs(it.report_age.0 / 1000)),
+            ),
+            None => (ProblemCode::MemberUnheard, "has not reported".to_owned()),
+        };
+        let problem = warning(code, id, text, format!("check ha-supervisord and the network on {id}"));
+        let Some((node, home)) = node.and_then(|node| self.state.nodes.get_key_value(node)) else {
+            return problem;
+        };
+        let plan = self.plans.get(node);
+        let is_planned = self.state.may_be_silent(home) || plan.is_some_and(|it| it.decision.is_planned());
+        if !is_planned && plan.is_none() && !matches!(home.verdict, Verdict::Failed(_)) {
+            return problem;
+        }
+        let severity = if is_planned { Severity::Info } else { Severity::Warning };
+        Problem { severity, text: format!("is down with its node {node}"), next: None, ..problem }
+    }
+
+    /// No node is judged failed if so many voters abstain that the others are no majority.
+    fn not_judging(&self, members: &[MemberSummary]) -> Option<Problem> {
+        let voters = members.iter().filter(|member| member.is_voter);
+        let abstentions = Vec::from_iter(
+            voters.clone().filter_map(|it| self.view.members.get(&it.id)?.abstention.as_ref()),
+        );
+        let (reason, voters) = (abstentions.first()?, voters.count());
+        let text = format!("{} of {voters} voters are abstaining ({reason})", abstentions.len());
+        let next = "check the members' network; if the nodes are really dead: hactl instance evacuate NAME --reason TEXT";
+        let problem =
+            Problem::new(ProblemCode::NotJudging, Severity::Critical, ProblemSubject::Cluster, text);
+        (abstentions.len() * 2 >= voters).then(|| problem.next(Advice::manual(next)))
+    }
+}
+
+fn warning(code: ProblemCode, id: MemberId, text: String, next: String) -> Problem {
+    Problem::new(code, Severity::Warning, ProblemSubject::Member(id), text).next(Advice::manual(next))
+}
+
+/// The members that would send no notifications as leader, although others would. `has_own`: whether each member has its own
+/// webhook, where known.
+pub fn webhook_faults(state: &ClusterState, has_own: &BTreeMap<MemberId, bool>) -> Vec<MemberFault> {
+    let (with, without): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
+        has_own.keys().partition(|id| has_own.get(id) == Some(&true));
+    let Some(other) = with.first().filter(|_| state.webhook.is_none()) else { return vec![] };
+    let fault = |id| MemberFault {
+        id,
+        code: ProblemCode::WebhookMissing,
+        text: format!("has no webhook, unlike {other}; failovers are not announced while it leads"),
+        next: match state.level >= Level::SERVICES {
+            true => "set one for the whole cluster: hactl webhook set".to_owned(),
+            false => format!("on {id}: ha-supervisord webhook set"),
+        },
+    };
+    without.into_iter().map(fault).collect()
+}

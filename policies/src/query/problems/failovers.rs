@@ -1,0 +1,151 @@
+//! Failovers that run or are stuck, and orders that wait.
+
+use super::advice::power_alone;
+use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use crate::model::command::Request;
+use crate::model::plan::{Phase, Plan, Verdict};
+use crate::model::waiting::Waiting;
+use crate::policy::window::utc;
+use crate::state::Order;
+use vocabulary::Action;
+
+/// The warning shown with any advice to abort a failover.
+pub const ABORT_EFFECT: &str = "its node is powered off and quarantined, its instance stays stopped";
+
+impl ProblemContext<'_> {
+    pub(super) fn of_failovers(&self) -> Vec<Problem> {
+        self.state.running().map(|plan| self.of_failover(plan)).collect()
+    }
+
+    fn of_failover(&self, plan: &Plan) -> Problem {
+        let (subject, from) = (ProblemSubject::Failover(plan.id), &plan.decision.from);
+        let reasons = self.view.plans.get(&plan.id).map_or(&[][..], Vec::as_slice);
+        let carried = self.state.carried(plan);
+        // A later verdict may only show the shutdown or the fence.
+        let had_failed = (self.state.nodes.get(from))
+            .is_some_and(|it| matches!(it.verdict, Verdict::Failed(_)) && it.judged <= plan.at);
+        let should_run = carried.filter(|record| !self.state.is_stopped(record));
+        let is_planned = plan.decision.is_planned() && !(had_failed && should_run.is_some());
+        let still_runs = is_planned && plan.phase == Phase::Reserved;
+        let is_harmless = still_runs || is_planned && plan.stuck.is_none();
+        let problem = match &plan.stuck {
+            Some(stuck) => {
+                // The stored message includes advice; only the leader still has the structured reason.
+                let reason = reasons.iter().find(|why| why.to_string() == *stuck);
+                let text = reason.map_or_else(|| stuck.clone(), |why| self.text([why], None));
+                let severity = if is_harmless { Severity::Warning } else { Severity::Critical };
+                Problem::new(ProblemCode::FailoverStuck, severity, subject, format!("stuck: {text}"))
+                    .because(reason)
+                    .next(self.advice_for_stuck(plan, reasons))
+            }
+            None => {
+                let waits =
+                    if reasons.is_empty() { "in progress".to_owned() } else { self.text(reasons, None) };
+                let severity = if is_harmless { Severity::Info } else { Severity::Warning };
+                Problem::new(
+                    ProblemCode::FailoverRunning,
+                    severity,
+                    subject,
+                    format!("{}: {waits}", plan.phase),
+                )
+                .because(reasons.first())
+                .explained()
+            }
+        };
+        Problem {
+            instance: carried.map(|record| record.instance.name.clone()),
+            node: Some(from.clone()),
+            impact: should_run.map(|_| if still_runs { Impact::Unprotected } else { Impact::Down }),
+            since: Some(plan.at),
+            ..problem
+        }
+    }
+
+    /// The least drastic step that unblocks a stuck failover, or else ends it.
+    fn advice_for_stuck(&self, plan: &Plan, reasons: &[Waiting]) -> Advice {
+        if self.state.unverified().is_some() {
+            return Advice::manual("hactl verify");
+        }
+        if let Some(intent) = self.state.confirmable(plan).first() {
+            let condition =
+                format!("fix the cause, and it goes on; or, only if you did `{}` by hand", intent.action);
+            return Advice::when(condition, Remedy::ConfirmStep(plan.id, intent.token));
+        }
+        let from = &plan.decision.from;
+        let has_failed_power_off = plan
+            .intents
+            .iter()
+            .any(|it| matches!(it.action, Action::PowerOff { .. }) && it.trouble().is_some());
+        let lacks_power_proof = plan.phase == Phase::Fencing
+            && plan.powered_off().is_none()
+            && (has_failed_power_off
+                || reasons.iter().any(|it| matches!(it, Waiting::PowerProofMissing { .. })));
+        if lacks_power_proof && self.state.nodes.get(from).is_some_and(|it| it.confirmed_off.is_none()) {
+            let condition = format!("only if you have seen that {from} is off");
+            return Advice::when(condition, Remedy::ConfirmOff(from.clone()));
+        }
+        reasons.iter().rev().find_map(|reason| self.advice_for_wait(plan, reason)).unwrap_or_else(|| {
+            match plan.phase {
+                Phase::Reserved => Advice::when("to call it off", Remedy::Cancel(plan.id)),
+                Phase::Stopping
+                | Phase::Fencing
+                | Phase::Moving
+                | Phase::Starting
+                | Phase::Done
+                | Phase::Replaced
+                | Phase::Cancelled
+                | Phase::Failed
+                | Phase::Aborted => Advice::when(
+                    format!("fix the cause, and it goes on; or end it ({ABORT_EFFECT})"),
+                    Remedy::Abort(plan.id),
+                ),
+            }
+        })
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "an abort ends any other wait")]
+    fn advice_for_wait(&self, plan: &Plan, reason: &Waiting) -> Option<Advice> {
+        match reason {
+            Waiting::NothingToIsolate { .. } => Some(power_alone(&plan.decision.policy.0)),
+            Waiting::OldNodeOn { node } if self.state.nodes.get(node)?.maintenance.is_none() => {
+                let condition = format!("only after you have unplugged {node}");
+                Some(Advice::when(condition, Remedy::BeginMaintenance(node.clone())))
+            }
+            Waiting::Disarmed { .. } if !self.state.armed.armed => {
+                Some(Advice::when("to fence the spare that did not start, and take another", Remedy::Arm))
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn of_orders(&self, all: &mut Vec<Problem>) {
+        for (request, Order { by, reason, at, until, .. }) in self.state.pending() {
+            let (subject, node) = match &request {
+                Request::Evacuate(name) | Request::Move(name) => {
+                    let Some(record) = self.state.instances.get(name) else { continue };
+                    (ProblemSubject::Instance(name.clone()), record.node.clone())
+                }
+                Request::Drain(node) | Request::Fence(node) | Request::Release(node) => {
+                    (ProblemSubject::Node(node.clone()), node.clone())
+                }
+            };
+            let record = self.state.instances.on(&node);
+            let reasons = match (&request, record) {
+                (Request::Evacuate(_) | Request::Move(_) | Request::Drain(_), Some(record)) => {
+                    self.blockers(record)
+                }
+                _ => self.node_reasons(&node).iter().collect(),
+            };
+            let mut text = format!("the order by {by} to {request} ({reason}) is waiting");
+            text.extend(until.map(|until| format!(", at most until {}", utc(until))));
+            text.extend(
+                (!reasons.is_empty()).then(|| format!(": {}", self.text(reasons.iter().copied(), None))),
+            );
+            let problem = Problem::new(ProblemCode::OrderWaiting, Severity::Info, subject, text)
+                .because(reasons.first().copied())
+                .next(Advice::when("to withdraw it", Remedy::Withdraw(request)));
+            let instance = record.map(|record| record.instance.name.clone());
+            all.push(Problem { instance, node: Some(node), since: Some(*at), ..problem });
+        }
+    }
+}

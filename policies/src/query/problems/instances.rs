@@ -1,0 +1,243 @@
+//! Problems of instances and their services.
+
+use super::advice::holder_journal;
+use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use crate::model::disk_verification::VerificationResult;
+use crate::model::plan::Verdict;
+use crate::model::waiting::Waiting;
+use crate::state::service_health::{ServiceCondition, ServiceHealth};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
+use std::collections::BTreeSet;
+use vocabulary::InstanceId;
+
+/// Why a service on a working node does not count as running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    Down,
+    Unknown,
+    /// Starting without an error; no action is needed.
+    Starting,
+}
+
+/// Also `None` while the node is down or the instance is stopped or moving: those are reported separately.
+pub fn outage(state: &ClusterState, record: &InstanceRecord) -> Option<(Outage, ServiceHealth)> {
+    let health = state.service_health(record).filter(|_| !state.is_stopped(record))?;
+    let kind = match (health.condition, &health.trouble) {
+        (ServiceCondition::Running | ServiceCondition::Stopped, _) | (ServiceCondition::Unknown, None) => {
+            return None;
+        }
+        (ServiceCondition::Unknown, Some(_)) => Outage::Unknown,
+        (ServiceCondition::Starting | ServiceCondition::Stopping, None) => Outage::Starting,
+        (ServiceCondition::Starting | ServiceCondition::Stopping, Some(_))
+        | (ServiceCondition::Restarting | ServiceCondition::Failed, _) => Outage::Down,
+    };
+    state.plan_of_instance(&record.instance.name).is_none().then_some((kind, health))
+}
+
+impl ProblemContext<'_> {
+    /// `all` must already contain the problems of failovers and nodes, which may explain why an instance is unprotected.
+    pub(super) fn of_instances(&self, all: &mut Vec<Problem>) {
+        for record in self.state.instances.values() {
+            let Some(home) = self.state.nodes.get(&record.node) else { continue };
+            if !self.plans.contains_key(&record.node) {
+                all.extend(self.down(record, home).or_else(|| self.pause(record, home)));
+                all.extend(self.service(record, home));
+                all.extend(self.backing_up(record));
+            }
+            all.extend(disk_copy(record, home));
+            let warnings = self.state.service_health(record).into_iter().flat_map(|health| health.warnings);
+            all.extend(
+                warnings.map(|text| about(record, ProblemCode::ServiceWarning, Severity::Warning, text)),
+            );
+        }
+        let warning = |code, name: &InstanceId, text| {
+            Problem::new(code, Severity::Warning, ProblemSubject::Instance(name.clone()), text)
+        };
+        for (name, backup) in self.state.backups_failed() {
+            let next =
+                Advice::manual(format!("fix what `hactl instance show {name}` reports, then back it up"));
+            all.push(
+                warning(ProblemCode::BackupFailed, name, format!("its last backup {} failed", backup.id))
+                    .next(next),
+            );
+        }
+        for (name, it) in &self.coverage.last_resorts {
+            all.push(
+                warning(ProblemCode::LastResort, name, it.to_string()).next(super::last_resort_advice(it)),
+            );
+        }
+        all.extend(self.coverage.power_on_only.iter().map(Problem::power_on_only));
+        self.unprotected(all);
+    }
+
+    fn unprotected(&self, all: &mut Vec<Problem>) {
+        let reports_impact = |it: &&Problem| matches!(it.impact, Some(Impact::Down | Impact::Unprotected));
+        let listed =
+            BTreeSet::from_iter(all.iter().filter(reports_impact).filter_map(|it| it.instance.clone()));
+        for (name, reason) in self.coverage.uncovered().filter(|(name, _)| !listed.contains(*name)) {
+            let Some(record) = self.state.instances.get(name) else { continue };
+            let text = format!("{:#}", reason.shortened());
+            let problem = about(record, ProblemCode::Unprotected, Severity::Warning, text)
+                .because(Some(reason))
+                .explained();
+            let next = self.advice_for_obstacle(record, reason).or(problem.next);
+            all.push(Problem { impact: Some(Impact::Unprotected), next, ..problem });
+        }
+    }
+
+    /// Why the instance is not moved: the leader's current reasons, or else the committed one.
+    pub(super) fn blockers<'a>(&'a self, record: &'a InstanceRecord) -> Vec<&'a Waiting> {
+        let reasons = self.instance_reasons(&record.instance.name).iter();
+        let reasons = Vec::from_iter(reasons.filter(|reason| !matches!(reason, Waiting::InFlight { .. })));
+        let withheld = self.state.nodes.get(&record.node).and_then(|home| home.withheld.as_ref());
+        if reasons.is_empty() { Vec::from_iter(withheld) } else { reasons }
+    }
+
+    fn down(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+        let node = &record.node;
+        let mut text = match (&home.state, &home.verdict) {
+            (NodeState::Quarantined { .. }, _) if !self.state.is_stopped(record) => {
+                format!("its node {node} is fenced")
+            }
+            (_, Verdict::Failed(cause))
+                if !self.state.may_be_silent(home) && !self.state.is_stopped(record) =>
+            {
+                format!("its node {node} has failed: {cause}")
+            }
+            _ => return None,
+        };
+        let reasons = self.blockers(record);
+        text.extend((!reasons.is_empty()).then(|| format!("; {}", self.text(reasons.iter().copied(), None))));
+        let reason = reasons.first().copied();
+        let problem =
+            about(record, ProblemCode::InstanceDown, Severity::Critical, text).because(reason).explained();
+        let next = reason.and_then(|reason| self.advice_for_blocked(record, reason)).or(problem.next);
+        Some(Problem { impact: Some(Impact::Down), next, since: Some(home.judged), ..problem })
+    }
+
+    fn pause(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+        let order @ Order { by, reason, at, .. } = self.state.pause_of(record)?;
+        let problem =
+            |code, severity, text| Problem { since: Some(*at), ..about(record, code, severity, text) };
+        if order.is_start() {
+            let text = format!("started by {by} ({reason}); it is protected again once it is up");
+            let impact = Some(Impact::Unprotected);
+            return Some(Problem { impact, ..problem(ProblemCode::Starting, Severity::Info, text) });
+        }
+        let trouble = home.shutdown_for(order).filter(|_| home.is_seen_running()).and_then(|it| it.trouble());
+        Some(match trouble.or_else(|| self.state.service_health(record)?.trouble) {
+            Some(trouble) => {
+                let text =
+                    format!("{by} stopped it ({reason}), but it may still run, unprotected: {trouble}");
+                problem(ProblemCode::NotStopped, Severity::Warning, text).explained()
+            }
+            None if !record.instance.is_held() && home.is_seen_running() && home.judged > *at => {
+                let text =
+                    format!("{by} stopped it ({reason}), but {} is up again, unprotected", record.node);
+                let start = Advice::when("if it should run", Remedy::Start(record.instance.name.clone()));
+                problem(ProblemCode::NotStopped, Severity::Warning, text).next(start)
+            }
+            None if self.state.has_expired_start(record) => {
+                let text = format!("{reason}, because no failover could begin in time");
+                let condition = "`hactl instance shutdown` leaves it stopped; to try again";
+                let start = Advice::when(condition, Remedy::Start(record.instance.name.clone()));
+                let down = problem(ProblemCode::StartExpired, Severity::Critical, text).next(start);
+                Problem { impact: Some(Impact::Down), ..down }
+            }
+            None => problem(ProblemCode::Stopped, Severity::Info, format!("stopped by {by}: {reason}"))
+                .next(Advice::new(Remedy::Start(record.instance.name.clone()))),
+        })
+    }
+
+    fn service(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+        let (kind, health) = outage(self.state, record)?;
+        let (code, severity) = match kind {
+            Outage::Down if health.condition == ServiceCondition::Failed => {
+                (ProblemCode::ServiceFailed, Severity::Critical)
+            }
+            Outage::Down => (ProblemCode::ServiceDown, Severity::Warning),
+            Outage::Unknown => (ProblemCode::ServiceUnknown, Severity::Warning),
+            Outage::Starting => (ProblemCode::ServiceStarting, Severity::Info),
+        };
+        // A node that the operator has started may not have its holder up yet.
+        let is_planned =
+            home.maintenance.is_some() || kind == Outage::Unknown && self.state.may_be_silent(home);
+        let severity = if is_planned { Severity::Info } else { severity };
+        let is_to_move = code == ProblemCode::ServiceFailed && record.evacuate.is_none() && !is_planned;
+        let reason = self.blockers(record).first().copied().filter(|_| is_to_move);
+        let mut text = format!("service {health}");
+        text.extend(reason.map(|reason| format!("; it is not moved: {}", self.text([reason], None))));
+        let next =
+            reason.and_then(|reason| self.advice_for_blocked(record, reason)).or_else(|| kind.advice(record));
+        Some(Problem {
+            impact: (kind == Outage::Down).then_some(Impact::ServiceDown),
+            next,
+            since: health.since,
+            ..about(record, code, severity, text).because(reason)
+        })
+    }
+
+    fn backing_up(&self, record: &InstanceRecord) -> Option<Problem> {
+        let mut reasons = self.instance_reasons(&record.instance.name).iter();
+        let reason = reasons.find(|reason| matches!(reason, Waiting::InFlight { .. }))?;
+        Some(about(record, ProblemCode::Busy, Severity::Info, reason.to_string()).because(Some(reason)))
+    }
+}
+
+impl Outage {
+    pub fn advice(self, record: &InstanceRecord) -> Option<Advice> {
+        let node = &record.node;
+        let units = String::from_iter(record.instance.units.iter().map(|unit| format!(" -u {unit}")));
+        Some(Advice::manual(match (self, record.instance.is_held()) {
+            (Outage::Down, false) => {
+                format!("repair the service on {node}, or correct the node's probe.http")
+            }
+            (Outage::Down, true) => format!("on {node}, see `journalctl -u ha-agent-hold{units}`"),
+            (Outage::Unknown, _) => holder_journal(node),
+            (Outage::Starting, _) => return None,
+        }))
+    }
+}
+
+impl Problem {
+    /// The problem of an instance that has nothing configured for a spare to run.
+    pub fn power_on_only(name: &InstanceId) -> Problem {
+        let text = "nothing tells the spare what to run; a failover only powers it on";
+        let next = "give it units, addresses and mounts (`hactl instance set`) or a boot source; see docs/services.md";
+        Problem::new(
+            ProblemCode::PowerOnOnly,
+            Severity::Warning,
+            ProblemSubject::Instance(name.clone()),
+            text,
+        )
+        .next(Advice::manual(next))
+    }
+}
+
+/// Faults of the disk copy. A copy that is only behind or being created is reported by the coverage.
+fn disk_copy(record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+    let copy = record.copy.as_ref()?;
+    let unmade = || {
+        let last = &home.operations.last()?.intent;
+        let reason = last.trouble().filter(|_| record.instance.disk.is_none() && last.at >= copy.since)?;
+        Some(format!("cannot {}: {reason}", last.action))
+    };
+    let name = &record.instance.name;
+    let (reason, next) = match copy.trouble.clone().or_else(unmade) {
+        Some(reason) => (reason, format!("hactl instance show {name}")),
+        None => match copy.verified.filter(|it| !it.is_identical())? {
+            it @ VerificationResult { differing: None, .. } => (
+                it.to_string(),
+                format!("on {}, upgrade ha-agent, run `ha-agent disk enable` and restart", record.node),
+            ),
+            it => (it.to_string(), format!("hactl instance verify-disk {name} --repair --reason TEXT")),
+        },
+    };
+    let text = format!("its local disk: {reason}");
+    Some(about(record, ProblemCode::DiskCopyFault, Severity::Warning, text).next(Advice::manual(next)))
+}
+
+fn about(record: &InstanceRecord, code: ProblemCode, severity: Severity, text: String) -> Problem {
+    let subject = ProblemSubject::Instance(record.instance.name.clone());
+    Problem { node: Some(record.node.clone()), ..Problem::new(code, severity, subject, text) }
+}

@@ -1,0 +1,266 @@
+//! Problems of nodes.
+
+use super::advice::{check_agent, holder_journal};
+use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use crate::engine::view::View;
+use crate::model::command::Request;
+use crate::model::plan::{Intent, Plan, Verdict};
+use crate::model::waiting::Waiting;
+use crate::policy::window::utc;
+use crate::query::coverage::Cover;
+use crate::state::{ClusterState, NodeRecord, NodeState, Order};
+use std::collections::BTreeSet;
+use vocabulary::{MemberId, NodeId, Observation, SecondSender};
+
+impl ProblemContext<'_> {
+    pub(super) fn of_nodes(&self, all: &mut Vec<Problem>) {
+        for record in self.state.nodes.values() {
+            all.extend(self.maintenance(record));
+            all.extend(self.quarantine(record));
+            self.equipment(record, all);
+            all.extend(self.exposed_key(record));
+            if !self.state.may_be_silent(record) && !self.plans.contains_key(&record.node.name) {
+                all.extend(self.health(record));
+            }
+        }
+        for name in expected_agents(self.state) {
+            let is_judged_alive =
+                |it: &NodeRecord| matches!(it.verdict, Verdict::Healthy | Verdict::Degraded);
+            let unreached = self
+                .view
+                .members
+                .keys()
+                .filter(|id| is_silent(self.view, name, **id) && self.view.is_up(**id));
+            let unreached = Vec::from_iter(unreached.map(ToString::to_string));
+            if !unreached.is_empty() && self.state.nodes.get(name).is_some_and(is_judged_alive) {
+                let text = format!("its heartbeats do not reach {}", unreached.join(", "));
+                let next =
+                    Advice::manual(format!("on {name}, check ha-agent, its key and its list of members"));
+                all.push(warning(ProblemCode::AgentSilent, name, text).next(next));
+            }
+        }
+    }
+
+    fn maintenance(&self, record: &NodeRecord) -> Option<Problem> {
+        let (name, Order { by, reason, at, until, .. }) = (&record.node.name, record.maintenance()?);
+        let until = until.map(|at| format!(" until {}", utc(at))).unwrap_or_default();
+        let mut text = format!("in maintenance{until} by {by}: {reason}");
+        let has_failed = matches!(record.verdict, Verdict::Failed(_));
+        text.extend(has_failed.then(|| format!("; {}", record.verdict)));
+        let is_active = matches!(record.state, NodeState::Active { .. }) && !self.plans.contains_key(name);
+        let instance = self.state.instance_on(name).filter(|it| is_active && !self.state.is_stopped(it));
+        let next = Advice::when("when the work is done", Remedy::EndMaintenance(name.clone()));
+        Some(Problem {
+            instance: instance.map(|it| it.instance.name.clone()),
+            impact: instance.map(|_| if has_failed { Impact::Down } else { Impact::Unprotected }),
+            reason: Some(Waiting::Maintenance { node: name.clone(), reason: reason.clone() }),
+            since: Some(*at),
+            ..Problem::new(ProblemCode::Maintenance, Severity::Info, ProblemSubject::Node(name.clone()), text)
+                .next(next)
+        })
+    }
+
+    /// Only for active nodes: a spare with an exposed key is not used, and the coverage reports that.
+    fn exposed_key(&self, record: &NodeRecord) -> Option<Problem> {
+        let (name, NodeState::Active { instance }) = (&record.node.name, &record.state) else { return None };
+        record.exposes_key(&self.state.instances.get(instance)?.instance).then(|| {
+            let next = format!(
+                "hactl node maintenance on {name} --reason TEXT, then join it again with hactl node join-code {name}"
+            );
+            let text = format!("a project that no longer has {instance} knows its agent key");
+            warning(ProblemCode::AgentKeyExposed, name, text).next(Advice::manual(next))
+        })
+    }
+
+    fn quarantine(&self, record: &NodeRecord) -> Option<Problem> {
+        let NodeState::Quarantined { plan, unclean, .. } = &record.state else { return None };
+        let name = &record.node.name;
+        let runs = |reason: &&Waiting| {
+            matches!(reason, Waiting::QuarantinedButOn { .. } | Waiting::QuarantinedButAlive { .. })
+        };
+        if let Some(reason) = self.node_reasons(name).iter().find(runs) {
+            let device = record.node.power_device();
+            let next = Advice::manual(format!("make sure that {name} is off, and check its {device}"));
+            return Some(
+                warning(ProblemCode::QuarantinedRunning, name, self.text([reason], None))
+                    .because(Some(reason))
+                    .next(next),
+            );
+        }
+        let (code, mut text, condition) = match unclean {
+            Some(reason) => (
+                ProblemCode::Unclean,
+                format!("{:#}", Waiting::Unclean { why: reason.clone() }),
+                "once that is fixed",
+            ),
+            None if needs_revoking(self.state, record) => (
+                ProblemCode::NotIsolated,
+                "quarantined; keep it powered off, its isolation is not proven".to_owned(),
+                "only after you have revoked its storage and network access",
+            ),
+            None if self.plans.contains_key(name) => return None,
+            None => (ProblemCode::Quarantined, "quarantined".to_owned(), "once it is repaired"),
+        };
+        text.extend(record.offered_to().map(|to| format!("; {to} may read its old disk")));
+        let next = match (self.plans.get(name), self.state.instance_on(name)) {
+            (Some(plan), _) => Advice::explain(&ProblemSubject::Failover(plan.id)),
+            (None, Some(it)) => Advice::manual(format!("release it after {} has left it", it.instance.name)),
+            (None, None) => Advice::when(condition, Remedy::Release(name.clone())),
+        };
+        let was_vacated = |it: &Plan| it.decision.is_planned() && it.decision.shutdown.is_some();
+        let is_planned = record.maintenance.is_some()
+            || code == ProblemCode::Quarantined && self.state.plans.get(plan).is_some_and(was_vacated);
+        let severity = if is_planned { Severity::Info } else { Severity::Warning };
+        Some(Problem { severity, ..warning(code, name, text).next(next) })
+    }
+
+    /// Checks a node that should be up and is not in a failover. An active node's failure is reported on its instance.
+    fn health(&self, record: &NodeRecord) -> Option<Problem> {
+        let name = &record.node.name;
+        let reasons = self.node_reasons(name);
+        let instance = self.state.instance_on(name).map(|it| &it.instance.name);
+        let problem = |code, text| Problem { instance: instance.cloned(), ..warning(code, name, text) };
+        let text = || self.text(reasons, Some(record));
+        let is_degraded = |reason: &&Waiting| matches!(reason, Waiting::Degraded { .. });
+        let unjudged = reasons.iter().find(|reason| reason.delays_verdict());
+        match (&record.state, &record.verdict, unjudged) {
+            (NodeState::Quarantined { .. }, ..) | (NodeState::Active { .. }, Verdict::Failed(_), _) => None,
+            (NodeState::Spare, Verdict::Failed(_), _) => {
+                let next = Advice::manual(format!("repair it; see hactl explain node/{name}"));
+                Some(problem(ProblemCode::SpareFailed, record.verdict.to_string()).next(next))
+            }
+            (_, _, Some(reason @ Waiting::NeverHeard)) => {
+                let cover = instance.and_then(|it| self.coverage.instances.get(it));
+                let impact =
+                    (cover == Some(&Cover::Uncovered(Waiting::NeverHeard))).then_some(Impact::Unprotected);
+                let next = Advice::manual(check_agent(name));
+                Some(Problem {
+                    impact,
+                    ..problem(ProblemCode::NeverHeard, text()).because(Some(reason)).next(next)
+                })
+            }
+            (NodeState::Active { .. } | NodeState::Spare, verdict, _)
+                if *verdict == Verdict::Degraded || reasons.iter().any(|reason| is_degraded(&reason)) =>
+            {
+                let reason = reasons.iter().find(is_degraded).or(unjudged);
+                let text = if reason.is_some() { text() } else { "degraded".to_owned() };
+                Some(problem(ProblemCode::Degraded, text).because(reason).explained())
+            }
+            (_, _, Some(reason)) => {
+                let severity = if instance.is_some() { Severity::Critical } else { Severity::Warning };
+                Some(Problem {
+                    severity,
+                    ..problem(ProblemCode::Unjudged, text()).because(Some(reason)).explained()
+                })
+            }
+            // These reasons are listed with its pending order.
+            _ if reasons.is_empty()
+                || record.fence_order.is_some()
+                || self.state.withdrawable(&Request::Release(name.clone())).is_ok() =>
+            {
+                None
+            }
+            _ => Some(Problem {
+                severity: Severity::Info,
+                ..problem(ProblemCode::Busy, text()).because(reasons.first())
+            }),
+        }
+    }
+
+    /// Faults of its hardware, holder, fence devices and probes.
+    fn equipment(&self, record: &NodeRecord, all: &mut Vec<Problem>) {
+        let name = &record.node.name;
+        let is_in_use = !self.state.may_be_silent(record);
+        let mut add = |code, text, next| {
+            let severity =
+                if code == ProblemCode::Unfenceable { Severity::Critical } else { Severity::Warning };
+            let severity = if is_in_use { severity } else { Severity::Info };
+            all.push(Problem::new(code, severity, ProblemSubject::Node(name.clone()), text).next(next));
+        };
+        if let Some(mismatch) = record.mismatch() {
+            let next =
+                Advice::manual(format!("repair it or correct the inventory; see hactl node show {name}"));
+            add(
+                ProblemCode::HardwareMismatch,
+                format!("hardware differs from the inventory: {mismatch}"),
+                next,
+            );
+        }
+        if let Some(fault) = holder_fault(record) {
+            add(ProblemCode::HolderFault, fault, Advice::manual(holder_journal(name)));
+        }
+        if let Some(reason) = record.failed_drill() {
+            let next = Advice::when("once it is repaired", Remedy::Drill(name.clone()));
+            add(ProblemCode::DrillFailed, format!("drill failed: {reason}"), next);
+        }
+        let Some(view) = self.view.nodes.get(name) else { return };
+        if let Some(fence) = view.fence.as_ref().filter(|_| is_in_use)
+            && let Some(text) = fence.summary()
+        {
+            let code =
+                if fence.blocker().is_some() { ProblemCode::Unfenceable } else { ProblemCode::FencingAtRisk };
+            add(code, text, Advice::manual(format!("hactl node check {name}")));
+        }
+        if let Some(SecondSender { address, has_replaced }) = &view.second_sender {
+            let machine = address
+                .map_or_else(|| "a second machine".to_owned(), |it| format!("a second machine, at {it},"));
+            let text = match has_replaced {
+                false => format!("{machine} sends heartbeats under its name, which would hide its failure"),
+                true => format!(
+                    "{machine} has taken the place of the one that was heard first, which may be dead"
+                ),
+            };
+            let next = format!(
+                "stop ha-agent on the copy, then give the real node a new key: hactl node join-code {name}"
+            );
+            add(ProblemCode::SecondSender, text, Advice::manual(next));
+        }
+        // A node without an instance may be off, and then have no route or DNS name.
+        if !view.probe_faults.is_empty()
+            && self.state.instance_on(name).is_some_and(|it| !self.state.is_stopped(it))
+        {
+            let next = Advice::explain(&ProblemSubject::Node(name.clone()));
+            add(ProblemCode::ProbeFault, view.probe_warnings().join("; "), next);
+        }
+    }
+}
+
+fn warning(code: ProblemCode, node: &NodeId, text: String) -> Problem {
+    Problem::new(code, Severity::Warning, ProblemSubject::Node(node.clone()), text)
+}
+
+/// What is wrong with a node's holder, beyond the service of its instance.
+pub fn holder_fault(record: &NodeRecord) -> Option<String> {
+    let is_silent_spare = record.has_silent_holder()
+        && record.state == NodeState::Spare
+        && record.maintenance.is_none()
+        && !matches!(record.verdict, Verdict::Failed(_));
+    let silent = is_silent_spare.then(|| "its holder is silent, so it cannot take over a service".to_owned());
+    let left = record.leftovers.as_ref().map(|left| format!("has not released {left}"));
+    let faults = Vec::from_iter(silent.into_iter().chain(left));
+    (!faults.is_empty()).then(|| faults.join("; "))
+}
+
+/// True if a quarantined node may still have access that an operator must revoke. Shared volumes and addresses also depend on the
+/// power-off, but they cannot be revoked, and a released node's holder does not take them.
+fn needs_revoking(state: &ClusterState, record: &NodeRecord) -> bool {
+    let NodeState::Quarantined { plan, proof, .. } = &record.state else { return false };
+    let is_proven = |plan: &Plan| !proof.is_aborted() && !plan.intents.iter().any(Intent::is_unproven);
+    record.must_stay_off() && !(record.holder.is_some() && state.plans.get(plan).is_some_and(is_proven))
+}
+
+/// The nodes that should be sending heartbeats. Excludes spares that are already active but still booting.
+pub fn expected_agents(state: &ClusterState) -> impl Iterator<Item = &NodeId> {
+    let moving: BTreeSet<_> = state.running().filter_map(|plan| plan.decision.instance.as_ref()).collect();
+    state.nodes.iter().filter_map(move |(name, record)| {
+        let runs = matches!(&record.state, NodeState::Active { instance } if !moving.contains(instance));
+        (runs && record.node.agent_key.is_some() && !state.may_be_silent(record)).then_some(name)
+    })
+}
+
+pub fn is_silent(view: &View, node: &NodeId, member: MemberId) -> bool {
+    match view.nodes.get(node).and_then(|node| node.observations.get(&member)) {
+        Some(Observation::Silent { .. } | Observation::ReportedDown(_)) => true,
+        Some(Observation::Alive { .. }) | None => false,
+    }
+}

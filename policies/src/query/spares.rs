@@ -1,0 +1,128 @@
+//! Per spare: which instances it covers, how many it fits, and why it does not fit the others.
+//!
+//! This is the inverse of the coverage, which lists a spare per instance. It uses the requirements and messages of `placement.rs`, and
+//! never chooses a spare.
+
+use crate::engine::view::View;
+use crate::policy::Spares;
+use crate::query::coverage::{Cover, Coverage, FailedChecks};
+use crate::rules::placement::{PlacementRequest, SpareCandidate, in_other_failover, location_misfit, misfit};
+use crate::state::{ClusterState, InstanceRecord};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::Instance;
+use vocabulary::*;
+
+/// Maximum number of reasons shown for one spare.
+const REASONS_MAX: usize = 3;
+
+/// What a spare is good for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpareUse {
+    /// Instances that would move to it if their node were lost now.
+    pub covers: Vec<InstanceId>,
+    /// Number of instances that it fits.
+    pub fits: u64,
+    /// Why it does not fit the others; truncated if there are many reasons.
+    pub misses: Vec<String>,
+}
+
+/// Instances with the same spare requirements, wherever they run.
+struct RequirementGroup<'a> {
+    instance: &'a Instance,
+    spares: &'a Spares,
+    members: Vec<&'a InstanceRecord>,
+}
+
+/// Computes the use of every spare. Costs a pass over all instances per spare.
+pub fn spare_uses(state: &ClusterState, view: &View) -> BTreeMap<NodeId, SpareUse> {
+    let candidates = FailedChecks::of(view).candidates(state, view);
+    let mut covers: BTreeMap<NodeId, Vec<InstanceId>> = BTreeMap::new();
+    for (instance, cover) in Coverage::of(state, view).instances {
+        match cover {
+            Cover::Spare(spare) | Cover::Lesser { spare, .. } => {
+                covers.entry(spare).or_default().push(instance);
+            }
+            Cover::Moving(_) | Cover::Uncovered(_) => {}
+        }
+    }
+    let groups = requirement_groups(state);
+    let of_spare = |spare: &SpareCandidate| {
+        let name = spare.record.node.name.clone();
+        let covers = covers.get(&name).cloned().unwrap_or_default();
+        (name, SpareUse { covers, ..fit(state, &groups, spare) })
+    };
+    candidates.iter().map(of_spare).collect()
+}
+
+fn fit(state: &ClusterState, groups: &[RequirementGroup], spare: &SpareCandidate) -> SpareUse {
+    let (mut fits, mut misses) = (0, BTreeSet::new());
+    for group in groups {
+        if let Some(reason) =
+            misfit(group.instance, group.spares, spare).or_else(|| in_other_failover(spare, None))
+        {
+            misses.insert(reason);
+            continue;
+        }
+        for record in &group.members {
+            let Some(from) = state.nodes.get(&record.node) else { continue };
+            let request =
+                PlacementRequest { instance: &record.instance, spares: group.spares, from, kexecs: false };
+            match location_misfit(&request, spare) {
+                Some(reason) => drop(misses.insert(reason)),
+                None => fits += 1,
+            }
+        }
+    }
+    SpareUse { covers: vec![], fits, misses: misses.into_iter().take(REASONS_MAX).collect() }
+}
+
+fn requirement_groups(state: &ClusterState) -> Vec<RequirementGroup<'_>> {
+    let mut groups: Vec<RequirementGroup> = vec![];
+    for record in state.instances.values() {
+        let instance = &*record.instance;
+        let Some(policy) = state.policies.get(&record.policy) else { continue };
+        let spares = &policy.policy.spares;
+        let same = |group: &&mut RequirementGroup| {
+            group.instance.needs_the_same_as(instance) && group.spares == spares
+        };
+        match groups.iter_mut().find(same) {
+            Some(group) => group.members.push(record),
+            None => groups.push(RequirementGroup { instance, spares, members: vec![record] }),
+        }
+    }
+    groups
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::command::{Command, Documents, Proposal};
+    use crate::query::coverage::tests::{PROVIDER, instance, node};
+
+    #[test]
+    fn a_spare_says_whom_it_covers_for_how_many_it_fits_and_what_it_lacks() {
+        let nodes = [node("n1", "r1"), node("n2", "r1"), node("s1", "r1"), node("s2", "r2")].concat();
+        let instances =
+            [instance("web", "n1", ""), instance("db", "n2", "needs = { disk = \"fast\" }")].concat();
+        let documents: Documents = toml::from_str(&[PROVIDER.to_owned(), nodes, instances].concat()).unwrap();
+        let (mut state, mut index) = (ClusterState::default(), 0);
+        let mut apply = |command| {
+            index += 1;
+            let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+            state.apply(LogIndex(index), &proposal).unwrap();
+        };
+        apply(Command::ApplyInventory(Box::new(documents)));
+        apply(Command::Cordon { node: "s1".parse().unwrap(), on: true });
+        for record in state.nodes.values_mut().filter(|record| record.node.name.as_str().starts_with('n')) {
+            record.verdict = crate::model::plan::Verdict::Healthy;
+        }
+        let uses = spare_uses(&state, &View::default());
+        let of = |name: &str| &uses[&name.parse::<NodeId>().unwrap()];
+        let (web, cordoned) = ("web".parse().unwrap(), "cordoned".to_owned());
+        assert_eq!(*of("s1"), SpareUse { covers: vec![], fits: 0, misses: vec![cordoned] });
+        let misses = vec!["label disk=fast is missing".to_owned()];
+        assert_eq!(*of("s2"), SpareUse { covers: vec![web], fits: 1, misses });
+        assert_eq!(uses.len(), 2);
+    }
+}

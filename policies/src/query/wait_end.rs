@@ -1,0 +1,61 @@
+//! When a timed wait is expected to end, for display only.
+//!
+//! The estimate comes from the log's timestamps. The planner counts on its own clock, and a new leader may wait longer.
+
+use crate::model::plan::Verdict;
+use crate::model::waiting::Waiting;
+use crate::rules::leader_state::{BRAKE_WINDOW, effect_max};
+use crate::state::{ClusterState, NodeRecord};
+use std::collections::BTreeMap;
+use vocabulary::*;
+
+/// The suffix for the message if the end is known. It is a time of day, because `--watch` would print every tick of a countdown.
+pub fn end_text(reason: &Waiting, state: &ClusterState, node: Option<&NodeRecord>, now: Wall) -> String {
+    match expected_end(reason, state, node, now).map(crate::policy::window::utc) {
+        Some(end) if matches!(reason, Waiting::Degraded { .. }) => format!(" (at about {end})"),
+        Some(end) => format!("; waiting until about {end}"),
+        None => String::new(),
+    }
+}
+
+/// `node` is the node that waits. `None` if the wait is not timed, its start is not in `state`, or the estimate has passed.
+pub fn expected_end(
+    reason: &Waiting,
+    state: &ClusterState,
+    node: Option<&NodeRecord>,
+    now: Wall,
+) -> Option<Wall> {
+    let (start, length) = if let Waiting::Degraded { after } = reason {
+        (node.filter(|it| it.verdict == Verdict::Degraded)?.judged, *after)
+    } else if let Waiting::FencesPer10Min { now: begun, max } = reason {
+        (blocking_fence(state, *begun, *max, now)?, BRAKE_WINDOW)
+    } else if let Waiting::Draining { token, .. } = reason {
+        cool_down(state, *token)?
+    } else {
+        return None;
+    };
+    Some(Wall(start.0.saturating_add(length.0))).filter(|end| *end > now)
+}
+
+/// The start of the fence that must leave the window before another may begin.
+fn blocking_fence(state: &ClusterState, begun: u32, max: u32, now: Wall) -> Option<Wall> {
+    let fences = state.plans.values().filter(|plan| !plan.is_released());
+    let fences = fences.filter_map(|plan| Some((&plan.decision.from, plan.intents.first()?.at)));
+    let latest: BTreeMap<_, _> = fences.filter(|(_, at)| now.since(*at) < BRAKE_WINDOW).collect();
+    let mut starts: Vec<Wall> = latest.into_values().collect();
+    // The planner counted different fences; for example, a tenant sees only its own failovers.
+    if starts.len() != begun as usize {
+        return None;
+    }
+    starts.sort_unstable();
+    starts.get(begun.checked_sub(max)? as usize).copied()
+}
+
+/// When a command ended, and for how long it may still take effect.
+fn cool_down(state: &ClusterState, token: LogIndex) -> Option<(Wall, Millis)> {
+    let operation = state.operation(token)?;
+    Some((
+        operation.intent.end.as_ref()?.1,
+        effect_max(&operation.intent.action, state.policy_of_operation(&operation)?),
+    ))
+}

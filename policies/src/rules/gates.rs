@@ -1,0 +1,272 @@
+//! The gates before a failover. The planner enforces them, and the coverage forecast evaluates them.
+//!
+//! The planner checks them in order and commits only the first closed one. So in the record of a refusal, earlier gates are open, and
+//! later gates show only what the state alone determines.
+
+use crate::model::plan::{Cause, Gate, OWNERS_ORDER, unrevocable};
+use crate::model::waiting::Waiting;
+use crate::policy::{After, Brakes, Mode};
+use crate::preflight::fence_readiness::unfenceable;
+use crate::preflight::readiness::{TroubleLookup, lacks};
+use crate::rules::limits::{FailureCounts, HOLD_SETTLES, check_concurrency, check_per_10min};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use Trigger::{Failure, Operator, Owner, SpareFailed};
+use serde::Serialize;
+use std::cmp::Ordering;
+use vocabulary::{DeviceCheck, Wall};
+
+/// Who or what asks for a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trigger {
+    Failure,
+    /// The spare of a running failover has not started.
+    SpareFailed,
+    Owner,
+    Operator,
+}
+
+impl Trigger {
+    pub(crate) fn of(record: &InstanceRecord, cause: &Cause) -> Trigger {
+        match cause {
+            Cause::Ordered if record.evacuate.as_ref().is_some_and(|it| it.order.is_owners()) => Owner,
+            Cause::Ordered => Operator,
+            Cause::DidNotStart => SpareFailed,
+            Cause::Silent
+            | Cause::PowerOff
+            | Cause::ReportedDown
+            | Cause::DegradedTooLong
+            | Cause::ServiceFailed => Failure,
+        }
+    }
+}
+
+pub(crate) struct GateInput<'a> {
+    pub(crate) state: &'a ClusterState,
+    pub(crate) counts: &'a FailureCounts<'a>,
+    pub(crate) trigger: Trigger,
+    /// `None`: the node is only fenced.
+    pub(crate) instance: Option<&'a InstanceRecord>,
+    pub(crate) from: &'a NodeRecord,
+    pub(crate) brakes: &'a Brakes,
+    /// Whether the node has not failed yet. A forecast ignores short-lived conditions, and arming is reported once for the whole
+    /// cluster.
+    pub(crate) is_forecast: bool,
+}
+
+struct GateRule {
+    name: &'static str,
+    applies_to: &'static [Trigger],
+    /// Returns the gate's finding, if that is worth recording.
+    check: fn(&GateInput) -> Result<Option<String>, Waiting>,
+}
+
+const ANY: &[Trigger] = &[Failure, SpareFailed, Owner, Operator];
+
+/// The gates that depend on no spare.
+const GATES: [GateRule; 8] = [
+    GateRule {
+        name: "order",
+        applies_to: &[Owner, Operator],
+        check: |input| {
+            Ok(Some(if input.trigger == Owner {
+                OWNERS_ORDER.to_owned()
+            } else {
+                Cause::Ordered.to_string()
+            }))
+        },
+    },
+    GateRule {
+        name: "armed",
+        applies_to: &[Failure, SpareFailed],
+        check: |input| match &input.state.armed {
+            armed if armed.armed || input.is_forecast => Ok(Some(format!("by {}", armed.order.by))),
+            disarmed => Err(Waiting::Disarmed { reason: disarmed.order.reason.clone() }),
+        },
+    },
+    GateRule {
+        name: "maintenance",
+        applies_to: &[Failure, SpareFailed, Owner],
+        check: |GateInput { from, .. }| match &from.maintenance {
+            Some(order) => {
+                Err(Waiting::Maintenance { node: from.node.name.clone(), reason: order.reason.clone() })
+            }
+            None => Ok(Some("none".to_owned())),
+        },
+    },
+    GateRule {
+        name: "seen running",
+        applies_to: &[Failure],
+        check: |input| match input.instance.filter(|record| record.is_new) {
+            Some(record) => Err(Waiting::NotSeenRunning { node: record.node.clone() }),
+            None => Ok(None),
+        },
+    },
+    GateRule {
+        name: "hold",
+        applies_to: &[Failure, SpareFailed],
+        check: |GateInput { counts: standing, brakes, from, is_forecast, .. }| {
+            let found = if *is_forecast { standing.hold_with(from, brakes) } else { standing.hold(brakes) }?;
+            if standing.settles { Err(Waiting::HoldSettles { after: HOLD_SETTLES }) } else { Ok(Some(found)) }
+        },
+    },
+    GateRule {
+        name: "fences in flight",
+        applies_to: ANY,
+        check: |GateInput { counts: standing, brakes, is_forecast, .. }| {
+            let now = if *is_forecast { standing.in_trouble } else { standing.in_flight };
+            check_concurrency(now, brakes)
+                .map(|()| Some(format!("{now} (limit {})", brakes.fences_in_flight_max)))
+        },
+    },
+    GateRule {
+        name: "fences in ten minutes",
+        applies_to: ANY,
+        check: |GateInput { counts: FailureCounts { begun, .. }, brakes, .. }| {
+            check_per_10min(*begun, brakes)
+                .map(|()| Some(format!("{begun} (limit {})", brakes.fences_per_10min_max)))
+        },
+    },
+    GateRule {
+        name: "held elsewhere",
+        applies_to: ANY,
+        check: |input| {
+            input.instance.and_then(|record| input.state.held_elsewhere(record)).map_or(Ok(None), Err)
+        },
+    },
+];
+
+/// Returns each gate's finding, or the reason of the first closed gate.
+pub(crate) fn pass(input: &GateInput) -> Result<Vec<Gate>, Waiting> {
+    let applicable = GATES.iter().filter(|row| row.applies_to.contains(&input.trigger));
+    let gate =
+        |row: &GateRule| Ok((row.check)(input)?.map(|found| Gate { name: row.name.to_owned(), found }));
+    applicable.filter_map(|row| gate(row).transpose()).collect()
+}
+
+/// Why a failover would begin but not complete. `levels` is the result of the node's fence check, if the node would be fenced.
+pub(crate) fn failing_step(
+    state: &ClusterState,
+    record: &InstanceRecord,
+    from: &NodeRecord,
+    levels: Option<&[DeviceCheck]>,
+    trouble: TroubleLookup,
+) -> Option<Waiting> {
+    let (instance, node) = (&record.instance, from.node.name.clone());
+    let fence = |levels| {
+        let fencing = &state.policies.get(&record.policy)?.policy.fencing;
+        let isolable = !instance.volumes.is_empty()
+            || !from.node.ports.is_empty()
+            || state.protects_disk(record)
+            || instance.is_held();
+        let needs_power =
+            fencing.isolation_alone == After::Never || !unrevocable(&state.providers, instance).is_empty();
+        if from.node.fencing.is_empty() && needs_power {
+            let last = Some("it has no fence device".to_owned());
+            Some(Waiting::PowerProofMissing { node, last, isolation_alone: After::Never })
+        } else if !isolable && !fencing.power_alone {
+            Some(Waiting::NothingToIsolate { node })
+        } else {
+            unfenceable(state, &node, levels, trouble)
+        }
+    };
+    levels.and_then(fence).or_else(|| lacks(instance, &from.node, trouble))
+}
+
+/// The gates, in the order of `PlanContext::decide`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum GateName {
+    Armed,
+    Maintenance,
+    Hold,
+    FencesInFlight,
+    FencesPer10Min,
+    Starting,
+    Disk,
+    Spare,
+    Mode,
+    Quorum,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct GateStatus {
+    name: GateName,
+    /// `None` if only the leader could evaluate the gate, and it stopped at an earlier one.
+    open: Option<bool>,
+    /// The policy's limit, if the gate has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<u32>,
+}
+
+fn closed_by(reason: &Waiting) -> Option<GateName> {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other reasons are of no gate")]
+    Some(match reason {
+        Waiting::Disarmed { .. } => GateName::Armed,
+        Waiting::Maintenance { .. } => GateName::Maintenance,
+        Waiting::Hold { .. } | Waiting::HoldSettles { .. } => GateName::Hold,
+        Waiting::FencesInFlight { .. } => GateName::FencesInFlight,
+        Waiting::FencesPer10Min { .. } => GateName::FencesPer10Min,
+        Waiting::FirstHeartbeat { .. } => GateName::Starting,
+        Waiting::NoDiskCopy { .. } | Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. } => {
+            GateName::Disk
+        }
+        Waiting::NoFittingSpare { .. } => GateName::Spare,
+        Waiting::Shadow { .. } | Waiting::Approval { .. } | Waiting::OutsideWindow { .. } => GateName::Mode,
+        Waiting::QuorumNeeds { .. } | Waiting::HandsOver { .. } => GateName::Quorum,
+        _ => return None,
+    })
+}
+
+pub(crate) fn of_refusal(
+    state: &ClusterState,
+    record: &NodeRecord,
+    reason: &Waiting,
+    at: Wall,
+) -> Vec<GateStatus> {
+    let node = &record.node.name;
+    let (Some(closed), Some((_, policy))) = (closed_by(reason), state.policy_of_node(node)) else {
+        return vec![];
+    };
+    let (brakes, acting) = (&policy.policy.brakes, &policy.policy.acting);
+    let may_act = match acting.mode_in(&acting.hour(at)) {
+        Mode::Automatic => true,
+        Mode::Shadow => false,
+        Mode::Approval => record.approved.is_some(),
+    };
+    let in_flight_max = brakes.fences_in_flight_max;
+    let has_disk = state.instance_on(node).is_some_and(|it| state.protects_disk(it));
+    let gates = [
+        (GateName::Armed, Some(state.armed.armed), None),
+        (GateName::Maintenance, Some(record.maintenance.is_none()), None),
+        (GateName::Hold, None, Some(brakes.hold_above_failed)),
+        (GateName::FencesInFlight, Some(state.fences_in_flight() < in_flight_max), Some(in_flight_max)),
+        (GateName::FencesPer10Min, None, Some(brakes.fences_per_10min_max)),
+        (GateName::Starting, None, None),
+        (GateName::Disk, None, None),
+        (GateName::Spare, None, None),
+        (GateName::Mode, Some(may_act), None),
+    ];
+    let is_ordered = matches!(record.state, NodeState::Quarantined { .. })
+        || state.instance_on(node).is_some_and(|it| it.evacuate.is_some());
+    let stops_orders = |name| {
+        matches!(
+            name,
+            GateName::FencesInFlight
+                | GateName::FencesPer10Min
+                | GateName::Disk
+                | GateName::Spare
+                | GateName::Quorum
+        )
+    };
+    let checked = |(name, by_state, limit): (GateName, _, _)| {
+        let open = match name.cmp(&closed) {
+            Ordering::Less => Some(true),
+            Ordering::Equal => Some(false),
+            Ordering::Greater => by_state,
+        };
+        (!is_ordered || stops_orders(name) || name == closed).then_some(GateStatus { name, open, limit })
+    };
+    let quorum = state.member_on(node).map(|_| (GateName::Quorum, None, None));
+    let gates = gates.into_iter().filter(|(name, ..)| has_disk || *name != GateName::Disk);
+    gates.chain(quorum).filter_map(checked).collect()
+}

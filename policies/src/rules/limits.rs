@@ -1,0 +1,205 @@
+//! The limits on fencing, and the counts that they apply to. `gates.rs` defines when they are checked.
+
+use crate::model::plan::{Intent, Phase, Plan, Verdict};
+use crate::model::waiting::Waiting;
+use crate::policy::Brakes;
+use crate::rules::leader_state::LeaderState;
+use crate::state::{ClusterState, NodeRecord, NodeState};
+use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::counted;
+use vocabulary::first_of;
+use vocabulary::*;
+
+/// Maximum number of failed nodes named in a reason; the rest are only counted.
+const NAMED_MAX: usize = 8;
+
+/// Whether a step is within the window of the limits.
+type IsRecent<'a> = &'a dyn Fn(&Intent) -> bool;
+
+/// The cluster-wide counts that the limits apply to, computed once for all decisions made at the same time.
+#[derive(Default)]
+pub(crate) struct FailureCounts<'a> {
+    /// Nodes that count as failed, and how many of them each failure domain has.
+    failed: Vec<&'a NodeRecord>,
+    failed_in: BTreeMap<(&'a str, &'a str), u32>,
+    /// Whether a hold has just ended.
+    pub(crate) settles: bool,
+    pub(crate) in_flight: u32,
+    /// Fences in flight that have had errors, and so may not finish soon.
+    pub(crate) in_trouble: u32,
+    pub(crate) begun: u32,
+}
+
+impl<'a> FailureCounts<'a> {
+    /// Silent nodes count before they are judged: when a switch dies, the first node to be judged must not be fenced before the
+    /// others are.
+    pub(crate) fn among(
+        nodes: impl Iterator<Item = &'a NodeRecord>,
+        state: &'a ClusterState,
+        is_recent: IsRecent,
+        fell_silent: &dyn Fn(&NodeId) -> bool,
+    ) -> Self {
+        let mut failed =
+            Vec::from_iter(nodes.filter(|it| counts_as_failed(state, it, is_recent, fell_silent)));
+        failed.sort_by_key(|record| &record.node.name);
+        let mut failed_in: BTreeMap<(&str, &str), u32> = BTreeMap::new();
+        for (kind, name) in failed.iter().flat_map(|record| &record.node.domains) {
+            *failed_in.entry((kind, name)).or_default() += 1;
+        }
+        let is_in_trouble = |plan: &&Plan| {
+            matches!(plan.phase, Phase::Reserved | Phase::Fencing)
+                && (plan.stuck.is_some()
+                    || plan.intents.iter().any(|it| it.trouble().is_some() && !plan.did(&it.action)))
+        };
+        FailureCounts {
+            failed,
+            failed_in,
+            settles: false,
+            in_flight: state.fences_in_flight(),
+            in_trouble: count(state.running().filter(is_in_trouble).count()),
+            begun: fences_begun(state, is_recent),
+        }
+    }
+
+    /// Sets `settles`, which only the leader knows.
+    pub(crate) fn settling(self, state: &ClusterState, leader_state: &LeaderState, now: Mono) -> Self {
+        FailureCounts { settles: settles(state, leader_state, now), ..self }
+    }
+
+    pub(crate) fn hold(&self, brakes: &Brakes) -> Result<String, Waiting> {
+        hold_above(count(self.failed.len()), &self.failed_in, brakes, || common_domain(&self.failed))
+    }
+
+    /// Like `hold`, but as if this node had failed too.
+    pub(crate) fn hold_with(&self, node: &'a NodeRecord, brakes: &Brakes) -> Result<String, Waiting> {
+        if self.failed.binary_search_by_key(&&node.node.name, |record| &record.node.name).is_ok() {
+            return self.hold(brakes);
+        }
+        let mut failed_in = self.failed_in.clone();
+        for (kind, name) in &node.node.domains {
+            *failed_in.entry((kind, name)).or_default() += 1;
+        }
+        hold_above(count(self.failed.len() + 1), &failed_in, brakes, || None).map_err(|reason| {
+            let Waiting::Hold { place, max, .. } = reason else { return reason };
+            let failed = first_of(self.failed.iter().map(|record| record.node.name.to_string()), NAMED_MAX);
+            Waiting::WouldHold { place, max, failed }
+        })
+    }
+}
+
+/// Checks the limit on concurrent fences.
+pub(crate) fn check_concurrency(in_flight: u32, brakes: &Brakes) -> Result<(), Waiting> {
+    let max = brakes.fences_in_flight_max;
+    if in_flight >= max {
+        return Err(Waiting::FencesInFlight { now: in_flight, max });
+    }
+    Ok(())
+}
+
+/// Checks the limits on concurrent fences and on fences per ten minutes.
+pub(crate) fn check_limits(in_flight: u32, begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
+    check_concurrency(in_flight, brakes)?;
+    check_per_10min(begun, brakes)
+}
+
+pub(crate) fn check_per_10min(begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
+    let max = brakes.fences_per_10min_max;
+    if begun >= max {
+        return Err(Waiting::FencesPer10Min { now: begun, max });
+    }
+    Ok(())
+}
+
+/// How long no failover begins after a hold ends. The nodes come back one by one, and the last ones must not be fenced just because the
+/// others are back. Higher: a node that really died in the incident waits longer.
+pub(crate) const HOLD_SETTLES: Millis = Millis(30_000);
+
+/// Whether a hold ended recently. A new leader infers this from the refusals that the old leader committed.
+fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mono) -> bool {
+    let held = |record: &NodeRecord| {
+        matches!(record.withheld, Some(Waiting::Hold { .. } | Waiting::HoldSettles { .. }))
+    };
+    let since =
+        leader_state.held.or_else(|| state.nodes.to_reconcile().any(held).then_some(leader_state.took_over));
+    since.is_some_and(|since| now.since(since) < HOLD_SETTLES)
+}
+
+/// Checks the numbers of failed nodes, in the cluster and in each failure domain, against the hold thresholds.
+pub(crate) fn hold_above<T: AsRef<str>>(
+    all: u32,
+    domains: &BTreeMap<(T, T), u32>,
+    brakes: &Brakes,
+    common: impl FnOnce() -> Option<String>,
+) -> Result<String, Waiting> {
+    let max = brakes.hold_above_failed;
+    if all > max {
+        return Err(Waiting::Hold { place: "the cluster".to_owned(), failed: all, max, common: common() });
+    }
+    let max = brakes.hold_above_failed_per_domain;
+    match domains.iter().find(|(_, failed)| **failed > max) {
+        Some(((kind, name), failed)) => {
+            let place = format!("{} {}", kind.as_ref(), name.as_ref());
+            Err(Waiting::Hold { place, failed: *failed, max, common: None })
+        }
+        None => Ok(format!("{} failed (limit {})", counted(all, "node"), brakes.hold_above_failed)),
+    }
+}
+
+fn counts_as_failed(
+    state: &ClusterState,
+    record: &NodeRecord,
+    is_recent: IsRecent,
+    fell_silent: &dyn Fn(&NodeId) -> bool,
+) -> bool {
+    // An expected silence is no evidence about the other nodes.
+    if state.may_be_silent(record) {
+        return false;
+    }
+    match &record.state {
+        NodeState::Fencing { .. } => true,
+        NodeState::Quarantined { plan, .. } => {
+            let first = state.plans.get(plan).and_then(|plan| plan.intents.first());
+            first.is_some_and(is_recent)
+        }
+        NodeState::Spare if record.verdict == Verdict::Unknown => false,
+        NodeState::Active { .. } | NodeState::Spare => {
+            let node = &record.node.name;
+            // A spare may be silent until its failover has started it.
+            let takes_over = |plan: &Plan| plan.decision.spare.as_ref() == Some(node) && plan.proof.is_some();
+            matches!(record.verdict, Verdict::Failed(_))
+                || fell_silent(node) && !state.plan_of_node(node).is_some_and(takes_over)
+        }
+        NodeState::Reserved { .. } => matches!(record.verdict, Verdict::Failed(_)),
+        NodeState::Cleaning { .. } => false,
+    }
+}
+
+/// The failure domain that all the failed nodes share, which is the probable cause.
+fn common_domain(failed: &[&NodeRecord]) -> Option<String> {
+    let (first, rest) = failed.split_first()?;
+    let shared = |(kind, name): &(&String, &String)| {
+        rest.iter().all(|record| record.node.domains.get(*kind) == Some(*name))
+    };
+    first.node.domains.iter().find(shared).map(|(kind, name)| format!("{kind} {name}"))
+}
+
+fn fences_begun(state: &ClusterState, is_recent: IsRecent) -> u32 {
+    let recent = |plan: &&Plan| match plan.intents.first() {
+        Some(intent) => is_recent(intent),
+        // The plan will fence as soon as older commands have drained, or a new leader resumes it.
+        None => plan.phase == Phase::Reserved,
+    };
+    // A node that is fenced first and evacuated later counts once.
+    let nodes: BTreeSet<&NodeId> = state
+        .plans
+        .values()
+        .filter(|plan| !plan.is_released())
+        .filter(recent)
+        .map(|plan| &plan.decision.from)
+        .collect();
+    count(nodes.len())
+}
+
+fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,273 @@
+//! Compares the leader's outlet readings with the node's liveness, and validates every "off" from a fence agent.
+//!
+//! A node that loses power still appears alive for a moment, so one reading cannot distinguish a dead node from a wrong outlet. The
+//! fence of a silent node with confirmed outlets is never delayed.
+
+use crate::model::command::Step;
+use crate::rules::leader_state::{LeaderState, REPORT_AGE_MAX};
+use crate::state::{ClusterState, NodeRecord};
+use std::collections::BTreeMap;
+use vocabulary::*;
+use vocabulary::{Action, Confirmation, FenceDevice, Outcome, Power, Refusal, UnknownReason, Wiring};
+
+/// Interval between readings of one level. Each costs a Python process and a login per outlet.
+const READ_EVERY: Millis = Millis(30_000);
+/// Minimum and maximum pause after a failed reading. It doubles, because the password may be wrong and devices lock users out.
+const RETRY: (Millis, Millis) = (Millis(10_000), Millis(300_000));
+/// Maximum number of levels read concurrently. Higher: the agents starve the member of CPU.
+const READINGS_MAX: usize = 4;
+/// A confirmation is dropped if the node is alive this long without a reading: the device may have been replaced.
+const UNREAD_MAX: Millis = Millis(600_000);
+/// Age at which a confirmation is written to the log again.
+const RENEW_AFTER: Millis = Millis(6 * 3_600_000);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OutletChecks {
+    levels: BTreeMap<(NodeId, usize), OutletCheck>,
+    /// Power-offs that an agent reported as done, and when.
+    held: BTreeMap<LogIndex, (Outcome, Mono)>,
+    tickets: u64,
+}
+
+#[derive(Clone, Debug)]
+struct OutletCheck {
+    device: FenceDevice,
+    due: Mono,
+    retry: Option<Millis>,
+    /// The ticket of the reading in flight, and whether the node was alive when it began.
+    in_flight: Option<(u64, bool)>,
+    /// Since when the node has been alive without a reading; `None` while it is silent.
+    alive_since: Option<Mono>,
+    /// What the last reading suggests. The node has been alive ever since.
+    suspected: Option<Wiring>,
+    /// A result that is not committed yet.
+    uncommitted: Option<Wiring>,
+}
+
+/// Time after which a node without power is silent in every valid report.
+fn settle_time(state: &ClusterState, node: &NodeId) -> Millis {
+    let silence = state.policy_of_node(node).map_or(0, |(_, it)| it.policy.detection.suspect_after.0);
+    Millis(silence.saturating_mul(2).saturating_add(REPORT_AGE_MAX.0))
+}
+
+/// The node and level of a power-off through an agent.
+fn agent_power_off(state: &ClusterState, token: LogIndex) -> Option<(&NodeRecord, usize)> {
+    let action = &state.operation(token)?.intent.action;
+    // A shutdown uses the first level.
+    let level = if let Action::PowerOff { level, .. } = action { *level } else { 0 };
+    let record = state.nodes.get(action.node())?;
+    record.node.fencing.get(level)?.is_agent().then_some((record, level))
+}
+
+impl OutletCheck {
+    fn new(device: FenceDevice, due: Mono) -> Self {
+        OutletCheck {
+            device,
+            due,
+            retry: None,
+            in_flight: None,
+            alive_since: None,
+            suspected: None,
+            uncommitted: None,
+        }
+    }
+
+    fn update_liveness(&mut self, is_alive: bool, committed: Wiring, now: Mono) {
+        self.uncommitted.take_if(|found| *found == committed);
+        match (is_alive, self.alive_since) {
+            (false, None) => {}
+            (true, None) | (false, Some(_)) => {
+                (self.alive_since, self.suspected) = (is_alive.then_some(now), None);
+                // Read it first: the judge needs a silent node's power state, and a drill runs a spare only briefly.
+                if self.retry.is_none() {
+                    self.due = Mono(0);
+                }
+            }
+            (true, Some(since)) => {
+                if now.since(since) > UNREAD_MAX && matches!(committed, Wiring::Confirmed { .. }) {
+                    self.uncommitted.get_or_insert(Wiring::Unconfirmed);
+                }
+            }
+        }
+    }
+
+    /// Evaluates a reading that began while the node was alive.
+    fn compare(&mut self, outlets: &[Power], committed: Wiring, settle_time: Millis, now: Now) {
+        let suspected = self.suspected.take();
+        let Some(outlet) = outlets.iter().position(|power| *power == Power::Off) else {
+            let is_fresh = |at| at <= now.wall && now.wall.since(at) < RENEW_AFTER;
+            if !matches!(committed, Wiring::Confirmed { at } if is_fresh(at)) {
+                self.uncommitted = Some(Wiring::Confirmed { at: now.wall });
+            }
+            return;
+        };
+        let seen = if outlets.contains(&Power::On) { Wiring::OutletOff { outlet } } else { Wiring::Wrong };
+        if suspected == Some(seen) {
+            self.uncommitted = Some(seen);
+        } else if seen != committed && self.alive_since.is_some() {
+            (self.suspected, self.due) = (Some(seen), now.mono + settle_time);
+        }
+    }
+
+    /// Many PDUs allow one session at a time.
+    fn shares_a_device(&self, other: &OutletCheck) -> bool {
+        let (ours, theirs) = (self.device.agents(), other.device.agents());
+        ours.iter().any(|one| theirs.iter().any(|another| one.address() == another.address()))
+    }
+}
+
+impl OutletChecks {
+    /// Updates the checks to match the node's configuration; `None`: it was deleted.
+    pub(crate) fn sync_node(&mut self, node: &NodeId, record: Option<&NodeRecord>, now: Mono) {
+        let devices = record.map_or(&[][..], |record| &record.node.fencing);
+        let known = self.levels.range((node.clone(), 0)..=(node.clone(), usize::MAX));
+        let changed = known.filter(|((_, level), check)| devices.get(*level) != Some(&check.device));
+        for key in changed.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.levels.remove(&key);
+        }
+        for (level, device) in devices.iter().enumerate().filter(|(_, it)| it.is_agent()) {
+            self.levels.entry((node.clone(), level)).or_insert_with(|| OutletCheck::new(device.clone(), now));
+        }
+    }
+
+    pub(crate) fn levels(&self) -> usize {
+        self.levels.len()
+    }
+
+    /// Updates each node's liveness. Returns the results to commit.
+    pub(crate) fn update(
+        &mut self,
+        state: &ClusterState,
+        leader_state: &LeaderState,
+        now: Mono,
+    ) -> Vec<Step> {
+        let step = |((node, level), check): (&(NodeId, usize), &mut OutletCheck)| {
+            check.update_liveness(
+                leader_state.is_seen(node, now),
+                state.nodes.get(node)?.wiring(*level),
+                now,
+            );
+            let (wiring, device) = (check.uncommitted?, Box::new(check.device.clone()));
+            Some(Step::Wired { node: node.clone(), level: *level, device, wiring })
+        };
+        self.levels.iter_mut().filter_map(step).collect()
+    }
+
+    /// The level to read next, with a ticket for the response.
+    pub(crate) fn due(&mut self, now: Mono) -> Option<(NodeId, usize, u64)> {
+        let busy: Vec<&OutletCheck> =
+            self.levels.values().filter(|check| check.in_flight.is_some()).collect();
+        let waiting = self.levels.iter().filter(|((_, level), check)| {
+            // The first level also shows whether a spare or a fenced node is off.
+            let is_wanted = (*level == 0 || check.alive_since.is_some()) && now >= check.due;
+            is_wanted && busy.len() < READINGS_MAX && !busy.iter().any(|other| check.shares_a_device(other))
+        });
+        let key = waiting.min_by_key(|(_, check)| check.due)?.0.clone();
+        let check = self.levels.get_mut(&key)?;
+        self.tickets += 1;
+        (check.in_flight, check.due) = (Some((self.tickets, check.alive_since.is_some())), now + READ_EVERY);
+        Some((key.0, key.1, self.tickets))
+    }
+
+    /// Records a reading; one that lacks an outlet counts as failed. Returns the node if that was its first level.
+    pub(crate) fn read(
+        &mut self,
+        state: &ClusterState,
+        ticket: u64,
+        outlets: Option<&[Power]>,
+        now: Now,
+    ) -> Option<NodeId> {
+        let is_it = |check: &OutletCheck| check.in_flight.is_some_and(|(pending, _)| pending == ticket);
+        let ((node, level), check) = self.levels.iter_mut().find(|(_, check)| is_it(check))?;
+        let (_, was_alive) = check.in_flight.take()?;
+        let record = state.nodes.get(node)?;
+        if let Some(outlets) = outlets.filter(|outlets| outlets.len() == check.device.agents().len()) {
+            (check.retry, check.alive_since) = (None, check.alive_since.map(|_| now.mono));
+            let known = check.uncommitted.unwrap_or(record.wiring(*level));
+            // A wrong outlet does not become right because somebody switches it on.
+            if was_alive && (known != Wiring::Wrong || record.maintenance.is_some()) {
+                check.compare(outlets, known, settle_time(state, node), now);
+            }
+        } else {
+            let pause = check.retry.map_or(RETRY.0, |last| Millis(last.0 * 2).min(RETRY.1));
+            (check.retry, check.due) = (Some(pause), now.mono + pause);
+        }
+        (*level == 0).then(|| node.clone())
+    }
+
+    /// Holds back an agent's "off" for [`OutletChecks::release`]. Returns any other outcome unchanged.
+    pub(crate) fn hold(
+        &mut self,
+        state: &ClusterState,
+        token: LogIndex,
+        outcome: Outcome,
+        now: Mono,
+    ) -> Option<Outcome> {
+        if !matches!(outcome, Outcome::Done(Confirmation::OffTwice { .. }))
+            || agent_power_off(state, token).is_none()
+        {
+            return Some(outcome);
+        }
+        self.held.insert(token, (outcome, now));
+        None
+    }
+
+    /// Returns the held outcomes that can now be decided. One is done only if the level is confirmed and the node is silent.
+    pub(crate) fn release(
+        &mut self,
+        state: &ClusterState,
+        leader_state: &LeaderState,
+        now: Now,
+    ) -> Vec<(LogIndex, Outcome)> {
+        let mut released = vec![];
+        for (token, (outcome, since)) in std::mem::take(&mut self.held) {
+            let waited = now.mono.since(since);
+            let reason = match agent_power_off(state, token) {
+                None => Some("the node's fencing levels changed meanwhile; try again".to_owned()),
+                Some((record, level))
+                    if self.is_undecided(state, record, level, leader_state, waited, now.mono) =>
+                {
+                    self.held.insert(token, (outcome, since));
+                    continue;
+                }
+                Some((record, level)) => record.untrusted_reason(level, now.wall),
+            };
+            let was_off = matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: true, .. }));
+            released.push(match reason {
+                None => (token, outcome),
+                Some(reason) if was_off => (token, Outcome::Refused(Refusal::NotConfigured(reason))),
+                Some(last) => (token, Outcome::Unknown(UnknownReason::Failed { waited, last })),
+            });
+        }
+        released
+    }
+
+    /// True while the log does not yet show whether an "off" reported `waited` ago can be trusted.
+    fn is_undecided(
+        &mut self,
+        state: &ClusterState,
+        record: &NodeRecord,
+        level: usize,
+        leader_state: &LeaderState,
+        waited: Millis,
+        now: Mono,
+    ) -> bool {
+        let node = &record.node.name;
+        if record.wiring(level) == Wiring::Wrong {
+            return false;
+        }
+        let is_alive = leader_state.is_seen(node, now);
+        let Some(check) = self.levels.get_mut(&(node.clone(), level)) else { return is_alive };
+        if is_alive && waited >= settle_time(state, node) {
+            check.uncommitted = Some(Wiring::Wrong);
+        }
+        is_alive || check.uncommitted.is_some()
+    }
+
+    /// Called when this member is not the leader. Returns the held power-offs with an unknown outcome.
+    pub(crate) fn abandon(&mut self) -> Vec<(LogIndex, Outcome)> {
+        self.levels.clear();
+        let held = std::mem::take(&mut self.held).into_keys();
+        held.map(|token| (token, Outcome::Unknown(UnknownReason::LeadershipEnded))).collect()
+    }
+}

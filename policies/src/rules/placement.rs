@@ -1,0 +1,525 @@
+//! Chooses a spare: filters the candidates by a list of requirements, then ranks them. Depends only on its arguments.
+
+use crate::model::plan::{StartMethod, Verdict, is_shared};
+use crate::policy::Spares;
+use crate::policy::relaxation::{Relaxation, format_relaxations};
+use crate::policy::relaxation_levels::RelaxationLevel;
+use crate::preflight::readiness::{TroubleLookup, taken, unusable_ports};
+use crate::preflight::risk::{Risk, safest};
+use crate::rules::leader_state::{LastPower, Presence};
+use crate::state::{ClusterState, NodeRecord};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use vocabulary::counted;
+use vocabulary::*;
+use vocabulary::{
+    Capabilities, Finding, Instance, MacRule, Network, Power, Provider, ProviderKind, SpareReadiness,
+    SwitchPort,
+};
+
+/// Maximum number of other spares named in a decision. Bounds its log entry.
+const RUNNERS_UP_MAX: usize = 10;
+/// Maximum number of spares named in a refusal, each with what it lacks. Bounds its log entry.
+const MISFITS_MAX: usize = 20;
+
+/// A chosen spare.
+pub(crate) struct Choice {
+    pub(crate) spare: NodeId,
+    /// How it is made to run the instance.
+    pub(crate) start: StartMethod,
+    pub(crate) risk: Option<Risk>,
+    /// The preferences that were relaxed because no spare fit otherwise.
+    pub(crate) gives_up: Vec<Relaxation>,
+    /// The others, best first, each with the reason why it was not taken.
+    pub(crate) runners_up: Vec<(NodeId, String)>,
+}
+
+impl Choice {
+    /// The node is off after its fence, like a cold spare.
+    pub(crate) fn in_place(home: &NodeRecord) -> Choice {
+        let spare = home.node.name.clone();
+        Choice { spare, start: StartMethod::PowerOn, risk: None, gives_up: vec![], runners_up: vec![] }
+    }
+}
+
+/// A spare, with the data that placement needs.
+pub(crate) struct SpareCandidate<'a> {
+    pub(crate) record: &'a NodeRecord,
+    pub(crate) presence: Presence,
+    /// A failover that it takes part in although it is a spare.
+    plan: Option<PlanId>,
+    /// Its hardware. `mismatch` is what it lacks compared with the declared hardware.
+    capabilities: Cow<'a, Capabilities>,
+    mismatch: Option<String>,
+    /// Ports that are known not to work, by index.
+    ports_out: Vec<(usize, Finding)>,
+    /// The cloud's finding, if the node is not available to this cluster.
+    taken: Option<Finding>,
+    /// The providers, each of which identifies nodes differently.
+    providers: &'a BTreeMap<ProviderId, Provider>,
+    /// The time of the choice, for conditions that expire.
+    now: Wall,
+}
+
+impl SpareCandidate<'_> {
+    /// True if it runs its own system, with a holder.
+    fn is_warm(&self) -> bool {
+        self.presence.is_seen && self.record.holder.is_some()
+    }
+
+    /// What its holder has found out about the instance.
+    fn prepared(&self, instance: &Instance) -> Option<&SpareReadiness> {
+        self.record.holder.as_ref()?.status.prepared.get(&instance.name)
+    }
+}
+
+/// The instance to place, with its constraints.
+#[derive(Clone, Copy)]
+pub(crate) struct PlacementRequest<'a> {
+    pub(crate) instance: &'a Instance,
+    pub(crate) spares: &'a Spares,
+    /// The node that it leaves.
+    pub(crate) from: &'a NodeRecord,
+    /// Whether a hot spare can kexec into the instance's kernel.
+    pub(crate) kexecs: bool,
+}
+
+/// All spares, whether they fit or not: the hot and warm ones first, then by name.
+pub(crate) fn candidates<'a>(
+    state: &'a ClusterState,
+    presence: impl Fn(&NodeId) -> Presence,
+    trouble: TroubleLookup,
+    now: Wall,
+) -> Vec<SpareCandidate<'a>> {
+    let candidate = |record| SpareCandidate {
+        record,
+        presence: presence(&record.node.name),
+        plan: state.plan_of_node(&record.node.name).map(|plan| plan.id),
+        capabilities: record.capabilities(),
+        mismatch: record.mismatch(),
+        ports_out: unusable_ports(&record.node, trouble),
+        taken: taken(&record.node, trouble),
+        providers: &state.providers,
+        now,
+    };
+    let mut candidates: Vec<SpareCandidate> = state.nodes.spares().map(candidate).collect();
+    candidates.sort_by_key(|spare| !spare.presence.waits_hot && !spare.is_warm());
+    candidates
+}
+
+/// A requirement that does not depend on the instance's current node. Returns what the spare lacks.
+type Need = fn(&Instance, &Spares, &SpareCandidate) -> Option<String>;
+
+/// Every need, in the order in which a misfit is reported.
+const NEEDS: [Need; 21] = [
+    cordoned,
+    maintenance,
+    not_ordered,
+    not_drilling,
+    healthy,
+    strikes,
+    fenceable,
+    is_off,
+    holder,
+    keeps_member,
+    ports,
+    keeps_mac,
+    ports_work,
+    is_free,
+    initiator,
+    boot_mac,
+    takes_disk,
+    labels,
+    pool,
+    as_declared,
+    capabilities,
+];
+
+fn cordoned(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    spare.record.cordoned.then(|| "cordoned".to_owned())
+}
+
+fn maintenance(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    spare.record.maintenance.as_ref().map(|order| format!("in maintenance ({})", order.reason))
+}
+
+fn not_ordered(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    spare.record.fence_order.as_ref().map(|order| format!("fence pending ({})", order.reason))
+}
+
+fn not_drilling(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    spare.record.drilling().map(|_| "in a drill, which stops if a failover needs it".to_owned())
+}
+
+fn healthy(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    match &spare.record.verdict {
+        Verdict::Failed(cause) => Some(format!("failed ({cause})")),
+        Verdict::Unknown | Verdict::Healthy | Verdict::Degraded => {
+            let device = spare.record.node.power_device();
+            (spare.presence.power == LastPower::NoReply).then(|| format!("its {device} does not answer"))
+        }
+    }
+}
+
+/// A node that has failed repeatedly is likely to fail again, however healthy it looks now.
+fn strikes(_: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let (max, within) = (spares.strikes_max?, spares.strikes_within);
+    let count = spare.record.strikes.iter().filter(|at| spare.now.since(**at) < within).count();
+    (count > max as usize).then(|| format!("fenced {} within {within} (limit {max})", counted(count, "time")))
+}
+
+fn fenceable(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    if let Some(fault) = spare.presence.fence_fault {
+        return Some(format!("failed its fence check: {fault}"));
+    }
+    let fencing = &spare.record.node.fencing;
+    fencing.is_empty().then(|| "no fence device, so it cannot be powered on or fenced".to_owned())
+}
+
+/// A power-on has no effect on a running node: it would keep its current system, with the instance's volumes attached. Exceptions: a
+/// hot spare is ordered to start the instance, and a cloud can deploy to a node that is on.
+fn is_off(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let Presence { power, waits_hot, is_seen: is_heard, .. } = spare.presence;
+    let (is_ready, reason) = match instance.is_held() {
+        true => (is_heard, "powered on, but not heard; wait for it to boot, or look at its console"),
+        false => {
+            (waits_hot || deploys(instance, spare), "already powered on, so it would not boot the instance")
+        }
+    };
+    (power == LastPower::Read(Power::On) && !is_ready).then(|| reason.to_owned())
+}
+
+fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let record = Some(spare.record).filter(|_| instance.is_held())?;
+    let obstacles = [
+        (record.node.standby.is_some(), "it boots a `standby` image, not a system of its own"),
+        (
+            record.holder.is_none(),
+            "no holder has reported from it; power it on, and set it up with `ha-agent join`",
+        ),
+        (record.has_silent_holder(), "its holder is silent; see `systemctl status ha-agent-hold` there"),
+        (record.verdict == Verdict::Degraded, "degraded"),
+        (record.leftovers.is_some() || record.holding().is_some(), "it has not released its last instance"),
+    ];
+    let lacks = || spare.prepared(instance).filter(|it| !it.lacks.is_empty()).map(|it| it.lacks.join("; "));
+    obstacles.into_iter().find_map(|(holds, reason)| holds.then(|| reason.to_owned())).or_else(lacks)
+}
+
+fn keeps_member(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let member = spare.record.node.member.filter(|_| instance.replaces_system())?;
+    Some(format!("member {} runs on its own system, which the instance would replace", member.0))
+}
+
+fn ports(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let ports = &spare.record.node.ports;
+    let (has, needs) = (ports.len(), instance.networks.len());
+    if has < needs {
+        return Some(format!("{}, {needs} needed", counted(has, "port")));
+    }
+    port_mismatch(&instance.networks, ports, spare.providers)
+}
+
+/// Why one of the ports cannot carry its network. Ports and networks are paired by index.
+pub(crate) fn port_mismatch(
+    networks: &[Network],
+    ports: &[SwitchPort],
+    providers: &BTreeMap<ProviderId, Provider>,
+) -> Option<String> {
+    networks.iter().zip(ports).find_map(|(network, port)| {
+        let kind = &providers.get(&port.provider)?.kind;
+        if let (ProviderKind::Agent(switch), Network::Vlans(vlans)) = (kind, network) {
+            let reason = switch.cannot_carry(vlans.vlan, &vlans.tagged)?;
+            return Some(format!("port {} at {} {reason}", port.port, port.provider));
+        }
+        let is_clouds = matches!(kind, ProviderKind::Openstack { .. });
+        let reason = match (network, is_clouds) {
+            (Network::Vlans(_), false) | (Network::Vif(_), true) => return None,
+            (Network::Vlans(_), true) => "is a cloud port, which needs a `vif` network, not a VLAN",
+            (Network::Vif(_), false) => "is not a cloud port, but the instance's network is a `vif`",
+        };
+        Some(format!("port {} at {} {reason}", port.port, port.provider))
+    })
+}
+
+/// Ironic sets the MAC address of a port to that of the NIC.
+fn keeps_mac(instance: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let mut networks = instance.networks.iter().zip(&spare.record.node.ports);
+    let (_, port) = networks.find(|(network, _)| spares.mac == MacRule::Keep && network.vif().is_some())?;
+    Some(format!("port {} would change the instance's MAC address, and spares.mac is `keep`", port.port))
+}
+
+/// True if a cloud deploys the instance, whatever the spare's power is before.
+fn deploys(instance: &Instance, spare: &SpareCandidate) -> bool {
+    let provider = instance.boot_on(&spare.record.node).and_then(|boot| spare.providers.get(&boot.provider));
+    provider.is_some_and(|provider| matches!(provider.kind, ProviderKind::Openstack { .. }))
+}
+
+/// A missing port counts even if no network needs it: it could not be closed if the spare failed.
+fn ports_work(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let counts = |(at, finding): &&(usize, Finding)| match finding {
+        Finding::Absent(_) => true,
+        Finding::Faulty(_) => *at < instance.networks.len(),
+        Finding::Fine | Finding::Unclaimed | Finding::Unprovable(_) | Finding::Inconclusive(_) => false,
+    };
+    let (at, finding) = spare.ports_out.iter().find(counts)?;
+    spare.record.node.ports.get(*at).map(|port| format!("port {}: {finding}", port.port))
+}
+
+fn is_free(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    spare.taken.as_ref().map(|finding| format!("not available in its cloud: {finding}"))
+}
+
+fn initiator(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let node = &spare.record.node;
+    let cloud = instance.boot_on(node).filter(|_| deploys(instance, spare)).map(|boot| &boot.provider);
+    let volumes = instance.all_volumes().filter(|volume| !is_shared(spare.providers, volume));
+    let providers = volumes.map(|volume| &volume.provider).chain(cloud);
+    let unaware = providers.map(|name| spare.providers.get(name));
+    let mut unaware = unaware.filter(|provider| match provider {
+        Some(provider) => node.name_at(provider).is_none(),
+        None => node.initiator.is_none(),
+    });
+    Some(match unaware.next()? {
+        Some(Provider { name, kind: ProviderKind::Openstack { .. } }) => {
+            format!("it has no `ironic` fence device, so {name} cannot identify it")
+        }
+        Some(_) | None => "it has no initiator, so the storage cannot identify it".to_owned(),
+    })
+}
+
+fn boot_mac(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let provider = spare.providers.get(&instance.boot.as_ref()?.provider)?;
+    let missing = provider.kind.boot_service().is_some() && spare.record.node.boot_macs.is_empty();
+    missing.then(|| format!("it has no boot_macs, so {} cannot identify it", provider.name))
+}
+
+/// A spare with unknown disks is accepted: without a disk that fits, it serves from the volume alone.
+fn takes_disk(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    let needed = instance.disk.as_ref()?.size;
+    if spare.record.node.standby.is_none() {
+        return Some("it has no `standby` image, which it needs to start from the copy of a disk".to_owned());
+    }
+    let largest = spare.capabilities.disks.iter().map(|disks| disks.size).max()?;
+    // Declared sizes are rounded.
+    (largest.0 < needed.0 / 100 * 98).then(|| format!("its largest disk has {largest}, {needed} needed"))
+}
+
+fn labels(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    missing_label(instance.needs.iter(), spare)
+}
+
+fn pool(_: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<String> {
+    missing_label(spares.labels.iter(), spare).map(|missing| format!("{missing} (required by the policy)"))
+}
+
+fn missing_label<'a>(
+    mut required: impl Iterator<Item = (&'a String, &'a String)>,
+    spare: &SpareCandidate,
+) -> Option<String> {
+    let missing = required.find(|(key, value)| spare.record.node.labels.get(*key) != Some(*value));
+    missing.map(|(key, value)| format!("label {key}={value} is missing"))
+}
+
+/// Rejects a spare with missing hardware even if the instance does not require it: the next part may fail soon.
+fn as_declared(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    spare.mismatch.as_ref().map(|mismatch| format!("its hardware is not as declared: {mismatch}"))
+}
+
+/// Reports everything that is missing at once, so that an operator does not buy the wrong parts.
+fn capabilities(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    instance.requires.missing(&spare.capabilities)
+}
+
+/// Checks the agent key and the failure domains. If the domains must differ, a spare whose domain is unknown does not fit.
+pub(crate) fn location_misfit(request: &PlacementRequest, spare: &SpareCandidate) -> Option<String> {
+    // Not in `NEEDS`: those are checked once for all instances with the same requirements, whatever their project.
+    if let Some(reason) = spare.record.needs_new_key(request.instance) {
+        return Some(reason);
+    }
+    request.spares.differs_in.iter().find_map(|kind| {
+        match (request.from.node.domains.get(kind), spare.record.node.domains.get(kind)) {
+            (Some(left), Some(here)) if left == here => {
+                Some(format!("in the same {kind} as the failed node ({here})"))
+            }
+            (Some(_), Some(_)) => None,
+            (_, None) => Some(format!(
+                "its {kind} is unknown, and the policy requires a different one from the failed node's"
+            )),
+            (None, Some(_)) => Some(format!("the {kind} of {} is not known", request.from.node.name)),
+        }
+    })
+}
+
+/// What the spare lacks, regardless of the instance's current node.
+pub(crate) fn misfit(instance: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<String> {
+    NEEDS.iter().find_map(|need| need(instance, spares, spare))
+}
+
+/// Rejects a node that was released and cleaned while the failover away from it still runs, unless that failover is being replaced.
+pub(crate) fn in_other_failover(spare: &SpareCandidate, own: Option<PlanId>) -> Option<String> {
+    let plan = spare.plan?;
+    let replaced = own == Some(plan);
+    (!replaced).then(|| format!("failover {plan} from this node is still in progress"))
+}
+
+/// Chooses a spare. If none fits, relaxes the policy's preferences level by level.
+///
+/// # Errors
+/// What each spare lacks even at the last level.
+pub(crate) fn choose(
+    state: &ClusterState,
+    candidates: &[SpareCandidate],
+    request: &PlacementRequest,
+) -> Result<Choice, Vec<(NodeId, String)>> {
+    let mut missing = vec![];
+    let choices =
+        request.spares.relaxation_levels().into_iter().filter_map(|RelaxationLevel { gives_up, spares }| {
+            let request = PlacementRequest { spares: &spares, ..*request };
+            choose_by(state, candidates, &request, gives_up).map_err(|misfits| missing = misfits).ok()
+        });
+    safest(choices, |choice| choice.risk).ok_or(missing)
+}
+
+/// Takes the spare that an operator has named, if it fits.
+///
+/// # Errors
+/// What the spare lacks.
+pub(crate) fn choose_named(
+    state: &ClusterState,
+    candidates: &[SpareCandidate],
+    request: &PlacementRequest,
+    name: &NodeId,
+) -> Result<Choice, Vec<(NodeId, String)>> {
+    let named = candidates.iter().find(|spare| spare.record.node.name == *name);
+    let named = named.ok_or_else(|| vec![(name.clone(), "it is not a free spare".to_owned())])?;
+    choose(state, std::slice::from_ref(named), request)
+}
+
+/// Chooses a spare at exactly this relaxation level.
+fn choose_by(
+    state: &ClusterState,
+    candidates: &[SpareCandidate],
+    request: &PlacementRequest,
+    gives_up: Vec<Relaxation>,
+) -> Result<Choice, Vec<(NodeId, String)>> {
+    let own = state.plan_of_node(&request.from.node.name).map(|plan| plan.id);
+    let mut misfits = vec![];
+    let mut fitting = vec![];
+    let mut far = 0;
+    for spare in candidates {
+        let misfit =
+            misfit(request.instance, request.spares, spare).or_else(|| location_misfit(request, spare));
+        match misfit.or_else(|| in_other_failover(spare, own)) {
+            Some(misfit) => misfits.push((&spare.record.node.name, misfit)),
+            None => {
+                let preference = preference(request, spare);
+                far += usize::from(preference.is_best());
+                fitting.push(preference);
+            }
+        }
+        // Candidates are sorted hot first, then by name, so no later one is better than these.
+        if far > RUNNERS_UP_MAX {
+            break;
+        }
+    }
+    fitting.sort_unstable();
+    let to_owned = |(node, reason): (&NodeId, String)| (node.clone(), reason);
+    let mut fitting = fitting.into_iter();
+    let Some(chosen) = fitting.next() else {
+        return Err(misfits.into_iter().take(MISFITS_MAX).map(to_owned).collect());
+    };
+    let also = match gives_up.as_slice() {
+        [] => String::new(),
+        gives_up => format!(", giving up {}", format_relaxations(gives_up)),
+    };
+    let runner_up = |Preference { shared, start, node, .. }| match (shared, start > chosen.start) {
+        (0, false) => (node.clone(), format!("fits as well{also}")),
+        (0, true) => (node.clone(), format!("fits, but would start later{also}")),
+        (shared, _) => {
+            let from = &request.from.node.name;
+            (
+                node.clone(),
+                format!("fits, but shares {} with {from}{also}", counted(shared, "failure domain")),
+            )
+        }
+    };
+    let runner_up = |other| match other {
+        Preference { risk: Some(risk), node, .. } => (node.clone(), format!("last resort: {risk}")),
+        Preference { risk: None, .. } => runner_up(other),
+    };
+    let runners_up = fitting.map(runner_up).chain(misfits.into_iter().map(to_owned));
+    let runners_up = runners_up.take(RUNNERS_UP_MAX).collect();
+    Ok(Choice { spare: chosen.node.clone(), start: chosen.start, risk: chosen.risk, gives_up, runners_up })
+}
+
+/// A spare's rank: less is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Preference<'a> {
+    pub(crate) risk: Option<Risk>,
+    /// The number of failure domains shared with the failed node. Fewer is better: the fault may reach its neighbours.
+    shared: usize,
+    /// The quickest first. A hot spare is also known to work.
+    start: StartMethod,
+    /// If a spare with a member failed too, the cluster would lose a vote.
+    has_member: bool,
+    pub(crate) node: &'a NodeId,
+}
+
+impl Preference<'_> {
+    /// Whether no later candidate can be better, given that hot ones come first.
+    pub(crate) fn is_best(&self) -> bool {
+        self.risk.is_none() && self.shared == 0 && !self.has_member && self.start <= StartMethod::PowerOn
+    }
+}
+
+pub(crate) fn preference<'a>(request: &PlacementRequest, spare: &SpareCandidate<'a>) -> Preference<'a> {
+    let (from, node) = (&request.from.node, &spare.record.node);
+    let shared = from.domains.iter().filter(|(kind, name)| node.domains.get(*kind) == Some(*name));
+    let start = match (spare.presence.waits_hot, request.kexecs) {
+        _ if request.instance.is_held() && spare.is_warm() => StartMethod::Warm,
+        _ if deploys(request.instance, spare) => StartMethod::Deploy,
+        (true, true) => StartMethod::Kexec,
+        (true, false) => StartMethod::PowerCycle,
+        (false, _) => StartMethod::PowerOn,
+    };
+    let is_unchecked = request.instance.is_held() && spare.prepared(request.instance).is_none();
+    let risk =
+        Risk::of(spare.record, spare.presence.boot_risk, start).max(is_unchecked.then_some(Risk::Unchecked));
+    Preference { risk, shared: shared.count(), start, has_member: node.member.is_some(), node: &node.name }
+}
+
+#[cfg(test)]
+pub(crate) const UNSEEN: Presence = Presence {
+    fence_fault: None,
+    boot_risk: None,
+    power: LastPower::NeverRead,
+    waits_hot: false,
+    is_seen: false,
+};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::Policy;
+    use crate::state::apply::inventory::documents::tests::described;
+    use crate::state::boot_role::tests::DOCUMENTS;
+    use vocabulary::Volume;
+
+    #[test]
+    fn a_spare_that_storage_or_the_boot_service_would_not_know_is_passed_over() {
+        let state = described(&DOCUMENTS.replace("\"52:54:00:00:00:02\"", "")).unwrap();
+        let mut instance = state.instances.values().next().unwrap().instance.as_ref().clone();
+        let spares = Policy::presets().remove(0).1.spares;
+        let [spare] = candidates(&state, |_| UNSEEN, &|_| None, Wall(1)).try_into().ok().unwrap();
+        assert_eq!(
+            boot_mac(&instance, &spares, &spare).as_deref(),
+            Some("it has no boot_macs, so pxe cannot identify it")
+        );
+        assert_eq!(initiator(&instance, &spares, &spare), None, "there are no volumes");
+        instance.boot = None;
+        assert_eq!(boot_mac(&instance, &spares, &spare), None);
+        let provider = "array".parse().unwrap();
+        instance.volumes = vec![Volume { provider, volume: "root".parse().unwrap() }];
+        assert!(initiator(&instance, &spares, &spare).is_some());
+    }
+}

@@ -1,0 +1,72 @@
+//! Whether the cluster can do without the member that runs on a node.
+//!
+//! Checked before a failover begins, before each step of its fence, and before an operator's power command is sent. It depends on
+//! members' reports, so `apply` cannot check it again.
+
+use crate::model::plan::{Intent, Phase, Plan};
+use crate::model::waiting::Waiting;
+use crate::rules::leader_state::{LeaderState, effect_max};
+use crate::state::ClusterState;
+use vocabulary::AccessEffect;
+use vocabulary::*;
+
+pub(crate) struct Quorum<'a> {
+    pub(crate) state: &'a ClusterState,
+    pub(crate) leader_state: &'a LeaderState,
+    pub(crate) leader: LeaderEpoch,
+    pub(crate) now: Mono,
+}
+
+impl Quorum<'_> {
+    /// The voters that remain without the node, if a voter runs on it.
+    ///
+    /// # Errors
+    /// The remaining voters are not a majority.
+    pub(crate) fn without(&self, node: &NodeId) -> Result<Option<Vec<MemberId>>, Waiting> {
+        let voters = &self.leader_state.voters;
+        let Some(member) = self.state.member_on(node).filter(|member| voters.contains(member)) else {
+            return Ok(None);
+        };
+        let (homes, own) = (self.state.member_nodes(), self.state.plan_of_node(node));
+        // If two members must be stopped, the older failover goes first. A member that is already down does not wait.
+        let is_up = self.leader_state.takes_part(member, self.now);
+        let goes_first = |plan: &Plan| is_up && own.is_none_or(|own| plan.id < own.id);
+        let is_leaving = |home: &&NodeId| {
+            let plan = self.state.plan_of_node(home).filter(|plan| self.may_stop_member(plan, home));
+            plan.is_some_and(goes_first) || self.has_pending_stop(home)
+        };
+        let stays = |voter: &MemberId| {
+            self.leader_state.takes_part(*voter, self.now) && !homes.get(voter).is_some_and(is_leaving)
+        };
+        let (left, missing): (Vec<_>, Vec<_>) =
+            voters.iter().copied().filter(|voter| *voter != member).partition(stays);
+        match left.len() * 2 > voters.len() {
+            true => Ok(Some(left)),
+            false => Err(Waiting::QuorumNeeds { node: node.clone(), member, missing }),
+        }
+    }
+
+    /// A member on a node's own system keeps running if the node is the spare or has released its instance.
+    fn may_stop_member(&self, plan: &Plan, home: &NodeId) -> bool {
+        let is_in_instance = self.state.nodes.get(home).is_none_or(|record| record.node.member.is_none());
+        is_in_instance || plan.decision.from == *home && plan.phase <= Phase::Fencing && !plan.is_released()
+    }
+
+    /// True while a command that stops the node may still take effect (R5).
+    fn has_pending_stop(&self, node: &NodeId) -> bool {
+        let (Some(record), Some((_, policy))) = (self.state.nodes.get(node), self.state.policy_of_node(node))
+        else {
+            return false;
+        };
+        let planned = self.state.plan_of_node(node).into_iter().filter(|plan| !plan.is_released());
+        let planned = planned.flat_map(|plan| &plan.intents).filter(|intent| !intent.action.is_for_holder());
+        planned.chain(record.operation_intents()).any(|intent: &Intent| {
+            // A new leader drains even the oldest commands again. They must not delay the failover of the previous leader's node.
+            let lingers = effect_max(&intent.action, &policy.policy);
+            intent.action.node() == node
+                && (intent.end.is_none() || self.leader_state.ended_within(intent.token, lingers, self.now))
+                && intent.action.access_effect() == AccessEffect::Removes
+                && !self.leader_state.is_drained(intent, self.leader, &policy.policy, self.now)
+        })
+    }
+}

@@ -1,0 +1,367 @@
+//! Held instances in the replicated state: the order for each node's holder, and the effects of its reports.
+//!
+//! The order is a function of the committed state, so at most one node is ordered to hold an instance. An earlier order may still be in
+//! force on another node until that is fenced or has reported a release; `leftovers.rs` covers orders that no failover ends.
+
+use crate::model::command::Rejected;
+use crate::model::plan::{Phase, Plan};
+use crate::state::apply::{Events, instance_key, node_key, plan_keys};
+use crate::state::{ClusterState, HolderRecord, InstanceRecord, NodeRecord, NodeState, Verification};
+use serde_json::json;
+use vocabulary::*;
+
+/// A service that has run for this long may be moved again if it fails. Lower: one that fails daily keeps moving between nodes.
+const MOVE_AGAIN: Millis = Millis(24 * 3_600_000);
+
+impl NodeRecord {
+    /// What the node's holder last reported holding.
+    pub fn holding(&self) -> Option<&Holding> {
+        self.holder.as_ref()?.status.holding.as_ref()
+    }
+
+    /// Like `holding`, but only if it is this instance in its current epoch.
+    pub fn holding_of(&self, record: &InstanceRecord) -> Option<&Holding> {
+        self.holding().filter(|it| it.instance == record.instance.name && it.epoch == record.epoch)
+    }
+
+    pub fn has_silent_holder(&self) -> bool {
+        self.holder.as_ref().is_some_and(|holder| holder.is_silent)
+    }
+
+    pub(crate) fn has_failed_service(&self) -> bool {
+        self.holding().is_some_and(|it| matches!(it.state, ServiceState::Failed { .. }))
+    }
+}
+
+impl ClusterState {
+    /// The order for the node's holder. `status` is what it has just reported, which may not be committed yet.
+    pub fn holder_order(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
+        let wait = |why: &str| HolderOrder::Wait { why: why.to_owned() };
+        let Some(record) = self.nodes.get(node) else { return wait("the node is not in the inventory") };
+        if self.level < Level::SERVICES {
+            return wait("not all members are upgraded");
+        }
+        if self.unverified().is_some() || self.is_behind(status) {
+            return wait("the cluster's data may be out of date; run `hactl verify`");
+        }
+        // This guarantees that a node without a holder record has never received an order.
+        if record.holder.is_none() {
+            return wait("its first report is being recorded");
+        }
+        let plan = self.plan_of_node(node);
+        let stop = plan.and_then(Plan::service_stop).filter(|stop| stop.action.node() == node);
+        let placed = match &record.state {
+            NodeState::Active { instance } if stop.is_none() => self.instances.get(instance),
+            // Do not release: if the fence cannot be completed, nothing would restart the service.
+            NodeState::Fencing { .. } if stop.is_none() => return wait("the node is being fenced"),
+            NodeState::Spare | NodeState::Reserved { .. } => {
+                let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
+                let prepare = held.map(|it| self.service_on(it, &record.node)).collect();
+                return HolderOrder::Release { handover: None, prepare };
+            }
+            NodeState::Active { .. }
+            | NodeState::Fencing { .. }
+            | NodeState::Quarantined { .. }
+            | NodeState::Cleaning { .. } => None,
+        };
+        let Some(placed) = placed.filter(|it| it.instance.is_held() && !self.is_stopped(it)) else {
+            let handover = stop.zip(plan.and_then(|plan| self.carried(plan))).map(|(stop, carried)| {
+                let service = self.service_on(carried, &record.node);
+                Box::new(Handover { token: stop.token, epoch: carried.epoch, service })
+            });
+            return HolderOrder::Release { handover, prepare: vec![] };
+        };
+        // R1: not before the step is committed, which follows the volumes and ports.
+        if plan.is_some_and(|plan| plan.phase >= Phase::Moving && plan.service_start().is_none()) {
+            return wait("the failover has not reached its last step");
+        }
+        if let Some(why) = self.held_elsewhere(placed).filter(|_| record.holding_of(placed).is_none()) {
+            return wait(&why.to_string());
+        }
+        let policy = self.policies.get(&placed.policy).filter(|_| record.maintenance.is_none());
+        HolderOrder::Hold(Box::new(ServiceAssignment {
+            epoch: placed.epoch,
+            service: self.service_on(placed, &record.node),
+            supervision: policy.map(|it| it.policy.services.supervision()),
+        }))
+    }
+
+    /// Whether the move has the old node's holder stop the service, instead of a shutdown. Once begun, the method does not change, even
+    /// if a holder reports for the first time meanwhile (R1).
+    pub fn is_stopped_by_holder(&self, plan: &Plan) -> bool {
+        let is_to_begin = plan.decision.shutdown.is_some() && plan.intents.is_empty();
+        plan.service_stop().is_some()
+            || is_to_begin && self.carried(plan).is_some_and(|it| self.can_release(it))
+    }
+
+    fn service_on(&self, record: &InstanceRecord, node: &Node) -> Service {
+        let instance = &record.instance;
+        let mount = |mount: &Mount| {
+            let provider = &instance.volumes.iter().find(|it| it.volume == mount.volume)?.provider;
+            let shared =
+                self.providers.get(provider)?.kind.shared_volumes().and_then(|it| it.get(&mount.volume));
+            let source = shared.cloned().map_or(VolumeSource::Provider, VolumeSource::Shared);
+            Some(ServiceMount { mount: mount.clone(), provider: provider.clone(), source })
+        };
+        let address = |address: &Address| {
+            let link = address.link.as_ref().map(|link| node.links.get(link).unwrap_or(link).clone());
+            Address { link, ..address.clone() }
+        };
+        let holding = self.nodes.get(&record.node).and_then(|home| home.holding_of(record));
+        Service {
+            instance: instance.name.clone(),
+            mounts: instance.mounts.iter().filter_map(mount).collect(),
+            addresses: instance.addresses.iter().map(address).collect(),
+            units: instance.units.clone(),
+            check: instance.check.clone(),
+            owners: holding
+                .filter(|_| record.node != node.name)
+                .map(|it| it.owners.clone())
+                .unwrap_or_default(),
+        }
+    }
+
+    /// True if a holder has a placement that this state has never made, and no operator has verified the state since this
+    /// leadership began.
+    pub(crate) fn is_behind(&self, status: &HolderStatus) -> bool {
+        let Some(holding) = &status.holding else { return false };
+        let newest = self.instances.get(&holding.instance).map_or(self.epochs_gone, |record| record.epoch);
+        let leader = self.leadership.map_or(0, |leadership| leadership.epoch.0);
+        holding.epoch > newest && !matches!(self.verification, Verification::Done(at) if at.0 > leader)
+    }
+
+    /// True if committing the report would change anything.
+    pub(crate) fn is_holder_report_new(&self, node: &NodeId, report: &HolderReport) -> bool {
+        self.nodes.get(node).is_some_and(|record| {
+            record.holder.as_ref().is_none_or(|known| known.is_silent || known.status != report.status)
+                || record.leftovers_after(report.seen, report.status.holding.as_ref()) != record.leftovers
+        })
+    }
+
+    pub(crate) fn apply_holder_report(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        seen: LogIndex,
+        status: &HolderStatus,
+    ) -> Result<(), Rejected> {
+        status.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
+        let record = self.node_mut(node)?;
+        let old = record.holder.take();
+        let stage = |status: &HolderStatus| status.holding.as_ref().map(|it| (it.epoch, it.state.name()));
+        let since =
+            old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(events.at, |old| old.since);
+        let in_maintenance = record.maintenance.is_some();
+        record.holder =
+            Some(Box::new(HolderRecord { status: status.clone(), since, is_silent: false, in_maintenance }));
+        record.leftovers = record.leftovers_after(seen, status.holding.as_ref());
+        let was = |expected: &str| {
+            old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word)| word == expected))
+        };
+        if was("failed").is_some() && !record.has_failed_service() {
+            (record.withheld, record.approved) = (None, None);
+        }
+        if was("running").is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
+            && let Some(placed) = status.holding.as_ref().and_then(|it| self.instances.get_mut(&it.instance))
+        {
+            placed.was_moved = false;
+        }
+        self.note_foreign_parts(node, events.index);
+        self.note_running(node);
+        push_holder_events(events, node, old.as_deref(), status);
+        self.advance_plan(events, node, status)
+    }
+
+    /// Records the milestones of a take-over, and ends the step that waits for this report.
+    fn advance_plan(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        status: &HolderStatus,
+    ) -> Result<(), Rejected> {
+        let Some(holding) = &status.holding else {
+            let stop = self.plan_of_node(node).and_then(Plan::service_stop);
+            let stop = stop.filter(|it| it.end.is_none() && it.action.node() == node);
+            let Some(token) = status.released.filter(|token| stop.is_some_and(|it| it.token == *token))
+            else {
+                return Ok(());
+            };
+            let seen =
+                Confirmation::ReadBack("units stopped, addresses removed, volumes unmounted".to_owned());
+            return self.resolve(events, token, &Outcome::Done(seen));
+        };
+        let started = Action::StartService {
+            node: node.clone(),
+            instance: holding.instance.clone(),
+            epoch: holding.epoch,
+        };
+        let plan = self.plans.values().find(|plan| plan.epoch == holding.epoch && plan.tried(&started));
+        let is_news = |plan: &&Plan| plan.phase != Phase::Replaced && plan.reached() < holding.reached;
+        let Some(id) = plan.filter(is_news).map(|plan| plan.id) else { return Ok(()) };
+        let plan = self.plan_mut(id)?;
+        let known = plan.reached();
+        for milestone in
+            Milestone::ALL.into_iter().filter(|it| known < Some(*it) && Some(*it) <= holding.reached)
+        {
+            plan.milestones.push((milestone, events.at));
+            let values = json!({ "failover": id, "node": node, "milestone": milestone });
+            events.push(
+                &plan_keys(plan),
+                "milestone_reached",
+                values,
+                format!("failover {id}: {milestone} on {node}"),
+            );
+        }
+        if holding.reached < Some(Milestone::UnitsStarted) {
+            return Ok(());
+        }
+        let seen = Confirmation::ReadBack("volumes mounted, addresses added, units started".to_owned());
+        self.end_service_start(events, id, &Outcome::Done(seen))
+    }
+
+    /// Does nothing if the step is not open.
+    pub(crate) fn end_service_start(
+        &mut self,
+        events: &mut Events,
+        plan: PlanId,
+        outcome: &Outcome,
+    ) -> Result<(), Rejected> {
+        let start = self.plans.get(&plan).and_then(Plan::service_start).filter(|it| it.end.is_none());
+        start.map(|it| it.token).map_or(Ok(()), |token| self.resolve(events, token, outcome))
+    }
+
+    pub(crate) fn mark_holder_silent(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
+        if let Some(holder) = self.node_mut(node)?.holder.as_mut().filter(|holder| !holder.is_silent) {
+            holder.is_silent = true;
+            let text = format!("the holder of {node} is silent, although the node sends heartbeats");
+            events.push(&[node_key(node)], "holder_silent", json!({ "node": node }), text);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn apply_http_probe(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        answers: bool,
+    ) -> Result<(), Rejected> {
+        let record = self.node_mut(node)?;
+        if answers == record.http_failing.is_none() {
+            return Ok(());
+        }
+        record.http_failing = (!answers).then_some(events.at);
+        let instance = self.instance_on(node).map(|record| &record.instance.name);
+        let about = Vec::from_iter(instance.map(instance_key).into_iter().chain([node_key(node)]));
+        let text = format!("the HTTP probe of {node} {}", if answers { "passes again" } else { "fails" });
+        events.push(
+            &about,
+            "http_probed",
+            json!({ "node": node, "instance": instance, "answers": answers }),
+            text,
+        );
+        Ok(())
+    }
+}
+
+fn push_holder_events(events: &mut Events, node: &NodeId, old: Option<&HolderRecord>, new: &HolderStatus) {
+    if old.is_none_or(|old| old.is_silent) {
+        events.push(
+            &[node_key(node)],
+            "holder_heard",
+            json!({ "node": node }),
+            format!("the holder of {node} reports"),
+        );
+    }
+    let before = old.and_then(|old| old.status.holding.as_ref());
+    let same = |a: &Holding, b: &Holding| (&a.instance, a.epoch) == (&b.instance, b.epoch);
+    let mut push_event = |holding: &Holding, state: Option<&ServiceState>| {
+        let Holding { instance, epoch, .. } = holding;
+        let (word, why) = state.map_or(("stopped", None), |state| (state.name(), state.trouble()));
+        let values = json!({ "instance": instance, "node": node, "epoch": epoch, "state": word, "why": why });
+        let text = format!("{instance} on {node} is {}", state.map_or(word.to_owned(), ToString::to_string));
+        events.push(&[instance_key(instance), node_key(node)], "service_changed", values, text);
+    };
+    if let Some(gone) = before.filter(|before| new.holding.as_ref().is_none_or(|now| !same(before, now))) {
+        push_event(gone, None);
+    }
+    if let Some(now) =
+        new.holding.as_ref().filter(|now| before.is_none_or(|it| !same(it, now) || it.state != now.state))
+    {
+        push_event(now, Some(&now.state));
+    }
+    for (instance, SpareReadiness { lacks }) in &new.prepared {
+        let known = old.and_then(|old| old.status.prepared.get(instance)).map_or(&[][..], |it| &it.lacks);
+        if known != lacks {
+            let text = match lacks.is_empty() {
+                true => format!("spare {node} is ready for {instance}"),
+                false => format!("spare {node} is not ready for {instance}: {}", lacks.join("; ")),
+            };
+            let values = json!({ "node": node, "instance": instance, "lacks": lacks });
+            events.push(&[node_key(node)], "spare_checked", values, text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::command::{Command, Step};
+    use crate::state::apply::inventory::services::tests::{SITE, apply, describe, site};
+
+    fn report(state: &mut ClusterState, node: &str, status: &HolderStatus) -> HolderOrder {
+        let (node, seen): (NodeId, _) = (node.parse().unwrap(), state.applied);
+        let step = Step::Holder { node: node.clone(), seen, status: Box::new(status.clone()) };
+        apply(state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
+        state.holder_order(&node, status)
+    }
+
+    fn holds(epoch: u64) -> HolderStatus {
+        let holding = Holding {
+            instance: "db".parse().unwrap(),
+            epoch: Epoch(epoch),
+            volumes: [Volume { provider: "nas".parse().unwrap(), volume: "a".parse().unwrap() }].into(),
+            addresses: ["192.0.2.50".parse().unwrap()].into(),
+            reached: Some(Milestone::UnitsStarted),
+            state: ServiceState::Running,
+            owners: Owners { users: [("postgres".to_owned(), 101)].into(), ..Owners::default() },
+            warnings: vec![],
+        };
+        HolderStatus { holding: Some(holding), ..HolderStatus::default() }
+    }
+
+    #[test]
+    fn a_spare_is_told_its_own_link_and_the_owners_of_the_active_node() {
+        let mut state = site(SITE).unwrap();
+        assert!(matches!(report(&mut state, "n1", &holds(1)), HolderOrder::Hold(_)));
+        let HolderOrder::Release { handover: None, prepare } =
+            report(&mut state, "n2", &HolderStatus::default())
+        else {
+            panic!("a spare holds nothing");
+        };
+        assert_eq!(prepare[0].addresses[0].link.as_ref().unwrap().as_str(), "bond0");
+        assert_eq!(prepare[0].owners.users["postgres"], 101);
+    }
+
+    #[test]
+    fn a_placement_that_the_state_has_forgotten_is_neither_stopped_nor_doubled() {
+        let mut state = site(SITE).unwrap();
+        assert!(state.is_behind(&holds(2)));
+        assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Wait { .. }));
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));
+        // An operator arms the outdated state unchanged: the other node must release first.
+        apply(&mut state, Command::MarkUnverified { reason: "old".to_owned() }).unwrap();
+        apply(&mut state, Command::Arm { reason: "checked".to_owned() }).unwrap();
+        assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Release { .. }));
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));
+        report(&mut state, "n2", &HolderStatus::default());
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Hold(_)));
+    }
+
+    #[test]
+    fn a_mounted_volume_cannot_be_pointed_elsewhere() {
+        let (mut state, moved) = (site(SITE).unwrap(), describe(&SITE.replace("nas/a", "nas/other")));
+        apply(&mut state.clone(), moved.clone()).unwrap();
+        report(&mut state, "n1", &holds(1));
+        assert!(apply(&mut state, moved).unwrap_err().contains("n1 has its volume a mounted"));
+    }
+}

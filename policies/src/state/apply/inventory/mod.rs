@@ -1,0 +1,11 @@
+//! Applies changes of the inventory.
+
+pub(crate) mod bmc_address;
+pub(crate) mod chunks;
+pub(crate) mod colocated;
+pub(crate) mod correction;
+pub(crate) mod delete;
+pub(crate) mod documents;
+pub(crate) mod rename;
+pub(crate) mod services;
+pub(crate) mod size_limits;

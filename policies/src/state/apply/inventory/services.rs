@@ -1,0 +1,212 @@
+//! Validates held instances and shared volumes for `hactl apply`.
+
+use crate::model::command::Rejected;
+use crate::state::apply::{instance_key, node_key};
+use crate::state::{ClusterState, NodeRecord};
+use core::net::{IpAddr, SocketAddr};
+use std::collections::BTreeMap;
+use vocabulary::{Instance, Milestone, Node, Provider, ProviderKind, SharedVolume, Volume, check_service};
+
+impl ClusterState {
+    /// Checks all instances, because a provider or a node may have changed.
+    pub(crate) fn check_services(&self) -> Result<(), Rejected> {
+        let mut claims: BTreeMap<String, String> = BTreeMap::new();
+        let mut claim = |what: String, second: String| match claims.insert(what.clone(), second.clone()) {
+            Some(first) => Err(Rejected::Conflict { what, first, second }),
+            None => Ok(()),
+        };
+        for (name, provider) in &self.providers {
+            for (volume, SharedVolume { url, wwid }) in provider.kind.shared_volumes().into_iter().flatten() {
+                let places = url
+                    .iter()
+                    .map(ToString::to_string)
+                    .chain(wwid.iter().map(|it| format!("WWID {}", it.canonical())));
+                places
+                    .into_iter()
+                    .try_for_each(|place| claim(place, format!("volume {volume} of {name}")))?;
+            }
+        }
+        for (name, record) in &self.instances {
+            self.check_parts(&record.instance)
+                .map_err(|why| Rejected::BadValue { what: instance_key(name), why })?;
+            for address in &record.instance.addresses {
+                claim(format!("address {}", address.address.ip), instance_key(name))?;
+            }
+        }
+        for (name, record) in &self.nodes {
+            for what in probe_addresses(&record.node).map(|address| format!("address {address}")) {
+                if let Some(first) = claims.remove(&what) {
+                    return Err(Rejected::Conflict {
+                        what,
+                        first,
+                        second: format!("the probe of {}", node_key(name)),
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_parts(&self, instance: &Instance) -> Result<(), String> {
+        let kind = |volume: &Volume| self.providers.get(&volume.provider).map(|provider| &provider.kind);
+        for volume @ Volume { provider, volume: name } in &instance.volumes {
+            if kind(volume).and_then(ProviderKind::shared_volumes).is_some_and(|it| !it.contains_key(name)) {
+                return Err(format!(
+                    "provider {provider} has no volume {name}; add it to the provider's `volumes`"
+                ));
+            }
+        }
+        if !instance.is_held() {
+            let why =
+                "`check` needs `units`, `addresses` or `mounts`; without them, use the node's `probe.http`";
+            return instance.check.as_ref().map_or(Ok(()), |_| Err(why.to_owned()));
+        }
+        check_service(&instance.addresses, &instance.mounts, &instance.units)?;
+        if instance.boot.is_some() {
+            return Err(
+                "with `addresses`, `mounts` or `units` it runs on its node's own system; remove `boot`"
+                    .to_owned(),
+            );
+        }
+        if instance.member.is_some() {
+            return Err(
+                "its holder would wait for its own member; set `member` in the node instead".to_owned()
+            );
+        }
+        for mount in &instance.mounts {
+            match instance.volumes.iter().filter(|it| it.volume == mount.volume).count() {
+                0 => {
+                    return Err(format!(
+                        "it mounts {}, which is not among its `volumes`; add it there",
+                        mount.volume
+                    ));
+                }
+                1 => {}
+                _ => return Err(format!("two of its volumes are called {}; rename one", mount.volume)),
+            }
+        }
+        for volume @ Volume { provider, volume: name } in &instance.volumes {
+            // The holder's report of a release covers only what it has mounted.
+            if instance.mounts.iter().all(|mount| mount.volume != *name) {
+                return Err(format!("volume {name} has no entry in `mounts`; add one, or remove the volume"));
+            }
+            if !kind(volume).is_some_and(ProviderKind::can_be_mounted) {
+                return Err(format!(
+                    "volume {name} cannot be mounted: {provider} must be of kind `shared` or `iscsi`"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses to point the name of a mounted volume at other storage: another name could then be given to what is still mounted.
+    pub(crate) fn check_volumes_stay(&self, new: &Provider) -> Result<(), Rejected> {
+        let old = self.providers.get(&new.name).and_then(|old| old.kind.shared_volumes());
+        for (name, old) in old.into_iter().flatten() {
+            let now = new.kind.shared_volumes().and_then(|volumes| volumes.get(name));
+            if now.is_some_and(|now| now.is_same_as(old)) {
+                continue;
+            }
+            let volume = Volume { provider: new.name.clone(), volume: name.clone() };
+            let has_it = |record: &&NodeRecord| {
+                record
+                    .holding()
+                    .is_some_and(|it| it.reached >= Some(Milestone::Mounted) && it.volumes.contains(&volume))
+                    || record.leftovers.as_ref().is_some_and(|it| it.volumes.contains(&volume))
+            };
+            if let Some(record) = self.nodes.values().find(has_it) {
+                let why = format!(
+                    "{} has its volume {name} mounted; keep the volume's `url` or `wwid`, or remove it from its instance first",
+                    record.node.name
+                );
+                return Err(Rejected::InUse { what: format!("provider/{}", new.name), why });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The addresses that members probe to see whether the node's kernel runs. `probe.http` is left out: it may point at the service.
+fn probe_addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
+    let tcp = node.probe.tcp.as_ref().and_then(|it| it.parse::<SocketAddr>().ok()).map(|it| it.ip());
+    tcp.into_iter().chain(node.probe.icmp.as_ref().and_then(|it| it.parse().ok()))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::model::command::{Command, Proposal};
+    use vocabulary::{Level, LogIndex, Wall};
+
+    pub(crate) const SITE: &str = r#"
+        provider = [{ name = "nas", kind = "shared", volumes = { a.url = "nfs://nas/a", b.wwid = "naa.6001405aabbccdde" } }]
+        node = [{ name = "n1", probe.icmp = "192.0.2.1", member = 1 }, { name = "n2", links.lan = "bond0" }, { name = "n3" }]
+        [[instance]]
+        name = "db"
+        node = "n1"
+        volumes = [{ provider = "nas", volume = "a" }]
+        mounts = [{ volume = "a", path = "/srv" }]
+        addresses = [{ address = "192.0.2.50/24", link = "lan" }]
+    "#;
+
+    pub(crate) fn apply(state: &mut ClusterState, command: Command) -> Result<(), String> {
+        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop).map_err(|why| why.to_string())
+    }
+
+    pub(crate) fn describe(text: &str) -> Command {
+        Command::ApplyInventory(Box::new(toml::from_str(text).unwrap()))
+    }
+
+    pub(crate) fn site(text: &str) -> Result<ClusterState, String> {
+        let mut state = ClusterState { level: Level::SERVICES, ..ClusterState::default() };
+        apply(&mut state, describe(text)).map(|()| state)
+    }
+
+    #[test]
+    fn an_unsafe_description_is_refused_with_the_reason() {
+        site(SITE).unwrap();
+        let web = |keys| format!("{SITE}\n[[instance]]\nname = 'web'\nnode = 'n2'\n{keys}");
+        for (text, why) in [
+            (web("addresses = [{ address = '192.0.2.50/25' }]"), "192.0.2.50 is claimed by both"),
+            (web("addresses = [{ address = '192.0.2.1/24' }]"), "the probe of node/n1"),
+            (web("check.tcp = 80"), "`check` needs"),
+            (web("mounts = [{ volume = 'b', path = '/b' }]"), "not among its `volumes`"),
+            (web("volumes = [{ provider = 'nas', volume = 'c' }]"), "has no volume c"),
+            (
+                web("units = ['a.service']\nvolumes = [{ provider = 'nas', volume = 'b' }]"),
+                "no entry in `mounts`",
+            ),
+            (web("units = ['a.service']\nboot = { provider = 'nas', image = 'a' }"), "remove `boot`"),
+            (web("member = 1\nvolumes = [{ provider = 'nas', volume = 'b' }]"), "already runs on n1"),
+            (SITE.replace("links.lan = \"bond0\"", "member = 1"), "already runs on n1"),
+            (
+                SITE.replace("a.url = \"nfs://nas/a\"", "a.wwid = '0x6001405AABBCCDDE'"),
+                "WWID 6001405aabbccdde is claimed",
+            ),
+        ] {
+            let refusal = site(&text).unwrap_err();
+            assert!(refusal.contains(why), "{why}: {refusal}");
+        }
+    }
+
+    #[test]
+    fn level_2_takes_nothing_that_its_members_cannot_read() {
+        let mut state = ClusterState { level: Level::PROOFS, ..ClusterState::default() };
+        for text in [
+            "provider = [{ name = 'nas', kind = 'shared', volumes = {} }]",
+            "node = [{ name = 'n1', member = 1 }]",
+            "node = [{ name = 'n1', links.lan = 'eth0' }]",
+            "node = [{ name = 'n1' }]\ninstance = [{ name = 'a', node = 'n1', units = ['a.service'] }]",
+        ] {
+            let piece = Command::Chunk {
+                after: None,
+                documents: std::sync::Arc::new(toml::from_str(text).unwrap()),
+                last: false,
+            };
+            for command in [describe(text), piece] {
+                assert!(apply(&mut state, command).unwrap_err().contains("needs cluster level 3"), "{text}");
+            }
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The ledger of operations: every past or current action on a device, by token (R1, R8).
+//!
+//! Only this file begins or ends operations. Each is stored in its owner's record, as store format 1 and the API require, and is
+//! removed with that record; `records.rs` keeps the index by token. `steps.rs` decides what may begin.
+
+use crate::model::command::{OperationOwner, Rejected};
+use crate::model::plan::{Intent, Phase, Plan};
+use crate::policy::Policy;
+use crate::state::apply::steps::OperationPermit;
+use crate::state::apply::{Events, enter, instance_key, node_key, not_found, plan_keys};
+use crate::state::{Backup, ClusterState, InstanceRecord, NodeOperation, NodeRecord, NodeState, Order};
+use serde_json::json;
+use vocabulary::counted;
+use vocabulary::*;
+use vocabulary::{Action, Confirmation, Level, Outcome};
+
+/// Maximum number of attempts of one step in a plan; the others are only in the history. Bounds the snapshot.
+const TRIES_RETAINED_MAX: usize = 40;
+/// Maximum number of operations in a node's record. Lower: a node that is switched that often within `power_effect_max` may be hit by a
+/// late duplicate of the first. Higher: a larger snapshot, with entries that nobody reads.
+const NODE_OPERATIONS_MAX: usize = 20;
+
+/// One line of the ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operation<'a> {
+    pub owner: OperationOwner,
+    /// Who ordered the operation and why; `None` for a failover step, whose decision records that.
+    pub order: Option<&'a Order>,
+    /// Token, leadership, action and end.
+    pub intent: &'a Intent,
+}
+
+fn of_plan(plan: &Plan) -> impl Iterator<Item = Operation<'_>> {
+    plan.intents.iter().map(|intent| Operation {
+        owner: OperationOwner::Failover(plan.id),
+        order: None,
+        intent,
+    })
+}
+
+fn of_node(record: &NodeRecord) -> impl Iterator<Item = Operation<'_>> {
+    let owner = || OperationOwner::Node(record.node.name.clone());
+    record.operations.iter().map(move |it| Operation {
+        owner: owner(),
+        order: Some(&it.order),
+        intent: &it.intent,
+    })
+}
+
+fn of_instance(record: &InstanceRecord) -> impl Iterator<Item = Operation<'_>> {
+    let owner = || OperationOwner::Backup(record.instance.name.clone());
+    record.backups.iter().flat_map(move |backup| {
+        backup.intents.iter().map(move |intent| Operation {
+            owner: owner(),
+            order: Some(&backup.order),
+            intent,
+        })
+    })
+}
+
+impl ClusterState {
+    /// The whole ledger, owner by owner.
+    pub fn operations(&self) -> impl Iterator<Item = Operation<'_>> {
+        let steps = self.plans.values().flat_map(of_plan);
+        steps
+            .chain(self.nodes.values().flat_map(of_node))
+            .chain(self.instances.values().flat_map(of_instance))
+    }
+
+    pub fn operation(&self, token: LogIndex) -> Option<Operation<'_>> {
+        let is_it = |operation: &Operation| operation.intent.token == token;
+        let step = self.plans.owner_of(token).and_then(|plan| of_plan(plan).find(is_it));
+        step.or_else(|| of_node(self.nodes.owner_of(token)?).find(is_it))
+            .or_else(|| of_instance(self.instances.owner_of(token)?).find(is_it))
+    }
+
+    /// True for an operation whose end is not recorded.
+    pub(crate) fn is_open(&self, token: LogIndex) -> bool {
+        self.operation(token).is_some_and(|operation| operation.intent.end.is_none())
+    }
+
+    /// Records that the action is about to be executed, unless an earlier operation of the owner blocks it.
+    pub(crate) fn begin(
+        &mut self,
+        events: &mut Events,
+        action: &Action,
+        admitted: OperationPermit,
+    ) -> Result<(), Rejected> {
+        let (token, at) = (events.index, events.at);
+        let leader = self.leadership.map(|leadership| leadership.epoch).unwrap_or_default();
+        let intent = Intent { token, leader, at, action: action.clone(), end: None, is_final: false };
+        let values = match &admitted {
+            OperationPermit::Failover { plan, .. } | OperationPermit::Confirmed { plan } => {
+                json!({ "action": action, "failover": plan })
+            }
+            OperationPermit::Node { order, .. } => {
+                json!({ "action": action, "by": order.by, "reason": order.reason })
+            }
+            OperationPermit::Backup { id, .. } => json!({ "action": action, "backup": id }),
+        };
+        let (about, event) = match admitted {
+            OperationPermit::Failover { plan: id, enters } => {
+                let plan = self.plan_mut(id)?;
+                check_no_earlier(plan.intents.iter().find(|it| it.action == *action && it.end.is_none()))?;
+                forget_tries(plan, action);
+                plan.intents.push(intent);
+                enter(plan, enters, at);
+                let about = plan_keys(plan);
+                if enters == Phase::Fencing {
+                    let keeps_proof = self.level >= Level::SERVICES;
+                    let record = self.node_mut(action.node())?;
+                    record.state = NodeState::Fencing {
+                        plan: id,
+                        earlier: record.proof().filter(|_| keeps_proof).cloned(),
+                    };
+                }
+                (about, format!("failover {id}: {action}"))
+            }
+            OperationPermit::Confirmed { plan: id } => {
+                let plan = self.plan_mut(id)?;
+                plan.intents.push(Intent { is_final: true, ..intent });
+                (plan_keys(plan), format!("failover {id}: {action}, by hand"))
+            }
+            OperationPermit::Node { order, event } => {
+                let is_power_off = matches!(action, Action::PowerOff { .. });
+                check_no_earlier(self.blocking(self.node(action.node())?, is_power_off))?;
+                let record = self.node_mut(action.node())?;
+                record.operations.push(NodeOperation { order, intent });
+                record.operations.drain(..record.operations.len().saturating_sub(NODE_OPERATIONS_MAX));
+                (vec![node_key(action.node())], event)
+            }
+            OperationPermit::Backup { instance, id } => {
+                let backup = self.backup_mut(&instance, |backup| backup.id == id)?;
+                check_no_earlier(backup.intents.iter().find(|it| it.action == *action))?;
+                backup.intents.push(intent);
+                (vec![instance_key(&instance)], format!("backup {id}: {action}"))
+            }
+        };
+        if let Action::PowerOff { node, .. } = action
+            && self.node(node)?.offered_to().is_some()
+        {
+            self.node_mut(node)?.end_offer();
+        }
+        events.push(&about, "step_begun", values, format!("{event} ({token})"));
+        Ok(())
+    }
+
+    pub(crate) fn resolve(
+        &mut self,
+        events: &mut Events,
+        token: LogIndex,
+        outcome: &Outcome,
+    ) -> Result<(), Rejected> {
+        let Operation { owner, intent, .. } =
+            self.operation(token).ok_or_else(|| not_found("intent", &token))?;
+        if intent.end.is_some() {
+            return Err(Rejected::EndedAlready { token });
+        }
+        let ended = Intent { end: Some((outcome.clone(), events.at)), ..intent.clone() };
+        let done = if ended.is_unproven() { "requested, but cannot be verified" } else { "done" };
+        let how = ended.trouble().map_or_else(|| done.to_owned(), |trouble| format!("failed: {trouble}"));
+        let event = format!("{} {how} ({token}, {})", ended.action, events.at.since(ended.at));
+        let values = json!({ "action": ended.action, "token": token, "outcome": outcome });
+        let end = |intent: &mut Intent| {
+            if intent.token == token {
+                intent.clone_from(&ended);
+            }
+        };
+        match owner {
+            OperationOwner::Failover(id) => {
+                let plan = self.plan_mut(id)?;
+                plan.intents.iter_mut().for_each(end);
+                events.push(&plan_keys(plan), "step_ended", values, format!("failover {id}: {event}"));
+            }
+            OperationOwner::Node(node) => {
+                self.node_mut(&node)?.operations.iter_mut().for_each(|operation| end(&mut operation.intent));
+                events.push(&[node_key(&node)], "step_ended", values, event);
+            }
+            OperationOwner::Backup(name) => {
+                let backup = self.backup_mut(&name, |backup| backup.actions.contains(&ended.action))?;
+                backup.intents.iter_mut().for_each(end);
+                let (id, about) = (backup.id, [instance_key(&name)]);
+                events.push(&about, "step_ended", values, format!("backup {id}: {event}"));
+                if backup.is_over() {
+                    let (saved, of) = (backup.completed(), counted(backup.actions.len(), "volume"));
+                    events.push(
+                        &about,
+                        "backup_finished",
+                        json!({ "backup": id, "instance": name, "kept": saved, "of": backup.actions.len() }),
+                        format!("backup {id} of {name} finished: {saved} of {of} saved"),
+                    );
+                }
+            }
+        }
+        if let (Action::MakeVolume { .. }, Outcome::Done(Confirmation::ReadBack(id))) =
+            (&ended.action, outcome)
+        {
+            self.volume_made(&ended.action, id);
+        }
+        if let Action::Clean { node, .. } = &ended.action {
+            self.cleaning_ended(events, node)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether no leader will send the operation again.
+    pub(crate) fn is_never_resent(&self, Operation { intent, .. }: &Operation) -> bool {
+        intent.end.is_some() || self.plans.owner_of(intent.token).is_some_and(|plan| plan.phase.is_over())
+    }
+
+    /// The policy that limits how late the operation may take effect.
+    pub(crate) fn policy_of_operation(&self, Operation { intent, .. }: &Operation) -> Option<&Policy> {
+        let record = match self.plans.owner_of(intent.token) {
+            Some(plan) => self.policy_even_if_deleted(&plan.decision.policy.0)?,
+            None => self.policy_of_node(intent.action.node())?.1,
+        };
+        Some(&record.policy)
+    }
+
+    /// Marks these operations as final, skipping those that are no longer recorded.
+    pub(crate) fn finalize(&mut self, tokens: &[LogIndex]) {
+        for token in tokens {
+            let owner = self.operation(*token).filter(|it| self.is_never_resent(it)).map(|it| it.owner);
+            let intent = match owner {
+                Some(OperationOwner::Failover(id)) => self
+                    .plans
+                    .get_mut(&id)
+                    .and_then(|plan| plan.intents.iter_mut().find(|it| it.token == *token)),
+                Some(OperationOwner::Node(node)) => self.nodes.get_mut(&node).and_then(|record| {
+                    record
+                        .operations
+                        .iter_mut()
+                        .map(|operation| &mut operation.intent)
+                        .find(|it| it.token == *token)
+                }),
+                Some(OperationOwner::Backup(_)) | None => None,
+            };
+            intent.into_iter().for_each(|intent| intent.is_final = true);
+        }
+    }
+
+    fn backup_mut(
+        &mut self,
+        of: &InstanceId,
+        is_it: impl Fn(&Backup) -> bool,
+    ) -> Result<&mut Backup, Rejected> {
+        let backup =
+            self.instances.get_mut(of).and_then(|record| record.backups.iter_mut().find(|it| is_it(it)));
+        backup.ok_or_else(|| not_found("such backup of", of))
+    }
+}
+
+impl NodeOperation {
+    /// Whether an operator sent this command directly. A cleaning does not count: it results from a release.
+    pub fn is_manual(&self) -> bool {
+        !self.order.is_own() && !matches!(self.intent.action, Action::Clean { .. })
+    }
+}
+
+impl NodeRecord {
+    /// The intents of the node's operations outside failovers, oldest first.
+    pub(crate) fn operation_intents(&self) -> impl DoubleEndedIterator<Item = &Intent> {
+        self.operations.iter().map(|operation| &operation.intent)
+    }
+
+    pub(crate) fn power_offs(&self) -> impl DoubleEndedIterator<Item = &Intent> {
+        self.operation_intents().filter(|intent| matches!(intent.action, Action::PowerOff { .. }))
+    }
+
+    /// The oldest node operation in progress. There is one at a time, but see [`ClusterState::blocking`].
+    pub(crate) fn open_operation(&self) -> Option<&NodeOperation> {
+        self.operations.iter().find(|operation| operation.intent.end.is_none())
+    }
+
+    pub(crate) fn has_open_operation(&self) -> bool {
+        self.open_operation().is_some()
+    }
+}
+
+impl ClusterState {
+    /// The node operation that a new one must wait for. Keeping a fenced node off does not wait for a shutdown, which can take minutes.
+    pub(crate) fn blocking<'a>(&self, record: &'a NodeRecord, is_power_off: bool) -> Option<&'a Intent> {
+        let is_urgent = is_power_off && self.level >= Level::SERVICES && record.must_stay_off();
+        let blocks = |it: &&Intent| !(is_urgent && matches!(it.action, Action::ShutDown { .. }));
+        record.operation_intents().filter(|it| it.end.is_none()).find(blocks)
+    }
+}
+
+fn check_no_earlier(earlier: Option<&Intent>) -> Result<(), Rejected> {
+    earlier.map_or(Ok(()), |it| {
+        Err(Rejected::AlreadyIntended { action: it.action.to_string(), token: it.token })
+    })
+}
+
+/// Keeps the first and the newest attempts of a step. The first shows how long the step has been tried, and older attempts drain before
+/// newer ones.
+fn forget_tries(plan: &mut Plan, action: &Action) {
+    let tries = plan.intents.iter().enumerate().filter(|(_, intent)| intent.action == *action);
+    let places: Vec<usize> = tries.map(|(place, _)| place).collect();
+    if let Some(place) = places.get(1).filter(|_| places.len() >= TRIES_RETAINED_MAX) {
+        plan.intents.remove(*place);
+    }
+}

@@ -1,0 +1,165 @@
+//! The cluster level that each command requires.
+//!
+//! Members of two releases apply one log and must reach the same state. So nothing enters the log that one of them could not read, and
+//! a rule of `apply` changes only behind `state.level` (`docs/upgrading.md`). The level is never lowered.
+
+use crate::model::command::{OperationOwner, Rejected, Step};
+use crate::model::plan::Plan;
+use crate::policy::Policy;
+use crate::state::apply::Events;
+use crate::state::apply::orders::withdraw::ORDER_WAIT_MAX;
+use crate::state::apply::policy_versions::POLICIES_MAX;
+use crate::state::apply::steps::node_operation::{CLAIM, CLEAN, OperationRule, POWER_OFF};
+use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
+use vocabulary::{
+    Action, Confirmation, InstanceId, Level, LogIndex, Millis, NodeId, Outcome, UnknownReason, Wall,
+};
+
+impl ClusterState {
+    /// Raises the cluster level. Adds the preset policy of level 2, unless operators have used its name.
+    pub(crate) fn raise(&mut self, events: &mut Events, level: Level) {
+        let has_room = self.level.is_first() && self.policies.len() < POLICIES_MAX;
+        let preset =
+            Policy::quiet().filter(|(name, _)| has_room && self.policy_even_if_deleted(name).is_none());
+        if let Some((name, policy)) = preset {
+            let order = Order::new("preset", "cluster level 2", events.at);
+            self.policies.insert(name, PolicyRecord { policy, version: LogIndex(0), order });
+        }
+        let is_new = self.level < Level::SERVICES && level >= Level::SERVICES;
+        self.level = level;
+        if is_new {
+            self.migrate_to_level_3(events);
+        }
+    }
+
+    /// Migrates state stored by earlier releases, so that it keeps its meaning at level 3.
+    fn migrate_to_level_3(&mut self, events: &mut Events) {
+        let until = Some(Wall(events.at.0.saturating_add(ORDER_WAIT_MAX.0)));
+        self.keep_proofs_of_nodes_fenced_again();
+        self.allow_unrecorded_join_codes(events.at);
+        self.note_keys_known_so_far();
+        let is_changed =
+            |it: &&NodeRecord| it.maintenance.is_some() || it.fence_order.is_some() || it.proof().is_some();
+        for node in Vec::from_iter(self.nodes.values().filter(is_changed).map(|it| it.node.name.clone())) {
+            let unisolated = self.fenced_by_power_alone(&node);
+            // A later fence has replaced the proof of an earlier one.
+            let earlier = Vec::from_iter(self.fences_since_used(&node).filter_map(|it| it.proof.clone()));
+            let Some(record) = self.nodes.get_mut(&node) else { continue };
+            record.fence_order.iter_mut().for_each(|order| order.until = until);
+            if let NodeState::Quarantined { proof, .. } | NodeState::Fencing { earlier: Some(proof), .. } =
+                &mut record.state
+            {
+                unisolated.iter().for_each(|instance| proof.note_nothing_isolated(instance));
+                earlier.iter().for_each(|earlier| proof.inherit(earlier));
+            }
+            // Any other proof may be from before a release.
+            if let NodeState::Fencing { earlier, .. } = &mut record.state {
+                earlier.take_if(|proof| !proof.holds_only_while_off());
+            }
+            // A pause that a move has left on a fenced node is dropped.
+            let pause = record.maintenance.take_if(|order| order.pause.is_some());
+            if let NodeState::Active { instance } = &record.state {
+                self.instances.get_mut(instance).into_iter().for_each(|it| it.pause.clone_from(&pause));
+            }
+        }
+        let ordered = self.instances.to_reconcile().filter(|it| it.evacuate.is_some());
+        for name in Vec::from_iter(ordered.map(|it| it.instance.name.clone())) {
+            let waiting = self.instances.get_mut(&name).and_then(|it| it.evacuate.as_mut());
+            waiting.into_iter().for_each(|it| it.order.until = until);
+        }
+        if self.unverified().is_some() {
+            self.end_drills(events, "the cluster's records may be out of date");
+        }
+    }
+
+    /// Earlier releases drop a node's proof while they fence it again.
+    fn keep_proofs_of_nodes_fenced_again(&mut self) {
+        let nodes = self.running().map(|plan| plan.decision.from.clone());
+        for node in Vec::from_iter(nodes.filter(|node| self.instance_on(node).is_none())) {
+            let last = self.fences_since_used(&node).find_map(|plan| plan.proof.clone());
+            if let Some(NodeState::Fencing { earlier, .. }) =
+                self.nodes.get_mut(&node).map(|it| &mut it.state)
+            {
+                *earlier = last;
+            }
+        }
+    }
+
+    /// The failovers that have fenced the node since it was last given an instance, newest first.
+    fn fences_since_used<'a>(&'a self, node: &'a NodeId) -> impl Iterator<Item = &'a Plan> {
+        let fenced = self.plans.values().rev().filter(|it| it.proof.is_some());
+        fenced
+            .take_while(move |it| it.decision.spare.as_ref() != Some(node))
+            .filter(move |it| it.decision.from == *node)
+    }
+
+    /// The instance that a quarantined node had, if nothing was isolated.
+    fn fenced_by_power_alone(&self, node: &NodeId) -> Option<InstanceId> {
+        let proof = self.nodes.get(node)?.proof()?;
+        let moved = self.fences_since_used(node).find_map(|plan| plan.decision.instance.clone());
+        moved
+            .or_else(|| Some(self.instance_on(node)?.instance.name.clone()))
+            .filter(|_| proof.isolates_nothing())
+    }
+
+    /// Builds the step that begins an operation, in a form that every member can read. Level 1 has a separate step for each kind.
+    pub(crate) fn operation_step(&self, owner: OperationOwner, action: Action) -> Step {
+        match (self.level.is_first(), owner, action) {
+            (true, OperationOwner::Failover(plan), action) => Step::Intend { plan, action },
+            (true, OperationOwner::Backup(instance), action) => Step::Keep { instance, action },
+            (true, OperationOwner::Node(node), Action::PowerOff { .. }) => Step::CutAgain { node },
+            (true, OperationOwner::Node(node), Action::Claim { .. }) => Step::Claim { node },
+            (true, OperationOwner::Node(node), Action::Clean { .. }) => Step::Clean { node },
+            (_, owner, action) => Step::Operate { owner, action },
+        }
+    }
+
+    /// The reverse of `operation_step`: converts a level 1 step to a [`Step::Operate`].
+    pub(crate) fn normalize_step(&self, step: &Step, at: Wall) -> Result<Step, Rejected> {
+        let due = |row: &OperationRule, node: &NodeId| {
+            (row.due)(self, self.node(node)?, at).map(|due| (OperationOwner::Node(node.clone()), due.action))
+        };
+        #[expect(clippy::wildcard_enum_match_arm, reason = "level 1 gets no new entries")]
+        let (owner, action) = match step {
+            Step::Intend { plan, action } => (OperationOwner::Failover(*plan), action.clone()),
+            Step::Keep { instance, action } => (OperationOwner::Backup(instance.clone()), action.clone()),
+            Step::CutAgain { node } => due(&POWER_OFF, node)?,
+            Step::Claim { node } => due(&CLAIM, node)?,
+            Step::Clean { node } => due(&CLEAN, node)?,
+            other => return Ok(other.clone()),
+        };
+        Ok(Step::Operate { owner, action })
+    }
+
+    /// The outcome in a form that every member can read. Level 1 cannot express an unproven isolation, and would accept it without a
+    /// power-off. So at level 1 it counts as done only once power is off, and is retried until then.
+    pub(crate) fn recordable(&self, token: LogIndex, outcome: Outcome) -> Outcome {
+        let (Outcome::Done(Confirmation::Asked(message)), Level::FIRST) = (&outcome, self.level) else {
+            return outcome;
+        };
+        let is_off = self.plans.owner_of(token).is_some_and(|plan| {
+            let from = self.nodes.get(&plan.decision.from);
+            plan.powered_off().is_some() || from.is_some_and(|from| from.confirmed_off.is_some())
+        });
+        let message = format!("{message} (cannot be verified: power must be off)");
+        match is_off {
+            true => Outcome::Done(Confirmation::ReadBack(message)),
+            false => Outcome::Unknown(UnknownReason::NotSeen { waited: Millis(0), last: message }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_fence_agent_waits_until_all_members_know_it() {
+        for (agent, level) in [("fence_eps", Level::PROOFS), ("fence_epsr2", Level::SERVICES)] {
+            let device = format!("{{ agent = '{agent}', parameters = {{ ip = 'pdu', plug = '1' }} }}");
+            let node =
+                format!("[[node]]\nname = 'n1'\nfencing = [{{ driver = 'agent', devices = [{device}] }}]");
+            assert_eq!(toml::from_str::<crate::Documents>(&node).unwrap().required_level(), level, "{agent}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Operator remedies for a stuck failover: confirm a step, or abort the failover. Part of `apply`.
+
+use crate::model::command::{Pause, Rejected};
+use crate::model::plan::{FenceProof, Intent, Phase, Plan};
+use crate::state::apply::steps::OperationPermit;
+use crate::state::apply::{Events, enter, not_found, plan_keys};
+use crate::state::{ClusterState, NodeState, Order};
+use serde_json::json;
+use vocabulary::*;
+use vocabulary::{Action, Confirmation, Outcome, UnknownReason};
+
+/// The result recorded when an operator confirms `action`. A confirmation does not prove isolation, so the fence then needs a confirmed
+/// power-off (R3).
+fn confirmed(action: &Action, by: &str) -> Option<Confirmation> {
+    let message = format!("confirmed by {by}");
+    match action {
+        Action::Revoke { .. } | Action::ClosePort { .. } => Some(Confirmation::Asked(message)),
+        Action::Restore { .. }
+        | Action::Attach { .. }
+        | Action::OpenPort { .. }
+        | Action::AttachVif { .. }
+        | Action::SetBoot { .. } => Some(Confirmation::ReadBack(message)),
+        Action::PowerOn { .. } => Some(Confirmation::On),
+        Action::PowerOff { .. }
+        | Action::ShutDown { .. }
+        | Action::Diagnose { .. }
+        | Action::Interrupt { .. }
+        | Action::Snapshot { .. }
+        | Action::MakeVolume { .. }
+        | Action::Claim { .. }
+        | Action::Clean { .. }
+        | Action::StopService { .. }
+        | Action::StartService { .. } => None,
+    }
+}
+
+impl ClusterState {
+    /// Returns the failing steps that block the failover and that an operator can confirm. Each is identified by its first attempt,
+    /// because later attempts are dropped from the record.
+    pub fn confirmable<'a>(&self, plan: &'a Plan) -> Vec<&'a Intent> {
+        let open =
+            self.phase_actions(plan).into_iter().filter(|it| !plan.did(it) && confirmed(it, "").is_some());
+        let tries = |action: &Action| Vec::from_iter(plan.intents.iter().filter(|it| it.action == *action));
+        let failing = open.map(|it| tries(&it)).filter(|all| all.iter().any(|it| it.trouble().is_some()));
+        failing.filter_map(|all| all.first().copied()).collect()
+    }
+
+    /// Records that an operator has performed the step manually.
+    pub(crate) fn confirm_step(
+        &mut self,
+        events: &mut Events,
+        (id, token): (PlanId, LogIndex),
+        Order { by, reason, .. }: &Order,
+    ) -> Result<(), Rejected> {
+        let plan = self.running_plan(id)?;
+        let tried =
+            plan.intents.iter().find(|it| it.token == token).ok_or_else(|| not_found("step", &token))?;
+        let action = tried.action.clone();
+        let is_failing = self.confirmable(plan).iter().any(|it| it.action == action);
+        let Some(seen) = confirmed(&action, by).filter(|_| is_failing) else {
+            let error = format!("it is not failing, or cannot be confirmed; see `hactl failover show {id}`");
+            return Err(Rejected::BadValue { what: format!("`{action}`"), why: error });
+        };
+        events.push(
+            &plan_keys(plan),
+            "step_confirmed",
+            json!({ "by": by, "failover": id, "action": action, "reason": reason }),
+            format!("{by} confirmed `{action}` of failover {id}: {reason}"),
+        );
+        // An attempt may still be in flight. It ends on its own, and R5 keeps waiting for it.
+        let admitted = OperationPermit::Confirmed { plan: id };
+        self.begin(events, &action, admitted)?;
+        self.resolve(events, events.index, &Outcome::Done(seen))
+    }
+
+    /// Ends the failover in its current phase. Nothing is undone (R4): the node that has the instance is quarantined and must stay off,
+    /// and the instance is stopped. Starting it begins a new failover, with a full fence.
+    pub(crate) fn abort(&mut self, events: &mut Events, id: PlanId, order: &Order) -> Result<(), Rejected> {
+        let plan = self.running_plan(id)?;
+        let Order { by, reason, .. } = order;
+        if plan.phase == Phase::Reserved {
+            return self.cancel(events, by, id, reason);
+        }
+        let node = plan.decision.spare.as_ref().filter(|_| plan.phase >= Phase::Moving);
+        let node = node.unwrap_or(&plan.decision.from).clone();
+        let instance = self.carried(plan).map(|record| record.instance.name.clone());
+        let (about, earlier) = (plan_keys(plan), self.node(&node)?.proof().cloned());
+        self.end_unfinished(events, id)?;
+        // An unverified state may be wrong about the node and the instance. `hactl verify` compares them with the servers.
+        let mut text = format!("{by} aborted failover {id}: {reason}");
+        if self.unverified().is_none() {
+            let proof = earlier.unwrap_or_else(|| FenceProof::aborted(by));
+            self.quarantine(events, &node, id, proof)?;
+            text = format!("{text}; {node} is quarantined");
+            if let Some(record) = instance.as_ref().and_then(|name| self.instances.get_mut(name)) {
+                record.pause = Some(Order { pause: Some(Pause::ShutDown), ..order.clone() });
+                text =
+                    format!("{text}, and {} is stopped until `hactl instance start`", record.instance.name);
+            }
+        }
+        let values =
+            json!({ "by": by, "failover": id, "instance": instance, "node": node, "reason": reason });
+        events.push(&about, "failover_aborted", values, text);
+        Ok(())
+    }
+
+    /// Returns the state to back up, with running failovers and drills ended. After a restore, they would act on whatever is on their
+    /// nodes by then.
+    pub fn without_running_work(mut self, at: Wall) -> ClusterState {
+        let mut events = Events::new(self.applied, at);
+        for id in Vec::from_iter(self.running().map(|plan| plan.id)) {
+            if let Err(error) = self.end_unfinished(&mut events, id) {
+                unreachable!("a running failover has its nodes: {error}");
+            }
+        }
+        self.end_drills(&mut events, "it was running when the backup was made");
+        self.settle();
+        self
+    }
+
+    fn running_plan(&self, id: PlanId) -> Result<&Plan, Rejected> {
+        let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
+        if plan.phase.is_over() {
+            Err(Rejected::WrongPhase { plan: id, phase: plan.phase })
+        } else {
+            Ok(plan)
+        }
+    }
+
+    /// Releases the failover's nodes and ends the orders that caused it. The instance keeps its recorded node.
+    fn end_unfinished(&mut self, events: &mut Events, id: PlanId) -> Result<(), Rejected> {
+        let plan = self.running_plan(id)?;
+        let (from, spare) = (plan.decision.from.clone(), plan.decision.other_node().cloned());
+        let instance = self.carried(plan).map(|record| record.instance.name.clone());
+        let (is_moved, has_left) = (plan.decision.instance.is_some(), plan.proof.is_some());
+        let for_holders = plan.intents.iter().filter(|it| it.action.is_for_holder() && it.end.is_none());
+        for (token, at) in Vec::from_iter(for_holders.map(|it| (it.token, it.at))) {
+            self.resolve(
+                events,
+                token,
+                &Outcome::Unknown(UnknownReason::NoAnswer { waited: events.at.since(at) }),
+            )?;
+        }
+        // Earlier releases must be able to restore the backup too.
+        let phase = if self.level < vocabulary::Level::SERVICES { Phase::Cancelled } else { Phase::Aborted };
+        let plan = self.plan_mut(id)?;
+        enter(plan, phase, events.at);
+        plan.stuck = None;
+        if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare))
+            && record.state == (NodeState::Reserved { plan: id })
+        {
+            record.state = NodeState::Spare;
+        }
+        if let Some(record) = instance.as_ref().filter(|_| is_moved).and_then(|it| self.instances.get_mut(it))
+        {
+            record.evacuate = None;
+        }
+        let record = self.node_mut(&from)?;
+        // After a clean move, the order to fence the old node waits for a failover of its own.
+        record.fence_order.take_if(|_| !has_left);
+        (record.confirmed_off, record.withheld) = (None, None);
+        if let NodeState::Fencing { earlier, .. } = &record.state {
+            record.state = match (earlier.clone(), instance) {
+                (Some(proof), _) => NodeState::Quarantined { plan: id, proof, unclean: None },
+                (None, Some(instance)) => NodeState::Active { instance },
+                (None, None) => NodeState::Spare,
+            };
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,251 @@
+//! The admission table: whether an order is accepted, waits or is refused in each situation. Part of `apply`.
+//!
+//! It covers conflicts between an order and other work on the same node or instance. Preconditions of a single kind of order, such as a
+//! backup to restore, are checked where that order is applied.
+
+use crate::model::command::{Command, Object, Rejected};
+use crate::state::apply::{instance_key, node_key};
+use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order};
+use AdmissionRule::{Accept as A, Refuse as R, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W};
+use vocabulary::{Level, NodeId};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AdmissionRule {
+    Accept,
+    /// The order is accepted, and begins when the situation is over.
+    Wait,
+    Refuse,
+    /// Refused from cluster level 3 on; earlier releases accept the order.
+    RefuseFromLevel3,
+    /// Refused for owners, accepted for operators.
+    RefuseOwners,
+}
+
+/// The columns of the admission table.
+#[derive(Clone, Copy, Debug)]
+enum Situation {
+    /// A failover moves the instance.
+    Moving,
+    /// Any other failover involves the node.
+    Fencing,
+    /// Another order to move the instance is pending.
+    MoveOrdered,
+    FenceOrdered,
+    Drill,
+    PowerCommand,
+    Backup,
+    Maintenance,
+    Unverified,
+}
+
+const SITUATIONS: [Situation; 9] = [
+    Situation::Moving,
+    Situation::Fencing,
+    Situation::MoveOrdered,
+    Situation::FenceOrdered,
+    Situation::Drill,
+    Situation::PowerCommand,
+    Situation::Backup,
+    Situation::Maintenance,
+    Situation::Unverified,
+];
+
+struct AdmissionRow {
+    #[cfg_attr(not(test), expect(dead_code, reason = "the manual's table is made from it"))]
+    name: &'static str,
+    rules: [AdmissionRule; SITUATIONS.len()],
+}
+
+macro_rules! rows {
+    ($($row:ident $name:literal $answers:expr;)*) => {
+        $(const $row: AdmissionRow = AdmissionRow { name: $name, rules: $answers };)*
+        #[cfg(test)]
+        const ROWS: &[AdmissionRow] = &[$($row),*];
+    };
+}
+
+rows! {
+    EVACUATE        "instance evacuate"          [R, W, N, W, A, A, A, O, W];
+    MOVE            "instance move, node drain"  [R, R, N, W, A, A, A, A, W];
+    RESTORE         "instance restore"           [R, R, N, W, A, A, R, O, W];
+    FENCE           "fence"                      [R, R, A, A, A, A, A, A, W];
+    APPROVE         "failover approve"           [R, A, A, A, A, A, A, O, W];
+    STOP_OR_START   "instance shutdown, start"   [R, R, R, R, A, R, A, R, R];
+    PAUSE           "instance cold-start"        [N, N, N, N, A, A, A, R, A];
+    POWER           "node power, shutdown, nmi"  [R, R, A, A, R, R, A, O, A];
+    BACKUP          "instance backup"            [R, R, A, A, A, A, R, A, A];
+    DRILL           "spare drill"                [R, R, A, A, R, A, A, A, N];
+    ADOPT           "instance adopt"             [R, R, N, N, R, A, A, A, A];
+    DELETE_INSTANCE "instance delete"            [R, R, N, R, A, A, R, A, A];
+    DELETE_NODE     "node delete"                [R, R, A, R, R, R, A, A, A];
+    RENAME          "node rename"                [R, R, R, R, R, R, R, A, R];
+}
+
+impl ClusterState {
+    /// Rejects an order that conflicts with work in progress. An order about an unknown object passes.
+    pub(crate) fn admit_command(&self, order: &Order, command: &Command) -> Result<(), Rejected> {
+        let Some((row, nodes)) = self.row_of(command) else { return Ok(()) };
+        let refuses = |rule: &AdmissionRule| match rule {
+            AdmissionRule::Accept | AdmissionRule::Wait => false,
+            AdmissionRule::Refuse => true,
+            AdmissionRule::RefuseFromLevel3 => self.level >= Level::SERVICES,
+            AdmissionRule::RefuseOwners => self.level >= Level::SERVICES && order.is_owners(),
+        };
+        for node in nodes.into_iter().flatten().filter_map(|node| self.nodes.get(node)) {
+            let refused = SITUATIONS.iter().zip(&row.rules).filter(|(_, rule)| refuses(rule));
+            if let Some(reason) =
+                refused.into_iter().find_map(|(it, _)| self.refusal(*it, node, order, command))
+            {
+                return Err(reason);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the command's row in the table, and the nodes that the command affects.
+    fn row_of<'a>(
+        &'a self,
+        command: &'a Command,
+    ) -> Option<(&'static AdmissionRow, [Option<&'a NodeId>; 2])> {
+        let home = |name| self.instances.get(name).map(|record| &record.node);
+        let (row, node) = match command {
+            Command::Adopt { instance, node, .. } => return Some((&ADOPT, [home(instance), Some(node)])),
+            Command::Evacuate { instance, .. } => (&EVACUATE, home(instance)),
+            Command::Move { instance, .. } => (&MOVE, home(instance)),
+            Command::Drain { node, .. } => (&MOVE, Some(node)),
+            Command::Restore { instance, .. } => (&RESTORE, home(instance)),
+            Command::Fence { node, .. } => (&FENCE, Some(node)),
+            Command::Approve { instance, .. } => (&APPROVE, home(instance)),
+            Command::Stop { instance, .. } | Command::Start { instance, .. } => {
+                (&STOP_OR_START, home(instance))
+            }
+            Command::Pause { node, .. } => (&PAUSE, Some(node)),
+            Command::ManualPower { node, .. } => (&POWER, Some(node)),
+            Command::Backup { instance, .. } => (&BACKUP, home(instance)),
+            Command::Delete { what: Object::Instance(name), .. } => (&DELETE_INSTANCE, home(name)),
+            Command::Delete { what: Object::Node(node), .. } => (&DELETE_NODE, Some(node)),
+            Command::Rename { node, .. } => (&RENAME, Some(node)),
+            Command::Drill { node, .. } => (&DRILL, Some(node)),
+            // These commands exist to resolve the situations, or do not depend on them.
+            Command::ConfirmOff { .. }
+            | Command::ConfirmStep { .. }
+            | Command::Cancel { .. }
+            | Command::Abort { .. }
+            | Command::Withdraw { .. }
+            | Command::Release { .. }
+            | Command::OfferDisk { .. }
+            | Command::VerifyDisk { .. }
+            | Command::Cordon { .. }
+            | Command::Maintain { .. }
+            | Command::Delete { what: Object::Provider(_), .. }
+            | Command::ApplyInventory(_)
+            | Command::Chunk { .. }
+            | Command::SetPolicy { .. }
+            | Command::DeletePolicy { .. }
+            | Command::Forced { .. }
+            | Command::Arm { .. }
+            | Command::Disarm { .. }
+            | Command::MarkUnverified { .. }
+            | Command::Note { .. }
+            | Command::Access(_)
+            | Command::Retire { .. }
+            | Command::Disk { .. }
+            | Command::Webhook(_)
+            | Command::TookOver { .. }
+            | Command::Lead { .. } => return None,
+        };
+        Some((row, [node, None]))
+    }
+
+    /// `None` if the node is not in this situation.
+    fn refusal(
+        &self,
+        situation: Situation,
+        home: &NodeRecord,
+        order: &Order,
+        command: &Command,
+    ) -> Option<Rejected> {
+        let (node, record) = (&home.node.name, self.instances.on(&home.node.name));
+        let name = record.map(|record| &record.instance.name);
+        let in_use = |why| Rejected::InUse { what: name.map_or_else(|| node_key(node), instance_key), why };
+        let pending = |given @ Order { by, reason, .. }: &Order, request| {
+            let cancel = match self.may_end(&order.by, given) {
+                Ok(()) => format!("run `hactl order cancel {request}`"),
+                Err(_) => "ask an operator to cancel it".to_owned(),
+            };
+            in_use(format!("an order by {by} to {request} is waiting ({reason}); wait for it, or {cancel}"))
+        };
+        match situation {
+            Situation::Moving => Some(Rejected::PlanExists {
+                what: instance_key(name?),
+                plan: self.plan_of_instance(name?)?.id,
+            }),
+            Situation::Fencing => self.check_no_plan(node).err(),
+            Situation::MoveOrdered => {
+                let (record, waiting) = (record?, record?.evacuate.as_ref()?);
+                (!is_repeated(waiting, command)).then(|| pending(&waiting.order, record.request(waiting)))
+            }
+            Situation::FenceOrdered => {
+                Some(pending(home.fence_order.as_ref()?, crate::model::command::Request::Fence(node.clone())))
+            }
+            Situation::Drill => home.check_no_drill().err(),
+            Situation::PowerCommand => {
+                let intent = &home.open_operation()?.intent;
+                Some(Rejected::AlreadyIntended { action: intent.action.to_string(), token: intent.token })
+            }
+            Situation::Backup => {
+                let backup = record.and_then(InstanceRecord::backing_up)?;
+                Some(in_use(format!("backup {} is in progress; wait for it to finish", backup.id)))
+            }
+            Situation::Maintenance => home.maintenance().map(|_| Rejected::InUse {
+                what: node_key(node),
+                why: format!(
+                    "it is in maintenance; an operator ends that with `hactl node maintenance off {node}`"
+                ),
+            }),
+            Situation::Unverified => self.unverified().map(|_| {
+                in_use(
+                    "the cluster's records may be out of date; an operator checks them with `hactl verify`"
+                        .to_owned(),
+                )
+            }),
+        }
+    }
+}
+
+/// Whether the command repeats the pending order. A repeat is accepted and changes nothing.
+fn is_repeated(waiting: &Evacuation, command: &Command) -> bool {
+    let Evacuation { shutdown, restore, in_place, destination, .. } = waiting;
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command moves an instance")]
+    match command {
+        Command::Evacuate { .. } => shutdown.is_none() && restore.is_none(),
+        Command::Drain { shutdown: requested, .. } => waiting.is_drain() && *shutdown == Some(*requested),
+        Command::Move { to, .. } => destination.as_ref().is_some_and(|it| it.spare() == to.as_ref()),
+        Command::Restore { backup, in_place: requested, .. } => {
+            *restore == Some(*backup) && in_place == requested
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_the_table() {
+        let cell = |rule| match rule {
+            AdmissionRule::Accept => " yes |",
+            AdmissionRule::Wait => " waits |",
+            AdmissionRule::Refuse | AdmissionRule::RefuseFromLevel3 => " **no** |",
+            AdmissionRule::RefuseOwners => " not owners |",
+        };
+        let line =
+            |row: &AdmissionRow| format!("| `{}` |{}\n", row.name, String::from_iter(row.rules.map(cell)));
+        let table = String::from_iter(ROWS.iter().map(line));
+        assert!(
+            include_str!("../../../../../docs/orders.md").contains(&table),
+            "docs/orders.md needs:\n{table}"
+        );
+    }
+}

@@ -1,0 +1,84 @@
+//! The local disk that an instance has left behind in a fenced node, and the order to let it be read. Part of `apply`.
+//!
+//! An offer is the only reason for the cluster to power on a quarantined node. The node gets no volume and no port, and its system does
+//! not start. An offer is refused if only power keeps the node from writing (R3).
+
+use crate::model::command::Rejected;
+use crate::model::plan::Rollback;
+use crate::policy::window::second;
+use crate::state::apply::steps::OperationPermit;
+use crate::state::apply::{Events, node_key, wrong_state};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, OldDisk, Order};
+use core::net::IpAddr;
+use std::fmt;
+use vocabulary::*;
+use vocabulary::{Action, CopyStage, OFFER_PORT};
+
+impl OldDisk {
+    /// What the instance leaves on its node, unless that disk was never filled.
+    pub(crate) fn of(record: &InstanceRecord, rollback: Option<&Rollback>) -> Option<Box<OldDisk>> {
+        record.copy.as_ref().filter(|copy| copy.stage != CopyStage::Whole || copy.percent.is_none())?;
+        let (instance, rollback) = (record.instance.name.clone(), rollback.cloned());
+        Some(Box::new(OldDisk { instance, rollback, offered_to: None }))
+    }
+}
+
+impl fmt::Display for OldDisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let instance = &self.instance;
+        match &self.rollback {
+            None => write!(f, "of {instance}, which lost none of its data"),
+            Some(Rollback::Backup(backup)) => write!(f, "has what {instance} wrote after backup {backup}"),
+            Some(Rollback::Disk(older)) => {
+                write!(f, "has what {instance} wrote after {}", second(older.as_of))
+            }
+        }
+    }
+}
+
+impl NodeRecord {
+    /// The host that may read its old disk.
+    pub fn offered_to(&self) -> Option<IpAddr> {
+        self.old_disk.as_ref()?.offered_to
+    }
+
+    pub(crate) fn end_offer(&mut self) {
+        self.old_disk.iter_mut().for_each(|disk| disk.offered_to = None);
+    }
+}
+
+impl ClusterState {
+    /// Records the offer, and with it the intent to switch the node on (R1).
+    pub(crate) fn offer_disk(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        to: IpAddr,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let record = self.node(node)?;
+        let NodeState::Quarantined { .. } = record.state else {
+            return Err(wrong_state(record, "quarantined"));
+        };
+        self.check_no_plan(node)?;
+        let refusals = [
+            (record.old_disk.is_none(), "no protected local disk was left on it"),
+            (record.must_stay_off(), "it must stay off, because its isolation is not proven"),
+            (record.cloud().is_some(), "a cloud manages it; use the cloud's rescue mode"),
+            (record.node.fencing.is_empty(), "it has no fence device, so it cannot be powered on"),
+            (self.unverified().is_some(), "the cluster's data may be out of date; run `hactl verify`"),
+            (to.is_unspecified() || to.is_multicast(), "give the address of the one host that may read it"),
+        ];
+        if let Some((_, why)) = refusals.into_iter().find(|(is_so, _)| *is_so) {
+            let why = format!("cannot offer its disk: {why}");
+            return Err(Rejected::BadValue { what: node_key(node), why });
+        }
+        let Order { by, reason, .. } = &order;
+        let event = format!(
+            "{by} asked to power on {node} and let {to} read its old disk (NBD, port {OFFER_PORT}): {reason}"
+        );
+        self.begin(events, &Action::PowerOn { node: node.clone() }, OperationPermit::Node { order, event })?;
+        self.node_mut(node)?.old_disk.iter_mut().for_each(|disk| disk.offered_to = Some(to));
+        Ok(())
+    }
+}

@@ -1,0 +1,8 @@
+//! Containers and helpers that know nothing about failover.
+
+pub mod flatten;
+pub(crate) mod pace;
+pub mod records;
+pub mod schedule;
+pub mod text;
+pub(crate) mod values;

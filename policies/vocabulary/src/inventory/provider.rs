@@ -1,0 +1,513 @@
+//! The configuration of providers, which manage volumes, networks and boot sources.
+//!
+//! Why it exists: sealing, display, validation and provisioning share one definition of a provider. What it never does: contact a
+//! provider.
+
+use crate::base::http_url::HttpUrl;
+use crate::base::primitives::*;
+use crate::inventory::agent::{AgentDevice, AgentSwitch};
+use crate::inventory::image::Image;
+use crate::inventory::shared_volume::SharedVolume;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of images, deployments or shared volumes per provider. Bounds the snapshot: 1 MB at 1 kB each.
+const IMAGES_MAX: usize = 1000;
+/// Maximum size of cloud-init user data, in bytes, that clouds accept (Nova's limit is 65,535 in base 64).
+const USER_DATA_MAX: usize = 48 * 1024;
+
+/// A configured back end for storage, network or boot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "ProviderDocument", into = "ProviderDocument")]
+pub struct Provider {
+    pub name: ProviderId,
+    pub kind: ProviderKind,
+}
+
+/// The kinds of back end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProviderKind {
+    /// The emulated rack's storage array, switch and boot service.
+    Rack {
+        /// Base URL, e.g. `http://127.0.0.1:7300`.
+        url: String,
+        /// Bearer token, sealed.
+        token: Sealed,
+    },
+    /// A switch whose configuration is an OVSDB database (Open vSwitch, RFC 7047).
+    Ovsdb {
+        /// `tcp://host:port` or `ssl://host:port`.
+        url: String,
+        /// VLAN of closed ports; nothing else may be in it.
+        park_vlan: u16,
+        /// For `ssl`.
+        tls: Option<OvsdbTls>,
+    },
+    /// A switch whose ports a fence agent enables and disables (`docs/drivers/agent.md`).
+    Agent(AgentSwitch),
+    /// The members' own boot service (`docs/drivers/boot.md`).
+    Boot {
+        /// Where nodes reach it: `http://host:port` of each member.
+        urls: Vec<HttpUrl>,
+        /// What it serves, by name.
+        images: BTreeMap<String, Image>,
+    },
+    /// A site-specific program that is run for each request (`docs/drivers/exec.md`).
+    Exec {
+        /// Its name in each member's directory of programs.
+        program: ProgramName,
+        /// Program-defined settings, passed with each request.
+        settings: BTreeMap<String, String>,
+        /// A secret that is passed to the program, sealed.
+        secret: Option<Sealed>,
+    },
+    /// A storage host on which `ha-storage` runs beside tgt (`docs/drivers/iscsi.md`).
+    Iscsi {
+        /// `https://host:port`; `http` on loopback only.
+        url: String,
+        /// The authority that signed its certificate, PEM; for `https`.
+        ca: Option<String>,
+        /// Bearer token, sealed.
+        token: Sealed,
+    },
+    /// Volumes that every node can reach, and that nobody can revoke (`docs/drivers/shared.md`).
+    Shared { volumes: BTreeMap<VolumeId, SharedVolume> },
+    /// An OpenStack cloud (`docs/openstack.md`).
+    Openstack {
+        /// The Keystone address and the account.
+        cloud: CloudAccess,
+        /// The password or credential secret, sealed.
+        secret: Sealed,
+        /// What it can deploy, by name.
+        deployments: BTreeMap<String, Deployment>,
+        trust: CloudTrust,
+    },
+}
+
+/// Where the operator vouches that a cloud's records are enforced. Cinder and Neutron report their databases, not the storage or
+/// the switch, so isolation that is not listed here is requested but proves nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CloudTrust {
+    /// Cinder back ends (`host@backend`) that end a detached initiator's sessions and refuse its next login.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub volume_backends: BTreeSet<String>,
+    /// Unbinding a Neutron port takes a node with `network_interface = neutron` off the network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub port_unbinding: bool,
+}
+
+impl CloudTrust {
+    pub fn is_empty(&self) -> bool {
+        *self == CloudTrust::default()
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let is_bad = |name: &String| is_long(name) || !name.contains('@') || name.contains('#');
+        if self.volume_backends.len() > LIST_MAX || self.volume_backends.iter().any(is_bad) {
+            return Err(format!(
+                "trust.volume_backends takes up to {LIST_MAX} names of the form host@backend, without #pool; \
+                 `openstack volume service list` shows them"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// What a cloud deploys. In each text `{node}`, `{instance}` and `{epoch}` are filled in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Deployment {
+    /// Ironic's `instance_info`: `image_source`, `boot_iso`, `capabilities`, ...
+    pub instance_info: BTreeMap<String, String>,
+    /// For cloud-init. No place for secrets: it is shown, and stored as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_data: Option<String>,
+}
+
+/// How to connect and log in to a cloud, except for the secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CloudAccess {
+    /// Keystone's address: `https://host:port/v3`, or `http` in a trusted network.
+    pub keystone: String,
+    /// The authority that signed the certificates of all its services, PEM; for `https`.
+    pub ca: Option<String>,
+    /// Which region of its catalog; may be absent if there is only one.
+    pub region: Option<String>,
+    /// Which endpoints of the catalog to use.
+    pub interface: CloudInterface,
+    /// The account to log in with.
+    pub user: CloudUser,
+}
+
+impl CloudAccess {
+    fn check(&self) -> Result<(), String> {
+        let CloudAccess { keystone, ca, region, interface: _, user } = self;
+        let names: Vec<&String> = match user {
+            CloudUser::ApplicationCredential { id } => vec![id],
+            CloudUser::Password { name, domain, project, project_domain } => {
+                vec![name, domain, project, project_domain]
+            }
+        };
+        if names.into_iter().chain(region).any(|text| text.is_empty() || is_long(text)) {
+            return Err(format!("region and each value in user must be 1 to {TEXT_MAX} bytes long"));
+        }
+        check_url("keystone", "https://host:port/v3", keystone, ca.as_ref())
+    }
+}
+
+fn is_long(text: &str) -> bool {
+    text.len() > TEXT_MAX
+}
+
+/// Checks that a CA is given for an HTTPS URL, and none for HTTP.
+fn check_url(key: &str, form: &str, url: &str, ca: Option<&String>) -> Result<(), String> {
+    match (url.split_once("://"), ca) {
+        (Some(("https", _)), Some(_)) | (Some(("http", _)), None) => Ok(()),
+        (Some(("https", _)), None) => Err(format!("{key} is https://, which needs `ca`")),
+        (Some(("http", _)), Some(_)) => {
+            Err(format!("{key} is http://, which uses no `ca`; did you mean https://?"))
+        }
+        (_, _) => Err(format!("{key} must be {form}")),
+    }
+}
+
+/// Which endpoint of a cloud's service to use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CloudInterface {
+    /// For everybody.
+    #[default]
+    Public,
+    /// For services of the cloud.
+    Internal,
+    /// For administrators; few services still have a separate one.
+    Admin,
+}
+
+impl CloudInterface {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
+    fn is_public(&self) -> bool {
+        *self == CloudInterface::Public
+    }
+}
+
+/// The account for logging in to a cloud (Identity API v3). Its secret is the provider's `secret`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "by", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum CloudUser {
+    /// An application credential, whose project and roles were fixed when it was made.
+    ApplicationCredential { id: String },
+    /// A user with a password.
+    Password {
+        /// The user's name.
+        name: String,
+        /// Id of the user's domain.
+        #[serde(default = "default_domain")]
+        domain: String,
+        /// Name of the project to log in to.
+        project: String,
+        /// Id of the project's domain.
+        #[serde(default = "default_domain")]
+        project_domain: String,
+    },
+}
+
+fn default_domain() -> String {
+    "default".to_owned()
+}
+
+/// Mutual TLS settings for an OVSDB server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OvsdbTls {
+    /// The authority that signed the switch's certificate, PEM.
+    pub ca: String,
+    /// Our certificate, PEM.
+    pub certificate: String,
+    /// Its key, PEM, sealed.
+    pub key: Sealed,
+}
+
+/// The serialised form of a provider: one flat table whose `kind` selects the other keys. (Serde cannot reject unknown keys in a
+/// flattened enum.)
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
+enum ProviderDocument {
+    Agent {
+        name: ProviderId,
+        agent: ProgramName,
+        parameters: BTreeMap<String, String>,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        secrets: BTreeMap<String, Sealed>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        vlan: Option<u16>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        tagged: BTreeSet<u16>,
+    },
+    Rack {
+        name: ProviderId,
+        url: String,
+        token: Sealed,
+    },
+    Ovsdb {
+        name: ProviderId,
+        url: String,
+        park_vlan: u16,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        tls: Option<OvsdbTls>,
+    },
+    Boot {
+        name: ProviderId,
+        urls: Vec<HttpUrl>,
+        images: BTreeMap<String, Image>,
+    },
+    Exec {
+        name: ProviderId,
+        program: ProgramName,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        settings: BTreeMap<String, String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        secret: Option<Sealed>,
+    },
+    Iscsi {
+        name: ProviderId,
+        url: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ca: Option<String>,
+        token: Sealed,
+    },
+    Shared {
+        name: ProviderId,
+        volumes: BTreeMap<VolumeId, SharedVolume>,
+    },
+    Openstack {
+        name: ProviderId,
+        keystone: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ca: Option<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        region: Option<String>,
+        #[serde(default, skip_serializing_if = "CloudInterface::is_public")]
+        interface: CloudInterface,
+        user: CloudUser,
+        secret: Sealed,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        deployments: BTreeMap<String, Deployment>,
+        #[serde(default, skip_serializing_if = "CloudTrust::is_empty")]
+        trust: CloudTrust,
+    },
+}
+
+impl ProviderKind {
+    /// The URLs and images of a boot service; `None` for other kinds.
+    pub fn boot_service(&self) -> Option<(&[HttpUrl], &BTreeMap<String, Image>)> {
+        match self {
+            ProviderKind::Boot { urls, images } => Some((urls, images)),
+            ProviderKind::Rack { .. }
+            | ProviderKind::Ovsdb { .. }
+            | ProviderKind::Exec { .. }
+            | ProviderKind::Agent(_)
+            | ProviderKind::Iscsi { .. }
+            | ProviderKind::Shared { .. }
+            | ProviderKind::Openstack { .. } => None,
+        }
+    }
+
+    /// Validates the configuration without contacting the provider. Secrets and certificates are checked where they are used.
+    pub fn check(&self) -> Result<(), String> {
+        match self {
+            ProviderKind::Rack { .. } => Ok(()),
+            ProviderKind::Agent(switch) => switch.check(),
+            ProviderKind::Shared { volumes } if volumes.len() > IMAGES_MAX => {
+                Err(format!("more than {IMAGES_MAX} volumes; describe another provider"))
+            }
+            ProviderKind::Shared { volumes } => volumes.iter().try_for_each(|(name, volume)| {
+                volume.check().map_err(|reason| format!("volume {name}: {reason}"))
+            }),
+            ProviderKind::Boot { urls, images } => {
+                if !(1..=LIST_MAX).contains(&urls.len()) {
+                    return Err(format!("urls must list 1 to {LIST_MAX} members' boot services"));
+                }
+                urls.iter().try_for_each(HttpUrl::check_no_path).map_err(|reason| format!("url {reason}"))?;
+                if images.len() > IMAGES_MAX || images.keys().any(|name| is_long(name)) {
+                    return Err(format!(
+                        "more than {IMAGES_MAX} images, or a name of more than {TEXT_MAX} bytes"
+                    ));
+                }
+                images.iter().try_for_each(|(name, image)| {
+                    image.check().map_err(|reason| format!("image {name}: {reason}"))
+                })
+            }
+            ProviderKind::Exec { settings, .. } => {
+                let mut texts = settings.iter().flat_map(|(key, value)| [key, value]);
+                match settings.len() > LIST_MAX || texts.any(|text| is_long(text)) {
+                    true => {
+                        Err(format!("more than {LIST_MAX} settings, or one has more than {TEXT_MAX} bytes"))
+                    }
+                    false => Ok(()),
+                }
+            }
+            ProviderKind::Iscsi { url, ca, .. } => check_url("url", "https://host:port", url, ca.as_ref()),
+            ProviderKind::Openstack { cloud, deployments, trust, .. } => {
+                let pairs = deployments.values().flat_map(|it| &it.instance_info);
+                let mut texts = pairs.flat_map(|(key, value)| [key, value]).chain(deployments.keys());
+                if deployments.len() > IMAGES_MAX || texts.any(|text| is_long(text)) {
+                    return Err(format!(
+                        "more than {IMAGES_MAX} deployments, or one has a value of more than {TEXT_MAX} bytes"
+                    ));
+                }
+                let mut data = deployments.values().filter_map(|it| it.user_data.as_ref());
+                if data.any(|text| text.len() > USER_DATA_MAX) {
+                    return Err(format!("user_data has more than {USER_DATA_MAX} bytes"));
+                }
+                trust.check()?;
+                cloud.check()
+            }
+            ProviderKind::Ovsdb { park_vlan, .. } if !(1..=4094).contains(park_vlan) => {
+                Err("park_vlan is out of range (1 to 4094)".to_owned())
+            }
+            ProviderKind::Ovsdb { url, tls, .. } => Err(match (url.split_once("://"), tls) {
+                (Some(("tcp", _)), None) | (Some(("ssl", _)), Some(_)) => return Ok(()),
+                (Some(("tcp", _)), Some(_)) => "url is tcp://, which uses no `tls`; did you mean ssl://?",
+                (Some(("ssl", _)), None) => "url is ssl://, which needs `tls` (ca, certificate, key)",
+                (_, _) => "url must be tcp://host:port or ssl://host:port",
+            }
+            .to_owned()),
+        }
+    }
+
+    /// Its fence agent, which has secrets of its own.
+    pub fn agent(&self) -> Option<&AgentDevice> {
+        if let ProviderKind::Agent(switch) = self { Some(&switch.device) } else { None }
+    }
+
+    /// Its volumes, if every node can reach them. A failover then has nothing to revoke or attach.
+    pub fn shared_volumes(&self) -> Option<&BTreeMap<VolumeId, SharedVolume>> {
+        if let ProviderKind::Shared { volumes } = self { Some(volumes) } else { None }
+    }
+
+    /// True if a holder can find its volumes.
+    pub fn can_be_mounted(&self) -> bool {
+        matches!(self, ProviderKind::Shared { .. } | ProviderKind::Iscsi { .. })
+    }
+
+    /// True if it can create volumes, and restore them from snapshots.
+    pub fn manages_volumes(&self) -> bool {
+        matches!(self, ProviderKind::Iscsi { .. } | ProviderKind::Openstack { .. })
+    }
+
+    pub fn secret(&self) -> Option<&Sealed> {
+        match self {
+            ProviderKind::Rack { token, .. } => Some(token),
+            ProviderKind::Ovsdb { tls, .. } => tls.as_ref().map(|tls| &tls.key),
+            ProviderKind::Boot { .. } | ProviderKind::Agent(_) | ProviderKind::Shared { .. } => None,
+            ProviderKind::Exec { secret, .. } => secret.as_ref(),
+            ProviderKind::Iscsi { token, .. } => Some(token),
+            ProviderKind::Openstack { secret, .. } => Some(secret),
+        }
+    }
+
+    pub fn secret_mut(&mut self) -> Option<&mut Sealed> {
+        match self {
+            ProviderKind::Rack { token, .. } => Some(token),
+            ProviderKind::Ovsdb { tls, .. } => tls.as_mut().map(|tls| &mut tls.key),
+            ProviderKind::Boot { .. } | ProviderKind::Agent(_) | ProviderKind::Shared { .. } => None,
+            ProviderKind::Exec { secret, .. } => secret.as_mut(),
+            ProviderKind::Iscsi { token, .. } => Some(token),
+            ProviderKind::Openstack { secret, .. } => Some(secret),
+        }
+    }
+}
+
+impl From<ProviderDocument> for Provider {
+    fn from(document: ProviderDocument) -> Self {
+        match document {
+            ProviderDocument::Agent { name, agent, parameters, secrets, vlan, tagged } => {
+                let device = AgentDevice { agent, parameters, secrets };
+                Provider { name, kind: ProviderKind::Agent(AgentSwitch { device, vlan, tagged }) }
+            }
+            ProviderDocument::Shared { name, volumes } => {
+                Provider { name, kind: ProviderKind::Shared { volumes } }
+            }
+            ProviderDocument::Rack { name, url, token } => {
+                Provider { name, kind: ProviderKind::Rack { url, token } }
+            }
+            ProviderDocument::Ovsdb { name, url, park_vlan, tls } => {
+                Provider { name, kind: ProviderKind::Ovsdb { url, park_vlan, tls } }
+            }
+            ProviderDocument::Boot { name, urls, images } => {
+                Provider { name, kind: ProviderKind::Boot { urls, images } }
+            }
+            ProviderDocument::Exec { name, program, settings, secret } => {
+                Provider { name, kind: ProviderKind::Exec { program, settings, secret } }
+            }
+            ProviderDocument::Iscsi { name, url, ca, token } => {
+                Provider { name, kind: ProviderKind::Iscsi { url, ca, token } }
+            }
+            ProviderDocument::Openstack {
+                name,
+                keystone,
+                ca,
+                region,
+                interface,
+                user,
+                secret,
+                deployments,
+                trust,
+            } => {
+                let cloud = CloudAccess { keystone, ca, region, interface, user };
+                Provider { name, kind: ProviderKind::Openstack { cloud, secret, deployments, trust } }
+            }
+        }
+    }
+}
+
+impl From<Provider> for ProviderDocument {
+    fn from(Provider { name, kind }: Provider) -> Self {
+        match kind {
+            ProviderKind::Agent(AgentSwitch { device, vlan, tagged }) => {
+                let AgentDevice { agent, parameters, secrets } = device;
+                ProviderDocument::Agent { name, agent, parameters, secrets, vlan, tagged }
+            }
+            ProviderKind::Shared { volumes } => ProviderDocument::Shared { name, volumes },
+            ProviderKind::Rack { url, token } => ProviderDocument::Rack { name, url, token },
+            ProviderKind::Ovsdb { url, park_vlan, tls } => {
+                ProviderDocument::Ovsdb { name, url, park_vlan, tls }
+            }
+            ProviderKind::Boot { urls, images } => ProviderDocument::Boot { name, urls, images },
+            ProviderKind::Exec { program, settings, secret } => {
+                ProviderDocument::Exec { name, program, settings, secret }
+            }
+            ProviderKind::Iscsi { url, ca, token } => ProviderDocument::Iscsi { name, url, ca, token },
+            ProviderKind::Openstack { cloud, secret, deployments, trust } => {
+                let CloudAccess { keystone, ca, region, interface, user } = cloud;
+                ProviderDocument::Openstack {
+                    name,
+                    keystone,
+                    ca,
+                    region,
+                    interface,
+                    user,
+                    secret,
+                    deployments,
+                    trust,
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_provider_is_a_flat_table_and_unknown_keys_are_refused() {
+        let text = "name = \"r\"\nkind = \"rack\"\nurl = \"http://127.0.0.1:1\"\ntoken = \"t\"\n";
+        let provider: Provider = toml::from_str(text).unwrap();
+        assert_eq!(provider.name.as_str(), "r");
+        assert_eq!(toml::from_str::<Provider>(&toml::to_string(&provider).unwrap()), Ok(provider));
+        assert!(toml::from_str::<Provider>(&format!("{text}urll = 1\n")).is_err());
+    }
+}

@@ -1,0 +1,419 @@
+//! What a held instance consists of: addresses, mounts, systemd units and a check (`docs/services.md`).
+//!
+//! A holder passes these values to `ip`, `mount` and `systemctl` as root, so each is validated when it is parsed. Documents name
+//! units, never commands.
+
+use crate::base::http_url::HttpUrl;
+use crate::base::primitives::{LIST_MAX, VolumeId};
+use core::net::IpAddr;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::num::{NonZeroU8, NonZeroU16};
+use std::str::FromStr;
+
+/// Declares a string type whose values have passed `$check`.
+macro_rules! checked_text {
+    ($(#[$doc:meta])* $type:ident, $check:expr) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+        #[serde(try_from = "String")]
+        pub struct $type(String);
+
+        impl $type {
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+        }
+        impl TryFrom<String> for $type {
+            type Error = String;
+            fn try_from(text: String) -> Result<Self, String> {
+                let check: fn(&str) -> Result<(), &'static str> = $check;
+                check(&text).map_err(|why| $crate::inventory::service::invalid(&text, why))?;
+                Ok($type(text))
+            }
+        }
+        impl std::str::FromStr for $type {
+            type Err = String;
+            fn from_str(text: &str) -> Result<Self, String> {
+                text.to_owned().try_into()
+            }
+        }
+        impl std::fmt::Display for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(&self.0)
+            }
+        }
+    };
+}
+pub(crate) use checked_text;
+
+pub(crate) fn invalid(text: &str, reason: &str) -> String {
+    format!("{:?} {reason}", text.chars().take(80).collect::<String>())
+}
+
+/// Whether the text is 1 to `max` ASCII letters, digits and `symbols`, and cannot be mistaken for an option.
+pub(crate) fn is_plain(text: &str, symbols: &str, max: usize) -> bool {
+    (1..=max).contains(&text.len())
+        && !text.starts_with('-')
+        && text.chars().all(|it| it.is_ascii_alphanumeric() || symbols.contains(it))
+}
+
+checked_text!(
+    /// A systemd service or target, with its suffix. Sockets, timers and paths are included because they start services.
+    UnitName,
+    |text| {
+        let (name, kind) = text.rsplit_once('.').unwrap_or_default();
+        // systemd.unit(5) has the characters and the length.
+        let is_unit = is_plain(text, ":-_.\\@", 255) && !name.is_empty() && !name.starts_with('@');
+        match is_unit && ["service", "target", "socket", "timer", "path"].contains(&kind) {
+            true if name.ends_with('@') => Err("is a template; name an instance, as in postgresql@15-main.service"),
+            true => Ok(()),
+            false => Err("is not a systemd unit; write its whole name, as in nginx.service"),
+        }
+    }
+);
+
+checked_text!(
+    /// A network interface, or a key of a node's `links`. Linux allows 15 bytes (IFNAMSIZ).
+    LinkName,
+    |text| match is_plain(text, "-_.", 15) && !text.starts_with('.') {
+        true => Ok(()),
+        false => Err("is not an interface name; use 1 to 15 letters, digits, '-', '_' or '.'"),
+    }
+);
+
+checked_text!(
+    /// An absolute path without `.`, `..` or empty parts.
+    MountPath,
+    |text| {
+        let is_part = |part: &str| !["", ".", ".."].contains(&part);
+        match is_plain(text, "/-_.@+", 200) && text.strip_prefix('/').is_some_and(|it| it.split('/').all(is_part)) {
+            true => Ok(()),
+            false => Err(
+                "is not a mount point; write an absolute path of letters, digits and -_.@+ without a final slash, as in /srv/data",
+            ),
+        }
+    }
+);
+
+impl MountPath {
+    /// True if it is `other`, or lies below it.
+    pub fn is_within(&self, other: &MountPath) -> bool {
+        self.0.strip_prefix(&other.0).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
+checked_text!(
+    /// The type of a file system, as `mount -t` takes it.
+    FileSystem,
+    |text| match ["ext2", "ext3", "ext4", "xfs", "btrfs", "nfs", "nfs4"].contains(&text) {
+        true => Ok(()),
+        false => Err("is not a supported file system; use ext2, ext3, ext4, xfs, btrfs, nfs or nfs4"),
+    }
+);
+
+checked_text!(
+    /// Comma-separated file system options. Rejects options that change what mount(8) or systemd does, and those that would let the
+    /// volume's content grant root.
+    MountOptions,
+    |text| {
+        let others = "bind rbind move remount loop offset helper uhelper suid dev defaults bg nofail comment";
+        let is_refused = |option: &str| {
+            let name = option.split('=').next().unwrap_or_default();
+            name.is_empty() || name.to_ascii_lowercase().starts_with("x-") || others.split(' ').any(|it| it == name)
+        };
+        match is_plain(text, ",=-_.:/@", 255) {
+            true if text.split(',').any(is_refused) => {
+                Err("has an option that is not allowed; give only options of the file system, as in noatime,discard")
+            }
+            true => Ok(()),
+            false => Err("is not a list of mount options; write them as in noatime,discard"),
+        }
+    }
+);
+
+/// An address with the length of its network's prefix: `192.0.2.50/24`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Cidr {
+    pub ip: IpAddr,
+    pub prefix: u8,
+}
+
+impl Cidr {
+    /// True if `other` is in the same network.
+    pub fn contains(&self, other: IpAddr) -> bool {
+        let common = match (self.ip, other) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => return false,
+        };
+        common >= u32::from(self.prefix)
+    }
+}
+
+impl FromStr for Cidr {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text.split_once('/').and_then(|(ip, prefix)| ip.parse().ok().zip(prefix.parse().ok()));
+        let fits = |(ip, prefix): &(IpAddr, u8)| (1..=if ip.is_ipv4() { 32 } else { 128 }).contains(prefix);
+        let reason = "is not an address with a prefix length, as in 192.0.2.50/24 or 2001:db8::50/64";
+        let (ip, prefix) = parts.filter(fits).ok_or_else(|| invalid(text, reason))?;
+        let is_special = match ip {
+            IpAddr::V4(ip) => ip.is_broadcast(),
+            IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.to_ipv4_mapped().is_some(),
+        };
+        if is_special || ip.is_unspecified() || ip.is_multicast() || ip.is_loopback() {
+            return Err(invalid(text, "cannot move between servers; use a unicast address of your network"));
+        }
+        Ok(Cidr { ip, prefix })
+    }
+}
+
+impl TryFrom<String> for Cidr {
+    type Error = String;
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Cidr> for String {
+    fn from(cidr: Cidr) -> String {
+        cidr.to_string()
+    }
+}
+
+impl fmt::Display for Cidr {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.ip, self.prefix)
+    }
+}
+
+/// An IP address that moves with its instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Address {
+    pub address: Cidr,
+    /// A key of the node's `links`, or else an interface name. Absent: the interface that has an address in the same network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<LinkName>,
+    /// The address goes on this tagged VLAN of `link`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<u16>,
+    /// The router for packets from this address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<IpAddr>,
+}
+
+impl Address {
+    /// Checks that the keys are consistent.
+    pub fn check(&self) -> Result<(), String> {
+        let Address { address, link, vlan, gateway } = self;
+        let is_reachable = |gateway: IpAddr| match gateway {
+            IpAddr::V6(it) if it.is_unicast_link_local() => address.ip.is_ipv6(),
+            IpAddr::V4(_) | IpAddr::V6(_) => address.contains(gateway) && gateway != address.ip,
+        };
+        match (vlan, gateway) {
+            (Some(vlan), _) if !(1..=4094).contains(vlan) => {
+                Err(format!("vlan {vlan} is out of range (1 to 4094)"))
+            }
+            (Some(_), _) if link.is_none() => {
+                Err("`vlan` needs `link`, the interface that carries it".to_owned())
+            }
+            (_, Some(gateway)) if !is_reachable(*gateway) => {
+                Err(format!("gateway {gateway} must be another address in the same network"))
+            }
+            (_, _) => Ok(()),
+        }
+        .map_err(|reason| format!("address {address}: {reason}"))
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.address)?;
+        self.link.iter().try_for_each(|link| write!(f, " on {link}"))?;
+        self.vlan.iter().try_for_each(|vlan| write!(f, " vlan {vlan}"))?;
+        self.gateway.iter().try_for_each(|gateway| write!(f, " via {gateway}"))
+    }
+}
+
+/// A file system on one of the instance's volumes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Mount {
+    pub volume: VolumeId,
+    pub path: MountPath,
+    /// Absent: whatever the volume has.
+    #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
+    pub file_system: Option<FileSystem>,
+    /// Absent: the file system fills the volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<NonZeroU8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub options: Option<MountOptions>,
+}
+
+impl fmt::Display for Mount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.volume)?;
+        self.partition.iter().try_for_each(|number| write!(f, " partition {number}"))?;
+        write!(f, " at {}", self.path)?;
+        self.file_system.iter().try_for_each(|kind| write!(f, " type {kind}"))?;
+        self.options.iter().try_for_each(|options| write!(f, " ({options})"))
+    }
+}
+
+/// How the holder checks that the service is responding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "CheckDocument", into = "CheckDocument")]
+pub enum ServiceCheck {
+    /// This one-shot unit succeeds.
+    Unit(UnitName),
+    /// This port accepts a connection, at the instance's first address or else at 127.0.0.1.
+    Tcp(NonZeroU16),
+    /// PostgreSQL accepts clients at this port of the same address, as `pg_isready` would say.
+    Postgresql(NonZeroU16),
+    /// A GET is answered with a status below 400.
+    Http(HttpUrl),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+#[serde(
+    expecting = "write a one-shot unit's name, { tcp = PORT }, { postgresql = PORT } or { http = \"URL\" }"
+)]
+enum CheckDocument {
+    Unit(String),
+    Tcp { tcp: NonZeroU16 },
+    Postgresql { postgresql: NonZeroU16 },
+    Http { http: String },
+}
+
+impl TryFrom<CheckDocument> for ServiceCheck {
+    type Error = String;
+    fn try_from(document: CheckDocument) -> Result<Self, String> {
+        match document {
+            CheckDocument::Unit(unit) => unit.try_into().map(ServiceCheck::Unit),
+            CheckDocument::Tcp { tcp } => Ok(ServiceCheck::Tcp(tcp)),
+            CheckDocument::Postgresql { postgresql } => Ok(ServiceCheck::Postgresql(postgresql)),
+            CheckDocument::Http { http } => {
+                HttpUrl::try_from(http).map(ServiceCheck::Http).map_err(|error| error.to_string())
+            }
+        }
+    }
+}
+
+impl From<ServiceCheck> for CheckDocument {
+    fn from(check: ServiceCheck) -> Self {
+        match check {
+            ServiceCheck::Unit(unit) => CheckDocument::Unit(unit.0),
+            ServiceCheck::Tcp(tcp) => CheckDocument::Tcp { tcp },
+            ServiceCheck::Postgresql(postgresql) => CheckDocument::Postgresql { postgresql },
+            ServiceCheck::Http(url) => CheckDocument::Http { http: url.into() },
+        }
+    }
+}
+
+impl fmt::Display for ServiceCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ServiceCheck::Unit(unit) => write!(f, "{unit}"),
+            ServiceCheck::Tcp(port) => write!(f, "TCP port {port}"),
+            ServiceCheck::Postgresql(port) => write!(f, "PostgreSQL on port {port}"),
+            ServiceCheck::Http(url) => write!(f, "GET {url}"),
+        }
+    }
+}
+
+/// Checks that these parts form a valid service.
+pub fn check_service(addresses: &[Address], mounts: &[Mount], units: &[UnitName]) -> Result<(), String> {
+    if [addresses.len(), mounts.len(), units.len()].into_iter().any(|length| length > LIST_MAX) {
+        return Err(format!("a list has more than {LIST_MAX} items"));
+    }
+    addresses.iter().try_for_each(Address::check)?;
+    if let Some((_, later)) = first_pair(addresses, |a, b| a.address.ip == b.address.ip) {
+        return Err(format!("address {} is listed twice", later.address.ip));
+    }
+    if let Some((earlier, later)) = first_pair(mounts, |a, b| a.path.is_within(&b.path)) {
+        return Err(format!(
+            "the mount at {} would hide the one at {}; list the outer one first",
+            later.path, earlier.path
+        ));
+    }
+    let overlap = |a: &Mount, b: &Mount| {
+        a.volume == b.volume && a.partition.zip(b.partition).is_none_or(|(a, b)| a == b)
+    };
+    if let Some((_, later)) = first_pair(mounts, overlap) {
+        return Err(format!("volume {} is mounted twice", later.volume));
+    }
+    first_pair(units, |a, b| a == b).map_or(Ok(()), |(_, unit)| Err(format!("unit {unit} is listed twice")))
+}
+
+/// Returns the first pair of an earlier and a later item for which `conflict` holds.
+fn first_pair<T>(items: &[T], conflict: impl Fn(&T, &T) -> bool) -> Option<(&T, &T)> {
+    let mut pairs =
+        items.iter().enumerate().flat_map(|(at, a)| items.iter().skip(at + 1).map(move |b| (a, b)));
+    pairs.find(|(a, b)| conflict(a, b))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_that_a_program_could_misread_are_refused() {
+        for good in ["postgresql@15-main.service", "a.target", "systemd-fsck@dev-a\\x2db.service"] {
+            assert_eq!(good.parse::<UnitName>().unwrap().as_str(), good);
+        }
+        for bad in
+            ["", "nginx", "-x.service", "a b.service", "../a.service", "a@.service", "a.mount", "a*.service"]
+        {
+            assert!(bad.parse::<UnitName>().is_err(), "{bad}");
+        }
+        for bad in ["", "/", "srv", "/srv/", "/srv//a", "/srv/../etc", "/a b", "/a\nb", "/a%n"] {
+            assert!(bad.parse::<MountPath>().is_err(), "{bad}");
+        }
+        "noatime,vers=4.2".parse::<MountOptions>().unwrap();
+        for bad in ["bind", "ro,suid", "X-mount.mkdir", "x-systemd.makefs", "a,,b", "-o", "helper=a"] {
+            assert!(bad.parse::<MountOptions>().is_err(), "{bad}");
+        }
+        for bad in ["192.0.2.5", "192.0.2.5/33", "192.0.2.5/0", "127.0.0.1/8", "ff02::1/64", "fe80::1/64"] {
+            assert!(bad.parse::<Cidr>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_check_is_written_as_it_was_read() {
+        for text in [
+            r#""a-check.service""#,
+            r#"{"tcp":5432}"#,
+            r#"{"postgresql":5432}"#,
+            r#"{"http":"http://192.0.2.5:80/health"}"#,
+        ] {
+            let check: ServiceCheck = serde_json::from_str(text).unwrap();
+            assert_eq!(serde_json::to_string(&check).unwrap(), text);
+        }
+        for bad in [r#"{"tcp":0}"#, r#"{"tcp":1,"http":"http://a/"}"#, "5432", r#""pg_isready -q""#] {
+            assert!(serde_json::from_str::<ServiceCheck>(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_gateway_is_in_the_network_and_a_vlan_has_a_link() {
+        let check = |text: &str| toml::from_str::<Address>(text).unwrap().check();
+        check("address = '192.0.2.5/24'\ngateway = '192.0.2.1'").unwrap();
+        check("address = '2001:db8::5/64'\ngateway = 'fe80::1'\nlink = 'lan'\nvlan = 7").unwrap();
+        for more in ["gateway = '192.0.3.1'", "gateway = '192.0.2.5'", "gateway = 'fe80::1'", "vlan = 7"] {
+            assert!(check(&format!("address = '192.0.2.5/24'\n{more}")).is_err(), "{more}");
+        }
+    }
+
+    #[test]
+    fn no_mount_hides_another() {
+        let mount = |volume, path| toml::from_str(&format!("volume = '{volume}'\npath = '{path}'")).unwrap();
+        check_service(&[], &[mount("a", "/srv"), mount("b", "/srv/b"), mount("c", "/srv2")], &[]).unwrap();
+        assert!(check_service(&[], &[mount("b", "/srv/b"), mount("a", "/srv")], &[]).is_err());
+        assert!(check_service(&[], &[mount("a", "/a"), mount("a", "/b")], &[]).is_err());
+    }
+}

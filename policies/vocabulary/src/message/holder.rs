@@ -1,0 +1,289 @@
+//! Messages between a node's holder (`ha-agent hold`) and the leader.
+//!
+//! The holder polls, and the response is a function of the committed state, so an order is never lost and may be repeated. Unknown
+//! fields are ignored, because agents and members are upgraded in any order.
+
+use crate::base::primitives::*;
+use crate::inventory::Volume;
+use crate::inventory::service::{Address, Mount, ServiceCheck, UnitName};
+use crate::inventory::shared_volume::SharedVolume;
+use crate::message::disk::VolumeLogin;
+use core::net::IpAddr;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// Maximum time that a member keeps a poll open. If lower, there are more requests. If higher, a silent holder is noticed later.
+pub const HOLDER_POLL: Millis = Millis(2_000);
+/// Maximum number of instances for which one spare is checked. Bounds the order, the report and the node's record.
+pub const PREPARED_MAX: usize = 200;
+/// Maximum number of missing prerequisites reported per instance.
+pub const LACKS_MAX: usize = 8;
+/// Longest sentence in a report, in characters.
+pub const SENTENCE_MAX: usize = 300;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a request lives for one exchange, and nearly all are polls")]
+pub enum HolderRequest {
+    /// The response is a [`HolderResponse`].
+    Poll {
+        report: HolderReport,
+        /// The [`HolderResponse::tag`] of the holder's current order. The member waits up to [`HOLDER_POLL`] for a different one.
+        known: Option<String>,
+    },
+    /// Requests the location of a [`VolumeSource::Provider`]. The response is a [`LoginResponse`].
+    Login(Volume),
+}
+
+pub type LoginResponse = Result<VolumeLogin, String>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderResponse {
+    /// The log index of the state that the order was read from.
+    pub index: LogIndex,
+    /// Changes whenever the order changes.
+    pub tag: String,
+    /// `None` if the order is still the one that the request named in `known`.
+    pub order: Option<HolderOrder>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HolderOrder {
+    /// Run this assignment and nothing else.
+    Hold(Box<ServiceAssignment>),
+    /// Release everything.
+    Release {
+        /// Set in a planned move.
+        handover: Option<Box<Handover>>,
+        /// Services that the node may be assigned later. The holder reports what is missing for each.
+        prepare: Vec<Service>,
+    },
+    /// Keep what is there, and start nothing.
+    Wait { why: String },
+}
+
+impl HolderOrder {
+    /// The value of [`HolderStatus::released`] once this order has been carried out.
+    pub fn token(&self) -> Option<LogIndex> {
+        match self {
+            HolderOrder::Release { handover, .. } => handover.as_ref().map(|it| it.token),
+            HolderOrder::Hold(_) | HolderOrder::Wait { .. } => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceAssignment {
+    pub epoch: Epoch,
+    pub service: Service,
+    /// `None` in maintenance: the service is started once, and then neither repaired nor restarted.
+    pub supervision: Option<Supervision>,
+}
+
+/// A release whose confirmation lets another node take over the service. The holder confirms it only when it finds no trace of the
+/// service on its node, even if it has no record of setting it up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The step that waits for the report. Comes back as [`HolderStatus::released`].
+    pub token: LogIndex,
+    pub epoch: Epoch,
+    pub service: Service,
+}
+
+/// The policy's limits for a service that fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Supervision {
+    pub restarts_max: u32,
+    pub restarts_within: Millis,
+    /// How long it may be [`ServiceState::Starting`].
+    pub start_max: Millis,
+}
+
+/// An instance's service, resolved for one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    pub instance: InstanceId,
+    /// Outer mount points first.
+    pub mounts: Vec<ServiceMount>,
+    /// Each `link` is an interface of this node.
+    pub addresses: Vec<Address>,
+    /// Started in this order, and stopped in reverse.
+    pub units: Vec<UnitName>,
+    pub check: Option<ServiceCheck>,
+    /// The owners reported by the current node. A spare's must match.
+    pub owners: Owners,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceMount {
+    pub mount: Mount,
+    pub provider: ProviderId,
+    pub source: VolumeSource,
+}
+
+impl ServiceMount {
+    pub fn volume(&self) -> Volume {
+        Volume { provider: self.provider.clone(), volume: self.mount.volume.clone() }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeSource {
+    Shared(SharedVolume),
+    /// Ask with [`HolderRequest::Login`]. The storage admits only the node that has the instance.
+    Provider,
+}
+
+/// The users and groups that run a service or own its files, with their ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Owners {
+    pub users: BTreeMap<String, u32>,
+    pub groups: BTreeMap<String, u32>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderReport {
+    pub boot: BootId,
+    /// Grows within one boot, also across restarts of the holder.
+    pub sequence: u64,
+    /// The [`HolderResponse::index`] of the newest response that the holder has accepted; 0 before the first. The holder acquires
+    /// nothing beyond `status` and that response's order. A leader ignores reports from before its leadership, which also rejects
+    /// replayed ones.
+    pub seen: LogIndex,
+    pub status: HolderStatus,
+}
+
+/// A holder's status. Every change is written to the log, so it contains no times or counters that change on their own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HolderStatus {
+    /// `None` only if the node has no unit, address, mount or connection of any instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holding: Option<Holding>,
+    /// The token of the current [`Handover`], once it is complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub released: Option<LogIndex>,
+    /// Each prepared instance that has been checked.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub prepared: BTreeMap<InstanceId, SpareReadiness>,
+}
+
+/// The result of a spare's advance check for one instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SpareReadiness {
+    /// The reasons why it could not take over the instance, one sentence each, with the remedy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<String>,
+}
+
+/// The parts of an instance that are set up on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holding {
+    pub instance: InstanceId,
+    pub epoch: Epoch,
+    /// The volumes that the node has, is acquiring, or failed to release.
+    pub volumes: BTreeSet<Volume>,
+    pub addresses: BTreeSet<IpAddr>,
+    /// The last milestone reached in this epoch.
+    pub reached: Option<Milestone>,
+    pub state: ServiceState,
+    #[serde(default)]
+    pub owners: Owners,
+    /// Conditions that are harmless now but will cause problems in a failover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// The steps of a take-over, in their order. One with nothing to do is reached at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Milestone {
+    Mounted,
+    AddressesAdded,
+    UnitsStarted,
+    CheckPassed,
+}
+
+impl Milestone {
+    pub const ALL: [Milestone; 4] =
+        [Milestone::Mounted, Milestone::AddressesAdded, Milestone::UnitsStarted, Milestone::CheckPassed];
+}
+
+impl fmt::Display for Milestone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Milestone::Mounted => "volumes mounted",
+            Milestone::AddressesAdded => "addresses added",
+            Milestone::UnitsStarted => "units started",
+            Milestone::CheckPassed => "check passed",
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "state")]
+pub enum ServiceState {
+    /// The service has not responded yet. `trouble` is why the last attempt at the current step failed.
+    Starting { trouble: Option<String> },
+    /// All units are active, and the check passes.
+    Running,
+    /// It has failed, and is being restarted or repaired in place.
+    Restarting { why: String },
+    /// The holder has stopped restarting it, or is not allowed to. It keeps the mounts and addresses and continues to monitor it.
+    Failed { why: String },
+    /// It is being released. `trouble`: why that has not worked so far.
+    Stopping { trouble: Option<String> },
+}
+
+impl ServiceState {
+    /// The holder's description of the problem, if any.
+    pub fn trouble(&self) -> Option<&str> {
+        match self {
+            ServiceState::Starting { trouble } | ServiceState::Stopping { trouble } => trouble.as_deref(),
+            ServiceState::Restarting { why } | ServiceState::Failed { why } => Some(why),
+            ServiceState::Running => None,
+        }
+    }
+
+    pub fn name(&self) -> &'static str {
+        match self {
+            ServiceState::Starting { .. } => "starting",
+            ServiceState::Running => "running",
+            ServiceState::Restarting { .. } => "restarting",
+            ServiceState::Failed { .. } => "failed",
+            ServiceState::Stopping { .. } => "stopping",
+        }
+    }
+}
+
+impl fmt::Display for ServiceState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())?;
+        self.trouble().map_or(Ok(()), |trouble| write!(f, ": {trouble}"))
+    }
+}
+
+impl HolderStatus {
+    /// Checks that the status is small enough for the log. A holder truncates its sentences and lists to these limits.
+    pub fn check(&self) -> Result<(), String> {
+        let holding = self.holding.iter();
+        let lists = self.prepared.values().map(|it| &it.lacks).chain(holding.clone().map(|it| &it.warnings));
+        let names = holding.clone().flat_map(|it| it.owners.users.keys().chain(it.owners.groups.keys()));
+        let sentences = lists.clone().flatten().chain(names).map(String::as_str);
+        let mut sentences = sentences.chain(holding.clone().filter_map(|it| it.state.trouble()));
+        // During a configuration change, a node may have both the old and the new parts.
+        let mut counts = holding.flat_map(|it| {
+            [it.volumes.len(), it.addresses.len(), it.owners.users.len(), it.owners.groups.len()]
+        });
+        let is_too_large = self.prepared.len() > PREPARED_MAX
+            || lists.clone().any(|list| list.len() > LACKS_MAX)
+            || counts.any(|count| count > 2 * LIST_MAX)
+            || sentences.any(|text| text.chars().count() > SENTENCE_MAX);
+        if is_too_large { Err("the holder's report is too large".to_owned()) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,8 @@
+//! What members, agents and devices report to each other.
+
+pub(crate) mod booting;
+pub(crate) mod check;
+pub(crate) mod disk;
+pub(crate) mod fence_check;
+pub(crate) mod holder;
+pub(crate) mod initiators;

@@ -1,0 +1,192 @@
+//! The links to other members, and the record of their stores and levels.
+//!
+//! Why it exists: openraft requests a new client for every vote and read, and these must share connections. Also, a member whose
+//! directory was wiped must not return under its old id: its certificate is valid, but its vote is lost.
+//! What it never does: decide who is a member.
+
+use crate::base::config::Timing;
+use crate::base::environment::Dialer;
+use crate::base::frame::{Frame, FrameKind, Purpose};
+use crate::net::link::{LinkConfig, PeerLink};
+use crate::safety::rollback::RollbackDetector;
+use crate::storage::disk::{DiskError, RaftDisk};
+use crate::storage::identity::StoreIdentity;
+use crate::storage::machine::SharedState;
+use parking_lot::Mutex;
+use policies::{Level, MemberId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Timeout of one call of a snapshot transfer. The last call returns only when the state is on disk.
+pub(crate) const SNAPSHOT_CALL_LIMIT: Duration = Duration::from_secs(10);
+
+/// Why a peer is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerRejected {
+    #[error(
+        "{member} has a different store ({found:016x}, expected {known:016x}): it lost its data and \
+         could vote twice; run `hactl member remove {member}` and join it again under a new id"
+    )]
+    OtherStore { member: MemberId, known: u64, found: u64 },
+    #[error(
+        "{member} supports cluster level {supports}, but the cluster is at level {level}; upgrade ha-supervisord on {member}"
+    )]
+    TooOld { member: MemberId, supports: Level, level: Level },
+    #[error("cannot record the store id of {member}")]
+    Disk {
+        member: MemberId,
+        #[source]
+        source: DiskError,
+    },
+}
+
+/// The store id that each member had at first contact. Persisted forever, because ids are never reused.
+#[derive(Debug)]
+pub(crate) struct PeerRegistry {
+    disk: Arc<RaftDisk>,
+    /// Locked while it is written, so that an older list never follows a newer one to disk.
+    known: tokio::sync::Mutex<BTreeMap<u64, u64>>,
+    /// The level that each member supported at its last handshake. Not persisted, because its version may change before our next start.
+    levels: Mutex<BTreeMap<MemberId, Level>>,
+    /// The highest level that we announce.
+    pub(crate) ours: Level,
+    pub(crate) detector: RollbackDetector,
+    state: SharedState,
+}
+
+impl PeerRegistry {
+    pub(crate) fn open(
+        disk: Arc<RaftDisk>,
+        state: SharedState,
+        ours: Level,
+        detector: RollbackDetector,
+    ) -> Result<PeerRegistry, DiskError> {
+        let known = tokio::sync::Mutex::new(disk.peer_stores()?);
+        Ok(PeerRegistry { disk, known, levels: Mutex::default(), ours, detector, state })
+    }
+
+    pub(crate) fn cluster_level(&self) -> Level {
+        self.state.read().level
+    }
+
+    pub(crate) fn supports(&self, member: MemberId) -> Option<Level> {
+        self.levels.lock().get(&member).copied()
+    }
+
+    /// Checks `store` against the recorded store id of `member`, or records it on first contact. Rejects a peer that does not support
+    /// the cluster level.
+    pub(crate) async fn admit(
+        &self,
+        member: MemberId,
+        store: u64,
+        announced: u32,
+    ) -> Result<(), PeerRejected> {
+        let supports = Level::shared_with(announced).min(self.ours);
+        self.levels.lock().insert(member, supports);
+        let level = self.cluster_level();
+        if supports < level {
+            return Err(PeerRejected::TooOld { member, supports, level });
+        }
+        let mut known = self.known.lock().await;
+        match known.get(&member.0) {
+            Some(&same) if same == store => Ok(()),
+            Some(&known) => Err(PeerRejected::OtherStore { member, known, found: store }),
+            None => {
+                known.insert(member.0, store);
+                let failed = |source| PeerRejected::Disk { member, source };
+                self.disk.save_peer_stores(&known).await.map_err(failed)
+            }
+        }
+    }
+}
+
+/// The links to one member.
+#[derive(Debug, Clone)]
+pub(crate) struct Links {
+    pub(crate) heartbeat: PeerLink,
+    pub(crate) append: PeerLink,
+    pub(crate) snapshot: PeerLink,
+    message: PeerLink,
+}
+
+/// The links to all members.
+pub(crate) struct Peers {
+    identity: StoreIdentity,
+    dialer: Arc<dyn Dialer>,
+    timing: Timing,
+    pub(crate) registry: Arc<PeerRegistry>,
+    /// Stored with their address, so that a member that moved gets new links.
+    links: Mutex<BTreeMap<u64, (String, Links)>>,
+}
+
+impl Peers {
+    pub(crate) fn new(
+        identity: StoreIdentity,
+        dialer: Arc<dyn Dialer>,
+        timing: Timing,
+        registry: Arc<PeerRegistry>,
+    ) -> Peers {
+        Peers { identity, dialer, timing, registry, links: Mutex::default() }
+    }
+
+    pub(crate) fn links(&self, member: u64, address: &str) -> Links {
+        let mut links = self.links.lock();
+        match links.get(&member) {
+            Some((known, same)) if known == address => same.clone(),
+            Some(_) | None => {
+                let made = self.connect(member, address);
+                links.insert(member, (address.to_owned(), made.clone()));
+                made
+            }
+        }
+    }
+
+    pub(crate) fn route(
+        &self,
+        member: u64,
+        address: &str,
+        purpose: Purpose,
+        silence_max: Duration,
+    ) -> LinkConfig {
+        LinkConfig {
+            peer: MemberId(member),
+            address: address.to_owned(),
+            purpose,
+            me: self.identity.member,
+            cluster: self.identity.cluster.clone(),
+            store: self.identity.store,
+            lease: self.timing.election_min,
+            dialer: Arc::clone(&self.dialer),
+            registry: Arc::clone(&self.registry),
+            connect_limit: Duration::from_millis(self.timing.election_max.0),
+            silence_max,
+        }
+    }
+
+    fn connect(&self, member: u64, address: &str) -> Links {
+        let election_max = Duration::from_millis(self.timing.election_max.0);
+        let link = |purpose, silence_max| PeerLink::new(self.route(member, address, purpose, silence_max));
+        Links {
+            heartbeat: link(Purpose::Heartbeat, election_max),
+            append: link(Purpose::Append, election_max),
+            snapshot: link(Purpose::Snapshot, SNAPSHOT_CALL_LIMIT),
+            message: link(Purpose::Message, election_max),
+        }
+    }
+
+    /// Sends `bytes` to each of `members`, best effort.
+    pub(crate) fn broadcast(&self, members: impl Iterator<Item = (u64, String)>, bytes: &[u8]) {
+        for (member, address) in members {
+            let frame = Frame { kind: FrameKind::Message, id: 0, body: bytes.to_vec() };
+            if !self.links(member, &address).message.send(frame) {
+                tracing::debug!(peer = %MemberId(member), "a message was dropped: too many wait already");
+            }
+        }
+    }
+
+    /// Closes the links to all members for which `keep` returns false.
+    pub(crate) fn retain(&self, keep: impl Fn(u64) -> bool) {
+        self.links.lock().retain(|&member, _| keep(member));
+    }
+}

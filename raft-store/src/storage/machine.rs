@@ -1,0 +1,238 @@
+//! The state machine for openraft: applies proposals, builds and installs snapshots, and notifies the supervisor.
+//!
+//! Why it exists: `policies::ClusterState` is pure, so this module owns it, feeds it committed entries in order, and stores its
+//! snapshots.
+//! What it never does: decide. Only `ClusterState::apply` interprets entries.
+
+use crate::base::event::StoreEvent;
+use crate::base::record::{self, DecodeError};
+use crate::base::types::{ApplyReply, Entry, MemberAddress, SnapshotHead, SnapshotMeta, Types};
+use crate::storage::disk::{DiskError, RaftDisk};
+use crate::storage::history::HistoryWriter;
+use openraft::storage::{RaftStateMachine, Snapshot};
+use openraft::{
+    AnyError, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, StorageError, StorageIOError,
+};
+use parking_lot::{Mutex, RwLock};
+use policies::{ClusterState, Command, LeaderEpoch, LogIndex, Proposal, causes};
+use std::sync::Arc;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::task::JoinError;
+
+type IoError = StorageIOError<u64>;
+type StoredMembership = openraft::StoredMembership<u64, MemberAddress>;
+
+/// The replicated state, shared with readers.
+pub(crate) type SharedState = Arc<RwLock<ClusterState>>;
+
+/// The newest leadership that was applied here, with the term and the member that put its entry into the log.
+pub(crate) type LatestLeadership = Arc<Mutex<Option<(LeaderEpoch, u64, u64)>>>;
+
+/// Holds the state and what openraft must know about it.
+#[derive(Debug)]
+pub(crate) struct StateMachine {
+    disk: Arc<RaftDisk>,
+    state: SharedState,
+    took_over: LatestLeadership,
+    applied: Option<LogId<u64>>,
+    membership: StoredMembership,
+    events: UnboundedSender<StoreEvent>,
+    history: HistoryWriter,
+}
+
+impl StateMachine {
+    /// Starts from the snapshot on disk, or from the beginning, and announces that state.
+    pub(crate) fn open(
+        disk: Arc<RaftDisk>,
+        events: UnboundedSender<StoreEvent>,
+        history: HistoryWriter,
+    ) -> Result<StateMachine, DiskError> {
+        let damaged =
+            |source| DiskError::Record { what: "the snapshot's data".to_owned(), source: Arc::new(source) };
+        let (state, meta) = match disk.snapshot()? {
+            None => (ClusterState::default(), SnapshotMeta::default()),
+            Some((head, data)) => (record::decode(&data).map_err(damaged)?, SnapshotMeta::from(head)),
+        };
+        let machine = StateMachine {
+            disk,
+            state: Arc::default(),
+            took_over: LatestLeadership::default(),
+            applied: meta.last_log_id,
+            membership: meta.last_membership,
+            events,
+            history,
+        };
+        machine.replace(state);
+        Ok(machine)
+    }
+
+    pub(crate) fn shared(&self) -> SharedState {
+        Arc::clone(&self.state)
+    }
+
+    /// The newest leadership, for the lease.
+    pub(crate) fn took_over(&self) -> LatestLeadership {
+        Arc::clone(&self.took_over)
+    }
+
+    fn remember_leadership(&self, leadership: Option<(LeaderEpoch, u64, u64)>) {
+        *self.took_over.lock() = leadership;
+    }
+
+    /// Sends an event. This fails only at shutdown, when the supervisor has dropped its receiver.
+    fn announce(&self, event: StoreEvent) {
+        drop(self.events.send(event));
+    }
+
+    fn replace(&self, state: ClusterState) {
+        let mut current = self.state.write();
+        *current = state.clone();
+        // A snapshot does not record the term in which its leadership began, so a member that installed one must take over again.
+        self.remember_leadership(None);
+        self.announce(StoreEvent::Installed(Arc::new(state)));
+    }
+
+    async fn apply_one(&mut self, entry: Entry) -> Result<ApplyReply, JoinError> {
+        self.applied = Some(entry.log_id);
+        match entry.payload {
+            EntryPayload::Blank => Ok(ApplyReply(None)),
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                Ok(ApplyReply(None))
+            }
+            EntryPayload::Normal(proposal) => {
+                let (index, by) = (entry.log_id.index, entry.log_id.leader_id);
+                if let Command::TookOver { .. } = proposal.command {
+                    self.remember_leadership(Some((LeaderEpoch(index), by.term, by.node_id)));
+                }
+                self.apply_proposal(LogIndex(index), Arc::new(proposal)).await
+            }
+        }
+    }
+
+    async fn apply_proposal(
+        &self,
+        index: LogIndex,
+        proposal: Arc<Proposal>,
+    ) -> Result<ApplyReply, JoinError> {
+        // Documents are validated against the whole inventory. Doing that on the runtime or under the lock could cost the leadership.
+        let mut precomputed = None;
+        if matches!(
+            proposal.command.unforced(),
+            Command::ApplyInventory(_) | Command::Chunk { last: true, .. }
+        ) {
+            let mut next = self.state.read().clone();
+            let proposal = Arc::clone(&proposal);
+            precomputed = Some(self.disk.workers.run(move || (next.apply(index, &proposal), next)).await?);
+        }
+        // The event is sent under the lock, so a reader of this state finds it already queued. Neither recording nor sending blocks.
+        let mut state = self.state.write();
+        let result = match precomputed {
+            Some((result, next)) => {
+                *state = next;
+                result
+            }
+            None => state.apply(index, &proposal),
+        };
+        if let Ok(applied) = &result {
+            self.history.record(&applied.events);
+        }
+        self.announce(StoreEvent::Applied { index, proposal });
+        Ok(ApplyReply(Some(result)))
+    }
+}
+
+fn bad_snapshot(error: &DecodeError) -> StorageError<u64> {
+    StorageError::IO { source: IoError::read_snapshot(None, AnyError::error(causes(error))) }
+}
+
+fn unwritten_snapshot(error: &DiskError) -> StorageError<u64> {
+    StorageError::IO { source: IoError::write_snapshot(None, AnyError::error(causes(error))) }
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotBuilder = SnapshotWriter;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership), StorageError<u64>> {
+        Ok((self.applied, self.membership.clone()))
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyReply>, StorageError<u64>>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let mut replies = vec![];
+        for entry in entries {
+            let id = entry.log_id;
+            let reply = self.apply_one(entry).await;
+            replies.push(reply.map_err(|error| IoError::apply(id, AnyError::error(causes(&error))))?);
+        }
+        Ok(replies)
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
+        SnapshotWriter {
+            disk: Arc::clone(&self.disk),
+            state: Arc::new(self.state.read().clone()),
+            applied: self.applied,
+            membership: self.membership.clone(),
+        }
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Vec<u8>>, StorageError<u64>> {
+        Ok(Box::default())
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Box<Vec<u8>>,
+    ) -> Result<(), StorageError<u64>> {
+        let data = *snapshot;
+        let state = record::decode(&data).map_err(|error| bad_snapshot(&error))?;
+        let head = SnapshotHead::from(meta);
+        self.disk.save_snapshot(&head, data).await.map_err(|error| unwritten_snapshot(&error))?;
+        self.applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
+        self.replace(state);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError<u64>> {
+        let read = |error: DiskError| StorageError::IO {
+            source: IoError::read_snapshot(None, AnyError::error(causes(&error))),
+        };
+        let snapshot = self.disk.snapshot().map_err(read)?;
+        Ok(snapshot.map(|(head, data)| Snapshot { meta: head.into(), snapshot: Box::new(data) }))
+    }
+}
+
+/// A copy of the state to be written to disk, so that applying can continue meanwhile.
+#[derive(Debug)]
+pub(crate) struct SnapshotWriter {
+    disk: Arc<RaftDisk>,
+    state: Arc<ClusterState>,
+    applied: Option<LogId<u64>>,
+    membership: StoredMembership,
+}
+
+impl RaftSnapshotBuilder<Types> for SnapshotWriter {
+    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError<u64>> {
+        let meta = SnapshotMeta {
+            last_log_id: self.applied,
+            last_membership: self.membership.clone(),
+            snapshot_id: self.applied.map_or_else(|| "empty".to_owned(), |last| last.to_string()),
+        };
+        // Off the runtime: tens of megabytes take long enough to delay a heartbeat.
+        let state = Arc::clone(&self.state);
+        let encoded = self.disk.workers.run(move || record::encode_state(&state)).await;
+        let encode_error =
+            |error: AnyError| StorageError::IO { source: IoError::write_snapshot(None, error) };
+        let encoded = encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?;
+        let data = encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?;
+        let head = SnapshotHead::from(&meta);
+        self.disk.save_snapshot(&head, data.clone()).await.map_err(|error| unwritten_snapshot(&error))?;
+        Ok(Snapshot { meta, snapshot: Box::new(data) })
+    }
+}

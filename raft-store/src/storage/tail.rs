@@ -1,0 +1,103 @@
+//! The newest entries: kept in memory, and on a leader sent to the followers while they are still being written.
+//!
+//! openraft 0.9 waits for the leader's fsync of each entry before it replicates it or takes the next one. A leader may write in
+//! parallel if it does not count its own copy before that is on disk (Raft dissertation, §10.2.1). openraft does count it, but a commit
+//! index leaves openraft in only two ways, `save_committed` and append calls, and both wait for [`Tail::on_disk`].
+
+use crate::base::types::{Entry, LogEntry};
+use crate::storage::disk::{DiskError, EncodedEntries, RaftDisk};
+use std::collections::VecDeque;
+use tokio::sync::watch;
+
+/// The next append waits while more than this many bytes are unwritten. If lower, fewer entries share an fsync. If higher, more memory
+/// is used while the disk hangs.
+const UNWRITTEN_BYTES_MAX: usize = 128 << 10;
+
+/// Cheap to clone; all clones are the same tail.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tail(watch::Sender<Appends>);
+
+#[derive(Debug, Default)]
+struct Appends {
+    /// The newest append and all unwritten ones, oldest first.
+    retained: VecDeque<TailAppend>,
+    begun: u64,
+    /// The number of the newest append on disk. The disk writes in order, and nothing after a failure.
+    written: u64,
+    failed: Option<DiskError>,
+}
+
+#[derive(Debug)]
+struct TailAppend {
+    number: u64,
+    first: u64,
+    entries: Vec<Entry>,
+    bytes: usize,
+}
+
+impl Appends {
+    fn unwritten(&self) -> impl Iterator<Item = &TailAppend> {
+        self.retained.iter().filter(|append| append.number > self.written)
+    }
+}
+
+impl Tail {
+    /// Begins to write `entries`.
+    pub(crate) async fn push(&self, disk: &RaftDisk, entries: Vec<Entry>) -> Result<(), DiskError> {
+        let Some(first) = entries.first().map(|entry| entry.log_id.index) else { return Ok(()) };
+        self.until(|all| all.unwritten().map(|it| it.bytes).sum::<usize>() <= UNWRITTEN_BYTES_MAX).await?;
+        let records = EncodedEntries::of(&Vec::from_iter(entries.iter().map(LogEntry::from)))?;
+        let (number, bytes) = (self.0.borrow().begun + 1, records.bytes());
+        self.0.send_modify(|all| {
+            all.retained.retain(|append| append.number > all.written);
+            all.retained.push_back(TailAppend { number, first, entries, bytes });
+            all.begun = number;
+        });
+        let (writing, tail) = (disk.begin_append(records), self.0.clone());
+        tokio::spawn(async move {
+            let result = writing.await;
+            tail.send_modify(|all| match result {
+                Ok(()) => all.written = all.written.max(number),
+                Err(error) => drop(all.failed.get_or_insert(error)),
+            });
+        });
+        Ok(())
+    }
+
+    /// Waits until every entry up to `index` is on disk.
+    pub(crate) async fn on_disk(&self, index: u64) -> Result<(), DiskError> {
+        self.until(|all| all.unwritten().all(|append| append.first > index)).await
+    }
+
+    /// Waits for all writes and empties the tail. Call it before deleting entries on disk.
+    pub(crate) async fn clear(&self) -> Result<(), DiskError> {
+        self.on_disk(u64::MAX).await?;
+        self.0.send_modify(|all| all.retained.clear());
+        Ok(())
+    }
+
+    /// Returns the index below which `from..until` must be read from disk, and the in-memory entries from that index on: one append,
+    /// plus as many more as fit in `bytes_max`.
+    pub(crate) fn read(&self, from: u64, until: u64, bytes_max: usize) -> (u64, Vec<Entry>) {
+        let all = self.0.borrow();
+        let (mut entries, mut bytes) = (vec![], 0_usize);
+        for append in &all.retained {
+            bytes = if entries.is_empty() { append.bytes } else { bytes.saturating_add(append.bytes) };
+            if bytes > bytes_max && !entries.is_empty() {
+                break;
+            }
+            let wanted = append.entries.iter().filter(|entry| (from..until).contains(&entry.log_id.index));
+            entries.extend(wanted.cloned());
+        }
+        (all.retained.front().map_or(until, |append| append.first.min(until)), entries)
+    }
+
+    async fn until(&self, holds: impl Fn(&Appends) -> bool) -> Result<(), DiskError> {
+        let mut tail = self.0.subscribe();
+        let all = tail.wait_for(|all| all.failed.is_some() || holds(all)).await;
+        all.map_err(|_gone| DiskError::Closed)?.failed.clone().map_or(Ok(()), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests;

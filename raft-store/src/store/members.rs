@@ -1,0 +1,330 @@
+//! Membership changes and leadership transfer.
+//!
+//! Why it exists: members join and leave while the cluster runs. A new member starts as a learner and votes later, and a leader hands
+//! over before a planned restart.
+//! What it never does: make two changes at once, or propose voters of which no majority responds. Raft counts the new voters as soon as
+//! the change is in the log, so such a change could be neither committed nor undone.
+
+use crate::base::clock::boottime;
+use crate::base::frame::Purpose;
+use crate::base::types::{Member, MemberAddress, Vote};
+use crate::net::link;
+use crate::store::{ProposeError, Store};
+use openraft::ChangeMembers;
+use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::metrics::RaftMetrics;
+use policies::{MemberId, Millis, Mono};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Maximum number of entries that a learner may lack when it is promoted. With more, the new quorum could stall until it has caught up.
+const BEHIND_MAX: u64 = 100;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MemberError {
+    /// We are not the leader; nothing was proposed.
+    #[error(transparent)]
+    NotLeader(ProposeError),
+    #[error("{0} is not a member")]
+    NotAMember(MemberId),
+    /// The id is taken, with another address. Ids are never used again.
+    #[error("{0} is already a member, with different addresses")]
+    Taken(MemberId),
+    #[error("{0} is a learner; make it a voter with `hactl member add` first")]
+    NotAVoter(MemberId),
+    #[error("{id} does not answer at {address}: {reason}")]
+    Unreachable { id: MemberId, address: String, reason: String },
+    #[error("{0} is not receiving the log")]
+    Silent(MemberId),
+    #[error(
+        "the cluster would lose its quorum: only {answering} of the {voters} resulting voters would be up"
+    )]
+    LosesQuorum { answering: usize, voters: usize },
+    #[error("{id} is still {behind} log entries behind")]
+    Behind { id: MemberId, behind: u64 },
+    #[error("{0} is the only voter and cannot be removed; add another member first")]
+    LastVoter(MemberId),
+    #[error("another membership change or leadership transfer is still in progress")]
+    Busy,
+    /// Leadership did not move in time; a normal election decides.
+    #[error("{to} did not become leader within {waited}")]
+    NotElected { to: MemberId, waited: Millis },
+    /// The change may have been committed, or may still be. Check the member list.
+    #[error("the outcome is unknown: {reason}")]
+    OutcomeUnknown { reason: String },
+    #[error("this member's store has failed: {0}")]
+    Fatal(String),
+}
+
+impl Store {
+    fn must_lead(&self) -> Result<(), MemberError> {
+        match (self.fatal_error(), self.is_leader()) {
+            (Some(reason), _) => Err(MemberError::Fatal(reason)),
+            (None, true) => Ok(()),
+            (None, false) => Err(MemberError::NotLeader(ProposeError::NotLeader { leader: self.leader() })),
+        }
+    }
+
+    fn must_be_member(&self, id: MemberId) -> Result<Member, MemberError> {
+        self.member(id).ok_or(MemberError::NotAMember(id))
+    }
+
+    async fn change(
+        &self,
+        change: impl Into<ChangeMembers<u64, MemberAddress>>,
+        retain: bool,
+    ) -> Result<(), MemberError> {
+        if self.inner.transferring.load(Ordering::SeqCst) {
+            return Err(MemberError::Busy);
+        }
+        let limit = self.inner.timing.propose_limit;
+        let changed = self.inner.raft.change_membership(change, retain);
+        let late =
+            |_elapsed| MemberError::OutcomeUnknown { reason: format!("it was not committed within {limit}") };
+        let changed = tokio::time::timeout(Duration::from_millis(limit.0), changed).await.map_err(late)?;
+        changed.map(|_written| ()).map_err(|error| match error {
+            RaftError::Fatal(fatal) => MemberError::Fatal(fatal.to_string()),
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => MemberError::OutcomeUnknown {
+                reason: "this member lost leadership during the change".to_owned(),
+            },
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
+                ChangeMembershipError::InProgress(_) => MemberError::Busy,
+                ChangeMembershipError::EmptyMembership(_) => MemberError::LastVoter(self.inner.me),
+                ChangeMembershipError::LearnerNotFound(missing) => {
+                    MemberError::NotAMember(MemberId(missing.node_id))
+                }
+            },
+        })
+    }
+
+    pub fn voters(&self) -> BTreeSet<MemberId> {
+        self.inner.raft.metrics().borrow().membership_config.voter_ids().map(MemberId).collect()
+    }
+
+    /// The highest cluster level that every member, voter or not, is known to support.
+    pub fn supported(&self) -> policies::Level {
+        let membership = std::sync::Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
+        membership.nodes().map(|(id, _)| self.supports(MemberId(*id))).min().flatten().unwrap_or_default()
+    }
+
+    /// Checks that this member of this cluster completes a handshake at its address. Proposes nothing.
+    ///
+    /// # Errors
+    /// [`MemberError::Unreachable`].
+    pub async fn reach(&self, member: &Member) -> Result<(), MemberError> {
+        let wait = Duration::from_millis(self.inner.timing.election_max.0);
+        let route = self.inner.network.peers.route(member.id.0, &member.address, Purpose::Heartbeat, wait);
+        let Err(error) = link::connect(&route).await else { return Ok(()) };
+        Err(MemberError::Unreachable {
+            id: member.id,
+            address: member.address.clone(),
+            reason: error.to_string(),
+        })
+    }
+
+    /// Waits briefly until a majority of `voters`, including the newcomer, acknowledge a heartbeat sent after this call. Older
+    /// acknowledgements could come from a member that has just died.
+    async fn await_live_majority(
+        &self,
+        voters: &BTreeSet<MemberId>,
+        newcomer: Option<MemberId>,
+    ) -> Result<(), MemberError> {
+        let (began, timing) = (boottime(), self.inner.timing);
+        let responds = |id: MemberId| id == self.inner.me || self.inner.gate.acknowledged(id.0) > Some(began);
+        loop {
+            self.must_lead()?;
+            if self.inner.transferring.load(Ordering::SeqCst) {
+                return Err(MemberError::Busy);
+            }
+            let answering = voters.iter().filter(|id| responds(**id)).count();
+            let missing = match newcomer.map(|id| (id, behind(&self.inner.raft.metrics().borrow(), id))) {
+                Some((id, _)) if !responds(id) => MemberError::Silent(id),
+                Some((id, behind)) if behind > BEHIND_MAX => MemberError::Behind { id, behind },
+                _ if answering * 2 > voters.len() => return Ok(()),
+                _ => MemberError::LosesQuorum { answering, voters: voters.len() },
+            };
+            if boottime() >= began + timing.election_max + timing.election_max {
+                return Err(missing);
+            }
+            tokio::time::sleep(Duration::from_millis(timing.heartbeat.0.div_ceil(2))).await;
+        }
+    }
+
+    /// Adds a member that receives the log and does not vote. Adding it again with the same addresses is success.
+    ///
+    /// # Errors
+    /// [`MemberError`].
+    pub async fn add_learner(&self, member: Member) -> Result<(), MemberError> {
+        self.must_lead()?;
+        if let Some(known) = self.member(member.id) {
+            let same = known.to_address() == member.to_address();
+            return if same { Ok(()) } else { Err(MemberError::Taken(member.id)) };
+        }
+        let nodes = BTreeMap::from([(member.id.0, member.to_address())]);
+        self.change(ChangeMembers::AddNodes(nodes), true).await
+    }
+
+    /// Lets a learner vote once it answers and has caught up. Promoting a voter is success.
+    ///
+    /// # Errors
+    /// [`MemberError`].
+    pub async fn promote(&self, id: MemberId) -> Result<(), MemberError> {
+        self.must_lead()?;
+        if self.must_be_member(id)?.voter {
+            return self.finish_change().await;
+        }
+        let _lock = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        let mut voters = self.voters();
+        voters.insert(id);
+        self.await_live_majority(&voters, Some(id)).await?;
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id.0])), true).await
+    }
+
+    /// Finishes a change of the voters that a timeout or a new leader interrupted between its two log entries. Until then, every
+    /// commit needs a majority of the old voters too. Does nothing if there is none.
+    ///
+    /// # Errors
+    /// [`MemberError`].
+    pub async fn finish_change(&self) -> Result<(), MemberError> {
+        if self.inner.raft.metrics().borrow().membership_config.membership().get_joint_config().len() < 2 {
+            return Ok(());
+        }
+        let _lock = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
+    }
+
+    /// Removes a member. Its id is never used again. A leader that removes itself steps down afterwards; better hand
+    /// over first.
+    ///
+    /// # Errors
+    /// [`MemberError`].
+    pub async fn remove(&self, id: MemberId) -> Result<(), MemberError> {
+        self.must_lead()?;
+        let ids = BTreeSet::from([id.0]);
+        if !self.must_be_member(id)?.voter {
+            return self.change(ChangeMembers::RemoveNodes(ids), true).await;
+        }
+        let _lock = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        let mut voters = self.voters();
+        voters.remove(&id);
+        if voters.is_empty() {
+            return Err(MemberError::LastVoter(id));
+        }
+        self.await_live_majority(&voters, None).await?;
+        self.change(ChangeMembers::RemoveVoters(ids), false).await
+    }
+
+    /// Hands leadership over to `to`. Takes `election_max` and a little; nothing can be proposed meanwhile.
+    ///
+    /// openraft 0.9 has no transfer, so this stops proposals, lets `to` catch up, stops heartbeats until our lease and every follower's
+    /// promise have expired, and only then requests that `to` campaign. It campaigns before any other follower would. If it is not
+    /// elected in time and we still lead, we resume.
+    ///
+    /// # Errors
+    /// [`MemberError`].
+    pub async fn transfer(&self, to: MemberId) -> Result<(), MemberError> {
+        self.must_lead()?;
+        if to == self.inner.me {
+            return Ok(());
+        }
+        let target = self.must_be_member(to)?;
+        if !target.voter {
+            return Err(MemberError::NotAVoter(to));
+        }
+        let guard = TransferGuard::begin(self)?;
+        let limit = Millis(self.inner.timing.election_max.0.saturating_mul(2));
+        let caught_up = |metrics: &RaftMetrics<u64, MemberAddress>| behind(metrics, to) == 0;
+        if !self.wait(limit, caught_up).await {
+            let behind = behind(&self.inner.raft.metrics().borrow(), to);
+            return Err(MemberError::Behind { id: to, behind });
+        }
+        self.inner.raft.runtime_config().heartbeat(false);
+        let not_elected = MemberError::NotElected { to, waited: limit };
+        let promises = self.wait_for_promises();
+        tokio::time::timeout(Duration::from_millis(limit.0), promises)
+            .await
+            .map_err(|_late| not_elected.clone())?;
+        self.must_lead()?;
+        let vote = Vote::from(self.inner.raft.metrics().borrow().vote);
+        let reply_limit = Duration::from_millis(self.inner.timing.election_min.0);
+        let requested = self.inner.network.campaign(to.0, &target.to_address(), vote, reply_limit).await;
+        if let Err(error) = requested {
+            tracing::warn!(%to, error = &error as &dyn std::error::Error, "cannot transfer leadership");
+            return Err(not_elected);
+        }
+        let elected = |metrics: &RaftMetrics<u64, MemberAddress>| metrics.current_leader == Some(to.0);
+        let elected = self.wait(limit, elected).await;
+        drop(guard);
+        if elected { Ok(()) } else { Err(not_elected) }
+    }
+
+    /// Stops heartbeats until the others have elected a leader, or have had time to. Use it when no successor can catch up.
+    ///
+    /// # Errors
+    /// [`MemberError`].
+    pub async fn resign(&self) -> Result<(), MemberError> {
+        self.must_lead()?;
+        let _guard = TransferGuard::begin(self)?;
+        self.inner.raft.runtime_config().heartbeat(false);
+        let limit = Millis(self.inner.timing.election_max.0.saturating_mul(6));
+        match self.wait(limit, |metrics| !metrics.state.is_leader()).await {
+            true => Ok(()),
+            false => {
+                Err(MemberError::OutcomeUnknown { reason: format!("nobody was elected within {limit}") })
+            }
+        }
+    }
+
+    async fn wait(
+        &self,
+        limit: Millis,
+        until: impl Fn(&RaftMetrics<u64, MemberAddress>) -> bool + Send,
+    ) -> bool {
+        let limit = Some(Duration::from_millis(limit.0));
+        self.inner.raft.wait(limit).metrics(until, "leadership is handed over").await.is_ok()
+    }
+
+    /// Returns when our longest lease has expired and every follower may vote again: `election_max` after our last call, plus one
+    /// heartbeat for delivery and processing.
+    async fn wait_for_promises(&self) {
+        let timing = self.inner.timing;
+        loop {
+            let sent = Mono(self.inner.network.last_sent.load(Ordering::SeqCst));
+            let end = self.inner.gate.promised().max(sent + timing.election_max + timing.heartbeat);
+            let now = boottime();
+            if now >= end {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(end.since(now).0)).await;
+        }
+    }
+}
+
+/// How many entries `id` lacks, as far as the leader knows.
+fn behind(metrics: &RaftMetrics<u64, MemberAddress>, id: MemberId) -> u64 {
+    let next = |index: Option<u64>| index.map_or(0, |index| index + 1);
+    let replicated = metrics.replication.as_ref().and_then(|members| members.get(&id.0).copied().flatten());
+    next(metrics.last_log_index).saturating_sub(next(replicated.map(|last| last.index)))
+}
+
+/// While this guard lives, the member proposes nothing and issues no lease. Dropping it also re-enables heartbeats.
+struct TransferGuard<'a> {
+    store: &'a Store,
+}
+
+impl<'a> TransferGuard<'a> {
+    fn begin(store: &'a Store) -> Result<TransferGuard<'a>, MemberError> {
+        match store.inner.transferring.swap(true, Ordering::SeqCst) {
+            true => Err(MemberError::Busy),
+            false => Ok(TransferGuard { store }),
+        }
+    }
+}
+
+impl Drop for TransferGuard<'_> {
+    fn drop(&mut self) {
+        self.store.inner.raft.runtime_config().heartbeat(true);
+        self.store.inner.transferring.store(false, Ordering::SeqCst);
+    }
+}

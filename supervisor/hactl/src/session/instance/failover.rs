@@ -1,0 +1,84 @@
+//! `hactl failover`.
+
+use crate::args::FailoverVerb;
+use crate::render::{self, Screen};
+use crate::session::{CliError, CliResult, Session, segment};
+use policies::LogIndex;
+use supervisor::api::views::responses::{FailingStep, FailoverDetail, FailoverLine};
+use supervisor::api::{ConfirmStepRequest, ReasonRequest};
+use supervisor::client::ClientError;
+
+const ABORT_RISK: &str = "Nothing is undone: its instance stays down, and its node is quarantined. If that still runs, its power is cut";
+
+impl Session {
+    pub(crate) async fn failover(&self, verb: FailoverVerb) -> CliResult {
+        match verb {
+            FailoverVerb::List(watch) => {
+                let screen = |list: &Vec<FailoverLine>, screen: &Screen| render::failovers(list, screen);
+                self.show_or_watch(watch, "/v1/failovers", screen).await
+            }
+            FailoverVerb::Show { id, watch } => {
+                let path = format!("/v1/failovers/{}", failover_id(&id)?);
+                let screen = render::failover as fn(&FailoverDetail, &Screen) -> String;
+                self.show_or_watch(watch, &path, screen).await
+            }
+            FailoverVerb::Approve { instance, reason, wait } => {
+                let path = format!("/v1/instances/{}/approve", segment(&instance));
+                let mut order = self.commit(&path, &ReasonRequest { reason }).await;
+                if let Err(CliError::Cluster(ClientError::Refused(problem))) = &mut order
+                    && failover_id(&instance).is_ok()
+                {
+                    problem.hint =
+                        "approve takes an instance, not a failover id; see `hactl status`".to_owned();
+                }
+                self.wait_for_approval(wait.wait, order?, &instance).await
+            }
+            FailoverVerb::Cancel { id, reason } => {
+                self.order(&format!("/v1/failovers/{}/cancel", failover_id(&id)?), &ReasonRequest { reason })
+                    .await
+            }
+            FailoverVerb::Confirm { id, step, reason, yes } => {
+                let id = failover_id(&id)?;
+                let detail: FailoverDetail = self.client.get(&format!("/v1/failovers/{id}")).await?;
+                let FailingStep { step, action, risk } = select_step(&detail, step)?;
+                let warning = format!("You vouch that `{action}` is done. If it is not, {risk}");
+                self.confirm_name(&id.to_string(), yes, &warning)?;
+                self.order(
+                    &format!("/v1/failovers/{id}/confirm"),
+                    &ConfirmStepRequest { step: *step, reason },
+                )
+                .await
+            }
+            FailoverVerb::Abort { id, reason, yes } => {
+                let id = failover_id(&id)?;
+                self.confirm_name(&id.to_string(), yes, ABORT_RISK)?;
+                self.order_with_upgrade_hint(&format!("/v1/failovers/{id}/abort"), &ReasonRequest { reason })
+                    .await
+            }
+        }
+    }
+}
+
+fn select_step(detail: &FailoverDetail, step: Option<LogIndex>) -> Result<&FailingStep, CliError> {
+    let (id, failing) = (detail.plan.id, detail.confirmable.as_slice());
+    let found = match (failing, step) {
+        ([], _) => {
+            let message = format!(
+                "failover {id} has no failing step that can be confirmed; see `hactl failover show {id}`"
+            );
+            return Err(CliError::Ended(message));
+        }
+        ([only], None) => Some(only),
+        (_, step) => failing.iter().find(|it| Some(it.step) == step),
+    };
+    found.ok_or_else(|| {
+        let steps = String::from_iter(failing.iter().map(|it| format!("\n  {}  {}", it.step, it.action)));
+        CliError::Usage(format!("name one of the failing steps of {id}:{steps}"))
+    })
+}
+
+fn failover_id(text: &str) -> Result<policies::PlanId, CliError> {
+    text.parse().map_err(|_| {
+        CliError::Usage(format!("{text:?} is not a failover id (e.g. f123); see `hactl failover list`"))
+    })
+}

@@ -1,0 +1,66 @@
+//! `hactl instance move`, and the instance lookups that other commands need for their confirmation prompts.
+
+use crate::args::InstanceMove;
+use crate::session::follow::wait::is_refused_as;
+use crate::session::{CliError, CliResult, Session, segment};
+use serde::de::DeserializeOwned;
+use supervisor::api::views::responses::{Committed, InstanceDetail, NodeDetail};
+use supervisor::api::{ErrorCode, MoveRequest};
+
+impl Session {
+    pub(crate) async fn move_instance(
+        &self,
+        InstanceMove { name, to, reason, yes, wait }: InstanceMove,
+    ) -> CliResult {
+        let fences = self.find_instance(&name).await?.is_some_and(|it| !it.can_release);
+        if fences || yes.yes.is_some() {
+            self.confirm_node_of(&name, yes, "Its node will be shut down, then fenced").await?;
+        }
+        let path = format!("/v1/instances/{}/move", segment(&name));
+        let committed = self.client.order(reqwest::Method::POST, &path, &MoveRequest { reason, to }).await;
+        let committed: Committed = committed.map_err(crate::session::inventory::with_upgrade_hint)?;
+        self.print(&committed, crate::render::committed)?;
+        self.wait_for_evacuation(wait.wait, committed.index, &name).await
+    }
+
+    pub(crate) async fn drain_warning(&self, node: &str) -> Result<&'static str, CliError> {
+        let node: Option<NodeDetail> = self.find(&format!("/v1/nodes/{}", segment(node))).await?;
+        let instance = match node.and_then(|node| node.instance) {
+            Some(name) => self.find_instance(name.as_str()).await?,
+            None => None,
+        };
+        Ok(match instance.is_some_and(|it| it.can_release) {
+            true => "Its service will be stopped, and started on a spare",
+            false => "It will be shut down, then fenced",
+        })
+    }
+
+    pub(crate) async fn delete_warning(&self, instance: &str) -> Result<&'static str, CliError> {
+        Ok(match self.is_held(instance).await? {
+            true => "This stops its service, removes its addresses and unmounts its volumes",
+            false => "It will no longer be protected",
+        })
+    }
+
+    pub(crate) async fn is_held(&self, name: &str) -> Result<bool, CliError> {
+        Ok(self.find_instance(name).await?.is_some_and(|it| it.record.instance.is_held()))
+    }
+
+    pub(crate) async fn find_instance(&self, name: &str) -> Result<Option<InstanceDetail>, CliError> {
+        self.find(&format!("/v1/instances/{}", segment(name))).await
+    }
+
+    /// Returns `None` if the object does not exist or is hidden from the caller; the server rejects the order later.
+    async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, CliError> {
+        match self.client.get(path).await {
+            Ok(found) => Ok(Some(found)),
+            Err(error)
+                if is_refused_as(&error, ErrorCode::NotThere)
+                    || is_refused_as(&error, ErrorCode::NotAllowed) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! `instance shutdown`, `start`, `reboot` and `nmi`.
+
+use crate::args::PowerOrder;
+use crate::session::follow::progress::OrderProgress;
+use crate::session::follow::wait::POLL_INTERVAL;
+use crate::session::{CliResult, Session, segment};
+use reqwest::Method;
+use std::time::Duration;
+use supervisor::api::views::responses::Committed;
+use supervisor::api::{InstancePower, ReasonRequest};
+
+/// How long a reboot waits for the shutdown if `--wait` is not given. Equal to the default of `--wait`.
+const SHUTDOWN_WAIT: Duration = Duration::from_secs(600);
+
+fn path(name: &str, verb: &str) -> String {
+    format!("/v1/instances/{}/{verb}", segment(name))
+}
+
+impl Session {
+    pub(crate) async fn shut_down_instance(
+        &self,
+        PowerOrder { name, reason, yes, wait }: PowerOrder,
+    ) -> CliResult {
+        let warning = match self.is_held(&name).await? {
+            true => "Its service will stop and stay stopped",
+            false => "It will shut down and stay off",
+        };
+        self.confirm_node_of(&name, yes, warning).await?;
+        self.power_instance(&name, "shutdown", &reason, wait.wait).await
+    }
+
+    pub(crate) async fn interrupt_instance(
+        &self,
+        PowerOrder { name, reason, yes, wait }: PowerOrder,
+    ) -> CliResult {
+        self.confirm_node_of(&name, yes, "Its kernel will crash, and it will fail over").await?;
+        self.power_instance(&name, "nmi", &reason, wait.wait).await
+    }
+
+    pub(crate) async fn reboot_instance(
+        &self,
+        PowerOrder { name, reason, yes, wait }: PowerOrder,
+    ) -> CliResult {
+        let warning = match self.is_held(&name).await? {
+            true => "Its service will stop and start again",
+            false => "It will shut down and start again",
+        };
+        self.confirm_node_of(&name, yes, warning).await?;
+        let request = ReasonRequest { reason: reason.clone() };
+        let shutdown: Committed = self.client.order(Method::POST, &path(&name, "shutdown"), &request).await?;
+        self.wait_for_power(wait.wait.or(Some(SHUTDOWN_WAIT)), &shutdown, &name).await?;
+        self.power_instance(&name, "start", &reason, wait.wait).await
+    }
+
+    pub(crate) async fn power_instance(
+        &self,
+        name: &str,
+        verb: &str,
+        reason: &str,
+        wait: Option<Duration>,
+    ) -> CliResult {
+        let request = ReasonRequest { reason: reason.to_owned() };
+        let order: Committed = self.client.order(Method::POST, &path(name, verb), &request).await?;
+        self.print(&order, crate::render::committed)?;
+        self.wait_for_power(wait, &order, name).await
+    }
+
+    async fn wait_for_power(&self, limit: Option<Duration>, order: &Committed, name: &str) -> CliResult {
+        let index = order.index;
+        // An NMI is a plain power command. Below cluster level 3, so are stop and start.
+        let is_stop_or_start =
+            order.events.iter().any(|it| it.index == index && it.code == "protection_paused");
+        let poll = async || {
+            if is_stop_or_start {
+                return self.order_state(index).await.map(OrderProgress::from);
+            }
+            let power: InstancePower = self.client.get(&path(name, "power")).await?;
+            let Some(order) = power.orders.iter().find(|order| order.index == index) else {
+                return Ok(OrderProgress::Ended(
+                    vec![],
+                    format!("{name} has left its node; see `hactl explain {name}`"),
+                ));
+            };
+            let what = format!("{} of {name}", order.what);
+            let next = match power.paused {
+                Some(_) => format!("; it is not protected until `hactl instance start {name}` succeeds"),
+                None => String::new(),
+            };
+            Ok(match &order.trouble {
+                Some(trouble) => OrderProgress::Ended(vec![], format!("{what} failed: {trouble}{next}")),
+                None if order.done => OrderProgress::Done(vec![format!("{what}: done")]),
+                None => OrderProgress::UnderWay(vec![format!("{what}: in progress")]),
+            })
+        };
+        // A tenant gets no event when a power command ends.
+        self.wait(limit, POLL_INTERVAL / 5, poll).await
+    }
+}

@@ -1,0 +1,68 @@
+//! `hactl instance add` and `instance set`.
+
+use super::edit::{self, KeyEdit};
+use super::{edits, formats, parts, print_stderr, usage};
+use crate::args::{InstanceAdd, InstanceSet};
+use crate::session::node::add::pairs;
+use crate::session::{CliError, CliResult, Session};
+use policies::{Documents, Instance, InstanceId};
+use serde_json::json;
+use supervisor::api::AmendRequest;
+
+impl Session {
+    pub(crate) async fn add_instance(&self, add: InstanceAdd) -> CliResult {
+        let instance = build_instance(&add)?;
+        if self.find_instance(add.name.as_str()).await?.is_some() {
+            let reason = format!("instance {} already exists; change it with `hactl instance set`", add.name);
+            return Err(CliError::Ended(reason));
+        }
+        let documents = Documents { instances: vec![instance], ..Documents::default() };
+        let note = allow_note(&[], &documents.instances);
+        let done = self.amend(AmendRequest { before: Documents::default(), documents }, add.writing).await?;
+        print_stderr(&note).map(|()| done)
+    }
+
+    pub(crate) async fn set_instance(
+        &self,
+        InstanceSet { name, changes, writing }: InstanceSet,
+    ) -> CliResult {
+        let name = name.parse::<InstanceId>().map_err(usage)?;
+        let edits = edits(&changes)?;
+        let before = self.exported(&format!("instance/{name}"), true).await?;
+        let instances = before.instances.iter().map(|instance| edit::edited_instance(instance, &edits));
+        let instances: Result<Vec<_>, _> = instances.collect();
+        let instances = instances.map_err(|reason| usage(format!("instance/{name}: {reason}")))?;
+        let note = allow_note(&before.instances, &instances);
+        let documents = Documents { instances, ..Documents::default() };
+        let done = self.amend(AmendRequest { before, documents }, writing).await?;
+        print_stderr(&note).map(|()| done)
+    }
+}
+
+fn build_instance(add: &InstanceAdd) -> Result<Instance, CliError> {
+    let labels = pairs("--label", &add.label)?;
+    let bare = json!({ "name": add.name, "node": add.node, "policy": add.policy, "labels": labels });
+    let bare: Instance = serde_json::from_slice(bare.to_string().as_bytes())
+        .map_err(|error| usage(formats::explain_parse_error(&error.to_string())))?;
+    let values = [
+        ("volumes", add.volume.as_slice()),
+        ("mounts", &add.mount),
+        ("addresses", &add.address),
+        ("units", &add.unit),
+        ("check", add.check.as_slice()),
+    ];
+    let given = values.into_iter().filter(|(_, texts)| !texts.is_empty());
+    let edits = given.map(|(key, texts)| KeyEdit { key: key.to_owned(), value: Some(texts.join(" ")) });
+    edit::edited_instance(&bare, &Vec::from_iter(edits)).map_err(usage)
+}
+
+/// Returns a note if the nodes need different `--allow-*` options than before, otherwise an empty string.
+fn allow_note(before: &[Instance], after: &[Instance]) -> String {
+    let options = parts::allow_options(after);
+    if options.is_empty() || options == parts::allow_options(before) {
+        return String::new();
+    }
+    format!(
+        "note: its node and its spares must have joined with {options}; `hactl status` shows what they lack\n"
+    )
+}

@@ -1,0 +1,203 @@
+//! The commands that read and change the inventory: `apply`, `export`, `import`, `node set`, `instance add` and `instance set`.
+
+mod edit;
+mod formats;
+mod import;
+mod instance;
+mod parts;
+pub(crate) mod probe;
+
+pub(crate) use formats::toml_text;
+pub(crate) use parts::allow_options;
+
+use crate::args::{ExportArgs, NodeSet, WriteOptions};
+use crate::render;
+use crate::session::{CliError, CliResult, Session, segment};
+use edit::KeyEdit;
+use policies::{Documents, NodeId, first_of};
+use reqwest::Method;
+use std::io::{BufRead, IsTerminal, Read, Write};
+use std::path::Path;
+use std::process::ExitCode;
+use supervisor::api::views::responses::{ApplyResponse, ObjectChange};
+use supervisor::api::{AmendRequest, ApplyRequest, DryRunResponse, ErrorCode};
+use supervisor::base::files::FILE_BYTES_MAX;
+use supervisor::client::ClientError;
+
+/// Minimum number of nodes and instances for which progress is shown. Fewer are applied almost instantly.
+const PROGRESS_FROM: usize = 1000;
+const PROGRESS_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
+/// Maximum number of names or errors listed in a message; the rest are counted.
+const LISTED_MAX: usize = 20;
+
+/// The request that a dry run simulates. Only `apply` keeps an agent key that a document omits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ApplyMode {
+    Apply,
+    Amend,
+}
+
+impl Session {
+    pub(crate) async fn apply(&self, file: &Path, writing: WriteOptions) -> CliResult {
+        let documents = formats::InputText::read(file).and_then(|text| text.documents());
+        self.replace(documents.map_err(usage)?, writing).await
+    }
+
+    pub(crate) async fn export(&self, ExportArgs { only, sealed }: ExportArgs) -> CliResult {
+        let documents = self.exported(&only.join(","), sealed).await?;
+        // Bypass screen formatting: the document must parse back unchanged.
+        if self.printer.is_human_readable() {
+            crate::output::print_stdout(
+                &toml_text(&documents).map_err(|error| CliError::local("write TOML", &error))?,
+            )
+        } else {
+            self.print(&documents, |_| String::new())
+        }
+    }
+
+    pub(crate) async fn set_node(&self, NodeSet { name, changes, writing }: NodeSet) -> CliResult {
+        let name = name.parse::<NodeId>().map_err(usage)?;
+        let edits = edits(&changes)?;
+        let before = self.exported(&format!("node/{name}"), true).await?;
+        let nodes = before.nodes.iter().map(|node| edit::edited(node, &edits));
+        let nodes =
+            nodes.collect::<Result<Vec<_>, _>>().map_err(|reason| usage(format!("node/{name}: {reason}")))?;
+        print_stderr(&probe::warning(&nodes))?;
+        self.amend(AmendRequest { before, documents: Documents { nodes, ..Documents::default() } }, writing)
+            .await
+    }
+
+    pub(crate) async fn exported(&self, only: &str, sealed: bool) -> Result<Documents, CliError> {
+        let path = format!("/v1/export?only={}&sealed={sealed}", segment(only));
+        self.client.get(&path).await.map_err(with_upgrade_hint)
+    }
+
+    async fn replace(&self, documents: Documents, writing: WriteOptions) -> CliResult {
+        if documents == Documents::default() {
+            print_stderr("warning: the file contains no objects; check that it is the right one\n")?;
+        }
+        print_stderr(&probe::warning(&documents.nodes))?;
+        if writing.dry_run {
+            return self.print_dry_run(documents, ApplyMode::Apply, writing).await;
+        }
+        let (total, applying) =
+            (documents.nodes.len() + documents.instances.len(), ApplyRequest { documents });
+        let applied: ApplyResponse = tokio::select! {
+            done = self.order_gated(Method::POST, "/v1/apply", &applying, writing.force.force) => done?,
+            Err(failure) = self.show_progress(total), if total >= PROGRESS_FROM => return Err(failure),
+        };
+        let done = self.print(&applied, |applied| render::applied(applied, &self.printer.screen()));
+        print_stderr(&render::removed_keys(&applied.objects))?;
+        print_stderr(&replaced_keys(&applied))?;
+        done
+    }
+
+    /// Stops silently if the request fails: `apply` reports errors itself, and older releases lack this route.
+    async fn show_progress(&self, total: usize) -> Result<(), CliError> {
+        print_stderr(&format!("checking {total} nodes and instances\n"))?;
+        let mut shown = 0;
+        while let Ok(stored) = self.client.get::<usize>("/v1/apply/progress").await {
+            if stored > std::mem::replace(&mut shown, stored) {
+                print_stderr(&format!("stored {stored} of {total}\n"))?;
+            }
+            tokio::time::sleep(PROGRESS_EVERY).await;
+        }
+        Ok(())
+    }
+
+    async fn amend(&self, amending: AmendRequest, writing: WriteOptions) -> CliResult {
+        if writing.dry_run {
+            return self.print_dry_run(amending.documents, ApplyMode::Amend, writing).await;
+        }
+        let applied: ApplyResponse =
+            self.order_gated(Method::POST, "/v1/amend", &amending, writing.force.force).await?;
+        let done = self.print(&applied, |applied| render::diff(&applied.objects, "", &self.printer.screen()));
+        print_stderr(&replaced_keys(&applied))?;
+        done
+    }
+
+    async fn dry_run(
+        &self,
+        documents: Documents,
+        mode: ApplyMode,
+        force: bool,
+    ) -> Result<DryRunResponse, CliError> {
+        let path = format!("/v1/apply/dry-run?force={force}&amend={}", mode == ApplyMode::Amend);
+        self.client.order(Method::POST, &path, &ApplyRequest { documents }).await.map_err(with_upgrade_hint)
+    }
+
+    async fn print_dry_run(&self, documents: Documents, mode: ApplyMode, writing: WriteOptions) -> CliResult {
+        let preview = self.dry_run(documents, mode, writing.force.force).await?;
+        self.print(&preview, |preview| render::diff(&preview.objects, " (dry run)", &self.printer.screen()))?;
+        preview.refused.map_or(Ok(ExitCode::SUCCESS), |problem| Err(ClientError::Refused(problem).into()))
+    }
+}
+
+/// Returns a warning if an agent key was replaced, otherwise an empty string.
+fn replaced_keys(applied: &ApplyResponse) -> String {
+    let is_replaced = |it: &&ObjectChange| {
+        it.keys.iter().any(|it| it.key == "agent_key" && it.old.is_some() && it.new.is_some())
+    };
+    listed(applied.objects.iter().filter(is_replaced).map(|it| &it.object)).map_or(String::new(), |nodes| {
+        format!("warning: {nodes}: agent_key was replaced, so an agent with the old key is no longer heard. To keep a key that came from joining, leave agent_key out.\n")
+    })
+}
+
+/// Joins up to `LISTED_MAX` names. Returns `None` if there are none.
+fn listed(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<String> {
+    let names = first_of(names.into_iter().map(|name| name.to_string()), LISTED_MAX);
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+pub(crate) fn with_upgrade_hint(mut error: ClientError) -> CliError {
+    if let ClientError::Refused(problem) = &mut error
+        && problem.code == ErrorCode::NotThere
+        && problem.error.contains(" /v1/")
+    {
+        problem.hint =
+            "this member runs an older release; upgrade the members first. Nothing was changed".to_owned();
+    }
+    error.into()
+}
+
+/// Parses `KEY=VALUE` arguments, then reads their secrets in order.
+fn edits(arguments: &[String]) -> Result<Vec<KeyEdit>, CliError> {
+    let mut edits = edit::parse(arguments).map_err(usage)?;
+    for KeyEdit { key, value } in &mut edits {
+        if let Some(value) = value.as_mut().filter(|_| edit::is_secret(key)) {
+            *value = read_secret(&format!("{key}: "))?;
+            if value.is_empty() {
+                return Err(usage(format!(
+                    "{key} is empty; type it, or give each secret as a line of standard input"
+                )));
+            }
+        }
+    }
+    Ok(edits)
+}
+
+pub(crate) fn read_secret(prompt: &str) -> Result<String, CliError> {
+    if std::io::stdin().is_terminal() {
+        return rpassword::prompt_password(prompt)
+            .map_err(|error| CliError::local("read from the terminal", &error));
+    }
+    let mut line = String::new();
+    let read = std::io::stdin().lock().take(FILE_BYTES_MAX).read_line(&mut line);
+    read.map_err(|error| CliError::local("read standard input", &error))?;
+    Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Writes to standard error.
+pub(crate) fn print_stderr(text: &str) -> Result<(), CliError> {
+    write!(std::io::stderr(), "{}", printable(text))
+        .map_err(|error| CliError::local("write to standard error", &error))
+}
+
+fn usage(reason: impl std::fmt::Display) -> CliError {
+    CliError::Usage(printable(&format!("{reason}")))
+}
+
+/// Replaces control characters, so that text from a file cannot control the terminal.
+fn printable(text: &str) -> String {
+    text.replace(|c: char| c.is_control() && c != '\n', " ")
+}

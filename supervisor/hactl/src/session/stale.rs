@@ -1,0 +1,115 @@
+//! Reads that fall back on one member's own state when the cluster has no quorum.
+//!
+//! Knowing where instances run matters most during an outage. Stale data always comes with its age and exit code 4, and is never
+//! printed as JSON or YAML that cannot mark it as stale.
+
+use crate::render::{self, Screen};
+use crate::session::follow::timeless::Timeless;
+use crate::session::follow::wait::{is_refused_as, is_transient};
+use crate::session::{CliError, CliResult, Session};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+use supervisor::api::ErrorCode;
+use supervisor::api::views::responses::ClusterStatus;
+use supervisor::client::{Client, ClientError, QUORUM_CHECK_AFTER};
+
+/// The default of `--timeout`. A longer one means that the user wants to wait for a quorum.
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, PartialEq, Serialize)]
+#[serde(transparent)]
+pub(crate) struct MaybeStale<A> {
+    pub(crate) answer: A,
+    /// The status of the member that responded without a quorum.
+    #[serde(skip)]
+    stale: Option<ClusterStatus>,
+}
+
+impl<A> MaybeStale<A> {
+    pub(crate) fn notice(&self, screen: &Screen) -> String {
+        self.stale.iter().map(|status| render::stale_notice(status, screen)).collect()
+    }
+}
+
+impl<A: Timeless> Timeless for MaybeStale<A> {
+    fn without_times(self) -> Self {
+        // The problem list contains ages and is not shown here.
+        let stale = self.stale.map(|status| ClusterStatus {
+            attention: vec![],
+            problems: None,
+            ..status.without_times()
+        });
+        MaybeStale { answer: self.answer.without_times(), stale }
+    }
+}
+
+impl Session {
+    pub(crate) async fn show<A: DeserializeOwned + Serialize>(
+        &self,
+        path: &str,
+        screen: impl Fn(&A, &Screen) -> String,
+    ) -> CliResult {
+        let reading: MaybeStale<A> = self.read(path).await?;
+        let warned = write!(std::io::stderr(), "{}", reading.notice(&self.printer.screen()));
+        warned.map_err(|error| CliError::local("write to standard error", &error))?;
+        let code = self.print(&reading.answer, |response| screen(response, &self.printer.screen()))?;
+        Ok(if reading.stale.is_some() { ExitCode::from(4) } else { code })
+    }
+
+    pub(crate) async fn read<A: DeserializeOwned>(&self, path: &str) -> Result<MaybeStale<A>, ClientError> {
+        // A tenant may not read the status, from which the age comes.
+        match self.printer.is_human_readable() && !self.is_tenant {
+            true => self.read_with_fallback(path).await,
+            false => Ok(MaybeStale { answer: self.client.get(path).await?, stale: None }),
+        }
+    }
+
+    /// Reads the status. It carries its own stale flag, so the fallback applies to every output format.
+    pub(crate) async fn read_status(&self) -> Result<ClusterStatus, ClientError> {
+        match self.read_with_fallback("/v1/status").await {
+            // The only members that respond have not joined yet, or were too slow for the status query to all members.
+            Err(error) if is_refused_as(&error, ErrorCode::NoQuorum) => {
+                self.client.get("/v1/status?local=true").await
+            }
+            reading => Ok(reading?.answer),
+        }
+    }
+
+    async fn read_with_fallback<A: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<MaybeStale<A>, ClientError> {
+        let (member, status) = tokio::select! {
+            response = self.client.get(path) => match response {
+                Err(error) if is_transient(&error) => {
+                    let lost = is_refused_as(&error, ErrorCode::NoQuorum);
+                    self.client.freshest().await.filter(|(_, status)| lost || status.is_cut_off()).ok_or(error)?
+                }
+                response => return Ok(MaybeStale { answer: response?, stale: None }),
+            },
+            found = self.until_all_are_cut_off(), if self.client.fails_fast() => found,
+        };
+        match member.get(&format!("{path}?local=true")).await {
+            // Only a quorum can say that something does not exist.
+            Err(ClientError::Refused(mut problem)) if problem.code == ErrorCode::NotThere => {
+                problem.code = ErrorCode::NoQuorum;
+                problem.error =
+                    format!("no quorum; as far as {} knows, {}", status.answered_by, problem.error);
+                Err(ClientError::Refused(problem))
+            }
+            response => Ok(MaybeStale { answer: response?, stale: Some(status) }),
+        }
+    }
+
+    async fn until_all_are_cut_off(&self) -> (Client, ClusterStatus) {
+        loop {
+            tokio::time::sleep(QUORUM_CHECK_AFTER).await;
+            if let Some(found) = self.client.freshest().await.filter(|(_, status)| status.is_cut_off()) {
+                return found;
+            }
+        }
+    }
+}

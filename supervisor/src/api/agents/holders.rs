@@ -1,0 +1,92 @@
+//! Serves the nodes' holders over TCP, on the same port number as the heartbeats.
+
+use super::boot::{agent_key, current_name, login, wrong_key};
+use crate::api::http::problem::{ErrorCode, Problem};
+use crate::api::{ApiPeer, ApiState};
+use crate::execute::holders::{leadership, poll};
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::http::header;
+use axum::response::IntoResponse;
+use axum::routing::post;
+use axum::{Extension, Router};
+use ha_agent::protocol::sealed::HOLDER;
+use policies::{HolderRequest, Input, LoginResponse, NodeId, Volume};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+
+/// Delay between attempts to bind the port.
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// Serves until `stop`. A port that is in use is not fatal, because earlier releases start without this port.
+pub(crate) async fn serve_holders(
+    address: SocketAddr,
+    state: ApiState,
+    reports: mpsc::Sender<Input>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut is_logged = false;
+    let listener = loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => break listener,
+            Err(error) if !std::mem::replace(&mut is_logged, true) => {
+                tracing::warn!(%address, %error, "cannot listen for holders; free this TCP port");
+            }
+            Err(_) => {}
+        }
+        if tokio::time::timeout(BIND_RETRY_DELAY, stop.wait_for(|stop| *stop)).await.is_ok() {
+            return;
+        }
+    };
+    let limits = state.config.api;
+    let router = Router::new()
+        .route("/hold/{node}", post(handle_request))
+        .layer(DefaultBodyLimit::max(HOLDER.bytes_max))
+        .layer(Extension(reports))
+        .with_state(state);
+    crate::api::serve(listener, None, limits, router, stop).await;
+}
+
+async fn handle_request(
+    State(state): State<ApiState>,
+    Extension(peer): Extension<ApiPeer>,
+    Extension(reports): Extension<mpsc::Sender<Input>>,
+    Path(node): Path<NodeId>,
+    body: Bytes,
+) -> Result<impl IntoResponse, Problem> {
+    let node = state.store.read(|state| current_name(state, &node));
+    let request = agent_key(&state, &node).and_then(|key| HOLDER.read_request(&body, key));
+    let (request, reply) = request.ok_or_else(|| wrong_key(&node))?;
+    peer.slot.set_authenticated();
+    let body = match request {
+        HolderRequest::Poll { report, known } => {
+            let events = state.store.history().subscribe();
+            let response = poll(&state.store, &reports, events, &node, &report, known).await;
+            reply.respond(&response.ok_or_else(not_leader)?)
+        }
+        HolderRequest::Login(volume) => {
+            leadership(&state.store).ok_or_else(not_leader)?;
+            reply.respond(&volume_login(&state, &node, volume).await)
+        }
+    };
+    // An idle connection would occupy a slot that the next holder needs.
+    Ok(([(header::CONNECTION, "close")], body.map_err(|error| Problem::internal(error.to_string()))?))
+}
+
+fn not_leader() -> Problem {
+    Problem::new(ErrorCode::NotYet, "this member is not the leader", "try another member")
+}
+
+/// Returns a login only for volumes of held instances. Spares request it too, to check their storage path.
+async fn volume_login(state: &ApiState, node: &NodeId, volume: Volume) -> LoginResponse {
+    let is_mounted = state.store.read(|state| {
+        let mut held = state.instances.values().filter(|record| record.instance.is_held());
+        held.any(|record| record.instance.volumes.contains(&volume))
+    });
+    match is_mounted {
+        true => login(state, node, volume).await,
+        false => Err(format!("no instance mounts volume {}", volume.volume)),
+    }
+}

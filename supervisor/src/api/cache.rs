@@ -1,0 +1,27 @@
+//! In-memory state that the API keeps between requests. Losing it at worst invalidates a sign-in link.
+
+use super::routes::dashboard::DashboardCache;
+use super::web::sign_in_tracker::SignInTracker;
+use parking_lot::{Mutex, MutexGuard};
+use policies::MemberId;
+use std::collections::BTreeMap;
+
+#[derive(Default)]
+pub struct ApiCache {
+    sign_ins: Mutex<SignInTracker>,
+    own_webhooks: Mutex<BTreeMap<MemberId, bool>>,
+    pub(super) dashboards: DashboardCache,
+    /// Held from the check of an owner's order until its commit, because the next order's check depends on the result.
+    pub(super) owner_order_lock: tokio::sync::Mutex<()>,
+}
+
+impl ApiCache {
+    /// Whether each member has its own webhook, as it last reported.
+    pub(crate) fn own_webhooks(&self) -> MutexGuard<'_, BTreeMap<MemberId, bool>> {
+        self.own_webhooks.lock()
+    }
+
+    pub(super) fn sign_ins(&self) -> MutexGuard<'_, SignInTracker> {
+        self.sign_ins.lock()
+    }
+}

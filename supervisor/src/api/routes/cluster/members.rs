@@ -1,0 +1,302 @@
+//! Lists, adds, promotes and removes cluster members.
+//!
+//! Handlers never wait long for a new member; `hactl member add` retries instead.
+
+use super::invitations;
+use crate::api::http::force::ForceQuery;
+use crate::api::routes::change::{JsonBody, propose};
+use crate::api::routes::read::{facts, parse};
+use crate::api::views::facts::Facts;
+use crate::api::views::responses::{Committed, MemberLine, MemberList};
+use crate::api::{ApiState, ErrorCode, Problem};
+use crate::base::config::host_port;
+use crate::security::auth::{Caller, member_named};
+use axum::extract::{Path, Query, State};
+use axum::{Extension, Json};
+use policies::model::access::AccessChange;
+use policies::query::problems::{self, MemberFault, expected_agents};
+use policies::{ClusterState, Command, MemberId, NodeId, Observation, View, first_of};
+use raft_store::Member;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::{IntoParams, ToSchema};
+
+/// A member to be added.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewMember)]
+pub struct AddMemberRequest {
+    /// A member ID that was never used before.
+    #[schema(value_type = u64)]
+    pub id: MemberId,
+    /// `host:port` for traffic between members.
+    pub member_addr: String,
+    /// `host:port` of its API.
+    pub api_addr: String,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct AddMemberQuery {
+    /// If true, refuses the member unless it responds at `member_addr`.
+    #[serde(default)]
+    verify: bool,
+}
+
+/// The target of a leadership transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Transfer)]
+pub struct TransferLeaderRequest {
+    /// The voter that becomes leader.
+    #[schema(value_type = u64)]
+    pub to: MemberId,
+}
+
+/// Lists the members as seen by this member.
+pub(crate) fn lines(state: &ApiState) -> Vec<MemberLine> {
+    let view = state.view.borrow().clone();
+    let leader = state.store.leader().map(|leader| leader.id);
+    let progress = state.store.progress();
+    let behind = |id: MemberId| Some(progress.last?.0.saturating_sub(progress.replicated.get(&id)?.0));
+    let line = |member: Member| {
+        let reported = view.members.get(&member.id);
+        MemberLine {
+            leader: leader == Some(member.id),
+            domain: reported.map(|reported| reported.domain.clone()),
+            report_age_ms: reported
+                .filter(|_| member.id != state.config.me())
+                .map(|reported| reported.report_age.0),
+            abstention: reported.and_then(|reported| reported.abstention.as_ref()).map(ToString::to_string),
+            behind: behind(member.id),
+            supports_level: state.store.supports(member.id).map(u32::from),
+            id: member.id,
+            address: member.address,
+            api: member.api,
+            voter: member.voter,
+        }
+    };
+    state.store.members().into_iter().map(line).collect()
+}
+
+/// Returns, for each member, the instances' nodes from which it has never received a heartbeat although another member does.
+fn unseen_nodes<'a>(state: &'a ClusterState, view: &View) -> BTreeMap<MemberId, Vec<&'a NodeId>> {
+    let mut unseen: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for node in expected_agents(state) {
+        if let Some(seen) = view.nodes.get(node).filter(|it| it.heartbeat_epoch().is_some()) {
+            for (member, _) in seen
+                .observations
+                .iter()
+                .filter(|(_, observation)| matches!(observation, Observation::Silent { never: true, .. }))
+            {
+                unseen.entry(*member).or_default().push(node);
+            }
+        }
+    }
+    unseen
+}
+
+const UPDATE_AGENTS_HINT: &str =
+    "add the new members' heartbeat addresses to `members` in each agent.toml and restart the agents";
+
+fn format_nodes(nodes: &[&NodeId]) -> String {
+    first_of(nodes.iter().map(ToString::to_string), 3).join(", ")
+}
+
+/// Returns the members as input for the problem list.
+pub(crate) fn listed(state: &ApiState, committed: &ClusterState, view: &View) -> problems::MemberFacts {
+    MemberLine::with_faults(&lines(state), faults(state, committed, view))
+}
+
+/// Returns the faults in the members' data, clocks, agents and certificates.
+pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) -> Vec<MemberFault> {
+    let fault = |code| move |(id, (text, next))| MemberFault { id, code, text, next };
+    let concerns = state.store.issues().into_iter().map(|(id, it)| {
+        fault(crate::tasks::member_issues::code(&it))((id, crate::tasks::member_issues::describe(id, &it)))
+    });
+    let never_seen = unseen_nodes(committed, view).into_iter().map(|(id, nodes)| {
+        (
+            id,
+            (
+                format!("has never received a heartbeat from {}", format_nodes(&nodes)),
+                UPDATE_AGENTS_HINT.to_owned(),
+            ),
+        )
+    });
+    let expiring =
+        super::certificates::expiry_warnings(state).map(fault(problems::ProblemCode::CertificateExpiring));
+    let unannounced = policies::query::problems::webhook_faults(committed, &state.cache.own_webhooks());
+    concerns
+        .chain(never_seen.map(fault(problems::ProblemCode::MemberFault)))
+        .chain(expiring)
+        .chain(unannounced)
+        .collect()
+}
+
+/// Returns the live nodes from which no majority of `voters` has ever received a heartbeat.
+fn would_appear_dead<'a>(facts: Facts<'a>, voters: &[MemberId]) -> Vec<&'a NodeId> {
+    let mut never_seen: BTreeMap<&NodeId, usize> = BTreeMap::new();
+    for (_, nodes) in unseen_nodes(facts.state, facts.view).into_iter().filter(|(id, _)| voters.contains(id))
+    {
+        nodes.into_iter().for_each(|node| *never_seen.entry(node).or_default() += 1);
+    }
+    never_seen
+        .into_iter()
+        .filter(|(_, never_seen)| never_seen * 2 >= voters.len())
+        .map(|(node, _)| node)
+        .collect()
+}
+
+/// Lists the members and the open invitations, as seen by the responding member.
+#[utoipa::path(get, path = "/v1/members", responses((status = 200, body = MemberList)))]
+pub(crate) async fn list(State(state): State<ApiState>) -> Json<MemberList> {
+    Json(MemberList {
+        answered_by: state.config.me(),
+        members: lines(&state),
+        invitations: invitations::lines(&state),
+    })
+}
+
+/// Adds a member that does not vote yet.
+#[utoipa::path(post, path = "/v1/members", params(AddMemberQuery), request_body = AddMemberRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn add(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Query(AddMemberQuery { verify }): Query<AddMemberQuery>,
+    JsonBody(new): JsonBody<AddMemberRequest>,
+) -> Result<Json<Committed>, Problem> {
+    for (key, addr) in [("member_addr", &new.member_addr), ("api_addr", &new.api_addr)] {
+        if host_port(addr).is_none() {
+            return Err(Problem::bad_request(
+                format!("invalid {key} {addr:?}; nothing was changed"),
+                "write it as HOST:PORT",
+            ));
+        }
+    }
+    let AddMemberRequest { id, member_addr: address, api_addr: api } = new;
+    if let Some(invitee) =
+        member_named(&caller.name).filter(|it| *it != id && !invitations::is_known(&state, *it))
+    {
+        return Err(invitations::not_a_member(invitee));
+    }
+    state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+    invitations::require_not_ended(&state, id)?;
+    let member = Member { id, address, api, voter: false };
+    if verify {
+        state.store.reach(&member).await.map_err(|error| Problem::of_member(&error))?;
+    }
+    state.store.add_learner(member).await.map_err(|error| Problem::of_member(&error))?;
+    invitations::joined(&state, &caller, id).await?;
+    note(&state, &caller, format!("added {id} as a learner")).await
+}
+
+/// Promotes a learner to a voter if it responds and has caught up.
+#[utoipa::path(post, path = "/v1/members/{id}/promote", params(("id" = u64, Path)), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn promote(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Result<Json<Committed>, Problem> {
+    let id = existing_member(&state, &id)?;
+    state.store.promote(id).await.map_err(|error| Problem::of_member(&error))?;
+    note(&state, &caller, format!("{id} is now a voter")).await
+}
+
+/// Removes a member; its ID must not be reused. Unless forced, it is refused if most remaining voters have never received a heartbeat
+/// from some node.
+///
+/// For an invited member that has not joined, it withdraws the invitation. One that is not listed needs `force`.
+#[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path), ForceQuery), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn remove(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    Query(ForceQuery { force }): Query<ForceQuery>,
+) -> Result<Json<Committed>, Problem> {
+    let id: MemberId = parse(&id)?;
+    if !invitations::is_known(&state, id) {
+        if invitations::is_listed(&state, id) || force && !state.store.is_removed(id) {
+            return invitations::withdraw(&state, &caller, id, invitations::WITHDRAWAL_REASON).await;
+        }
+        let hint = "check `hactl member list`; to withdraw an invitation that is not listed, add --force";
+        return Err(Problem::new(ErrorCode::NotThere, format!("there is no member {id}"), hint));
+    }
+    if id == state.config.me() {
+        let hint = "transfer leadership first: hactl member transfer ID";
+        return Err(Problem::new(
+            ErrorCode::Rejected,
+            format!("{id} is the leader and cannot remove itself"),
+            hint,
+        ));
+    }
+    let mut voters = state.store.voters();
+    if voters.remove(&id) && !force {
+        let voters = Vec::from_iter(voters);
+        let nodes = facts(&state, &caller, |facts| format_nodes(&would_appear_dead(facts, &voters)));
+        if !nodes.is_empty() {
+            let error =
+                format!("refused: no majority of the remaining voters receives heartbeats from {nodes}");
+            return Err(Problem::new(
+                ErrorCode::Rejected,
+                error,
+                format!("{UPDATE_AGENTS_HINT}, or override with --force"),
+            ));
+        }
+    }
+    // Retire it first, so that a crash cannot leave a removed member with a valid certificate.
+    let has_records = !state.store.read(|committed| committed.level.is_first());
+    if has_records {
+        drop(propose(&state, &caller, Command::Retire { member: id }).await?);
+    }
+    state.store.remove(id).await.map_err(|error| Problem::of_member(&error))?;
+    // Change the session salt after the removal, so that the removed member never receives it.
+    if has_records {
+        let change = AccessChange::EndSessions { salt: crate::security::seal::generate_salt() };
+        drop(propose(&state, &caller, Command::Access(change)).await?);
+    }
+    note(&state, &caller, format!("removed {id}")).await
+}
+
+/// Transfers leadership to another voter.
+#[utoipa::path(post, path = "/v1/leader", request_body = TransferLeaderRequest, responses((status = 204), (status = 409, body = Problem)))]
+pub(crate) async fn transfer(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(TransferLeaderRequest { to }): JsonBody<TransferLeaderRequest>,
+) -> Result<axum::http::StatusCode, Problem> {
+    let to = existing_member(&state, &to.0.to_string())?;
+    tracing::info!(by = caller.name, %to, "leadership transfer requested");
+    state.store.transfer(to).await.map_err(|error| Problem::of_member(&error))?;
+    Ok(axum::http::StatusCode::NO_CONTENT)
+}
+
+fn existing_member(state: &ApiState, text: &str) -> Result<MemberId, Problem> {
+    let id: MemberId = parse(text)?;
+    let found = state.store.members().into_iter().any(|member| member.id == id);
+    found.then_some(id).ok_or_else(|| Problem::not_found(&format!("member {id}"), "member list"))
+}
+
+/// Raft's membership entries name no user, so a note records who requested the change.
+async fn note(state: &ApiState, caller: &Caller, text: String) -> Result<Json<Committed>, Problem> {
+    propose(state, caller, Command::Note { text }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{healthy, name};
+    use policies::{Epoch, Millis, ProbeResult, View, Wall};
+
+    #[test]
+    fn the_last_members_that_hear_a_node_are_needed() {
+        let (fixture, mut view, n1) = (healthy(), View::default(), name::<NodeId>("n1"));
+        let alive = Observation::Alive { epoch: Epoch(1), write_stale: None, few_paths: None };
+        let never = Observation::Silent { lasting: Millis(9000), never: true, probe: ProbeResult::Replied };
+        let observations = [(1, &alive), (2, &alive), (4, &never), (5, &never)];
+        view.nodes.entry(n1.clone()).or_default().observations =
+            observations.map(|(id, it)| (MemberId(id), it.clone())).into();
+        let facts = Facts { state: &fixture.state, view: &view, now: Wall(0) };
+        assert!(would_appear_dead(facts, &[1, 2, 4].map(MemberId)).is_empty());
+        assert_eq!(would_appear_dead(facts, &[1, 4, 5].map(MemberId)), [&n1]);
+    }
+}

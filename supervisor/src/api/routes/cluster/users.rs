@@ -1,0 +1,230 @@
+//! Lists, adds, changes and removes users, and revokes other credentials.
+
+use super::invitations;
+use crate::api::routes::change::{JsonBody, propose, require_future};
+use crate::api::routes::read::parse;
+use crate::api::views::responses::Committed;
+use crate::api::{ApiState, ErrorCode, Problem};
+use crate::security::auth::{self, Caller, Role};
+use crate::security::pki;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::model::access::{AccessChange, Credential};
+use policies::{Command, TenantId, UserId, Wall, causes};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// An API user, another credential, or a revoked name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UserLine {
+    pub name: String,
+    /// `reader`, `operator` or `admin`; `null` if the name is revoked.
+    #[schema(value_type = Option<String>)]
+    pub role: Option<Role>,
+    /// `null` for the whole cluster.
+    #[schema(value_type = Option<String>)]
+    pub project: Option<TenantId>,
+    /// `certificate` or `token` for a user; otherwise `ca`, or `file` for the leader's tokens.toml.
+    pub credential: String,
+    /// When a user's access ends, in milliseconds since 1970.
+    #[schema(value_type = Option<u64>)]
+    pub until: Option<Wall>,
+    /// Who last added or changed the user.
+    pub by: Option<String>,
+}
+
+/// A user to be added.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewUser)]
+pub struct AddUserRequest {
+    #[schema(value_type = String)]
+    pub name: UserId,
+    /// `reader`, `operator` or `admin`.
+    #[schema(value_type = String)]
+    pub role: Role,
+    /// Limits the user to the instances of this tenant.
+    #[serde(default)]
+    #[schema(value_type = Option<String>)]
+    pub project: Option<TenantId>,
+    /// When its access ends, in milliseconds since 1970.
+    #[serde(default)]
+    #[schema(value_type = Option<u64>)]
+    pub until: Option<Wall>,
+    /// Its client certificate in PEM, from any issuer. Without one the user gets a token.
+    #[serde(default)]
+    pub certificate: Option<String>,
+}
+
+/// Response to adding a user.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[schema(as = UserAdded)]
+pub struct AddUserResponse {
+    #[serde(flatten)]
+    pub committed: Committed,
+    /// The user's token. It is shown only once.
+    pub token: Option<String>,
+}
+
+/// A user's new role and expiry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = UserRights)]
+pub struct SetUserRequest {
+    /// `reader`, `operator` or `admin`.
+    #[schema(value_type = String)]
+    pub role: Role,
+    /// In milliseconds since 1970; `null`: never.
+    #[serde(default)]
+    #[schema(value_type = Option<u64>)]
+    pub until: Option<Wall>,
+}
+
+/// A request to revoke credentials that do not belong to a user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Revoking)]
+pub struct RevokeRequest {
+    /// `admin` or `operator-NAME` for certificates from the CA, `token/NAME` for tokens in any member's tokens.toml,
+    /// `member-ID` for an invited member that has not joined.
+    pub name: String,
+}
+
+/// The maximum length of a certificate's common name (RFC 5280, ub-common-name), plus room for `token/`.
+const NAME_BYTES_MAX: usize = 70;
+
+/// Lists the users, the other credentials that the leader knows of, and the revoked names.
+#[utoipa::path(get, path = "/v1/users", operation_id = "users", responses((status = 200, body = Vec<UserLine>)))]
+pub(crate) async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserLine>>, Problem> {
+    let access = state.store.read(|committed| committed.access.clone());
+    let users = access.users.iter().map(|(name, user)| {
+        let credential = match user.credential {
+            Credential::Token(_) => "token",
+            Credential::Certificate(_) => "certificate",
+        };
+        UserLine {
+            name: name.to_string(),
+            role: Some(user.role),
+            project: user.project.clone(),
+            credential: credential.to_owned(),
+            until: user.until,
+            by: Some(user.by.clone()),
+        }
+    });
+    let in_file = state.tokens.callers().map_err(|error| Problem::internal(causes(&error)))?;
+    let valid = auth::caller_named("admin").into_iter().chain(in_file).map(|it| (it.name, Some(it.role)));
+    let valid = valid.filter(|(name, _)| !access.revoked.contains(name));
+    let others = valid.chain(access.revoked.iter().map(|name| (name.clone(), None))).map(|(name, role)| {
+        let credential = if name.starts_with("token/") { "file" } else { "ca" }.to_owned();
+        UserLine { name, role, project: None, credential, until: None, by: None }
+    });
+    Ok(Json(users.chain(others).collect()))
+}
+
+/// Adds a user.
+#[utoipa::path(post, path = "/v1/users", operation_id = "add_user", request_body = AddUserRequest, responses((status = 200, body = AddUserResponse), (status = 409, body = Problem)))]
+pub(crate) async fn add(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(AddUserRequest { name, role, project, until, certificate }): JsonBody<AddUserRequest>,
+) -> Result<Json<AddUserResponse>, Problem> {
+    if auth::caller_named(name.as_str()).is_some() {
+        let error = format!("{name} is a name for the CA's certificates; nothing was changed");
+        return Err(Problem::bad_request(error, "choose another name"));
+    }
+    let (credential, token) = match certificate {
+        Some(pem) => (Credential::Certificate(fingerprint(&pem)?), None),
+        None => {
+            let token = auth::generate_token().map_err(|error| Problem::internal(causes(&error)))?;
+            (auth::credential_of(&token), Some(token.to_string()))
+        }
+    };
+    let until = until.map(require_future).transpose()?;
+    let add = AccessChange::Add { name, role, project, credential, until };
+    let Json(committed) = propose(&state, &caller, Command::Access(add)).await?;
+    Ok(Json(AddUserResponse { committed, token }))
+}
+
+fn fingerprint(pem: &str) -> Result<String, Problem> {
+    let refused = |reason: String, hint| {
+        Problem::bad_request(format!("key certificate: {reason}; nothing was changed"), hint)
+    };
+    let cert =
+        pki::from_pem(pem).map_err(|_| refused("not a certificate".to_owned(), "send it in PEM format"))?;
+    match auth::name_with_role(&cert) {
+        Some(name) => {
+            Err(refused(format!("only the CA may use the name {name:?}"), "use another common name"))
+        }
+        None => Ok(auth::fingerprint(&cert)),
+    }
+}
+
+/// Sets a user's role and expiry.
+#[utoipa::path(put, path = "/v1/users/{name}", operation_id = "set_user", params(("name" = String, Path)), request_body = SetUserRequest, responses((status = 200, body = Committed), (status = 404, body = Problem)))]
+pub(crate) async fn set(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(SetUserRequest { role, until }): JsonBody<SetUserRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (name, until) = (existing_user(&state, &name)?, until.map(require_future).transpose()?);
+    propose(&state, &caller, Command::Access(AccessChange::Set { name, role, until })).await
+}
+
+/// Removes a user. Its credentials, sessions, streams and join codes stop working.
+#[utoipa::path(delete, path = "/v1/users/{name}", operation_id = "remove_user", params(("name" = String, Path)), responses((status = 200, body = Committed), (status = 404, body = Problem)))]
+pub(crate) async fn remove(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<Committed>, Problem> {
+    let name = existing_user(&state, &name)?;
+    propose(&state, &caller, Command::Access(AccessChange::Remove { name })).await
+}
+
+fn existing_user(state: &ApiState, text: &str) -> Result<UserId, Problem> {
+    if is_revocable(text) {
+        return Err(Problem::new(
+            ErrorCode::NotThere,
+            format!("{text} is not a user"),
+            format!("use `hactl user revoke {text}`"),
+        ));
+    }
+    let name: UserId = parse(text)?;
+    let is_there = state.store.read(|committed| committed.access.users.contains_key(&name));
+    is_there.then_some(name).ok_or_else(|| Problem::not_found(&format!("user {text}"), "user list"))
+}
+
+fn is_revocable(name: &str) -> bool {
+    let is_token = name.strip_prefix("token/").is_some_and(|name| !name.is_empty());
+    let is_certificate = auth::caller_named(name).is_some() && auth::member_named(name).is_none();
+    (is_token || is_certificate) && name.len() <= NAME_BYTES_MAX
+}
+
+/// Permanently revokes all certificates from the CA, or all tokens in the members' files, that have the given name.
+#[utoipa::path(post, path = "/v1/revocations", request_body = RevokeRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn revoke(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(RevokeRequest { name }): JsonBody<RevokeRequest>,
+) -> Result<Json<Committed>, Problem> {
+    if let Some(invited) = auth::member_named(&name).filter(|id| !invitations::is_known(&state, *id)) {
+        return invitations::withdraw(&state, &caller, invited, invitations::WITHDRAWAL_REASON).await;
+    }
+    if !is_revocable(&name) {
+        let error = "only admin, operator-NAME and token/NAME can be revoked; nothing was changed";
+        return Err(Problem::bad_request(
+            error,
+            "use `hactl user remove` for a user, `hactl member remove` for a member",
+        ));
+    }
+    if name == caller.name {
+        let error = format!("{name} cannot revoke itself; nothing was changed");
+        return Err(Problem::new(
+            ErrorCode::Rejected,
+            error,
+            "add a user with the role admin, and repeat this as that user",
+        ));
+    }
+    propose(&state, &caller, Command::Access(AccessChange::Revoke { name })).await
+}

@@ -1,0 +1,160 @@
+//! Routes for the cluster's webhook. Responses never include any part of its URL or token.
+
+use crate::api::routes::change::{JsonBody, propose};
+use crate::api::views::responses::Committed;
+use crate::api::{ApiState, ErrorCode, Problem};
+use crate::security::auth::Caller;
+use crate::tasks::notices::endpoint::Endpoint;
+use crate::tasks::notices::{Notice, webhook};
+use axum::extract::State;
+use axum::{Extension, Json};
+use policies::model::webhook::{Webhook, WebhookChange, WebhookFormat};
+use policies::{Command, LogIndex, MemberId, Wall, causes};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use utoipa::ToSchema;
+
+/// A webhook for the whole cluster.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewWebhook)]
+pub struct SetWebhookRequest {
+    pub url: String,
+    /// `json`, `slack`, `teams`, `google-chat` or `alertmanager`. By default the URL decides.
+    #[serde(default)]
+    #[schema(value_type = Option<String>)]
+    pub format: Option<WebhookFormat>,
+    /// Sent as `Authorization: Bearer`.
+    #[serde(default)]
+    pub token: Option<String>,
+}
+
+/// The webhooks that are set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Webhooks)]
+pub struct WebhookList {
+    /// The last entry that the responding member has applied.
+    #[schema(value_type = u64)]
+    pub index: LogIndex,
+    /// `null` if the cluster has none.
+    pub cluster: Option<WebhookLine>,
+    /// The members that are known to have their own webhook.
+    #[schema(value_type = Vec<u64>)]
+    pub members: Vec<MemberId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WebhookLine {
+    #[schema(value_type = String)]
+    pub format: WebhookFormat,
+    pub has_token: bool,
+    /// Who set it.
+    pub by: String,
+    /// When, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub at: Wall,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct OwnWebhook {
+    pub is_set: bool,
+}
+
+/// A request for a test notice.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = WebhookTest)]
+pub struct TestWebhookRequest {
+    /// The `index` of `/v1/webhook`. A member that is behind it answers 503, as it may have an older webhook.
+    #[serde(default)]
+    #[schema(value_type = Option<u64>)]
+    pub index: Option<LogIndex>,
+}
+
+/// The result of one member's test notice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = WebhookTested)]
+pub struct TestWebhookResponse {
+    #[schema(value_type = u64)]
+    pub member: MemberId,
+    /// `null` if the webhook accepted it.
+    pub error: Option<String>,
+}
+
+/// Shows which webhooks are set, without their URLs.
+#[utoipa::path(get, path = "/v1/webhook", operation_id = "webhook", responses((status = 200, body = WebhookList)))]
+pub(crate) async fn show(State(state): State<ApiState>) -> Json<WebhookList> {
+    let (index, webhook) = state.store.read(|committed| (committed.applied, committed.webhook.clone()));
+    let cluster = webhook.as_deref().map(|Webhook { endpoint, by, at, .. }| WebhookLine {
+        format: endpoint.format,
+        has_token: endpoint.token.is_some(),
+        by: by.clone(),
+        at: *at,
+    });
+    let members =
+        state.cache.own_webhooks().iter().filter(|(_, is_set)| **is_set).map(|(id, _)| *id).collect();
+    Json(WebhookList { index, cluster, members })
+}
+
+/// Sets or replaces the cluster's webhook. Requires the role admin.
+#[utoipa::path(put, path = "/v1/webhook", operation_id = "set_webhook", request_body = SetWebhookRequest, responses((status = 200, body = Committed), (status = 400, body = Problem)))]
+pub(crate) async fn set(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(SetWebhookRequest { url, format, token }): JsonBody<SetWebhookRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let endpoint = Endpoint::new(&url, format, token.as_deref());
+    let endpoint =
+        endpoint.map_err(|error| Problem::bad_request(error.to_string(), "nothing was changed"))?;
+    let sealed = endpoint.seal(&state.seal).map_err(|error| Problem::internal(causes(&error)))?;
+    propose(&state, &caller, Command::Webhook(WebhookChange::Set(sealed))).await
+}
+
+/// Removes the cluster's webhook; members keep their own. Requires the role admin.
+#[utoipa::path(delete, path = "/v1/webhook", operation_id = "remove_webhook", responses((status = 200, body = Committed), (status = 404, body = Problem)))]
+pub(crate) async fn remove(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<Committed>, Problem> {
+    must_be_set(&state)?;
+    propose(&state, &caller, Command::Webhook(WebhookChange::Remove)).await
+}
+
+/// Sends a test notice from the responding member to the cluster's webhook.
+#[utoipa::path(post, path = "/v1/webhook/test", operation_id = "test_webhook", request_body = TestWebhookRequest, responses((status = 200, body = TestWebhookResponse), (status = 404, body = Problem)))]
+pub(crate) async fn test(
+    State(state): State<ApiState>,
+    JsonBody(TestWebhookRequest { index }): JsonBody<TestWebhookRequest>,
+) -> Result<Json<TestWebhookResponse>, Problem> {
+    if Some(state.store.read(|committed| committed.applied)) < index {
+        return Err(Problem::new(ErrorCode::NotYet, "this member is behind the leader", "try again"));
+    }
+    must_be_set(&state)?;
+    let member = state.config.me();
+    let sent =
+        async { webhook::send(&webhook::of_cluster(&state)?, &state.config, &[Notice::test(member)]).await };
+    // A receiver that hangs is reported before the request itself times out.
+    let limit = Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
+    let error = match tokio::time::timeout(limit, sent).await {
+        Ok(sent) => sent.err().map(|error| causes(&error)),
+        Err(_) => {
+            Some(format!("the webhook did not answer within {limit:?}; check its URL and the firewall"))
+        }
+    };
+    Ok(Json(TestWebhookResponse { member, error }))
+}
+
+/// Reports whether the responding member has its own webhook.
+#[utoipa::path(get, path = "/v1/webhook/own", operation_id = "own_webhook", responses((status = 200, body = OwnWebhook), (status = 503, body = Problem)))]
+pub(crate) async fn own(State(state): State<ApiState>) -> Result<Json<OwnWebhook>, Problem> {
+    let is_set = state.cache.own_webhooks().get(&state.config.me()).copied();
+    let is_set =
+        is_set.ok_or_else(|| Problem::new(ErrorCode::NotYet, "this member is starting", "try again"))?;
+    Ok(Json(OwnWebhook { is_set }))
+}
+
+fn must_be_set(state: &ApiState) -> Result<(), Problem> {
+    let hint = "set one with `hactl webhook set`; for a member's own, use `ha-supervisord webhook` there";
+    let is_set = state.store.read(|committed| committed.webhook.is_some());
+    is_set.then_some(()).ok_or_else(|| Problem::new(ErrorCode::NotThere, "the cluster has no webhook", hint))
+}

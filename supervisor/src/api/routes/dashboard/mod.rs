@@ -1,0 +1,184 @@
+//! The web console's view of the cluster: one condition per node and instance, reasons as codes, and one entry per problem.
+//!
+//! A dashboard reflects a single log index and is cached, so open pages share the cost of computing coverage. It makes no decisions.
+//! Like every response, a tenant's dashboard is built from the tenant's part of the state.
+
+mod problems;
+pub(crate) mod refusals;
+mod rows;
+pub(crate) mod search;
+pub(crate) mod summary;
+
+use crate::api::http::tenant;
+use crate::api::views::facts::Facts;
+use crate::api::{ApiState, Problem};
+use crate::security::auth::{Caller, Scope};
+use parking_lot::RwLock;
+use policies::{ClusterState, Cover, Coverage, InstanceId, LogIndex, NodeId, TenantId, View, Waiting};
+pub(crate) use rows::CodedReason;
+use rows::RowCondition;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+/// The view can change without a log entry, so a cached dashboard expires after this multiple of its build time, or after [`AGE_MAX`]
+/// if that is shorter. Between log entries, open pages then cost 5% of a core.
+const TTL_PER_BUILD_TIME: u32 = 20;
+const AGE_MAX: Duration = Duration::from_secs(5);
+
+/// A search accepts an older dashboard, so that typing does not wait for a rebuild. Open pages trigger a rebuild every 5 s.
+const AGE_FOR_SEARCH_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct DashboardCache {
+    newest: RwLock<Option<CachedDashboard>>,
+    build_lock: Arc<Mutex<()>>,
+}
+
+struct CachedDashboard {
+    dashboard: Arc<Dashboard>,
+    built_at: Instant,
+    ttl: Duration,
+}
+
+impl DashboardCache {
+    /// Returns the cached dashboard if it is at log index `applied` and is younger than its TTL or than `age_max`.
+    fn usable(&self, applied: LogIndex, age_max: Duration) -> Option<Arc<Dashboard>> {
+        let newest = self.newest.read();
+        let is_usable = |it: &&CachedDashboard| {
+            it.dashboard.state.applied == applied && it.built_at.elapsed() < it.ttl.max(age_max)
+        };
+        newest.as_ref().filter(is_usable).map(|cached| Arc::clone(&cached.dashboard))
+    }
+
+    fn build(&self, state: &ApiState) -> Arc<Dashboard> {
+        let (began, view) = (Instant::now(), state.view.borrow().clone());
+        let dashboard = Arc::new(Dashboard::for_cluster(state.store.read(Clone::clone), view));
+        let ttl = (began.elapsed() * TTL_PER_BUILD_TIME).min(AGE_MAX);
+        let cached = CachedDashboard { dashboard: Arc::clone(&dashboard), built_at: Instant::now(), ttl };
+        // Drop the old dashboard outside the lock.
+        let old = self.newest.write().replace(cached);
+        drop(old);
+        dashboard
+    }
+}
+
+struct Dashboard {
+    state: ClusterState,
+    view: Arc<View>,
+    /// Empty for a tenant.
+    coverage: Coverage,
+    /// Each instance's spare (hidden from tenants), or the reason why it has none. Instances that are moving have no entry.
+    covers: Covers,
+    /// Unhealthy entries first, then by name.
+    nodes: Vec<SearchEntry<NodeId>>,
+    instances: Vec<SearchEntry<InstanceId>>,
+    /// Number of instances that would fail over automatically.
+    protected: usize,
+}
+
+type Covers = BTreeMap<InstanceId, Result<Option<NodeId>, Waiting>>;
+
+struct SearchEntry<Id> {
+    name: Id,
+    condition: RowCondition,
+    /// The searchable text, in lower case.
+    text: String,
+    /// Sort key. It is also the page cursor (`next`), which stays valid if its row is deleted.
+    sort_key: String,
+}
+
+impl<Id: std::fmt::Display> SearchEntry<Id> {
+    fn new(name: Id, condition: RowCondition, terms: &[String]) -> SearchEntry<Id> {
+        let sort_key = format!("{:02}-{}", condition.rank(), natural_sort_key(&name.to_string()));
+        SearchEntry { name, condition, text: terms.join(" ").to_lowercase(), sort_key }
+    }
+}
+
+/// Returns a key that sorts `web-3` before `web-10`, by prefixing each number with its length.
+fn natural_sort_key(name: &str) -> String {
+    let mut key = String::with_capacity(name.len() + 4);
+    let mut rest = name;
+    while let Some(first) = rest.chars().next() {
+        let length =
+            rest.find(|it: char| it.is_ascii_digit() != first.is_ascii_digit()).unwrap_or(rest.len());
+        let run;
+        (run, rest) = rest.split_at(length);
+        if first.is_ascii_digit() {
+            key.push_str(&format!("{length:02}"));
+        }
+        key.push_str(run);
+    }
+    key
+}
+
+impl Dashboard {
+    async fn of(state: &ApiState, caller: &Caller, age_max: Duration) -> Result<Arc<Dashboard>, Problem> {
+        let failed = |error| Problem::internal(format!("cannot compute the overview: {error}"));
+        let usable =
+            move |state: &ApiState| state.cache.dashboards.usable(state.store.read(|it| it.applied), age_max);
+        let dashboard = match usable(state) {
+            Some(dashboard) => dashboard,
+            None => {
+                // The task owns the lock, so the dashboard is cached even if the request is dropped.
+                let (guard, state) =
+                    (Arc::clone(&state.cache.dashboards.build_lock).lock_owned().await, state.clone());
+                let make = move || {
+                    let _guard = guard;
+                    usable(&state).unwrap_or_else(|| state.cache.dashboards.build(&state))
+                };
+                tokio::task::spawn_blocking(make).await.map_err(failed)?
+            }
+        };
+        match caller.scope.clone() {
+            Scope::Cluster => Ok(dashboard),
+            Scope::Tenant { tenant, .. } => {
+                tokio::task::spawn_blocking(move || Arc::new(dashboard.for_tenant(&tenant)))
+                    .await
+                    .map_err(failed)
+            }
+        }
+    }
+
+    fn for_cluster(state: ClusterState, view: Arc<View>) -> Dashboard {
+        let coverage = Coverage::of(&state, &view);
+        let covers = coverage.instances.iter().filter_map(|(name, cover)| match cover {
+            Cover::Spare(spare) | Cover::Lesser { spare, .. } => {
+                Some((name.clone(), Ok(Some(spare.clone()))))
+            }
+            Cover::Uncovered(reason) => Some((name.clone(), Err(reason.shortened()))),
+            Cover::Moving(_) => None,
+        });
+        Dashboard::new(state, view, covers.collect(), coverage)
+    }
+
+    fn for_tenant(&self, tenant: &TenantId) -> Dashboard {
+        let (state, view) = tenant::part(&self.state, &self.view, tenant);
+        let covers = state.instances.keys().filter_map(|name| {
+            Some((name.clone(), self.covers.get(name)?.clone().map(|_| None).map_err(tenant::redact_reason)))
+        });
+        let covers = covers.collect();
+        Dashboard::new(state, Arc::new(view), covers, Coverage::default())
+    }
+
+    fn new(state: ClusterState, view: Arc<View>, covers: Covers, coverage: Coverage) -> Dashboard {
+        let mut nodes: Vec<_> = state.nodes.values().map(|record| rows::node_entry(&state, record)).collect();
+        let mut instances: Vec<_> =
+            state.instances.values().map(|it| rows::instance_entry(&state, it)).collect();
+        nodes.sort_by(|one, other| one.sort_key.cmp(&other.sort_key));
+        instances.sort_by(|one, other| one.sort_key.cmp(&other.sort_key));
+        let dashboard = Dashboard { state, view, coverage, covers, nodes, instances, protected: 0 };
+        Dashboard {
+            protected: dashboard.instances.iter().filter(|entry| dashboard.is_protected(entry)).count(),
+            ..dashboard
+        }
+    }
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { state: &self.state, view: &self.view, now: crate::base::clock::wall() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,191 @@
+//! The console's problem list. Problems with the same cause are grouped into one entry.
+
+use super::Dashboard;
+use super::rows::{CodedReason, failover_row, last_heartbeat};
+use policies::query::problems::{Impact, Problem, ProblemCode, ProblemSubject, Remedy, Severity};
+use policies::{InstanceId, NodeId, NodeRecord, PlanId, Wall};
+use serde::Serialize;
+use std::collections::HashMap;
+use std::mem::discriminant;
+use utoipa::ToSchema;
+
+/// Maximum number of objects listed in one entry; `count` has the total.
+const NAMED_MAX: usize = 10;
+
+/// A group of problems with the same cause.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = Concern)]
+pub(in crate::api) struct Issue {
+    /// The code in the list of problems; docs/monitoring.md explains each.
+    #[schema(value_type = String)]
+    problem: ProblemCode,
+    /// Its class: `not_acting`, `unverified`, `not_judging`, `failover_stuck`, `down`, `disarmed`, `failover_running`, `degraded`,
+    /// `unseen`, `unprotected`, `member_silent`, `member`, `warning`, `starting` or `fenced`.
+    code: &'static str,
+    /// `critical`, `warning` or `info`.
+    #[schema(value_type = String)]
+    severity: Severity,
+    /// What it means for the instances: `down`, `service_down` or `unprotected`.
+    #[schema(value_type = Option<String>)]
+    impact: Option<Impact>,
+    #[schema(value_type = Option<u64>)]
+    since: Option<Wall>,
+    /// The first few affected objects.
+    about: Vec<AffectedObject>,
+    /// Total number of affected objects.
+    count: usize,
+    /// Description of the first problem. `reason`, `orders` and `next` also refer to the first.
+    text: String,
+    reason: CodedReason,
+    /// Failure domains shared by all affected nodes, such as `rack/r1`; empty unless there are several.
+    common: Vec<String>,
+    /// The last path segment of the route that performs `next`: `arm`, `approve`, `confirm-off`, `evacuate`, `release`, `start`.
+    orders: Vec<&'static str>,
+    /// The next step.
+    next: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = Touched)]
+struct AffectedObject {
+    /// Such as `node/n1` or `user/anna`.
+    subject: String,
+    #[schema(value_type = Option<String>)]
+    instance: Option<InstanceId>,
+    #[schema(value_type = Option<String>)]
+    node: Option<NodeId>,
+    #[schema(value_type = Option<u64>)]
+    failover: Option<PlanId>,
+    member: Option<u64>,
+}
+
+/// Maps a problem to its coarser class, which existing clients depend on.
+fn class(problem: &Problem) -> &'static str {
+    match problem.code {
+        ProblemCode::NotActing => "not_acting",
+        ProblemCode::Unverified => "unverified",
+        ProblemCode::NotJudging => "not_judging",
+        ProblemCode::FailoverStuck => "failover_stuck",
+        ProblemCode::InstanceDown => "down",
+        ProblemCode::Disarmed => "disarmed",
+        ProblemCode::FailoverRunning => "failover_running",
+        ProblemCode::Degraded => "degraded",
+        ProblemCode::NeverHeard => "unseen",
+        ProblemCode::Starting => "starting",
+        ProblemCode::Quarantined => "fenced",
+        ProblemCode::MemberSilent | ProblemCode::MemberUnheard => "member_silent",
+        _ if problem.impact == Some(Impact::Down) => "down",
+        _ if problem.impact == Some(Impact::Unprotected) => "unprotected",
+        _ if matches!(problem.subject, ProblemSubject::Member(_)) => "member",
+        _ => "warning",
+    }
+}
+
+fn route(remedy: &Remedy) -> Option<&'static str> {
+    match remedy {
+        Remedy::Arm => Some("arm"),
+        Remedy::Approve(_) => Some("approve"),
+        Remedy::ConfirmOff(_) => Some("confirm-off"),
+        Remedy::Evacuate(_) => Some("evacuate"),
+        Remedy::Release(_) => Some("release"),
+        Remedy::Start(_) => Some("start"),
+        _ => None,
+    }
+}
+
+impl Issue {
+    fn new(problem: &Problem) -> Issue {
+        let (code, text) = (class(problem), problem.text.clone());
+        Issue {
+            problem: problem.code,
+            code,
+            severity: problem.severity,
+            impact: problem.impact,
+            since: None,
+            about: vec![],
+            count: 0,
+            reason: problem
+                .reason
+                .as_ref()
+                .map_or_else(|| CodedReason::from_text(code, text.clone()), CodedReason::of),
+            text,
+            common: vec![],
+            orders: problem.next.iter().filter_map(|advice| route(&advice.remedy)).collect(),
+            next: problem.next.as_ref().map(ToString::to_string),
+        }
+    }
+
+    fn add(&mut self, problem: &Problem, node: Option<&NodeRecord>, since: Option<Wall>) {
+        let domains =
+            node.iter().flat_map(|node| &node.node.domains).map(|(kind, name)| format!("{kind}/{name}"));
+        if self.count == 0 {
+            self.common = domains.collect();
+        } else if !self.common.is_empty() {
+            self.common = domains.filter(|domain| self.common.contains(domain)).collect();
+        }
+        self.since = self.since.into_iter().chain(since).min();
+        self.count += 1;
+        if self.about.len() < NAMED_MAX && problem.subject != ProblemSubject::Cluster {
+            self.about.push(AffectedObject {
+                subject: problem.subject.to_string(),
+                instance: problem.instance.clone(),
+                node: problem.node.clone(),
+                failover: if let ProblemSubject::Failover(id) = problem.subject { Some(id) } else { None },
+                member: if let ProblemSubject::Member(id) = problem.subject { Some(id.0) } else { None },
+            });
+        }
+    }
+}
+
+impl Dashboard {
+    /// Groups `problems` by cause, keeping their order.
+    pub(super) fn issues(&self, problems: &[Problem]) -> Vec<Issue> {
+        let (mut all, mut positions) = (Vec::<Issue>::new(), HashMap::new());
+        for problem in problems {
+            let cause = match (&problem.subject, &problem.reason) {
+                (ProblemSubject::Failover(_) | ProblemSubject::Member(_), _) => {
+                    format!("{} {}", problem.subject, problem.text)
+                }
+                (_, Some(_))
+                    if matches!(
+                        problem.code,
+                        ProblemCode::InstanceDown | ProblemCode::Unprotected | ProblemCode::Degraded
+                    ) =>
+                {
+                    String::new()
+                }
+                _ => problem.text.clone(),
+            };
+            let key = (
+                discriminant(&problem.code),
+                class(problem),
+                problem.severity as u8,
+                problem.reason.as_ref().map(discriminant),
+                cause,
+            );
+            let position = *positions.entry(key).or_insert(all.len());
+            if position == all.len() {
+                all.push(Issue::new(problem));
+            }
+            let node = problem.node.as_ref().and_then(|name| self.state.nodes.get(name));
+            if let Some(issue) = all.get_mut(position) {
+                issue.add(problem, node, self.since(problem, node));
+            }
+        }
+        all.iter_mut().filter(|issue| issue.count < 2).for_each(|issue| issue.common.clear());
+        all
+    }
+
+    /// An outage counts from the last heartbeat, as on the other pages.
+    fn since(&self, problem: &Problem, node: Option<&NodeRecord>) -> Option<Wall> {
+        match (&problem.subject, problem.code) {
+            (ProblemSubject::Failover(id), _) => {
+                Some(failover_row(&self.state, &self.view, self.state.plans.get(id)?).down_since)
+            }
+            (_, ProblemCode::InstanceDown | ProblemCode::Degraded) => {
+                node.map(|it| last_heartbeat(&it.evidence, it.judged))
+            }
+            _ => problem.since,
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The planned move of one instance.
+
+use crate::api::routes::change::{JsonBody, propose, validate_reason};
+use crate::api::routes::inventory::documents::rejection;
+use crate::api::routes::read::parse;
+use crate::api::views::responses::Committed;
+use crate::api::{ApiState, ErrorCode, Problem};
+use crate::security::auth::Caller;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::{ClusterState, Command, Coverage, InstanceId, NodeId, View};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A request to move an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Moving)]
+pub struct MoveRequest {
+    /// Reason, recorded in the event log.
+    pub reason: String,
+    /// The spare. Defaults to the one that a failover would take.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub to: Option<NodeId>,
+}
+
+/// Stops an instance cleanly and starts it on a spare. Refused if no spare fits.
+#[utoipa::path(post, path = "/v1/instances/{name}/move", params(("name" = String, Path)), request_body = MoveRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn move_instance(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(MoveRequest { reason, to }): JsonBody<MoveRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
+    let (committed, view) = (state.store.read(Clone::clone), state.view.borrow().clone());
+    let command =
+        tokio::task::spawn_blocking(move || command(&committed, &view, instance, to.as_ref(), reason)).await;
+    let command = command.map_err(|error| Problem::internal(format!("cannot choose a spare: {error}")))?;
+    propose(&state, &caller, command?).await
+}
+
+/// Builds the move command, or refuses it if no spare fits now. An order that waited for a spare would stop the service at an
+/// unpredictable time.
+fn command(
+    state: &ClusterState,
+    view: &View,
+    instance: InstanceId,
+    to: Option<&NodeId>,
+    reason: String,
+) -> Result<Command, Problem> {
+    let record = state.instances.get(&instance);
+    let record =
+        record.ok_or_else(|| Problem::not_found(&format!("instance {instance}"), "instance list"))?;
+    let command = Command::Move { instance, to: to.cloned(), reason };
+    if let Some(cause) = rejection(state.clone(), command.clone()) {
+        return Err(Problem::rejected(&cause));
+    }
+    Coverage::spare_for_move(state, view, record, to).map_err(|cause| {
+        let error = format!("cannot move {}: {cause}", record.instance.name);
+        Problem::new(ErrorCode::Rejected, error, "nothing was changed; see `hactl spare list`")
+    })?;
+    Ok(command)
+}

@@ -1,0 +1,70 @@
+//! Restores an instance from a backup.
+
+use crate::api::http::tenant;
+use crate::api::routes::change::{JsonBody, propose, validate_reason};
+use crate::api::routes::read::parse;
+use crate::api::views::responses::Committed;
+use crate::api::{ApiState, ErrorCode, Problem};
+use crate::runtime::RuntimeQuery;
+use crate::security::auth::Caller;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::{BackupId, Command, Volume};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Restoring)]
+pub struct RestoreRequest {
+    /// The backup, as `b12` or `ha-b12`.
+    pub backup: String,
+    /// Start it on its own node instead of a spare. This overwrites the node's local disk.
+    #[serde(default)]
+    pub in_place: bool,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// Fences an instance's node, restores its volumes from a backup and starts it on a spare, or in place. Later writes are lost.
+#[utoipa::path(post, path = "/v1/instances/{name}/restore", params(("name" = String, Path)), request_body = RestoreRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn restore(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(RestoreRequest { backup, in_place, reason }): JsonBody<RestoreRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
+    let backup: BackupId = parse(backup.strip_prefix("ha-").unwrap_or(&backup))?;
+    let record = state.store.read(|it| tenant::instance(it, &caller, &instance).cloned())?;
+    let deadline = Instant::now() + crate::execute::disks::STORAGE_MAX;
+    for volume in record.instance.all_volumes() {
+        can_restore(&state, volume, backup, deadline).await.map_err(|cause| {
+            let error =
+                format!("cannot restore {} from {backup}: {cause}; nothing was changed", volume.volume);
+            Problem::new(
+                ErrorCode::Rejected,
+                error,
+                format!("`hactl instance show {name}` lists its backups"),
+            )
+        })?;
+    }
+    propose(&state, &caller, Command::Restore { instance, backup, in_place, reason }).await
+}
+
+/// Checks that the volume can be restored. This must happen before the fence, which cannot be undone (R4). The state machine refuses
+/// providers that do not manage volumes.
+async fn can_restore(
+    state: &ApiState,
+    volume: &Volume,
+    backup: BackupId,
+    deadline: Instant,
+) -> Result<(), String> {
+    let provider = state.store.read(|it| it.provider(&volume.provider)).map_err(|cause| cause.to_string())?;
+    if !provider.kind.manages_volumes() {
+        return Ok(());
+    }
+    let query = |reply| RuntimeQuery::Restorable(volume.clone(), backup, deadline, reply);
+    state.query_runtime(query).await.map_err(|problem| problem.error)?
+}

@@ -1,0 +1,106 @@
+//! Routes for `hactl node add` and `node join-code`: testing a new BMC, the members' heartbeat addresses, and join codes.
+
+use crate::api::routes::change::{JsonBody, propose};
+use crate::api::routes::read::parse;
+use crate::api::{ApiState, Problem};
+use crate::base::{clock, time};
+use crate::security::auth::Caller;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use fencing::{Bmc, check, ipmi};
+use ha_agent::join::{Code, Ticket};
+use policies::model::access::{AccessChange, JOIN_CODE_TTL_MAX};
+use policies::{Command, DeviceCheck, FenceDevice, Identity, Level, Millis, NodeId, Wall};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+/// A BMC that is not in the inventory yet.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewBmc)]
+pub struct BmcCheckRequest {
+    /// An `ipmi` or `redfish` fencing level, with its password in plain text.
+    #[schema(value_type = Object)]
+    pub device: FenceDevice,
+    /// The GUID that it must report.
+    pub guid: Option<String>,
+}
+
+/// The address at which the responding member receives heartbeats.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct HeartbeatAddress {
+    /// `host:port`, as configured.
+    pub address: String,
+}
+
+/// A request for a join code.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewJoinCode)]
+pub struct JoinCodeRequest {
+    /// How long it is valid, e.g. `1h`; at most 24 hours.
+    #[schema(value_type = String)]
+    pub ttl: Millis,
+}
+
+/// A secret with which one agent can get the node's key.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[schema(as = JoinCode)]
+pub struct JoinCodeResponse {
+    pub code: String,
+    /// Milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub expires: Wall,
+}
+
+/// Logs in to a BMC and reads its power state and GUID. Does not change power or store anything.
+#[utoipa::path(post, path = "/v1/bmc-check", request_body = BmcCheckRequest, responses((status = 200, body = Object)))]
+pub(crate) async fn check_bmc(
+    State(state): State<ApiState>,
+    JsonBody(BmcCheckRequest { device, guid }): JsonBody<BmcCheckRequest>,
+) -> Json<DeviceCheck> {
+    // A BMC that hangs is reported before the request itself times out.
+    let deadline = Instant::now() + Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
+    let expected = Identity { guid: guid.as_deref().map(crate::base::guid::normalize), serial: None };
+    let (password, port) = (device.password().map_or("", |it| &it.0), ipmi::Port::new());
+    Json(match Bmc::from(&device, password.as_bytes(), &port) {
+        Ok(bmc) => check::check(&bmc, device.place(), &expected, deadline).await,
+        Err(reason) => check::refused(device.place(), &reason),
+    })
+}
+
+/// Returns the address at which this member receives heartbeats.
+#[utoipa::path(get, path = "/v1/heartbeat-address", responses((status = 200, body = HeartbeatAddress)))]
+pub(crate) async fn heartbeat_address(State(state): State<ApiState>) -> Json<HeartbeatAddress> {
+    Json(HeartbeatAddress { address: state.config.member.heartbeat_addr.clone() })
+}
+
+/// Creates a code for `ha-agent join`. The node's current key stays valid until the code is used.
+#[utoipa::path(post, path = "/v1/nodes/{name}/join-code", params(("name" = String, Path)), request_body = JoinCodeRequest, responses((status = 200, body = JoinCodeResponse), (status = 404, body = Problem)))]
+pub(crate) async fn join_code(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(JoinCodeRequest { ttl }): JsonBody<JoinCodeRequest>,
+) -> Result<Json<JoinCodeResponse>, Problem> {
+    let name: NodeId = parse(&name)?;
+    if ttl > JOIN_CODE_TTL_MAX {
+        return Err(Problem::bad_request("a join code is valid for at most 24h", "give a shorter --ttl"));
+    }
+    state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+    let node = state.store.read(|state| state.nodes.get(&name).map(|record| record.node.clone()));
+    let node = node.ok_or_else(|| Problem::not_found(&format!("node {name}"), "node list"))?;
+    let (access, level) = state.store.read(|state| (state.access.clone(), state.level));
+    let expires = policies::free_expiry(&access, &name, &caller.name, Wall(clock::wall().0 + ttl.0));
+    let ticket = Ticket::new(&name, node.agent_key.as_ref(), expires);
+    if level >= Level::SERVICES {
+        let record = AccessChange::JoinCode { node: name.clone(), expires };
+        let Json(_) = propose(&state, &caller, Command::Access(record)).await?;
+    }
+    let text = format!("created a join code for {name}, valid until {}", time::utc(ticket.expires()));
+    let Json(_) = propose(&state, &caller, Command::Note { text }).await?;
+    let code = Code::new(state.seal.join_key(), ticket).text().to_string();
+    Ok(Json(JoinCodeResponse { code, expires: ticket.expires() }))
+}

@@ -1,0 +1,45 @@
+//! Renames a node. Its sealed secrets are bound to its name, so they are sealed again here; the state machine has no key.
+
+use crate::api::routes::change::{JsonBody, propose, validate_reason};
+use crate::api::routes::inventory::documents::WriteLock;
+use crate::api::routes::read::parse;
+use crate::api::views::responses::Committed;
+use crate::api::{ApiState, Problem};
+use crate::security::auth::Caller;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::{Command, NodeId};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A request to rename a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Renaming)]
+pub struct RenameRequest {
+    /// The new name.
+    #[schema(value_type = String)]
+    pub to: NodeId,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// Renames a node. Its instance keeps running, and its agent needs no change.
+#[utoipa::path(post, path = "/v1/nodes/{name}/rename", params(("name" = String, Path)), request_body = RenameRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn rename(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Extension(lock): Extension<WriteLock>,
+    Path(name): Path<String>,
+    JsonBody(RenameRequest { to, reason }): JsonBody<RenameRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (node, reason): (NodeId, _) = (parse(&name)?, validate_reason(&reason)?);
+    let _held = lock.0.lock().await;
+    state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+    let old = state.store.read(|committed| committed.nodes.get(&node).map(|record| record.node.clone()));
+    let old = old.ok_or_else(|| Problem::not_found(&format!("node {node}"), "node list"))?;
+    let to = state.seal.renamed(&old, to).map_err(|error| {
+        Problem::bad_request(policies::causes(&error), "set that secret again with `hactl node set`")
+    })?;
+    propose(&state, &caller, Command::Rename { node, to: Box::new(to), reason }).await
+}

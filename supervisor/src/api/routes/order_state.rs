@@ -1,0 +1,280 @@
+//! `/v1/orders/INDEX`: the progress of the order at a log index. `policies::query::order_status` determines the status; this module formats
+//! it.
+
+use super::read::{facts, parse};
+use crate::api::views::facts::Facts;
+use crate::api::views::progress::{self, OrderProgress};
+use crate::api::{ApiState, ErrorCode, Problem};
+use crate::base::time;
+use crate::security::auth::{Caller, Scope};
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::query::order_status::Goal;
+use policies::{Event, LogIndex, OrderStatus, OrderTracker, Wall};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+use utoipa::ToSchema;
+
+/// Maximum wait for the history, which is written separately from the log, usually within a millisecond.
+const HISTORY_LAG_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = Stage)]
+enum OrderStage {
+    UnderWay,
+    Done,
+    /// It was withdrawn, has expired, was cancelled or aborted, has failed, or is stuck.
+    NotDone,
+}
+
+/// An order and its progress.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct OrderState {
+    /// The event that recorded the order.
+    #[schema(value_type = crate::api::views::responses::EventSchema)]
+    order: Event,
+    stage: OrderStage,
+    /// What has happened so far, and what it waits for.
+    steps: Vec<String>,
+    /// Why it is `not_done`.
+    trouble: Option<String>,
+    /// True while its execution has not started. Absent in older releases.
+    #[serde(default)]
+    pub is_waiting: bool,
+}
+
+impl From<OrderState> for OrderProgress {
+    fn from(OrderState { stage, steps, trouble, .. }: OrderState) -> OrderProgress {
+        match stage {
+            OrderStage::UnderWay => OrderProgress::UnderWay(steps),
+            OrderStage::Done => OrderProgress::Done(steps),
+            OrderStage::NotDone => OrderProgress::Ended(steps, trouble.unwrap_or_default()),
+        }
+    }
+}
+
+/// Derives the progress from the state alone. Returns `None` if the order's object is no longer on record.
+fn progress_of(facts: Facts<'_>, order: &OrderTracker, status: &OrderStatus) -> Option<OrderProgress> {
+    let index = order.index();
+    let (instance, node) = (|| facts.instance(order.instance()?), || facts.node(order.node()?));
+    let plans = Vec::from_iter(order.failovers().iter().filter_map(|id| facts.failover(*id)));
+    // If the order has no failover of its own, the state may reflect a later order.
+    let is_open = matches!(status, OrderStatus::Waiting | OrderStatus::Running);
+    let is_shown = is_open || !plans.is_empty();
+    Some(match order.goal() {
+        Goal::Move { .. } if is_shown => progress::evacuation(index, &instance()?, &plans),
+        Goal::Approve if is_shown => progress::approval(index, node().as_ref(), &instance()?, &plans),
+        Goal::Fence if is_shown => progress::fence(index, &node()?, &plans),
+        Goal::Release if is_open => progress::release(&node()?),
+        Goal::Release if *status == OrderStatus::Done => {
+            OrderProgress::Done(vec![format!("{} is a spare", order.node()?)])
+        }
+        Goal::Power => progress::manual_power(index, &node()?),
+        Goal::Backup => progress::backup(index, &instance()?),
+        Goal::Drill => progress::drill(index, &node()?),
+        Goal::Stop => progress::stop_or_start("shutdown", status, &instance()?, &plans),
+        Goal::Start { .. } => progress::stop_or_start("start", status, &instance()?, &plans),
+        Goal::Immediate | Goal::Move { .. } | Goal::Approve | Goal::Fence | Goal::Release => return None,
+    })
+}
+
+fn state_of(facts: Facts<'_>, event: Event, order: &OrderTracker, status: OrderStatus) -> OrderState {
+    let is_waiting = status == OrderStatus::Waiting;
+    let has_failover = !order.failovers().is_empty();
+    let progress = match (progress_of(facts, order, &status), status) {
+        // Only the event records who ended the failover, and why.
+        (Some(OrderProgress::Ended(steps, _)), OrderStatus::Ended(reason))
+            if has_failover && !has_failed(facts, order) =>
+        {
+            OrderProgress::Ended(steps, reason)
+        }
+        (Some(OrderProgress::UnderWay(mut steps)), OrderStatus::Waiting) if !steps.is_empty() => {
+            steps.extend(how_to_withdraw(facts, order));
+            OrderProgress::UnderWay(steps)
+        }
+        // The state is ahead of the history; the event that explains the change is about to be written.
+        (Some(OrderProgress::Ended(..)), OrderStatus::Waiting) => OrderProgress::UnderWay(vec![]),
+        (Some(progress), _) => progress,
+        (None, OrderStatus::Done) => OrderProgress::Done(vec![]),
+        (None, OrderStatus::Ended(reason)) => OrderProgress::Ended(vec![], reason),
+        (None, OrderStatus::Waiting | OrderStatus::Running | OrderStatus::Lost) => {
+            OrderProgress::Ended(vec![], "it is no longer on record; see `hactl events`".to_owned())
+        }
+    };
+    let (stage, steps, trouble) = match progress {
+        OrderProgress::UnderWay(steps) => (OrderStage::UnderWay, steps, None),
+        OrderProgress::Done(steps) => (OrderStage::Done, steps, None),
+        OrderProgress::Ended(steps, reason) => (OrderStage::NotDone, steps, Some(reason)),
+    };
+    OrderState { order: event, stage, steps, trouble, is_waiting }
+}
+
+fn has_failed(facts: Facts<'_>, order: &OrderTracker) -> bool {
+    let last = order.failovers().last().and_then(|id| facts.state.plans.get(id));
+    last.is_some_and(|plan| plan.phase == policies::Phase::Failed)
+}
+
+fn how_to_withdraw(facts: Facts<'_>, order: &OrderTracker) -> Option<String> {
+    let request = order.request()?;
+    let until = facts.state.withdrawable(&request).ok()?.until;
+    let expires = until.map(|at| format!("the order expires at {}; ", time::utc(at))).unwrap_or_default();
+    Some(format!("{expires}to withdraw it: hactl order cancel {request} --reason TEXT"))
+}
+
+fn is_order_for(caller: &Caller, event: &Event) -> bool {
+    let by = event.values.get("by");
+    by.as_ref().and_then(|by| by.as_str()).is_some_and(|by| match &caller.scope {
+        Scope::Cluster => true,
+        Scope::Tenant { tenant, .. } => by.starts_with(&format!("tenant/{tenant}/")),
+    })
+}
+
+async fn events_of(state: &ApiState, index: LogIndex) -> Result<Vec<Event>, Problem> {
+    let history = state.store.history();
+    let read =
+        async || history.of_entry(index).await.map_err(|error| Problem::internal(policies::causes(&error)));
+    let (mut live, events) = (history.subscribe(), read().await?);
+    if !events.is_empty() || index > state.store.read(|committed| committed.applied) {
+        return Ok(events);
+    }
+    let written = async { while live.recv().await.is_ok_and(|event| event.index < index) {} };
+    // The result does not matter: the history is read again either way.
+    drop(tokio::time::timeout(HISTORY_LAG_MAX, written).await);
+    read().await
+}
+
+/// Returns the progress of an order, identified by the `index` in its response. A tenant sees the orders of its project.
+#[utoipa::path(get, path = "/v1/orders/{index}", operation_id = "order", params(("index" = u64, Path)), responses((status = 200, body = OrderState), (status = 404, body = Problem)))]
+pub(crate) async fn read(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(index): Path<String>,
+) -> Result<Json<OrderState>, Problem> {
+    let index = LogIndex(parse(&index)?);
+    let events = events_of(&state, index).await?;
+    let hint = "use the `index` in the answer to an order; `hactl events` shows what the history still has";
+    let event = events.iter().find(|event| is_order_for(&caller, event)).cloned();
+    let event = event
+        .ok_or_else(|| Problem::new(ErrorCode::NotThere, format!("there is no order {}", index.0), hint))?;
+    let (mut live, until) = (state.store.history().subscribe(), Instant::now() + HISTORY_LAG_MAX);
+    loop {
+        let order = follow(&state, OrderTracker::new(index, &events), event.at).await?;
+        let status = state.store.read(|committed| order.status(committed));
+        // The history may be a moment behind the state.
+        if status != OrderStatus::Lost
+            || Instant::now() >= until
+            || timeout_at(until, live.recv()).await.is_err()
+        {
+            return Ok(Json(facts(&state, &caller, |facts| state_of(facts, event, &order, status))));
+        }
+    }
+}
+
+/// Feeds the tracker the events that follow its order, whose timestamp is `at`. Queries again after a rename, because later events use
+/// the new name.
+async fn follow(state: &ApiState, mut order: OrderTracker, at: Wall) -> Result<OrderTracker, Problem> {
+    let mut seen = order.index();
+    loop {
+        let (known, node) = (order.clone(), order.node().cloned());
+        let later = state.store.history().after(seen, at, move |event| known.concerns(event)).await;
+        let later = later.map_err(|error| Problem::internal(policies::causes(&error)))?;
+        let renames = |event: &&Event| {
+            order.observe(event);
+            order.node() != node.as_ref()
+        };
+        match later.iter().find(renames) {
+            Some(event) => seen = event.index,
+            None => return Ok(order),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{ClusterFixture, NOW, healthy, mid_failover, name};
+    use policies::{
+        Command, Confirmation, Level, Millis, Outcome, PlanId, Request, Step, UnknownReason, Waiting,
+    };
+
+    fn state(fixture: &ClusterFixture, index: LogIndex) -> OrderState {
+        let own = Vec::from_iter(fixture.events.iter().filter(|event| event.index == index).cloned());
+        let mut order = OrderTracker::new(index, &own);
+        fixture.events.iter().for_each(|event| order.observe(event));
+        let facts = Facts { state: &fixture.state, view: &fixture.view, now: NOW };
+        state_of(facts, own[0].clone(), &order, order.status(&fixture.state))
+    }
+
+    fn at_level_3() -> ClusterFixture {
+        let mut fixture = healthy();
+        fixture.state.level = Level::SERVICES;
+        fixture
+    }
+
+    #[test]
+    fn a_waiting_order_says_why_and_how_it_is_withdrawn_and_then_that_it_has_expired() {
+        let mut fixture = at_level_3();
+        let order =
+            fixture.apply(5, "admin", Command::Evacuate { instance: name("web"), reason: "fans".into() });
+        fixture.view.instances.insert(name("web"), vec![Waiting::NoFittingSpare { missing: vec![] }]);
+        let waits = state(&fixture, order);
+        let withdraw = "the order expires at 2026-11-23T06:20:05Z; to withdraw it: hactl order cancel evacuate web --reason TEXT";
+        assert!(waits.is_waiting);
+        assert_eq!(waits.steps, ["web is waiting: no spare left", withdraw]);
+        fixture.apply_step(3605, Step::ExpireOrder { request: Request::Evacuate(name("web")) });
+        assert!(state(&fixture, order).trouble.unwrap().contains("could not begin within 1h"));
+    }
+
+    #[test]
+    fn an_order_that_an_earlier_level_replaces_is_not_done() {
+        let mut fixture = healthy();
+        let first =
+            fixture.apply(5, "admin", Command::Evacuate { instance: name("web"), reason: "fans".into() });
+        let drain = Command::Drain { node: name("n1"), reason: "DIMMs".into(), shutdown: Millis(1000) };
+        let second = fixture.apply(6, "bob", drain);
+        assert!(state(&fixture, first).trouble.unwrap().starts_with("bob requested a drain of n1"));
+        assert_eq!(state(&fixture, second).stage, OrderStage::UnderWay);
+    }
+
+    #[test]
+    fn a_shutdown_stays_done_when_the_instance_is_started_and_a_failed_start_says_why() {
+        let mut fixture = at_level_3();
+        let stop = fixture.apply(5, "admin", Command::Stop { instance: name("web"), reason: "idle".into() });
+        assert_eq!(state(&fixture, stop).steps, ["shutdown of web: in progress"]);
+        let off = Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(1) });
+        fixture.apply_step(6, Step::Resolve { token: stop, outcome: off });
+        let start =
+            fixture.apply(7, "admin", Command::Start { instance: name("web"), reason: "busy".into() });
+        fixture.apply_step(
+            8,
+            Step::Resolve { token: start, outcome: Outcome::Unknown(UnknownReason::LeadershipEnded) },
+        );
+        assert_eq!(state(&fixture, stop).stage, OrderStage::Done);
+        assert!(state(&fixture, start).trouble.unwrap().contains("the leader changed"));
+    }
+
+    #[test]
+    fn an_order_that_was_taken_back_gets_no_credit_for_the_next_one() {
+        let mut fixture = healthy();
+        fixture.state.level = Level::PROOFS;
+        let evacuate = || Command::Evacuate { instance: name("web"), reason: "fans".into() };
+        let first = fixture.apply(5, "admin", evacuate());
+        assert_eq!(state(&fixture, first).stage, OrderStage::UnderWay);
+        fixture.apply(
+            6,
+            "admin",
+            Command::Withdraw { request: Request::Evacuate(name("web")), reason: "oops".into() },
+        );
+        let second = fixture.apply(7, "admin", evacuate());
+        let decision = mid_failover().state.plans[&PlanId(9)].decision.clone();
+        fixture.apply_step(8, Step::Begin(Box::new(decision)));
+        let (first, second) = (state(&fixture, first), state(&fixture, second));
+        assert_eq!((first.stage, second.stage), (OrderStage::NotDone, OrderStage::UnderWay));
+        assert!(
+            first.trouble.unwrap().ends_with("oops") && second.steps[0].contains("web moves from n1 to n2")
+        );
+        assert_eq!(state(&fixture, LogIndex(2)).stage, OrderStage::Done, "arming needs no time");
+    }
+}

@@ -1,0 +1,103 @@
+//! Lists and cancels orders that have not begun.
+
+use super::change::{OrderContext, ReasonRequest};
+use super::read::{facts, parse};
+use crate::api::views::facts::Facts;
+use crate::api::views::responses::Committed;
+use crate::api::{ApiState, ErrorCode, Problem};
+use crate::security::auth::{Caller, Scope};
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::{BackupId, Command, InstanceId, Request, Wall};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// An order that has not begun and can be cancelled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OrderLine {
+    /// `evacuate`, `move`, `drain`, `fence` or `release`.
+    pub kind: String,
+    /// The instance to evacuate or move, or the node.
+    pub name: String,
+    pub by: String,
+    pub reason: String,
+    /// When it was given, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub at: Wall,
+    /// Why it has not begun.
+    pub waiting: Vec<String>,
+    /// When it expires unless it has begun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub until: Option<Wall>,
+    /// The instance that it moves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub instance: Option<InstanceId>,
+    /// The backup, if it is a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub restore: Option<BackupId>,
+}
+
+fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
+    let line = |(request, order): (Request, &policies::Order)| {
+        let (moved, node) = match &request {
+            Request::Evacuate(name) | Request::Move(name) => (facts.state.instances.get(name), None),
+            Request::Drain(node) => (facts.state.instance_on(node), None),
+            Request::Fence(node) | Request::Release(node) => (None, facts.view.nodes.get(node)),
+        };
+        let reasons =
+            moved.and_then(|it| facts.view.instances.get(&it.instance.name)).or(node.map(|it| &it.waiting));
+        let (kind, name) = request.verb_and_object();
+        OrderLine {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            by: order.by.clone(),
+            reason: order.reason.clone(),
+            at: order.at,
+            until: order.until,
+            instance: moved.map(|it| it.instance.name.clone()),
+            restore: moved.and_then(|it| it.evacuate.as_ref()?.restore),
+            waiting: reasons.map(|reasons| facts.format_reasons(reasons, None)).unwrap_or_default(),
+        }
+    };
+    facts.state.pending().into_iter().map(line).collect()
+}
+
+/// Lists the orders that have not begun, oldest first. A tenant sees those that move its instances.
+#[utoipa::path(get, path = "/v1/orders", operation_id = "orders", responses((status = 200, body = Vec<OrderLine>)))]
+pub(crate) async fn list(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<OrderLine>> {
+    let mut lines = facts(&state, &caller, lines);
+    lines.retain(|line| line.instance.is_some() || caller.scope == Scope::Cluster);
+    Json(lines)
+}
+
+/// Cancels an order that has not begun. A tenant cannot cancel an operator's.
+#[utoipa::path(post, path = "/v1/orders/{kind}/{name}/cancel", operation_id = "cancel_order", params(("kind" = String, Path), ("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn cancel(
+    Path((kind, name)): Path<(String, String)>,
+    order: OrderContext,
+) -> Result<Json<Committed>, Problem> {
+    let request = match kind.as_str() {
+        "evacuate" => Request::Evacuate(parse(&name)?),
+        "move" => Request::Move(parse(&name)?),
+        "drain" => Request::Drain(parse(&name)?),
+        "fence" => Request::Fence(parse(&name)?),
+        "release" => Request::Release(parse(&name)?),
+        _ => {
+            let error = format!("{kind:?} is not a kind of order");
+            return Err(Problem::bad_request(error, "use evacuate, move, drain, fence or release"));
+        }
+    };
+    order.propose(|reason| Command::Withdraw { request, reason }).await.map_err(|mut problem| {
+        if problem.code == ErrorCode::Rejected && problem.error.starts_with("there is no") {
+            "it may have begun or finished; see `hactl order list` and `hactl failover list`"
+                .clone_into(&mut problem.hint);
+        }
+        problem
+    })
+}

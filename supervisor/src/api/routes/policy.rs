@@ -1,0 +1,343 @@
+//! Routes that read, preview and change policies, and list their history.
+//!
+//! A policy determines which nodes may be powered off, so each version has an author and a reason, and can be previewed before it takes
+//! effect. Values are validated by `Policy`, not here.
+
+use super::change::{JsonBody, validate_reason};
+use super::dashboard::CodedReason;
+use super::read::{facts, parse};
+use crate::api::http::force::{ForceQuery, propose_gated};
+use crate::api::views::facts::Facts;
+use crate::api::views::responses::{Committed, PolicyDetail};
+use crate::api::{ApiState, Problem};
+use crate::base::clock;
+use crate::runtime::RuntimeQuery;
+use crate::security::auth::Caller;
+use axum::extract::{Path, Query, State};
+use axum::{Extension, Json};
+use policies::{
+    Applies, ClusterState, Command, Cover, InstanceId, LintFinding, LogIndex, Order, Policy, PolicyChange,
+    PolicyId, PolicyRecord, Preview, Selection, SelectionReason,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// A policy change: individual keys, or the whole content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Policing)]
+pub struct SetPolicyRequest {
+    /// Pairs of `section.key` and new value, in order. A new policy starts from the default preset.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<(String, String)>,
+    /// The whole content, instead of changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub policy: Option<Policy>,
+    /// The expected version; the request is refused if the current version differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub check: Option<LogIndex>,
+    /// Reason, recorded in the policy's history.
+    pub reason: String,
+}
+
+/// A request to delete a policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Deleting)]
+pub struct DeletePolicyRequest {
+    /// The expected version; the request is refused if the current version differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub check: Option<LogIndex>,
+    /// Reason, recorded in the policy's history.
+    pub reason: String,
+}
+
+/// One version of a policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyVersion {
+    /// The log index of this version; 0 for an unmodified preset.
+    #[schema(value_type = u64)]
+    pub version: LogIndex,
+    /// Who made it, why and when.
+    #[schema(value_type = Object)]
+    pub order: Order,
+    /// The status of this version.
+    pub became: VersionStatus,
+    /// Changes from the previous version; empty for the oldest one kept.
+    #[schema(value_type = Vec<Object>)]
+    pub changes: Vec<PolicyChange>,
+    /// The whole content.
+    #[schema(value_type = Object)]
+    pub policy: Policy,
+}
+
+/// The status of a policy version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = Became)]
+pub enum VersionStatus {
+    /// The current version.
+    InForce,
+    /// Replaced by a later version.
+    Replaced,
+    /// The policy was deleted.
+    Deleted,
+}
+
+/// Lists policies.
+#[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Vec<PolicyDetail>)))]
+pub(crate) async fn list(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<PolicyDetail>> {
+    Json(facts(&state, &caller, |facts| facts.policies()))
+}
+
+/// Returns a policy.
+#[utoipa::path(get, path = "/v1/policies/{name}", params(("name" = String, Path)), responses((status = 200, body = PolicyDetail), (status = 404, body = Problem)))]
+pub(crate) async fn get(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<PolicyDetail>, Problem> {
+    let id: PolicyId = parse(&name)?;
+    let found = facts(&state, &caller, |facts| facts.policy(&id));
+    found.map(Json).ok_or_else(|| Problem::not_found(&format!("policy {id}"), "policy list"))
+}
+
+/// Lists the stored versions of a policy, newest first. Also works for deleted policies.
+#[utoipa::path(get, path = "/v1/policies/{name}/history", params(("name" = String, Path)), responses((status = 200, body = Vec<PolicyVersion>), (status = 404, body = Problem)))]
+pub(crate) async fn history(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<Vec<PolicyVersion>>, Problem> {
+    let id: PolicyId = parse(&name)?;
+    let versions = facts(&state, &caller, |facts| facts.policy_versions(&id));
+    match versions.is_empty() {
+        true => Err(Problem::not_found(&format!("policy {id}"), "policy list")),
+        false => Ok(Json(versions)),
+    }
+}
+
+impl Facts<'_> {
+    /// `policy effective`.
+    pub fn effective_policy(&self, instance: &InstanceId) -> Option<EffectivePolicy> {
+        let Selection { policy, reason: because, others } = self.state.selection(instance)?;
+        let detail = self.policy(&policy)?;
+        let others = others.into_iter().map(|(name, applies)| OtherPolicy { name, applies }).collect();
+        Some(EffectivePolicy { detail, instance: instance.clone(), because, others })
+    }
+
+    /// `policy history`: newest first.
+    pub fn policy_versions(&self, name: &PolicyId) -> Vec<PolicyVersion> {
+        let past = self.state.policies_past.get(name).into_iter().flatten();
+        let now = self.state.policies.get(name);
+        let mut versions: Vec<PolicyVersion> = vec![];
+        let mut before: Option<&PolicyRecord> = None;
+        let records: Vec<&PolicyRecord> = past.chain(now).collect();
+        for (position, record) in records.iter().enumerate() {
+            let changes =
+                before.map(|before| record.policy.changes_since(&before.policy)).unwrap_or_default();
+            let is_last = position + 1 == records.len();
+            let became = match (is_last, now.is_some()) {
+                (true, true) => VersionStatus::InForce,
+                (true, false) => VersionStatus::Deleted,
+                (false, _) => VersionStatus::Replaced,
+            };
+            let PolicyRecord { policy, version, order } = (*record).clone();
+            versions.push(PolicyVersion { version, order, became, changes, policy });
+            before = Some(record);
+        }
+        versions.reverse();
+        versions
+    }
+}
+
+/// The policy that protects an instance, and why.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EffectivePolicy {
+    /// The policy.
+    #[serde(flatten)]
+    pub detail: PolicyDetail,
+    /// The instance.
+    #[schema(value_type = String)]
+    pub instance: InstanceId,
+    /// Why it is this policy: `named` by the instance, `applies` to it, or the `default`.
+    #[schema(value_type = Object)]
+    pub because: SelectionReason,
+    /// The others that apply to the instance, the most specific first.
+    pub others: Vec<OtherPolicy>,
+}
+
+/// A policy that matches an instance but was not selected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OtherPolicy {
+    /// Its name.
+    #[schema(value_type = String)]
+    pub name: PolicyId,
+    /// Its selector.
+    #[schema(value_type = Object)]
+    pub applies: Applies,
+}
+
+/// Returns the policy that protects an instance, and why.
+#[utoipa::path(get, path = "/v1/instances/{name}/policy", params(("name" = String, Path)), responses((status = 200, body = EffectivePolicy), (status = 404, body = Problem)))]
+pub(crate) async fn effective(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<EffectivePolicy>, Problem> {
+    let id: InstanceId = parse(&name)?;
+    let found = facts(&state, &caller, |facts| facts.effective_policy(&id));
+    found.map(Json).ok_or_else(|| Problem::not_found(&format!("instance {id}"), "instance list"))
+}
+
+/// Lists snapshots and backups that policies require but the storage does not support.
+#[utoipa::path(get, path = "/v1/lint", responses((status = 200, body = Vec<Object>)))]
+pub(crate) async fn lint(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<LintFinding>> {
+    Json(facts(&state, &caller, |facts| LintFinding::all(facts.state, &facts.view.checks)))
+}
+
+/// What a policy change would do now.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct PolicyPlan {
+    /// `changes`, and `before` and `after` for each object in `protected`, `verdicts`, `fences`, `covers` and `losses`.
+    #[serde(flatten)]
+    #[schema(value_type = Object)]
+    preview: Preview,
+    /// The instances in `covers` that would lose their protection, grouped by reason.
+    unprotected: Vec<ReasonGroup>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = SameReason)]
+struct ReasonGroup {
+    reason: CodedReason,
+    #[schema(value_type = Vec<String>)]
+    instances: Vec<InstanceId>,
+}
+
+impl PolicyPlan {
+    fn of(preview: Preview) -> PolicyPlan {
+        let mut groups: BTreeMap<String, ReasonGroup> = BTreeMap::new();
+        for (name, cover) in preview.covers.iter().filter(|(_, it)| !matches!(it.before, Cover::Uncovered(_)))
+        {
+            if let Cover::Uncovered(cause) = &cover.after {
+                let reason = CodedReason::of(cause);
+                let group =
+                    groups.entry(reason.text.clone()).or_insert(ReasonGroup { reason, instances: vec![] });
+                group.instances.push(name.clone());
+            }
+        }
+        PolicyPlan { preview, unprotected: groups.into_values().collect() }
+    }
+}
+
+/// Previews a policy change without applying it.
+#[utoipa::path(post, path = "/v1/policies/{name}/plan", params(("name" = String, Path)), request_body = SetPolicyRequest, responses((status = 200, body = PolicyPlan), (status = 409, body = Problem)))]
+pub(crate) async fn plan(
+    State(state): State<ApiState>,
+    Path(name): Path<String>,
+    JsonBody(request): JsonBody<SetPolicyRequest>,
+) -> Result<Json<PolicyPlan>, Problem> {
+    let name: PolicyId = parse(&name)?;
+    let engine = state.query_runtime(RuntimeQuery::Engine).await?;
+    let (policy, check) = new_policy(engine.state(), &name, request)?;
+    engine.state().check_version(&name, check).map_err(|cause| Problem::rejected(&cause))?;
+    let preview = tokio::task::spawn_blocking(move || {
+        policies::preview(&engine, clock::now(), &name, &policy).map(PolicyPlan::of)
+    })
+    .await;
+    let preview =
+        preview.map_err(|error| Problem::internal(format!("cannot compute the preview: {error}")))?;
+    preview.map(Json).map_err(|cause| Problem::rejected(&cause))
+}
+
+/// Changes a policy.
+#[utoipa::path(put, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = SetPolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn set(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(force): Query<ForceQuery>,
+    JsonBody(request): JsonBody<SetPolicyRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let name: PolicyId = parse(&name)?;
+    let reason = validate_reason(&request.reason)?;
+    let (policy, check) = state.store.read(|committed| new_policy(committed, &name, request))?;
+    let command = Command::SetPolicy { name, policy: Box::new(policy), check, reason };
+    propose_gated(&state, &caller, command, force).await
+}
+
+/// Returns the complete new policy, and the version that it is based on.
+fn new_policy(
+    state: &ClusterState,
+    name: &PolicyId,
+    request: SetPolicyRequest,
+) -> Result<(Policy, Option<LogIndex>), Problem> {
+    let bad = |cause: &dyn std::fmt::Display| Problem::bad_request(cause.to_string(), "nothing was changed");
+    let SetPolicyRequest { changes, policy, check, reason: _ } = request;
+    match (policy, changes.is_empty()) {
+        (Some(policy), true) => {
+            policy.validate().map_err(|cause| bad(&cause))?;
+            Ok((policy, check))
+        }
+        (None, false) => {
+            let default = || Policy::presets().into_iter().next().map(|(_, policy)| (policy, None));
+            let old = state.policies.get(name).map(|record| (record.policy.clone(), Some(record.version)));
+            let (old, version) = old.or_else(default).ok_or_else(|| bad(&"there is no policy to change"))?;
+            let changes = changes.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+            let policy = old.with(changes).map_err(|cause| bad(&cause))?;
+            // Two operators who change different keys at once must not undo each other.
+            Ok((policy, check.or(version)))
+        }
+        (Some(_), false) | (None, true) => Err(bad(&"give either `policy` or at least one of `changes`")),
+    }
+}
+
+/// Deletes an unused policy.
+#[utoipa::path(delete, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = DeletePolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(crate) async fn delete(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(force): Query<ForceQuery>,
+    JsonBody(DeletePolicyRequest { check, reason }): JsonBody<DeletePolicyRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (name, reason) = (parse(&name)?, validate_reason(&reason)?);
+    propose_gated(&state, &caller, Command::DeletePolicy { name, check, reason }, force).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn single_keys_change_the_version_that_was_read() {
+        let state = ClusterState::default();
+        let name: PolicyId = "quick".parse().unwrap();
+        let change = |key: &str, value: &str| SetPolicyRequest {
+            changes: vec![(key.into(), value.into())],
+            policy: None,
+            check: None,
+            reason: "tried".into(),
+        };
+        let (policy, check) = new_policy(&state, &name, change("detection.suspect_after", "1s")).unwrap();
+        assert_eq!(policy.detection.suspect_after, policies::Millis::secs(1));
+        assert_eq!(check, Some(LogIndex(0)));
+        let problem = new_policy(&state, &name, change("detection.suspect_afetr", "1s")).unwrap_err();
+        assert!(problem.error.contains("detection.suspect_after"), "{problem:?}");
+        let nothing = SetPolicyRequest { changes: vec![], policy: None, check: None, reason: String::new() };
+        assert_eq!(new_policy(&state, &name, nothing).unwrap_err().code, crate::api::ErrorCode::BadRequest);
+        let new: PolicyId = "mine".parse().unwrap();
+        assert_eq!(new_policy(&state, &new, change("detection.reprobe_count", "5")).unwrap().1, None);
+    }
+}

@@ -1,0 +1,426 @@
+//! `hactl explain`: what was observed, judged, planned, attempted and proved for a node, an instance or a failover.
+//!
+//! An on-call operator must see within a minute what the cluster concluded, what it did, and what it is waiting for. These are pure
+//! functions of the committed state and the leader's view. They only format what was recorded and never re-evaluate it.
+
+use crate::api::views::facts::Facts;
+use crate::api::views::progress;
+use policies::query::problems::{holder_fault, outage};
+use policies::{
+    Backup, Confirmation, Decision, Evidence, InstanceId, Intent, NodeId, NodeOperation, NodeRecord, Order,
+    Outcome, Phase, Plan, PlanId, Power, StartMethod, Waiting, Wall,
+};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Response to `explain`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Explanation {
+    /// `node/n1`, `instance/web`, `failover/f12`.
+    pub about: String,
+    /// The current state, in one sentence.
+    pub answer: String,
+    /// What blocks progress; empty if nothing is pending.
+    pub waiting: Vec<String>,
+    /// How the cluster reached this state.
+    pub sections: Vec<ExplanationSection>,
+    /// The responding member's time, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub now: Wall,
+}
+
+/// One section of an explanation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Section)]
+pub struct ExplanationSection {
+    /// `seen`, `judged`, `planned`, `attempted`, `proved`, `released`, `reached`, `service`, `done by hand`, `done by the cluster`, `backed up`.
+    pub question: String,
+    /// What is recorded.
+    pub lines: Vec<ExplanationLine>,
+}
+
+/// One recorded fact.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Line)]
+pub struct ExplanationLine {
+    /// When it was recorded; absent for a current observation.
+    #[schema(value_type = Option<u64>)]
+    pub at: Option<Wall>,
+    /// The fact as text.
+    pub text: String,
+}
+
+impl ExplanationLine {
+    fn now(text: impl Into<String>) -> Self {
+        ExplanationLine { at: None, text: text.into() }
+    }
+
+    fn at(at: Wall, text: impl Into<String>) -> Self {
+        ExplanationLine { at: Some(at), text: text.into() }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ExplainError {
+    #[error("there is no node, instance or failover {0:?}")]
+    NotFound(String),
+    #[error("{0:?} is both a node and an instance; write node/{0} or instance/{0}")]
+    Ambiguous(String),
+}
+
+/// Explains `node/n1`, `instance/web`, `failover/f12`, or an unambiguous bare name.
+pub fn explain(facts: Facts<'_>, target: &str) -> Result<Explanation, ExplainError> {
+    let (kind, name) = match target.split_once('/') {
+        Some((kind, name)) => (Some(kind), name),
+        None => (None, target),
+    };
+    let matches_kind = |this: &str| kind.is_none_or(|kind| kind == this);
+    let node = name.parse().ok().filter(|_| matches_kind("node")).and_then(|name| explain_node(facts, &name));
+    let instance = name
+        .parse()
+        .ok()
+        .filter(|_| matches_kind("instance"))
+        .and_then(|name| explain_instance(facts, &name));
+    let id: Option<PlanId> = name.strip_prefix('f').and_then(|_| name.parse().ok());
+    let plan = id.filter(|_| matches_kind("failover")).and_then(|id| explain_plan(facts, id));
+    match (node, instance, plan) {
+        (Some(_), Some(_), _) => Err(ExplainError::Ambiguous(name.to_owned())),
+        (Some(found), None, _) | (None, Some(found), _) | (None, None, Some(found)) => Ok(found),
+        (None, None, None) => Err(ExplainError::NotFound(target.chars().take(80).collect())),
+    }
+}
+
+fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
+    let record = facts.state.nodes.get(name)?;
+    let takes_part = |plan: &&Plan| plan.decision.from == *name || plan.decision.spare.as_ref() == Some(name);
+    let plan = facts.state.plans.values().rev().find(takes_part);
+    let mut sections = vec![seen(facts, name), judged(record, plan)];
+    sections.extend(plan.into_iter().flat_map(|plan| planned(facts, plan)));
+    for (question, manual) in [("done by hand", true), ("done by the cluster", false)] {
+        let operations = record.operations.iter().filter(|it| it.is_manual() == manual);
+        let lines: Vec<ExplanationLine> = operations.flat_map(operation_lines).collect();
+        sections.extend((!lines.is_empty()).then(|| section(question, lines, "nothing")));
+    }
+    let from_view = facts.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
+    let committed = record.withheld.as_slice();
+    let running =
+        plan.filter(|plan| !plan.phase.is_over()).map_or(&[][..], |plan| plan_waiting(facts, plan.id));
+    let reasons = if from_view.is_empty() { committed } else { from_view };
+    let mut summary = format!("{name} is {}; health: {}", record.state, record.verdict);
+    let health = facts.state.instance_on(name).and_then(|it| facts.state.service_health(it));
+    summary.extend(health.map(|health| format!("; service {health}")));
+    summary.extend(holder_fault(record).map(|fault| format!("; {fault}")));
+    if record.cordoned {
+        summary.push_str("; cordoned, so it is not a failover target");
+    }
+    if let Some(order) = &record.maintenance {
+        summary.push_str(&format!(
+            "; in maintenance by {} ({}), so it is not fenced automatically",
+            order.by, order.reason
+        ));
+    }
+    let waiting = facts.format_reasons(&[reasons, running].concat(), Some(record));
+    Some(finish(facts, format!("node/{name}"), summary, waiting, sections))
+}
+
+fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> {
+    let record = facts.state.instances.get(name)?;
+    let node = facts.state.nodes.get(&record.node);
+    let plan = facts.state.plans.values().rev().find(|plan| plan.decision.instance.as_ref() == Some(name));
+    let health = facts.state.service_health(record);
+    let mut sections = Vec::from_iter(health.as_ref().map(|health| service(facts, record, health)));
+    sections.push(seen(facts, &record.node));
+    sections.extend(node.map(|it| judged(it, plan)));
+    sections.extend(plan.into_iter().flat_map(|plan| planned(facts, plan)));
+    if let Some(newest) = record.backups.last() {
+        sections.push(section("backed up", backed_up(newest), "nothing"));
+    }
+    let mut reasons = facts.view.instances.get(name).cloned().unwrap_or_default();
+    match plan.filter(|plan| !plan.phase.is_over()) {
+        Some(plan) => reasons.extend_from_slice(plan_waiting(facts, plan.id)),
+        None => reasons
+            .extend(facts.view.nodes.get(&record.node).into_iter().flat_map(|node| node.waiting.clone())),
+    }
+    let verdict_text = node.map_or_else(|| "unknown".to_owned(), |node| node.verdict.to_string());
+    let mut summary = format!(
+        "{name} is assigned to {} (epoch {}); node health: {verdict_text}",
+        record.node, record.epoch
+    );
+    summary.extend(health.map(|health| format!("; service: {}", health.condition)));
+    if let Some(order) = &record.evacuate {
+        let Order { by, reason, .. } = &order.order;
+        let what = if order.destination.is_some() { "move" } else { "evacuation" };
+        summary.push_str(&format!("; {by} requested its {what} ({reason})"));
+    }
+    Some(finish(facts, format!("instance/{name}"), summary, facts.format_reasons(&reasons, node), sections))
+}
+
+fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {
+    let plan = facts.state.plans.get(&id)?;
+    let what = match &plan.decision.instance {
+        Some(instance) => format!("moves {instance} from {}", plan.decision.from),
+        None => format!("fences {}", plan.decision.from),
+    };
+    let to = plan.decision.spare.as_ref().map(|spare| format!(" to {spare}")).unwrap_or_default();
+    let mut summary = format!("{id} {what}{to}: {}", plan.phase);
+    if let Some(stuck) = &plan.stuck {
+        summary.push_str(&format!("; stuck, needs an operator: {stuck}"));
+    }
+    let reasons = facts.format_reasons(plan_waiting(facts, id), None);
+    Some(finish(facts, format!("failover/{id}"), summary, reasons, planned(facts, plan)))
+}
+
+fn plan_waiting(facts: Facts<'_>, id: PlanId) -> &[Waiting] {
+    facts.view.plans.get(&id).map_or(&[][..], Vec::as_slice)
+}
+
+fn finish(
+    facts: Facts<'_>,
+    about: String,
+    summary: String,
+    mut waiting: Vec<String>,
+    sections: Vec<ExplanationSection>,
+) -> Explanation {
+    if let Some(detail) = &facts.view.not_acting {
+        waiting.push(detail.to_string());
+    }
+    waiting.dedup();
+    Explanation { about, answer: summary, waiting, sections, now: facts.now }
+}
+
+fn section(question: &str, lines: Vec<ExplanationLine>, none: &str) -> ExplanationSection {
+    let lines = if lines.is_empty() { vec![ExplanationLine::now(none)] } else { lines };
+    ExplanationSection { question: question.to_owned(), lines }
+}
+
+fn service(
+    facts: Facts<'_>,
+    record: &policies::InstanceRecord,
+    health: &policies::ServiceHealth,
+) -> ExplanationSection {
+    let mut lines = vec![ExplanationLine { at: health.since, text: health.to_string() }];
+    lines.extend(health.warnings.iter().map(|warning| ExplanationLine::now(format!("warning: {warning}"))));
+    let advice = outage(facts.state, record).and_then(|(kind, _)| kind.advice(record));
+    lines.extend(advice.map(|advice| ExplanationLine::now(format!("next: {advice}"))));
+    section("service", lines, "nothing")
+}
+
+fn seen(facts: Facts<'_>, name: &NodeId) -> ExplanationSection {
+    let view = facts.view.nodes.get(name);
+    let mut lines: Vec<ExplanationLine> = view
+        .into_iter()
+        .flat_map(|node| &node.observations)
+        .map(|(member, observation)| ExplanationLine::now(format!("{member}: {observation}")))
+        .collect();
+    lines.extend(view.into_iter().flat_map(|node| node.probe_warnings()).map(ExplanationLine::now));
+    for (member, view) in &facts.view.members {
+        if let Some(abstention) = &view.abstention {
+            lines.push(ExplanationLine::now(format!("{member} abstains: {abstention}")));
+        }
+    }
+    if let Some((power, age)) = view.and_then(|view| view.power) {
+        let read = match power {
+            Some(Power::On) => "reported power on",
+            Some(Power::Off) => "reported power off",
+            None => "did not answer",
+        };
+        lines.push(ExplanationLine::now(format!("BMC {read} {} ago", crate::base::time::length(age))));
+    }
+    section("seen", lines, "no member has reported on it yet")
+}
+
+/// Builds the `judged` section. `plan` is the last failover that involved the node.
+fn judged(record: &NodeRecord, plan: Option<&Plan>) -> ExplanationSection {
+    let mut lines = vec![];
+    if record.judged != Wall(0) {
+        lines.push(ExplanationLine::at(record.judged, record.verdict.to_string()));
+        // A finished failover sets its spare's verdict without evidence. Below cluster level 3 the evidence of an earlier verdict
+        // remains.
+        let has_judged = |plan: &&Plan| {
+            plan.decision.spare.as_ref() == Some(&record.node.name)
+                && plan.entered.last() == Some(&(Phase::Done, record.judged))
+        };
+        match plan.filter(has_judged) {
+            Some(plan) => {
+                lines.push(ExplanationLine::at(
+                    record.judged,
+                    format!("as seen at the end of failover {}", plan.id),
+                ));
+            }
+            None => lines.extend(evidence(record.judged, &record.evidence)),
+        }
+    }
+    if let Some(detail) = &record.withheld {
+        lines.push(ExplanationLine::now(format!("no action taken: {detail}")));
+    }
+    if let Some(order) = &record.fence_order {
+        lines
+            .push(ExplanationLine::at(order.at, format!("{} requested a fence: {}", order.by, order.reason)));
+    }
+    if let Some(order) = &record.confirmed_off {
+        lines.push(ExplanationLine::at(
+            order.at,
+            format!("{} confirmed that it is off: {}", order.by, order.reason),
+        ));
+    }
+    section("judged", lines, "no verdict has been committed yet")
+}
+
+fn planned(facts: Facts<'_>, plan: &Plan) -> Vec<ExplanationSection> {
+    let is_clean = progress::is_clean_move(facts.state, plan);
+    let attempted = plan.intents.iter().flat_map(attempt).collect();
+    let proved = plan.proof.iter().map(|proof| {
+        let release = plan.service_stop().filter(|_| is_clean).map(|stop| stop.token);
+        let tokens = Vec::from_iter(release.into_iter().chain(proof.rests_on()).map(|it| it.to_string()));
+        ExplanationLine::now(format!("{proof}; based on log entries {}", tokens.join(", ")))
+    });
+    let reached = progress::timeline(plan).into_iter().map(|(at, stage)| ExplanationLine::at(at, stage));
+    vec![
+        section("planned", decided(plan, is_clean || plan.service_stop().is_some()), "nothing"),
+        section("attempted", attempted, "no action taken yet"),
+        section(if is_clean { "released" } else { "proved" }, proved.collect(), "not yet"),
+        section("reached", reached.collect(), "nothing yet"),
+    ]
+}
+
+/// Formats the evidence with one line per member, so that the observations are easy to compare.
+fn evidence(at: Wall, evidence: &Evidence) -> Vec<ExplanationLine> {
+    let mut lines = vec![match evidence.dead {
+        0 => "no member reports it down".to_owned(),
+        1 => format!("reported down by 1 member, {} required", evidence.needed),
+        dead => format!("reported down by {dead} members, {} required", evidence.needed),
+    }];
+    lines.extend(evidence.members.iter().map(|(member, observation)| format!("  {member}: {observation}")));
+    lines.extend(
+        evidence.abstentions.iter().map(|(member, abstention)| format!("  {member} abstains: {abstention}")),
+    );
+    lines.extend(evidence.power.map(|power| match power {
+        Power::On => "  BMC: power on".to_owned(),
+        Power::Off => "  BMC: power off".to_owned(),
+    }));
+    lines.into_iter().map(|line| ExplanationLine::at(at, line)).collect()
+}
+
+fn decided(plan: &Plan, stops_service: bool) -> Vec<ExplanationLine> {
+    let Decision {
+        instance,
+        from,
+        spare,
+        cause: _,
+        evidence: decision_evidence,
+        policy,
+        gates,
+        runners_up,
+        shutdown,
+        start,
+        rollback: _,
+        stays_stopped: _,
+        order: _,
+        by_owner: _,
+        was_down: _,
+    } = &plan.decision;
+    let what = match (instance, spare) {
+        (Some(instance), Some(spare)) => format!("{}: move {instance} from {from} to {spare}", plan.id),
+        (Some(instance), None) => format!("{}: move {instance} away from {from}", plan.id),
+        (None, _) => format!("{}: fence {from}", plan.id),
+    };
+    let (policy, version) = policy;
+    let mut lines = vec![
+        ExplanationLine::at(plan.at, what),
+        ExplanationLine::at(plan.at, format!("cause: {}", plan.decision.cause_text())),
+    ];
+    let stop = if stops_service { "stop the service" } else { "shut down" };
+    lines.extend(
+        shutdown.map(|time| ExplanationLine::at(plan.at, format!("{from} has {time} to {stop} first"))),
+    );
+    lines.extend(match start {
+        StartMethod::PowerOn => None,
+        StartMethod::Warm => Some(ExplanationLine::at(plan.at, "warm spare: takes over without a boot")),
+        StartMethod::Kexec => Some(ExplanationLine::at(plan.at, "hot spare: boots the instance's kernel with kexec")),
+        StartMethod::Deploy => {
+            let message =
+                "the cloud deploys the instance on the spare and updates its ports to the spare's MAC addresses";
+            Some(ExplanationLine::at(plan.at, message))
+        }
+        StartMethod::PowerCycle => Some(ExplanationLine::at(plan.at, "hot spare: starts with a power cycle")),
+    });
+    lines.extend(evidence(plan.at, decision_evidence));
+    lines.push(ExplanationLine::at(plan.at, format!("policy {policy} at version {version}")));
+    lines.extend(
+        gates
+            .iter()
+            .map(|gate| ExplanationLine::at(plan.at, format!("checked {}: {}", gate.name, gate.found))),
+    );
+    lines.extend(
+        runners_up
+            .iter()
+            .map(|(node, detail)| ExplanationLine::at(plan.at, format!("{node} not chosen: {detail}"))),
+    );
+    lines
+}
+
+fn operation_lines(done: &NodeOperation) -> Vec<ExplanationLine> {
+    let Order { by, reason, at, .. } = &done.order;
+    let mut lines = vec![ExplanationLine::at(*at, format!("requested by {by}: {reason}"))];
+    lines.extend(attempt(&done.intent));
+    lines
+}
+
+/// Formats an instance's newest backup; `hactl instance show` lists the older ones.
+fn backed_up(backup: &Backup) -> Vec<ExplanationLine> {
+    let Order { by, reason, at, .. } = &backup.order;
+    let mut lines = vec![ExplanationLine::at(*at, format!("{by} requested backup {}: {reason}", backup.id))];
+    lines.extend(backup.intents.iter().flat_map(attempt));
+    lines.extend(backup.remaining().map(|action| ExplanationLine::now(format!("{action}: not started yet"))));
+    lines
+}
+
+fn attempt(intent: &Intent) -> Vec<ExplanationLine> {
+    let Intent { token, leader, at, action, end, is_final: _ } = intent;
+    let begun =
+        Some(ExplanationLine::at(*at, format!("{action} (log entry {token}, leader epoch {leader})")));
+    let end = end.as_ref().map(|(outcome, ended)| {
+        let after = crate::base::time::length(ended.since(*at));
+        ExplanationLine::at(*ended, format!("  {} (took {after})", outcome_text(outcome)))
+    });
+    let diagnosis = intent.diagnosis().iter().map(|line| ExplanationLine::at(*at, format!("  {line}")));
+    begun.into_iter().chain(end).chain(diagnosis).collect()
+}
+
+/// Formats the outcome of an effect.
+pub fn outcome_text(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Done(Confirmation::OffTwice { already: true, .. }) => {
+            "done: already off, confirmed twice".to_owned()
+        }
+        Outcome::Done(Confirmation::OffTwice { already: false, took }) => {
+            format!("done: confirmed off twice within {took}")
+        }
+        Outcome::Done(Confirmation::On) => "done: confirmed on".to_owned(),
+        Outcome::Done(Confirmation::Accepted) => "done: accepted by the BMC".to_owned(),
+        Outcome::Done(Confirmation::Diagnosed(lines)) => format!("done: {} lines", lines.len()),
+        Outcome::Done(Confirmation::ReadBack(read)) => format!("done: read back {read}"),
+        Outcome::Done(Confirmation::Asked(message)) => {
+            format!("requested, but cannot be verified: {message}")
+        }
+        Outcome::Refused(refusal) => format!("refused: {refusal}"),
+        Outcome::Unknown(abstention) => format!("outcome unknown: {abstention}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{NOW, mid_failover};
+
+    proptest::proptest! {
+        #[test]
+        fn any_name_is_explained_or_refused(text in "\\PC{0,100}") {
+            let fixture = mid_failover();
+            let facts = Facts { state: &fixture.state, view: &fixture.view, now: NOW };
+            if let Err(error) = explain(facts, &text) {
+                assert!(error.to_string().contains("there is no"), "{error}");
+            }
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! Builds API responses as pure functions of the committed state and the leader's view.
+//!
+//! Each response is built in one place for all callers. Responses never include secrets, sealed or not.
+
+use super::responses::*;
+use crate::security::seal;
+use policies::*;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The inputs of every response: the committed state and the leader's view of it.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts<'a> {
+    pub state: &'a ClusterState,
+    pub view: &'a View,
+    /// The responding member's time.
+    pub now: Wall,
+}
+
+pub(crate) fn power(read: Option<Power>) -> &'static str {
+    match read {
+        Some(Power::On) => "on",
+        Some(Power::Off) => "off",
+        None => "no answer",
+    }
+}
+
+impl Facts<'_> {
+    /// Returns the last power reading of the node's BMC, as text.
+    pub(crate) fn power_of(&self, node: &NodeId) -> Option<String> {
+        let reading = self.view.nodes.get(node).and_then(|node| node.power);
+        reading.map(|(read, _)| power(read).to_owned())
+    }
+
+    /// `node list`.
+    pub fn nodes(&self) -> Vec<NodeLine> {
+        // Build the map in one pass; calling `instance_on` would scan all instances for each node.
+        let instance_by_node: BTreeMap<&NodeId, &InstanceId> =
+            self.state.instances.iter().map(|(name, record)| (&record.node, name)).collect();
+        let line = |(name, record): (&NodeId, &NodeRecord)| NodeLine {
+            name: name.clone(),
+            state: record.state.clone(),
+            state_name: state_word(&record.state).to_owned(),
+            verdict: record.verdict.clone(),
+            power: self.power_of(name),
+            instance: instance_by_node.get(name).map(|instance| (*instance).clone()),
+            cordoned: record.cordoned,
+            maintenance: record.maintenance.is_some(),
+            waiting: self.node_waiting(name, record),
+            judged: record.judged,
+            agent: record.node.agent_key.is_some(),
+            fencing: record.node.fencing.iter().map(FenceDevice::place).collect(),
+            serial: record.node.identity.serial.clone(),
+            domains: record.node.domains.clone(),
+            labels: record.node.labels.clone(),
+        };
+        self.state.nodes.iter().map(line).collect()
+    }
+
+    /// Returns the reasons in the view, or else the committed reason, because a follower's view has none.
+    fn node_waiting(&self, name: &NodeId, record: &NodeRecord) -> Vec<String> {
+        let from_view = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
+        self.format_reasons(
+            if from_view.is_empty() { record.withheld.as_slice() } else { from_view },
+            Some(record),
+        )
+    }
+
+    /// Formats wait reasons. A timed wait shows its end time, because `--watch` and `--wait` would print every tick of a countdown.
+    pub(crate) fn format_reasons(&self, reasons: &[Waiting], node: Option<&NodeRecord>) -> Vec<String> {
+        reasons
+            .iter()
+            .map(|reason| {
+                format!("{reason}{}", policies::query::wait_end::end_text(reason, self.state, node, self.now))
+            })
+            .collect()
+    }
+
+    /// `node show`.
+    pub fn node(&self, name: &NodeId) -> Option<NodeDetail> {
+        let mut record = self.state.nodes.get(name)?.clone();
+        seal::hide_node(Arc::make_mut(&mut record.node));
+        let node = Arc::clone(&record.node);
+        Some(NodeDetail {
+            state_name: state_word(&record.state).to_owned(),
+            record,
+            view: self.view.nodes.get(name).cloned().unwrap_or_default(),
+            instance: self.state.instance_on(name).map(|record| record.instance.name.clone()),
+            policy: self.state.policy_of_node(name).map(|(name, _)| name.clone()),
+            checks: self.checks_matching(|check| match check {
+                Check::Port(port) => node.ports.contains(port),
+                Check::Free(free) => node.at_cloud(&free.provider) == Some(&free.node),
+                Check::Volume(_) | Check::Boot(_) | Check::Snapshot(_) | Check::Backup(_) => false,
+            }),
+            now: self.now,
+        })
+    }
+
+    /// `instance list`.
+    pub fn instances(&self) -> Vec<InstanceLine> {
+        let moving: BTreeMap<&InstanceId, PlanId> = self
+            .state
+            .running()
+            .filter_map(|plan| Some((plan.decision.instance.as_ref()?, plan.id)))
+            .collect();
+        let line = |(name, record): (&InstanceId, &InstanceRecord)| {
+            self.instance_line(name, record, moving.get(name).copied())
+        };
+        self.state.instances.iter().map(line).collect()
+    }
+
+    fn instance_line(
+        &self,
+        name: &InstanceId,
+        record: &InstanceRecord,
+        failover: Option<PlanId>,
+    ) -> InstanceLine {
+        let Instance { volumes, networks, boot, needs, tenant, labels, .. } = &*record.instance;
+        InstanceLine {
+            name: name.clone(),
+            node: record.node.clone(),
+            verdict: self.state.nodes.get(&record.node).map(|node| node.verdict.clone()).unwrap_or_default(),
+            epoch: record.epoch,
+            policy: record.policy.clone(),
+            failover,
+            waiting: self
+                .view
+                .instances
+                .get(name)
+                .map(|reasons| self.format_reasons(reasons, None))
+                .unwrap_or_default(),
+            vlans: networks.iter().filter_map(Network::vlans).map(|it| it.vlan).collect(),
+            volumes: volumes.iter().map(|volume| format!("{}/{}", volume.provider, volume.volume)).collect(),
+            boot: boot.as_ref().map(|boot| boot.image.clone()),
+            needs: needs.clone(),
+            tenant: tenant.clone(),
+            labels: labels.clone(),
+            service: self.state.service_health(record),
+            pause: self.state.pause_of(record).and_then(|order| order.pause),
+        }
+    }
+
+    /// `instance show`.
+    pub fn instance(&self, name: &InstanceId) -> Option<InstanceDetail> {
+        let record = self.state.instances.get(name)?;
+        let failover = self.state.plan_of_instance(name).map(|plan| plan.id);
+        let plans = self.state.plans.values().rev();
+        let its = plans.filter(|plan| plan.decision.instance.as_ref() == Some(name));
+        Some(InstanceDetail {
+            record: record.clone(),
+            line: self.instance_line(name, record, failover),
+            because: self.state.selection(name).map(|selection| selection.reason),
+            can_release: self.state.can_release(record),
+            failovers: its.map(|plan| self.failover_line(plan)).collect(),
+            checks: self.checks_matching(|check| match check {
+                Check::Port(_) | Check::Free(_) => false,
+                Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
+                    record.instance.all_volumes().any(|it| it == volume)
+                }
+                Check::Boot(boot) => record.instance.boot.as_ref() == Some(boot),
+            }),
+            now: self.now,
+        })
+    }
+
+    fn checks_matching(&self, concerns: impl Fn(&Check) -> bool) -> Vec<CheckResult> {
+        self.view.checks.iter().filter(|checked| concerns(&checked.check)).cloned().collect()
+    }
+
+    /// `failover list`: newest first.
+    pub fn failovers(&self) -> Vec<FailoverLine> {
+        self.state.plans.values().rev().map(|plan| self.failover_line(plan)).collect()
+    }
+
+    fn failover_line(&self, plan: &Plan) -> FailoverLine {
+        FailoverLine {
+            id: plan.id,
+            at: plan.at,
+            instance: plan.decision.instance.clone(),
+            from: plan.decision.from.clone(),
+            spare: plan.decision.spare.clone(),
+            cause: plan.decision.cause.clone(),
+            by_owner: plan.decision.by_owner,
+            phase: plan.phase,
+            entered: plan.entered.last().map_or(plan.at, |(_, at)| *at),
+            stuck: plan.stuck.clone(),
+            waiting: self.plan_waiting(plan.id),
+        }
+    }
+
+    fn plan_waiting(&self, id: PlanId) -> Vec<String> {
+        self.view.plans.get(&id).map(|reasons| self.format_reasons(reasons, None)).unwrap_or_default()
+    }
+
+    /// `failover show`.
+    pub fn failover(&self, id: PlanId) -> Option<FailoverDetail> {
+        let plan = self.state.plans.get(&id)?.clone();
+        // A tenant's part of the state has level 1.
+        let can_abort = self.state.level >= Level::SERVICES && !plan.phase.is_over();
+        let failing = if can_abort { self.state.confirmable(&plan) } else { vec![] };
+        let confirmable = failing.into_iter().map(failing_step).collect();
+        Some(FailoverDetail { plan, waiting: self.plan_waiting(id), confirmable, can_abort, now: self.now })
+    }
+
+    /// `policy list`.
+    pub fn policies(&self) -> Vec<PolicyDetail> {
+        self.state.policies.keys().filter_map(|name| self.policy(name)).collect()
+    }
+
+    /// `policy get`.
+    pub fn policy(&self, name: &PolicyId) -> Option<PolicyDetail> {
+        let record = self.state.policies.get(name)?;
+        let protects = |instance: &&InstanceRecord| instance.policy == *name;
+        Some(PolicyDetail {
+            name: name.clone(),
+            version: record.version,
+            order: record.order.clone(),
+            instances: self.state.instances.values().filter(protects).count() as u64,
+            policy: record.policy.clone(),
+        })
+    }
+
+    /// Counts the nodes in each state, including states with no nodes.
+    pub fn node_counts(&self) -> BTreeMap<String, u64> {
+        let state_names = ["active", "spare", "reserved", "fencing", "quarantined", "cleaning"];
+        let mut counts: BTreeMap<String, u64> =
+            state_names.into_iter().map(|word| (word.to_owned(), 0)).collect();
+        for record in self.state.nodes.values() {
+            *counts.entry(state_word(&record.state).to_owned()).or_default() += 1;
+        }
+        counts
+    }
+}
+
+fn failing_step(first: &Intent) -> FailingStep {
+    let risk = match first.action {
+        Action::Revoke { .. } | Action::ClosePort { .. } => {
+            "two machines use one volume or address as soon as the old node has power"
+        }
+        Action::Restore { .. } => "the instance starts with other data than ordered",
+        Action::PowerOn { .. } | Action::SetBoot { .. } => {
+            "the instance does not start, and the spare is fenced"
+        }
+        _ => "the instance starts without that volume or network",
+    };
+    FailingStep { step: first.token, action: first.action.to_string(), risk: risk.to_owned() }
+}
+
+/// Returns the name of a node state, as used in `--output json` and in metrics.
+pub fn state_word(state: &NodeState) -> &'static str {
+    match state {
+        NodeState::Spare => "spare",
+        NodeState::Reserved { .. } => "reserved",
+        NodeState::Active { .. } => "active",
+        NodeState::Fencing { .. } => "fencing",
+        NodeState::Quarantined { .. } => "quarantined",
+        NodeState::Cleaning { .. } => "cleaning",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::views::explain::explain;
+    use crate::fixture::{BEGIN, ClusterFixture, mid_failover, name};
+
+    /// Returns the text that `explain` appends to this reason for n1, `seconds` after 05:20:00. The fence of n1 began at 05:21:00.
+    fn added(fixture: &mut ClusterFixture, reason: &Waiting, seconds: u64) -> String {
+        fixture.view.nodes.get_mut(&name("n1")).unwrap().waiting = vec![reason.clone()];
+        let facts = Facts { state: &fixture.state, view: &fixture.view, now: Wall(BEGIN + seconds * 1000) };
+        let text = explain(facts, "n1").unwrap().waiting.remove(0);
+        text.strip_prefix(&reason.to_string()).unwrap().to_owned()
+    }
+
+    #[test]
+    fn a_degraded_node_shows_its_deadline_once() {
+        let (mut fixture, reason) = (mid_failover(), Waiting::Degraded { after: Millis::secs(30) });
+        assert_eq!(added(&mut fixture, &reason, 68), "", "the verdict is not committed yet");
+        fixture.state.nodes.get_mut(&name("n1")).unwrap().verdict = Verdict::Degraded;
+        assert_eq!(added(&mut fixture, &reason, 68), " (at about 2026-11-23T05:21:30Z)");
+        assert_eq!(added(&mut fixture, &reason, 90), "", "it is overdue");
+    }
+
+    #[test]
+    fn the_fencing_limit_shows_when_the_next_fence_may_begin() {
+        let mut fixture = mid_failover();
+        let limit = |now, max| Waiting::FencesPer10Min { now, max };
+        assert_eq!(added(&mut fixture, &limit(2, 2), 200), "", "one of the fences is unknown");
+        let mut later = fixture.state.plans[&PlanId(9)].clone();
+        (later.decision.from, later.intents[0].at) = (name("n0"), Wall(BEGIN + 180_000));
+        fixture.state.plans.insert(PlanId(30), later);
+        assert_eq!(added(&mut fixture, &limit(2, 2), 200), "; waiting until about 2026-11-23T05:31:00Z");
+        assert_eq!(added(&mut fixture, &limit(2, 1), 200), "; waiting until about 2026-11-23T05:33:00Z");
+    }
+
+    #[test]
+    fn a_cool_down_counts_from_the_end_of_the_command() {
+        let mut fixture = mid_failover();
+        fixture.state.policies.get_mut(&name("quick")).unwrap().policy.fencing.power_effect_max =
+            Millis::secs(48);
+        let reason = Waiting::Draining { older: "power off n1".into(), token: LogIndex(10) };
+        assert_eq!(added(&mut fixture, &reason, 62), "; waiting until about 2026-11-23T05:21:49Z");
+        assert_eq!(added(&mut fixture, &reason, 110), "");
+    }
+}

@@ -1,0 +1,9 @@
+//! Builds responses from the committed state and the leader's view.
+
+pub mod compare;
+pub(crate) mod diff;
+pub mod explain;
+pub mod facts;
+pub mod overview;
+pub mod progress;
+pub mod responses;

@@ -1,0 +1,67 @@
+//! Takes join requests out of the stream of heartbeats. Another task replies to them, so they never delay the ingest.
+
+use super::{Ingest, IngestError, IngestTable};
+use ha_agent::join::{Code, JoinMessageKind, JoinRequest, Ticket};
+use ha_agent::protocol::heartbeat::NodeTag;
+use ha_agent::protocol::key::Key;
+use nix::sys::socket::SockaddrStorage;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::sync::mpsc;
+
+/// Requests that wait for a reply. Further ones are dropped; agents repeat theirs.
+const QUEUED_MAX: usize = 64;
+
+/// A request with a valid join code of this cluster for this node. The code may be used or expired.
+pub(crate) struct PendingJoin {
+    pub(crate) ticket: Ticket,
+    pub(crate) code: Code,
+    pub(crate) request: JoinRequest,
+    pub(crate) from: SocketAddr,
+    /// Sequence of the newest heartbeat, if the node is already watched with the key that this request derives.
+    pub(crate) sequence: Option<u64>,
+}
+
+pub(crate) struct Joins {
+    pub(crate) requests: mpsc::Receiver<PendingJoin>,
+    /// The heartbeat socket, for replies. It does not block.
+    pub(crate) socket: UdpSocket,
+}
+
+impl Ingest {
+    /// Accepts codes that were made with this key.
+    pub(crate) fn joins(&mut self, cluster: Key) -> Result<Joins, IngestError> {
+        let socket = self.socket.sender().map_err(|source| IngestError::Open { at: self.local, source })?;
+        let (queue, requests) = mpsc::channel(QUEUED_MAX);
+        self.table.joins = Some((cluster, queue));
+        Ok(Joins { requests, socket })
+    }
+}
+
+impl IngestTable {
+    /// True if the datagram has the form of a join request.
+    pub(super) fn divert_join(&self, datagram: &[u8], from: Option<&SockaddrStorage>) -> bool {
+        let (Some(ticket), Some((cluster, queue))) = (Ticket::of_request(datagram), &self.joins) else {
+            return false;
+        };
+        let code = Code::new(cluster, ticket);
+        let request = code.decode::<JoinRequest>(JoinMessageKind::Request, datagram);
+        let request = request.filter(|request| NodeTag::of(request.node.as_str()) == ticket.node);
+        let Some((request, from)) = request.zip(from.and_then(address)) else {
+            self.counters.bad_mac.fetch_add(1, Relaxed);
+            return true;
+        };
+        let peer = self.slots.get(&ticket.node).and_then(|slot| self.peers.get(slot.0 as usize)?.as_ref());
+        let peer = peer.filter(|peer| peer.key == code.agent_key(&request.nonce));
+        let sequence = peer.and_then(|peer| peer.newest).map(|(_, sequence)| sequence);
+        if queue.try_send(PendingJoin { ticket, code, request, from, sequence }).is_err() {
+            tracing::debug!(%from, "dropped a join request: too many are waiting");
+        }
+        true
+    }
+}
+
+fn address(from: &SockaddrStorage) -> Option<SocketAddr> {
+    let v4 = from.as_sockaddr_in().map(|it| SocketAddr::V4((*it).into()));
+    v4.or_else(|| from.as_sockaddr_in6().map(|it| SocketAddr::V6((*it).into())))
+}

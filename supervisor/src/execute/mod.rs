@@ -1,0 +1,9 @@
+//! Carries out the engine's effects on devices and providers.
+
+pub(crate) mod agents;
+pub(crate) mod consoles;
+pub mod disks;
+pub(crate) mod drift;
+pub mod drivers;
+pub mod executor;
+pub mod holders;

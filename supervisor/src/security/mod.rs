@@ -1,0 +1,9 @@
+//! Certificates, sealed secrets, and the authentication of callers.
+
+pub mod auth;
+pub mod clouds;
+pub mod expiry;
+pub mod pki;
+pub mod seal;
+pub mod tenants;
+pub mod tls;

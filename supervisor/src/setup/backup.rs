@@ -1,0 +1,78 @@
+//! The backup file: the whole replicated state, encrypted with a key derived from `seal.key`.
+//!
+//! It consists of a format line, a random nonce, and JSON encrypted with XChaCha20-Poly1305. It contains no key, so it can be stored
+//! anywhere.
+
+use crate::base::config::Cluster;
+use crate::security::seal::Seal;
+use chacha20poly1305::XNonce;
+use chacha20poly1305::aead::{Aead, Payload};
+use policies::{ClusterState, Wall};
+use raft_store::Member;
+use rand::TryRngCore;
+use serde::{Deserialize, Serialize};
+
+/// The first line of every backup.
+pub const HEADER: &[u8] = b"ha-supervisor backup 1\n";
+/// Same limit as for a snapshot.
+pub const BYTES_MAX: usize = 1 << 30;
+const NONCE_BYTES: usize = 24;
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub struct Backup {
+    pub cluster: Cluster,
+    pub taken: Wall,
+    pub members: Vec<Member>,
+    pub state: ClusterState,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("it is not a file from `hactl backup`, or a newer release wrote it")]
+    UnknownFormat,
+    #[error("it is damaged, or the key is not the seal.key of the cluster that made it")]
+    Decrypt,
+    #[error("its content cannot be read; use the release that made it, or a newer one")]
+    Content(#[source] serde_json::Error),
+    #[error("cannot encrypt the backup")]
+    Encrypt,
+    #[error("cannot get random bytes for a nonce")]
+    Random(#[source] rand::rand_core::OsError),
+}
+
+impl Backup {
+    pub fn seal(&self, seal: &Seal) -> Result<Vec<u8>, BackupError> {
+        let json = serde_json::to_vec(self).map_err(BackupError::Content)?;
+        let mut nonce = [0; NONCE_BYTES];
+        rand::rngs::OsRng.try_fill_bytes(&mut nonce).map_err(BackupError::Random)?;
+        let sealed = seal.backups.encrypt(XNonce::from_slice(&nonce), Payload { msg: &json, aad: HEADER });
+        Ok([HEADER, &nonce, &sealed.map_err(|_| BackupError::Encrypt)?].concat())
+    }
+
+    pub fn open(file: &[u8], seal: &Seal) -> Result<Backup, BackupError> {
+        let rest = file.strip_prefix(HEADER).ok_or(BackupError::UnknownFormat)?;
+        let (nonce, msg) = rest.split_at_checked(NONCE_BYTES).ok_or(BackupError::Decrypt)?;
+        let json = seal.backups.decrypt(XNonce::from_slice(nonce), Payload { msg, aad: HEADER });
+        serde_json::from_slice(&json.map_err(|_| BackupError::Decrypt)?).map_err(BackupError::Content)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_opens_only_whole_and_with_its_key() {
+        let (seal, other) = (Seal::new(&[1; 32], "a").unwrap(), Seal::new(&[2; 32], "a").unwrap());
+        let cluster = Cluster { name: "prod".into(), id: "a".into() };
+        let backup =
+            Backup { cluster, taken: Wall(7), members: vec![], state: crate::fixture::healthy().state };
+        let file = backup.seal(&seal).unwrap();
+        assert_eq!(Backup::open(&file, &seal).unwrap(), backup);
+        assert!(!String::from_utf8_lossy(&file).contains("prod"));
+        assert!(matches!(Backup::open(&file, &other), Err(BackupError::Decrypt)));
+        for length in [0, 5, HEADER.len(), HEADER.len() + NONCE_BYTES, file.len() - 1] {
+            assert!(Backup::open(&file[..length], &seal).is_err());
+        }
+    }
+}

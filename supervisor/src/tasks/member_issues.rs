@@ -1,0 +1,191 @@
+//! Handles the member issues that the store detects: reports them, and disarms a cluster whose state may be out of date.
+
+use crate::base::{clock, time};
+use policies::query::problems::ProblemCode;
+use policies::{Command, MemberId, Millis, Proposal, first_of};
+use raft_store::{MemberIssue, Store};
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{Discriminant, discriminant};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// How often a member that must disarm the cluster checks whether it leads. It has no lease until then, so this only affects refused
+/// attempts.
+const LEADERSHIP_POLL_EVERY: Duration = Duration::from_millis(50);
+/// How long a follower retains an event in case it becomes the leader: the return of a rolled-back member causes an election.
+const NOTE_RETENTION: Duration = Duration::from_secs(10);
+
+/// Returns what is wrong with the member, and what to do next.
+pub(crate) fn describe(id: MemberId, issue: &MemberIssue) -> (String, String) {
+    let replace = format!("hactl member remove {}, then join it again under a new id", id.0);
+    match issue {
+        MemberIssue::OldCopy => (
+            "its data was rolled back to an older copy, so it does not vote".to_owned(),
+            "start every other voter; it then catches up by itself. If one is lost for good, see docs/recovery.md".to_owned(),
+        ),
+        MemberIssue::FoundLate => (
+            "the other members did not notice its rollback in time, so confirmed changes may be lost".to_owned(),
+            "repeat the orders that `hactl events` lacks, then run `hactl verify`".to_owned(),
+        ),
+        MemberIssue::Diverged => (
+            "holds confirmed changes that the cluster has lost in a rollback of other members".to_owned(),
+            format!("compare `hactl events` on {id} with the leader's and repeat what is missing; then {replace}"),
+        ),
+        MemberIssue::Clone { from } => (
+            format!("a clone of it runs at {from} and is refused"),
+            format!("stop ha-supervisord at {from} and delete its directory"),
+        ),
+        MemberIssue::Removed => (
+            "was removed from the cluster".to_owned(),
+            "stop ha-supervisord there and delete its directory".to_owned(),
+        ),
+        MemberIssue::DiskHangs => (
+            "its disk hangs: a write has not ended for 5 s, so it is part of no quorum".to_owned(),
+            format!("check the disk and file system of the store on {id} (dmesg); restart no other member meanwhile"),
+        ),
+        MemberIssue::NoIncoming { from, reason: why } => (
+            format!("connects to {}, but takes no connections from there: {why}", first_of(from.iter().map(ToString::to_string), 6).join(", ")),
+            format!("open its member port in the firewalls on the way to {id}; `hactl member list` shows the address"),
+        ),
+        MemberIssue::NoOutgoing { reason: why } => (
+            format!("takes connections, but cannot connect to any other member: {why}"),
+            format!("check the outgoing firewall rules, routes and name resolution on {id}"),
+        ),
+        MemberIssue::Clock { ahead_ms } => (
+            format!(
+                "its clock is {} {} the cluster's time, which it does not change",
+                time::length(Millis(ahead_ms.unsigned_abs().saturating_add(500) / 1000 * 1000)),
+                if *ahead_ms > 0 { "ahead of" } else { "behind" }
+            ),
+            "correct that clock (timedatectl). If it is the right one, restart the members one at a time".to_owned(),
+        ),
+    }
+}
+
+pub(crate) fn code(issue: &MemberIssue) -> ProblemCode {
+    match issue {
+        MemberIssue::NoIncoming { .. } | MemberIssue::NoOutgoing { .. } => ProblemCode::MemberCutOff,
+        MemberIssue::OldCopy
+        | MemberIssue::FoundLate
+        | MemberIssue::Diverged
+        | MemberIssue::Clone { .. }
+        | MemberIssue::Removed
+        | MemberIssue::Clock { .. }
+        | MemberIssue::DiskHangs => ProblemCode::MemberFault,
+    }
+}
+
+/// Runs until the store shuts down.
+pub async fn run(store: Store) {
+    let mut news = store.status_changes();
+    let mut reported: Vec<(MemberId, Discriminant<MemberIssue>)> = vec![];
+    let mut old_copies = OldCopies::default();
+    let mut entries: Vec<(Instant, Command)> = vec![];
+    // Forward only changes, so as not to overwrite a suspicion of data loss that the store raises meanwhile.
+    let mut suspects_loss = false;
+    let mut forward = |entries: &[(Instant, Command)]| {
+        if std::mem::replace(&mut suspects_loss, disarms(entries)) != suspects_loss {
+            store.set_suspects_loss(suspects_loss);
+        }
+    };
+    loop {
+        let (issues, now) = (store.issues(), Instant::now());
+        for (id, issue) in issues.iter().filter(|(id, it)| !reported.contains(&(*id, discriminant(it)))) {
+            let (what, next) = describe(*id, issue);
+            tracing::warn!("member {id}: {what}; {next}");
+            let text = format!("{id}: {what}");
+            let is_loss = matches!(issue, MemberIssue::Diverged | MemberIssue::FoundLate);
+            entries.push((now, if is_loss { mark_unverified(&store, text) } else { Command::Note { text } }));
+        }
+        reported = issues.iter().map(|(id, it)| (*id, discriminant(it))).collect();
+        let is_majority = old_copies.become_majority(&issues, &store.voters(), now);
+        if is_majority || store.suspects_loss() && !disarms(&entries) {
+            let who = if is_majority { "most members were" } else { "a member was" };
+            let reason = format!("{who} rolled back, so confirmed changes may be lost");
+            tracing::warn!("{reason}; repeat the orders that `hactl events` lacks, then run `hactl verify`");
+            entries.push((now, mark_unverified(&store, reason)));
+        }
+        if store.leader().is_none() {
+            entries.iter_mut().for_each(|(since, _)| *since = now);
+        }
+        entries.retain(|(since, _)| now.duration_since(*since) < NOTE_RETENTION);
+        forward(&entries);
+        if store.is_leader() {
+            if store.is_copy() && disarm_copy(&store).await {
+                store.accept_copy();
+            }
+            while let Some((_, entry)) = entries.first()
+                && propose(&store, entry.clone()).await
+            {
+                entries.remove(0);
+            }
+            forward(&entries);
+        }
+        let limit = if store.is_copy() || disarms(&entries) { LEADERSHIP_POLL_EVERY } else { NOTE_RETENTION };
+        if let Ok(Err(_gone)) = timeout(limit, news.changed()).await {
+            return;
+        }
+    }
+}
+
+fn disarms(entries: &[(Instant, Command)]) -> bool {
+    entries.iter().any(|(_, entry)| !matches!(entry, Command::Note { .. }))
+}
+
+/// When each member was last seen to be rolled back. One may have caught up by the time the next is detected.
+#[derive(Default)]
+struct OldCopies(BTreeMap<MemberId, Instant>);
+
+impl OldCopies {
+    /// Returns true once, when they become a majority: entries that only they had confirmed are then lost.
+    fn become_majority(
+        &mut self,
+        issues: &[(MemberId, MemberIssue)],
+        voters: &BTreeSet<MemberId>,
+        now: Instant,
+    ) -> bool {
+        let is_majority =
+            |old: &Self| voters.iter().filter(|id| old.0.contains_key(id)).count() * 2 > voters.len();
+        let was_majority = is_majority(self);
+        self.0.retain(|_, last| now.duration_since(*last) < NOTE_RETENTION);
+        self.0.extend(issues.iter().filter(|(_, it)| *it == MemberIssue::OldCopy).map(|(id, _)| (*id, now)));
+        is_majority(self) && !was_majority
+    }
+}
+
+/// Falls back to a plain disarm, which is all that members of the first release support.
+fn mark_unverified(store: &Store, reason: String) -> Command {
+    match store.read(|state| state.level.is_first()) {
+        true => Command::Disarm { reason, until: None },
+        false => Command::MarkUnverified { reason },
+    }
+}
+
+async fn disarm_copy(store: &Store) -> bool {
+    let reason = "the members' data was restored from a copy".to_owned();
+    store.barrier().await.is_ok()
+        && (store.read(|state| state.nodes.is_empty() && !state.armed.armed)
+            || propose(store, mark_unverified(store, reason)).await)
+}
+
+async fn propose(store: &Store, command: Command) -> bool {
+    let proposal = Proposal { at: clock::wall(), by: format!("member/{}", store.me()), command };
+    let result = store.propose(proposal).await;
+    result.inspect_err(|error| tracing::info!(%error, "cannot record a member's problem yet")).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_copies_count_together_only_if_they_are_found_together() {
+        let (voters, start) = ((1..=3).map(MemberId).collect(), Instant::now());
+        let mut old_copies = OldCopies::default();
+        let mut found = |id, seconds| {
+            let now = start + Duration::from_secs(seconds);
+            old_copies.become_majority(&[(MemberId(id), MemberIssue::OldCopy)], &voters, now)
+        };
+        assert_eq!([found(1, 0), found(2, 60), found(3, 62), found(3, 63)], [false, false, true, false]);
+    }
+}

@@ -1,0 +1,203 @@
+//! Notifies operators of failovers and persistent problems, in the log and through the configured webhooks.
+//!
+//! It runs outside the loop and decides nothing, so a slow receiver delays no failover. Notices contain only names and fixed text,
+//! never text from a device, which chat services would interpret.
+
+mod alertmanager;
+pub mod endpoint;
+mod formats;
+mod members;
+mod phases;
+mod problems;
+mod record;
+pub mod webhook;
+
+use crate::api::{ApiState, listed_members};
+use crate::base::clock;
+use crate::base::config::Home;
+use phases::ReportedPhases;
+use policies::model::webhook::SealedEndpoint;
+use policies::query::problems::Severity;
+use policies::{Coverage, LeaderEpoch, MemberId, Wall};
+use problems::AlertTracker;
+use serde::Serialize;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinError;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use webhook::WebhookTarget;
+
+/// Bounds the delay of a notice. No phase is missed, because a plan records every phase that it entered.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// Computing the coverage runs placement for every instance.
+const COVERAGE_EVERY: Duration = Duration::from_secs(60);
+/// Finding the cluster's problems scans all nodes, so the pause between two scans grows by this per node (20 s at 10,000).
+const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
+/// Maximum number of notices queued for a webhook. Further ones are only logged.
+const QUEUE_MAX: usize = 1024;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Notice {
+    /// For a problem, the name of the same alert in docs/alerts.yml.
+    pub name: &'static str,
+    pub status: NoticeStatus,
+    /// `node/db-1`, `failover/f12`, `member/m2`, `cluster`.
+    pub about: String,
+    pub at: Wall,
+    pub text: String,
+    #[serde(skip)]
+    pub severity: Severity,
+}
+
+impl Notice {
+    pub(crate) fn test(me: MemberId) -> Notice {
+        let (about, text) = (format!("member/{me}"), format!("test notice from member {me}"));
+        Notice {
+            name: "HaTest",
+            status: NoticeStatus::Event,
+            about,
+            at: clock::wall(),
+            text,
+            severity: Severity::Info,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NoticeStatus {
+    Event,
+    Firing,
+    Resolved,
+}
+
+/// The problems that this member reports as firing, or has recently resolved.
+#[derive(Default, PartialEq)]
+struct Alerts {
+    /// The cluster's webhook. Replacing it counts as a change, because the new one has received no alerts.
+    endpoint: Option<SealedEndpoint>,
+    own: Vec<Notice>,
+    /// `None` unless this member leads.
+    cluster: Option<Vec<Notice>>,
+}
+
+/// A leader's state of the cluster's problems. They are not resolved when it steps down: the next leader inherits them.
+struct LeaderAlerts {
+    epoch: LeaderEpoch,
+    problems: AlertTracker,
+    next_scan: Instant,
+}
+
+/// Runs until it is dropped, or returns the panic of one of its tasks.
+pub(crate) async fn run(home: Home, member: ApiState) -> Result<(), JoinError> {
+    let ((to_cluster, for_cluster), (to_own, for_own)) = (mpsc::channel(QUEUE_MAX), mpsc::channel(QUEUE_MAX));
+    let queues = [(WebhookTarget::Cluster, to_cluster), (WebhookTarget::Own(&home), to_own)];
+    let alerts = watch::Sender::new(Alerts::default());
+    tokio::select! {
+        ended = observe(&member, &queues, &alerts) => ended,
+        () = WebhookTarget::Cluster.deliver(&member, for_cluster) => Ok(()),
+        () = WebhookTarget::Own(&home).deliver(&member, for_own) => Ok(()),
+        () = alertmanager::resend(&member, alerts.subscribe()) => Ok(()),
+        () = record::run(&member.store, alerts.subscribe()) => Ok(()),
+        () = members::poll(&home, &member) => Ok(()),
+    }
+}
+
+type Queues<'a> = [(WebhookTarget<'a>, mpsc::Sender<Notice>)];
+
+async fn observe(
+    member: &ApiState,
+    queues: &Queues<'_>,
+    alerts: &watch::Sender<Alerts>,
+) -> Result<(), JoinError> {
+    let store = &member.store;
+    let mut phases = store.read(ReportedPhases::after);
+    let (mut own, mut leading) = (AlertTracker::default(), None::<LeaderAlerts>);
+    let (mut coverage, mut covered_at) = (Coverage::default(), Instant::now());
+    let mut tick = interval(POLL_EVERY);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let (view, now) = (member.view.borrow().clone(), clock::now());
+        let webhook = store.read(|state| state.webhook.clone());
+        let mut notices = vec![];
+        for entered in store.read(|state| phases.take_new(state)) {
+            tracing::info!(failover = %entered.plan, phase = %entered.phase, "{}", entered.text);
+            notices.extend(entered.notice().filter(|_| store.is_leader()));
+        }
+        let mut changes = own.changes(own_problems(member), now);
+        leading = view.leads.map(|epoch| {
+            leading.take().filter(|it| it.epoch == epoch).unwrap_or_else(|| {
+                let problems = AlertTracker::inherit(webhook.iter().flat_map(|it| it.firing.values()), now);
+                LeaderAlerts { epoch, problems, next_scan: Instant::now() }
+            })
+        });
+        if let Some(LeaderAlerts { problems: cluster, next_scan: next_look, .. }) = &mut leading {
+            if covered_at.elapsed() >= COVERAGE_EVERY {
+                (coverage, covered_at) = (find_coverage(member).await?, Instant::now());
+            }
+            if Instant::now() >= *next_look {
+                *next_look =
+                    Instant::now() + PAUSE_PER_NODE * u32::try_from(view.nodes.len()).unwrap_or(u32::MAX);
+                let state = store.read(Clone::clone);
+                let members = listed_members(member, &state, &view);
+                let found = policies::query::problems::problems(&state, &view, &coverage, &members);
+                changes.extend(cluster.changes(problems::of_cluster(&found), now));
+            }
+        }
+        for change in &changes {
+            match change.status {
+                NoticeStatus::Firing => tracing::warn!(alert = change.name, "{}", change.text),
+                NoticeStatus::Event | NoticeStatus::Resolved => {
+                    tracing::info!(alert = change.name, "{}", change.text);
+                }
+            }
+        }
+        notices.extend(changes);
+        enqueue(member, queues, &notices);
+        let current = Alerts {
+            endpoint: webhook.map(|it| it.endpoint.clone()),
+            own: own.alerts(),
+            cluster: leading.as_ref().map(|it| it.problems.alerts()),
+        };
+        if *alerts.borrow() != current {
+            alerts.send_replace(current);
+        }
+    }
+}
+
+fn own_problems(member: &ApiState) -> problems::ActiveProblems {
+    let (store, me) = (&member.store, member.store.me());
+    let leader = store.leader().map(|it| it.id);
+    let is_leaderless = leader.is_none() && store.members().iter().any(|it| it.id == me);
+    let mut found = problems::of_member(me, is_leaderless, &member.certificates.of(me), clock::system());
+    let has_own = member.cache.own_webhooks().clone();
+    // A leader without a webhook cannot send this itself.
+    if has_own.get(&me) == Some(&true) {
+        let faults = store.read(|state| policies::query::problems::webhook_faults(state, &has_own));
+        found.extend(faults.iter().filter(|it| Some(it.id) == leader).map(problems::of_leader));
+    }
+    found
+}
+
+fn enqueue(member: &ApiState, queues: &Queues<'_>, notices: &[Notice]) {
+    let has_own = member.cache.own_webhooks().get(&member.store.me()) != Some(&false);
+    let has_cluster = member.store.read(|state| state.webhook.is_some());
+    for (target, queue) in queues {
+        let lost = notices.iter().filter(|it| queue.try_send((*it).clone()).is_err()).count();
+        let is_set = match target {
+            WebhookTarget::Cluster => has_cluster,
+            WebhookTarget::Own(_) => has_own,
+        };
+        if lost > 0 && is_set {
+            let webhook = target.name();
+            tracing::warn!(webhook, lost, "webhook queue is full; the dropped notifications are in this log");
+            member.metrics.health.notices("lost", lost);
+        }
+    }
+}
+
+async fn find_coverage(member: &ApiState) -> Result<Coverage, JoinError> {
+    let (state, view) = (member.store.read(Clone::clone), member.view.borrow().clone());
+    tokio::task::spawn_blocking(move || Coverage::of(&state, &view)).await
+}

@@ -1,0 +1,45 @@
+//! Records the leader's firing alerts in the log, for the next leader. Writes nothing if the cluster has no webhook.
+
+use super::{Alerts, Notice, NoticeStatus};
+use crate::base::clock;
+use policies::model::webhook::Alert;
+use policies::{Command, Proposal};
+use raft_store::Store;
+use std::time::Duration;
+use tokio::sync::watch;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Runs until the sender is gone.
+pub(super) async fn run(store: &Store, mut alerts: watch::Receiver<Alerts>) {
+    loop {
+        let webhook = store.read(|state| state.webhook.clone());
+        let change = webhook.and_then(|it| it.update(&firing(alerts.borrow_and_update().cluster.as_ref()?)));
+        let Some(change) = change else {
+            if alerts.changed().await.is_err() {
+                return;
+            }
+            continue;
+        };
+        let by = format!("member/{}", store.me());
+        let proposal = Proposal { at: clock::wall(), by, command: Command::Webhook(change) };
+        let error = match store.propose(proposal).await {
+            Ok((_, Ok(_))) => continue,
+            Ok((_, Err(reason))) => reason.to_string(),
+            Err(error) => error.to_string(),
+        };
+        // The leader has changed, or the webhook was removed.
+        tracing::debug!(error, "cannot record the firing alerts");
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+fn firing(notices: &[Notice]) -> Vec<Alert> {
+    let alert = |it: &Notice| Alert {
+        name: it.name.to_owned(),
+        about: it.about.clone(),
+        severity: it.severity,
+        text: it.text.clone(),
+    };
+    notices.iter().filter(|it| it.status == NoticeStatus::Firing).map(alert).collect()
+}

@@ -1,0 +1,50 @@
+//! The certificate that the cluster's CA issues for a web console without `console.pem`.
+//!
+//! Safari refuses a member's own certificate, which lasts ten years so that `ca.key` can stay offline. This one is for the same
+//! key and lasts less than Apple's limit. Only browsers depend on it.
+
+use super::{RENEW_BEFORE, RenewalError, request_from_signer};
+use crate::api::{ConsoleCertificate, ConsoleCertificateRequest};
+use crate::base::clock;
+use crate::base::config::{Config, Home};
+use crate::base::files::{self, Access};
+use crate::security::expiry::{self, Validity};
+use crate::security::pki::{self, IssuedCert};
+use crate::security::tls;
+use jiff::Timestamp;
+
+/// Obtains the certificate if it is missing or due, and removes it if it is not needed.
+pub(super) async fn renew_if_due(
+    home: &Home,
+    config: &Config,
+    others: &[String],
+) -> Result<(), RenewalError> {
+    let path = home.issued_console_cert();
+    let Some(host) = config.console.host(&config.member).filter(|_| !home.console_cert().exists()) else {
+        if path.exists() {
+            files::remove(&path)?;
+        }
+        return Ok(());
+    };
+    let lasts = |it: Validity| it.until.since(clock::system()) >= RENEW_BEFORE;
+    if Validity::read(home, expiry::CONSOLE_ISSUED).is_ok_and(lasts)
+        && tls::is_for(&tls::read_cert(&path)?, &host)
+    {
+        return Ok(());
+    }
+    let certificate = match IssuedCert::ca_in(home)? {
+        Some(ca) => pki::make_console(&ca, &tls::read_cert(&home.member_cert())?, &host, Timestamp::now())?,
+        None => {
+            let route = "/v1/certificates/console";
+            request_from_signer::<ConsoleCertificate>(
+                home,
+                others,
+                route,
+                &ConsoleCertificateRequest { host },
+            )
+            .await?
+            .certificate
+        }
+    };
+    Ok(files::replace(&path, certificate.as_bytes(), Access::Public)?)
+}
