@@ -310,7 +310,7 @@ mod tests {
         let mut ipmi = Ipmi::new(FakeBmc { ignores_start: true, ..FakeBmc::default() });
         let error = arm(&mut ipmi, TIMEOUT).unwrap_err().to_string();
         assert!(
-            error.contains("the BMC reports Timer { timer_use: 4, action: 2, ticks: 600, left: 600 }"),
+            error.contains("the BMC reports TimerState { timer_use: 4, action: 2, ticks: 600, left: 600 }"),
             "{error}"
         );
         assert_eq!(ipmi.inner_mut().set, Some([4, 0, 0, 0x10, 0, 0]), "it may count all the same");

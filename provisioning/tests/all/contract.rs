@@ -507,7 +507,7 @@ async fn a_backup_is_made_of_a_volume_that_somebody_has() {
     let recording = Device::start(DeviceKind::Exec, Script::Obey).await;
     let outcome = run(&recording, &actions().remove(6), 7, &AlwaysPermit, PATIENCE).await;
     assert!(is_done(&outcome), "{outcome:?}");
-    let desired = r#""desired":{"want":"backup","volume":"v1","name":"ha-b7","keep":2}"#;
+    let desired = r#""wish":{"want":"backup","volume":"v1","name":"ha-b7","keep":2}"#;
     assert!(
         recording.requests().contains(desired),
         "not the wish that a program knows that copies: {}",

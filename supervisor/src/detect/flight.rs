@@ -313,12 +313,12 @@ mod tests {
             stored(&flight, 9),
             [
                 "10 Began { boot: b7, lost: 0, domain: \"room\" }",
-                "10 Node(n1, Heard { epoch: e3 })",
+                "10 Node(n1, Alive { epoch: e3 })",
                 "5000 Node(n1, Silent { lasting: 2s })",
-                "5200 Node(n1, Asked(Some(false)))",
+                "5200 Node(n1, Probed(Some(false)))",
                 "5200 Node(n1, Power(Some(On)))",
-                "7200 Node(n1, Asked(Some(true)))",
-                "7300 Doubts(true)",
+                "7200 Node(n1, Probed(Some(true)))",
+                "7300 Abstains(true)",
                 "17300 Mark",
                 "17400 Node(n1, Unwatched)",
             ]
