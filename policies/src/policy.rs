@@ -11,13 +11,14 @@ use relaxation::Relaxation;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::Level;
 use vocabulary::*;
 use vocabulary::{HEARTBEAT_INTERVAL, HEARTBEAT_PATHS_MAX, MacRule, Supervision};
 use window::{Window, WindowPosition};
 
 /// How carefully an instance is protected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
     /// Selects instances that do not name a policy.
@@ -49,7 +50,7 @@ pub struct Policy {
 }
 
 /// When a node counts as failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Detection {
     /// Silence after which a member suspects a node. Lower: stalls and bursts of packet loss look like failures; measured: 0.5 false
@@ -91,7 +92,7 @@ impl Detection {
 }
 
 /// What proves that a node is fenced.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Fencing {
     /// How long power is tried before isolation at storage and network alone is accepted as proof; `never`: a human
@@ -119,7 +120,7 @@ pub struct Fencing {
 }
 
 /// How the spare takes over.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Takeover {
     /// Limit for one effect.
@@ -146,7 +147,7 @@ pub struct Takeover {
 }
 
 /// When not to act. All are absolute numbers: percentages break at three nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Brakes {
     /// Fences under way at the same time, in the whole cluster.
@@ -160,7 +161,7 @@ pub struct Brakes {
 }
 
 /// Requirements for spares, in addition to the instance's own.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Spares {
     /// Kinds of failure domain (`rack`, `pdu`, ...) in which the spare must differ from the failed node. A node without a domain of
@@ -219,7 +220,7 @@ impl Default for Spares {
 }
 
 /// Whether failovers begin without approval.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Acting {
     /// See [`Mode`].
@@ -286,7 +287,7 @@ impl Acting {
 }
 
 /// Backups of the volumes of a running instance (`hactl instance backup`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Backups {
     /// Maximum number of backups per volume; 0: no backups. The device deletes older ones once a new one exists, and leaves failover
@@ -315,7 +316,7 @@ impl Backups {
 }
 
 /// The copy of an instance's local disk (`docs/local-disks.md`).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LocalDisks {
     /// How much a failover may lose. 0: writes wait for the copy. Higher: it is updated periodically. Absent: there is no copy.
@@ -336,7 +337,7 @@ impl LocalDisks {
 }
 
 /// The services of held instances (`docs/services.md`).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Services {
     /// Restarts in place within `restarts_within`. Lower: one crash needs a human. Higher: a crash loop is reported later.
@@ -370,7 +371,7 @@ impl Services {
 }
 
 /// What happens when a failover is decided, from least to most strict.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     /// It begins.
@@ -401,6 +402,8 @@ pub enum After {
     /// After this time.
     Time(Millis),
 }
+
+schema_as!(After, String);
 
 impl TryFrom<String> for After {
     type Error = BadMillis;
@@ -671,7 +674,7 @@ fn check_texts<'a>(
 }
 
 /// A key that differs between two versions of a policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyChange {
     /// `section.key`
     pub key: String,

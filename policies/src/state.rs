@@ -27,6 +27,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{
     Action, Bytes, Capabilities, CopyStage, HolderStatus, Instance, Level, Node, Provider, Volume, Wiring,
@@ -110,7 +111,7 @@ pub struct Leadership {
 }
 
 /// The operator's global switch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Armed {
     /// True: act.
     pub armed: bool,
@@ -119,7 +120,7 @@ pub struct Armed {
 }
 
 /// An operator's order.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Order {
     pub by: String,
     pub reason: String,
@@ -168,7 +169,7 @@ impl Order {
 }
 
 /// A node and what we decided about it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeRecord {
     /// The configured node. Shared, because the state is cloned more often than nodes change.
     pub node: Arc<Node>,
@@ -232,7 +233,7 @@ pub struct NodeRecord {
 }
 
 /// The last report of a node's holder (`holders.rs`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HolderRecord {
     pub status: HolderStatus,
     /// When the service entered its present state.
@@ -245,11 +246,12 @@ pub struct HolderRecord {
 }
 
 /// Volumes and addresses that a node may still hold and must release (`leftovers.rs`).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Leftovers {
     /// The newest entry that added to them.
     pub since: LogIndex,
     pub volumes: BTreeSet<Volume>,
+    #[schema(value_type = BTreeSet<String>)]
     pub addresses: BTreeSet<IpAddr>,
 }
 
@@ -262,17 +264,18 @@ impl fmt::Display for Leftovers {
 }
 
 /// The local disk that an instance left in a fenced node. Tracked until the node is a spare again (`old_disk.rs`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OldDisk {
     pub instance: InstanceId,
     /// Set if the instance resumed from an older state, so this disk holds writes that the instance lost.
     pub rollback: Option<Rollback>,
     /// The host that may read it, until the node is powered off or released.
+    #[schema(value_type = Option<String>)]
     pub offered_to: Option<IpAddr>,
 }
 
 /// A trial start of a spare (`drill.rs`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Drill {
     /// The log index of the order.
     pub id: LogIndex,
@@ -282,7 +285,7 @@ pub struct Drill {
     pub stage: DrillStage,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrillStage {
     Ordered,
@@ -296,7 +299,7 @@ pub enum DrillStage {
 }
 
 /// An operation on a node outside failovers: an operator's, or the cluster's own.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeOperation {
     pub order: Order,
     /// The committed intent (R1) and its outcome.
@@ -304,7 +307,7 @@ pub struct NodeOperation {
 }
 
 /// An order to snapshot an instance's volumes. Like a plan, it lists all its actions up front, and they never change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Backup {
     /// The log index of the order. The snapshots are named after it.
     pub id: BackupId,
@@ -334,7 +337,7 @@ impl Backup {
 }
 
 /// How a spare took over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LastTakeover {
     /// How it was started in the end.
     pub start: StartMethod,
@@ -441,7 +444,7 @@ impl NodeRecord {
 }
 
 /// A node's lifecycle state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// No instance, ready to take one.
@@ -492,7 +495,7 @@ impl fmt::Display for NodeState {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(from = "StoredInstance")]
 pub struct InstanceRecord {
     /// The configured instance. Shared, like [`NodeRecord::node`].
@@ -534,7 +537,7 @@ impl InstanceRecord {
 }
 
 /// The copy of an instance's local disk (`disk_copy.rs`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DiskCopy {
     pub volume: Volume,
     /// The size of the disk.
@@ -631,7 +634,7 @@ impl From<StoredInstance> for InstanceRecord {
 }
 
 /// An operator's order to move an instance off its node, whatever the node's health.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Evacuation {
     #[serde(flatten)]
     pub order: Order,
@@ -649,7 +652,7 @@ pub struct Evacuation {
     pub destination: Option<Destination>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Destination {
     AnySpare,

@@ -81,6 +81,7 @@ impl Engine {
                 self.entered(now, plan);
             }
         }
+        #[expect(clippy::wildcard_enum_match_arm, reason = "most commands change only the state")]
         match proposal.command.unforced() {
             Command::TookOver { member, boot } if *member == self.me && *boot == self.boot => {
                 self.leads = Some(LeaderEpoch(index.0));
@@ -128,36 +129,7 @@ impl Engine {
             Command::Disk { report, .. } if report.mirror == vocabulary::Mirror::Unguarded => {
                 self.recheck(now);
             }
-            Command::Disk { .. }
-            | Command::Restore { .. }
-            | Command::OfferDisk { .. }
-            | Command::VerifyDisk { .. }
-            | Command::ManualPower { .. }
-            | Command::Note { .. }
-            | Command::Chunk { last: false, .. }
-            | Command::Forced { .. }
-            | Command::Disarm { .. }
-            | Command::Cordon { .. }
-            | Command::Maintain { .. }
-            | Command::Pause { .. }
-            | Command::Evacuate { .. }
-            | Command::Move { .. }
-            | Command::Drain { .. }
-            | Command::Fence { .. }
-            | Command::ConfirmOff { .. }
-            | Command::Approve { .. }
-            | Command::Cancel { .. }
-            | Command::Abort { .. }
-            | Command::ConfirmStep { .. }
-            | Command::Stop { .. }
-            | Command::Start { .. }
-            | Command::Withdraw { .. }
-            | Command::MarkUnverified { .. }
-            | Command::Webhook(_)
-            | Command::Access(_)
-            | Command::Retire { .. }
-            | Command::Backup { .. }
-            | Command::Release { .. } => {}
+            _ => {}
         }
         self.sync_nodes(&touched, now, outputs);
     }

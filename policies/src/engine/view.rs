@@ -9,6 +9,7 @@ use crate::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{
     Abstention, Finding, Observation, Power, ProbeFault, ReachTarget, Reachability, SecondSender,
@@ -81,7 +82,7 @@ pub struct MemberView {
 }
 
 /// A node as seen by the members.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeView {
     #[serde(rename = "sights")]
     pub observations: BTreeMap<MemberId, Observation>,

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::{Level, MemberId, Millis, NodeId, TenantId, UserId, Wall};
 
 /// Maximum number of users, and of revoked names. Each request with a token is compared with all users.
@@ -17,7 +18,7 @@ const WARN_BEFORE: Millis = Millis(7 * 86_400_000);
 const LONG_TERM_MIN: Millis = Millis(30 * 86_400_000);
 
 /// Each role includes the permissions of the roles before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// Read everything but secrets.

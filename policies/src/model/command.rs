@@ -18,6 +18,7 @@ use crate::util::values::Values;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{
     Action, Capabilities, DiskReport, FenceDevice, HolderStatus, Instance, Level, Node, Outcome, Provider,
@@ -35,7 +36,7 @@ pub struct Proposal {
 }
 
 /// The documents of one `hactl apply -f`, applied atomically.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Documents {
     /// `[[provider]]`
@@ -60,8 +61,10 @@ pub struct PolicyDocument {
     pub policy: Policy,
 }
 
+schema_as!(PolicyDocument, PolicyTable);
+
 /// The serialized form of a policy: its name next to its sections. (Serde cannot reject unknown keys next to a flattened field.)
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct PolicyTable {
     name: PolicyId,
@@ -383,7 +386,7 @@ pub enum Command {
 }
 
 /// Why an instance is not running although nothing has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Pause {
     ShutDown,
@@ -625,7 +628,7 @@ pub enum DrillStep {
     End(DrillResult),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrillResult {
     Passed(String),
@@ -642,48 +645,17 @@ impl Command {
 
     /// Whether the command can reduce coverage.
     pub(crate) fn can_be_forced(&self) -> bool {
-        match self {
+        matches!(
+            self,
             Command::ApplyInventory(_)
-            | Command::Chunk { .. }
-            | Command::SetPolicy { .. }
-            | Command::DeletePolicy { .. }
-            | Command::Delete { .. }
-            | Command::Cordon { .. }
-            | Command::Drain { .. }
-            | Command::Maintain { .. } => true,
-            Command::Note { .. }
-            | Command::Forced { .. }
-            | Command::Arm { .. }
-            | Command::Disarm { .. }
-            | Command::Pause { .. }
-            | Command::Stop { .. }
-            | Command::Start { .. }
-            | Command::Rename { .. }
-            | Command::ConfirmStep { .. }
-            | Command::Abort { .. }
-            | Command::Evacuate { .. }
-            | Command::Move { .. }
-            | Command::Fence { .. }
-            | Command::ConfirmOff { .. }
-            | Command::Cancel { .. }
-            | Command::Approve { .. }
-            | Command::Release { .. }
-            | Command::ManualPower { .. }
-            | Command::Drill { .. }
-            | Command::Withdraw { .. }
-            | Command::MarkUnverified { .. }
-            | Command::Adopt { .. }
-            | Command::Access(_)
-            | Command::Retire { .. }
-            | Command::Backup { .. }
-            | Command::Restore { .. }
-            | Command::OfferDisk { .. }
-            | Command::VerifyDisk { .. }
-            | Command::Disk { .. }
-            | Command::Webhook(_)
-            | Command::TookOver { .. }
-            | Command::Lead { .. } => false,
-        }
+                | Command::Chunk { .. }
+                | Command::SetPolicy { .. }
+                | Command::DeletePolicy { .. }
+                | Command::Delete { .. }
+                | Command::Cordon { .. }
+                | Command::Drain { .. }
+                | Command::Maintain { .. }
+        )
     }
 }
 

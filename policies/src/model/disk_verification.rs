@@ -3,11 +3,12 @@
 use crate::policy::window::second;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{Bytes, VerifyOrder};
 
 /// A comparison that was ordered and has not finished.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PendingVerification {
     pub order: VerifyOrder,
     /// `None` until the guard has begun.
@@ -15,7 +16,7 @@ pub struct PendingVerification {
 }
 
 /// The result of the last comparison.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerificationResult {
     pub id: LogIndex,
     pub at: Wall,

@@ -8,6 +8,7 @@ use crate::policy::{After, Policy};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::counted;
 use vocabulary::*;
 use vocabulary::{
@@ -16,7 +17,7 @@ use vocabulary::{
 };
 
 /// The cluster's judgement of a node. The action taken on it is [`crate::NodeState`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// Nobody has judged it yet.
@@ -50,7 +51,7 @@ impl fmt::Display for Verdict {
 }
 
 /// Why a node counts as failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
     /// Enough members get neither heartbeats nor probe replies.
@@ -85,7 +86,7 @@ impl fmt::Display for Cause {
 }
 
 /// The observations that a verdict is based on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Evidence {
     pub members: BTreeMap<MemberId, Observation>,
     /// The members that abstained, with their reasons.
@@ -120,7 +121,7 @@ impl fmt::Display for Evidence {
 }
 
 /// A condition that was checked before a plan was made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Gate {
     /// What was checked.
     pub name: String,
@@ -128,7 +129,7 @@ pub struct Gate {
 }
 
 /// The choice that a plan carries out, with all that led to it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Decision {
     /// The instance to move; `None` if the node is only fenced.
     pub instance: Option<InstanceId>,
@@ -193,7 +194,7 @@ impl Decision {
 }
 
 /// The older state that an instance restarts from.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Rollback {
     /// A backup of all its volumes, as an operator ordered.
@@ -214,7 +215,7 @@ impl fmt::Display for Rollback {
 }
 
 /// A state of a local disk that a spare could start from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryPoint {
     /// The state contains every write that was acknowledged until this time.
     pub as_of: Wall,
@@ -223,7 +224,7 @@ pub struct RecoveryPoint {
 }
 
 /// How a spare is made to run an instance; the quickest first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StartMethod {
     /// The spare runs its own system, and its holder is ordered to start the service.
@@ -247,7 +248,7 @@ impl StartMethod {
 }
 
 /// A failover.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Plan {
     /// Its name: the log index of the entry that created it.
     pub id: PlanId,
@@ -359,7 +360,7 @@ impl Plan {
 }
 
 /// The progress of a plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// The spare is reserved; nothing was done yet. The only phase that can be cancelled (R6).
@@ -426,7 +427,7 @@ impl fmt::Display for Phase {
 }
 
 /// The committed record that a step is about to be carried out (R1).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Intent {
     /// Its log index: the token of the effect (R8).
     pub token: LogIndex,
@@ -492,7 +493,7 @@ impl Intent {
 }
 
 /// The method, of those that a policy allows, that completed the proof.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProofMethod {
     /// Power seen off twice, volumes revoked, ports closed.
@@ -513,7 +514,7 @@ pub enum ProofMethod {
 }
 
 /// The record that the old node can touch neither network nor volumes. Only [`prove`] makes one that lets an instance move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceProof {
     accepted: ProofMethod,
     power: Option<LogIndex>,

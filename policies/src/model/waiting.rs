@@ -4,6 +4,7 @@ use crate::policy::After;
 use crate::policy::window::{WindowPosition, minute, second};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::counted;
 use vocabulary::*;
 use vocabulary::{Check, FenceFault, Finding, INCONCLUSIVE_MAX, Milestone, ProbeFault};
@@ -22,7 +23,7 @@ pub enum Subject {
 }
 
 /// Why the planner does not go on with a node, an instance or a plan.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Waiting {
     /// This member does not lead.

@@ -3,10 +3,11 @@
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::{Instance, TenantId};
 
 /// Selects the instances that a policy protects although they do not name it. An empty selector matches none.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Applies {
     /// The instance must belong to one of these tenants. Empty means any owner.

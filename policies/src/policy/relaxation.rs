@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use vocabulary::schema_as;
 
 /// A key of `[spares]` that is a preference rather than a requirement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -17,6 +18,8 @@ pub enum Relaxation {
     /// `differs_in`: accept a spare in the same failure domain.
     DiffersIn,
 }
+
+schema_as!(Relaxation, String);
 
 const NAMES: [(Relaxation, &str); 3] =
     [(Relaxation::Strikes, "strikes"), (Relaxation::Labels, "labels"), (Relaxation::DiffersIn, "differs_in")];

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use vocabulary::schema_as;
 use vocabulary::{Millis, Wall};
 
 /// The days of a week, in the order of ISO 8601.
@@ -31,6 +32,8 @@ pub struct Window {
     /// Minute of the day at which it ends, 1 to 1440.
     to: u64,
 }
+
+schema_as!(Window, String);
 
 /// Why a text is not a window.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

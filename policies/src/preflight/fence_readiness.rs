@@ -12,6 +12,7 @@ use crate::util::pace::pause_after;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{DeviceCheck, FenceDevice, FenceFault, FenceFinding, Finding, Node, guid_orders};
 
@@ -34,7 +35,7 @@ const PLACEHOLDER_GUIDS: [&str; 3] = [
 ];
 
 /// What the leader knows about the fence devices of one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceReadiness {
     /// One for each fencing level; empty until the first check has ended.
     pub levels: Arc<[DeviceCheck]>,

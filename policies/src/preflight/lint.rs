@@ -9,10 +9,11 @@ use crate::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::{Check, Finding, InstanceId, PolicyId, Provider, ProviderKind};
 
 /// A volume or port whose provider cannot do what a policy requires.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LintFinding {
     pub policy: PolicyId,
     /// The instance that it protects.

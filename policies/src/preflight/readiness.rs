@@ -9,6 +9,7 @@ use crate::state::{ClusterState, InstanceRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{Check, CloudNode, Finding, INCONCLUSIVE_MAX, Instance, Node, ProviderKind};
 
@@ -61,7 +62,7 @@ fn clipped(finding: Finding) -> Finding {
 }
 
 /// The latest finding for an object, and its age.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CheckResult {
     pub check: Arc<Check>,
     pub finding: Finding,

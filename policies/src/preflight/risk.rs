@@ -5,10 +5,11 @@ use crate::model::plan::StartMethod;
 use crate::state::NodeRecord;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::{DeviceCheck, FenceFault, NodeId};
 
 /// In the order of preference: a spare may have been repaired since its drill, while a check is at most minutes old.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Risk {
     BootUnverified,
@@ -52,7 +53,7 @@ impl fmt::Display for Risk {
 }
 
 /// The best spare of an instance whose spares all have a risk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LastResort {
     pub spare: NodeId,
     pub risk: Risk,

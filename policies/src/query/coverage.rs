@@ -26,11 +26,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{Check, Instance, Power};
 
 /// What would happen to every instance if its node were lost now, and to all of them if a failure domain were.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Coverage {
     pub instances: BTreeMap<InstanceId, Cover>,
     /// Each failure domain in which an instance runs, as `rack/r1`.
@@ -56,7 +57,7 @@ pub struct Coverage {
 }
 
 /// What would happen to one instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Cover {
     /// This spare would take over.
@@ -74,9 +75,10 @@ pub enum Cover {
 }
 
 /// What would happen if everything in a failure domain were lost at once.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Loss {
     /// The spare for each instance in the domain. `None` if no spare is left for it, or if it is uncovered even when it fails alone.
+    #[schema(value_type = BTreeMap<String, Option<String>>)]
     pub spares: BTreeMap<InstanceId, Option<NodeId>>,
     /// The relaxed preferences of each instance that gets a lesser spare.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -86,7 +88,7 @@ pub struct Loss {
 }
 
 /// Why the loss of a domain would be left to operators.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldReason {
     /// A `brakes` limit of this policy would be exceeded.

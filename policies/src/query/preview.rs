@@ -13,11 +13,12 @@ use crate::query::coverage::{Cover, Coverage, HoldReason, Loss};
 use crate::state::{ClusterState, InstanceRecord, Order, PolicyRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
 use vocabulary::Observation;
 use vocabulary::*;
 
 /// A value that the new policy would change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BeforeAfter<T> {
     /// With the policy as it is.
     pub before: T,
@@ -26,7 +27,7 @@ pub struct BeforeAfter<T> {
 }
 
 /// What would change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Preview {
     /// The version that it would replace; 0: none, or an untouched preset.
     pub version: LogIndex,
@@ -52,7 +53,7 @@ pub struct Preview {
 }
 
 /// The fencing decision for a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceDecision {
     /// Nothing is to be done.
@@ -67,7 +68,7 @@ pub enum FenceDecision {
 }
 
 /// Whether the loss of a failure domain is covered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LossSummary {
     /// Instances that would have a spare.
     pub covered: u64,

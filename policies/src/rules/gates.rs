@@ -8,7 +8,7 @@ use crate::model::waiting::Waiting;
 use crate::policy::{After, Brakes, Mode};
 use crate::preflight::fence_readiness::unfenceable;
 use crate::preflight::readiness::{TroubleLookup, lacks};
-use crate::rules::limits::{FailureCounts, HOLD_SETTLES, check_concurrency, check_per_10min};
+use crate::rules::limits::{FailureCounts, Limits};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use Trigger::{Failure, Operator, Owner, SpareFailed};
 use serde::Serialize;
@@ -60,10 +60,8 @@ struct GateRule {
     check: fn(&GateInput) -> Result<Option<String>, Waiting>,
 }
 
-const ANY: &[Trigger] = &[Failure, SpareFailed, Owner, Operator];
-
-/// The gates that depend on no spare.
-const GATES: [GateRule; 8] = [
+/// The gates before the limits on fencing.
+const GATES: [GateRule; 4] = [
     GateRule {
         name: "order",
         applies_to: &[Owner, Operator],
@@ -101,38 +99,6 @@ const GATES: [GateRule; 8] = [
             None => Ok(None),
         },
     },
-    GateRule {
-        name: "hold",
-        applies_to: &[Failure, SpareFailed],
-        check: |GateInput { counts: standing, brakes, from, is_forecast, .. }| {
-            let found = if *is_forecast { standing.hold_with(from, brakes) } else { standing.hold(brakes) }?;
-            if standing.settles { Err(Waiting::HoldSettles { after: HOLD_SETTLES }) } else { Ok(Some(found)) }
-        },
-    },
-    GateRule {
-        name: "fences in flight",
-        applies_to: ANY,
-        check: |GateInput { counts: standing, brakes, is_forecast, .. }| {
-            let now = if *is_forecast { standing.in_trouble } else { standing.in_flight };
-            check_concurrency(now, brakes)
-                .map(|()| Some(format!("{now} (limit {})", brakes.fences_in_flight_max)))
-        },
-    },
-    GateRule {
-        name: "fences in ten minutes",
-        applies_to: ANY,
-        check: |GateInput { counts: FailureCounts { begun, .. }, brakes, .. }| {
-            check_per_10min(*begun, brakes)
-                .map(|()| Some(format!("{begun} (limit {})", brakes.fences_per_10min_max)))
-        },
-    },
-    GateRule {
-        name: "held elsewhere",
-        applies_to: ANY,
-        check: |input| {
-            input.instance.and_then(|record| input.state.held_elsewhere(record)).map_or(Ok(None), Err)
-        },
-    },
 ];
 
 /// Returns each gate's finding, or the reason of the first closed gate.
@@ -140,7 +106,14 @@ pub(crate) fn pass(input: &GateInput) -> Result<Vec<Gate>, Waiting> {
     let applicable = GATES.iter().filter(|row| row.applies_to.contains(&input.trigger));
     let gate =
         |row: &GateRule| Ok((row.check)(input)?.map(|found| Gate { name: row.name.to_owned(), found }));
-    applicable.filter_map(|row| gate(row).transpose()).collect()
+    let mut gates: Vec<Gate> =
+        applicable.filter_map(|row| gate(row).transpose()).collect::<Result<_, _>>()?;
+    let GateInput { state, counts, trigger, instance, from, brakes, is_forecast } = *input;
+    let hold = matches!(trigger, Failure | SpareFailed)
+        .then(|| if is_forecast { counts.hold_with(from, brakes) } else { counts.hold(brakes) });
+    let in_flight = if is_forecast { counts.in_trouble } else { counts.in_flight };
+    gates.extend(Limits { hold, settles: counts.settles, in_flight, begun: counts.begun }.pass(brakes)?);
+    instance.and_then(|record| state.held_elsewhere(record)).map_or(Ok(gates), Err)
 }
 
 /// Why a failover would begin but not complete. `levels` is the result of the node's fence check, if the node would be fenced.

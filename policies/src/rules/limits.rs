@@ -1,6 +1,6 @@
 //! The limits on fencing, and the counts that they apply to. `gates.rs` defines when they are checked.
 
-use crate::model::plan::{Intent, Phase, Plan, Verdict};
+use crate::model::plan::{Gate, Intent, Phase, Plan, Verdict};
 use crate::model::waiting::Waiting;
 use crate::policy::Brakes;
 use crate::rules::leader_state::LeaderState;
@@ -15,6 +15,45 @@ const NAMED_MAX: usize = 8;
 
 /// Whether a step is within the window of the limits.
 type IsRecent<'a> = &'a dyn Fn(&Intent) -> bool;
+
+/// What the limits are checked against, by the planner, the coverage forecast and the replay alike.
+pub(crate) struct Limits {
+    /// The result of [`hold_above`]. `None` if the failover is exempt from the hold.
+    pub(crate) hold: Option<Result<String, Waiting>>,
+    /// Whether a hold has just ended.
+    pub(crate) settles: bool,
+    pub(crate) in_flight: u32,
+    /// Fences begun in the last ten minutes.
+    pub(crate) begun: u32,
+}
+
+impl Limits {
+    /// Returns each limit's finding, or the reason of the first one that is reached.
+    pub(crate) fn pass(self, brakes: &Brakes) -> Result<Vec<Gate>, Waiting> {
+        let gate = |name: &str, found| Gate { name: name.to_owned(), found };
+        let mut gates = Vec::from_iter(self.hold.transpose()?.map(|found| gate("hold", found)));
+        if !gates.is_empty() && self.settles {
+            return Err(Waiting::HoldSettles { after: HOLD_SETTLES });
+        }
+        check_concurrency(self.in_flight, brakes)?;
+        gates.push(gate(
+            "fences in flight",
+            format!("{} (limit {})", self.in_flight, brakes.fences_in_flight_max),
+        ));
+        let (now, max) = (self.begun, brakes.fences_per_10min_max);
+        if now >= max {
+            return Err(Waiting::FencesPer10Min { now, max });
+        }
+        gates.push(gate("fences in ten minutes", format!("{now} (limit {max})")));
+        Ok(gates)
+    }
+}
+
+/// Checks the limit on concurrent fences.
+pub(crate) fn check_concurrency(now: u32, brakes: &Brakes) -> Result<(), Waiting> {
+    let max = brakes.fences_in_flight_max;
+    if now >= max { Err(Waiting::FencesInFlight { now, max }) } else { Ok(()) }
+}
 
 /// The cluster-wide counts that the limits apply to, computed once for all decisions made at the same time.
 #[derive(Default)]
@@ -85,29 +124,6 @@ impl<'a> FailureCounts<'a> {
             Waiting::WouldHold { place, max, failed }
         })
     }
-}
-
-/// Checks the limit on concurrent fences.
-pub(crate) fn check_concurrency(in_flight: u32, brakes: &Brakes) -> Result<(), Waiting> {
-    let max = brakes.fences_in_flight_max;
-    if in_flight >= max {
-        return Err(Waiting::FencesInFlight { now: in_flight, max });
-    }
-    Ok(())
-}
-
-/// Checks the limits on concurrent fences and on fences per ten minutes.
-pub(crate) fn check_limits(in_flight: u32, begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
-    check_concurrency(in_flight, brakes)?;
-    check_per_10min(begun, brakes)
-}
-
-pub(crate) fn check_per_10min(begun: u32, brakes: &Brakes) -> Result<(), Waiting> {
-    let max = brakes.fences_per_10min_max;
-    if begun >= max {
-        return Err(Waiting::FencesPer10Min { now: begun, max });
-    }
-    Ok(())
 }
 
 /// How long no failover begins after a hold ends. The nodes come back one by one, and the last ones must not be fenced just because the

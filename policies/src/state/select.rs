@@ -9,11 +9,12 @@ use crate::policy::applies::Applies;
 use crate::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::Instance;
 use vocabulary::*;
 
 /// Why a policy protects an instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SelectionReason {
     /// The instance names it.

@@ -4,9 +4,10 @@ use crate::model::plan::{Intent, Verdict};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 use vocabulary::{Epoch, ServiceState, Wall};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ServiceCondition {
     Starting,
@@ -46,7 +47,7 @@ impl fmt::Display for ServiceCondition {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ServiceHealth {
     pub condition: ServiceCondition,
     /// Since when it is in this condition, if that is known.

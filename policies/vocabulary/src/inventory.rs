@@ -23,9 +23,10 @@ use requirement::Requirements;
 use serde::{Deserialize, Serialize};
 use service::{Address, LinkName, Mount, ServiceCheck, UnitName};
 use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
 
 /// The configuration of a physical server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Node {
     /// Its name; never reused for other hardware.
@@ -120,7 +121,7 @@ impl Node {
 }
 
 /// A switch port under a network provider.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SwitchPort {
     /// The provider that controls the port.
@@ -130,7 +131,7 @@ pub struct SwitchPort {
 }
 
 /// How to probe a node. Every member probes it: continuously if it has no agent, otherwise while its agent is silent.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Probe {
     /// The `host:port` to connect to. A refused connection counts as a reply, because the kernel sent it.
@@ -159,7 +160,7 @@ impl Probe {
 }
 
 /// A logical server that fails over.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Instance {
     pub name: InstanceId,
@@ -283,7 +284,7 @@ impl Instance {
 }
 
 /// A volume of an instance.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Volume {
     /// The provider that stores it.
@@ -292,7 +293,7 @@ pub struct Volume {
 }
 
 /// The volume that holds the copy of a local disk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DiskVolume {
     pub volume: Volume,
@@ -301,7 +302,7 @@ pub struct DiskVolume {
 }
 
 /// The boot source of an instance.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Boot {
     /// The provider that serves it.

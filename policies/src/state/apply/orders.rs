@@ -113,6 +113,10 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let at = events.at;
         let order = |reason: &String| Order::new(by, reason, at);
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "`apply_command` lists the commands that come here"
+        )]
         match command {
             Command::Cordon { node, on } => {
                 self.node_mut(node)?.cordoned = *on;
@@ -269,33 +273,7 @@ impl ClusterState {
             }
             Command::Drill { node, reason } => self.order_drill(events, node, order(reason), None)?,
             Command::Backup { instance, reason } => self.back_up(events, by, instance, reason)?,
-            Command::Note { .. }
-            | Command::ApplyInventory(_)
-            | Command::Chunk { .. }
-            | Command::SetPolicy { .. }
-            | Command::DeletePolicy { .. }
-            | Command::Delete { .. }
-            | Command::Forced { .. }
-            | Command::Arm { .. }
-            | Command::Disarm { .. }
-            | Command::Cancel { .. }
-            | Command::Abort { .. }
-            | Command::ConfirmStep { .. }
-            | Command::Stop { .. }
-            | Command::Start { .. }
-            | Command::Rename { .. }
-            | Command::Withdraw { .. }
-            | Command::MarkUnverified { .. }
-            | Command::Adopt { .. }
-            | Command::Access(_)
-            | Command::Restore { .. }
-            | Command::OfferDisk { .. }
-            | Command::VerifyDisk { .. }
-            | Command::Disk { .. }
-            | Command::Retire { .. }
-            | Command::Webhook(_)
-            | Command::TookOver { .. }
-            | Command::Lead { .. } => {}
+            _ => {}
         }
         Ok(())
     }

@@ -4,10 +4,12 @@
 //! anything is fenced, and the refusal must name what is missing (`requirement.rs`).
 //! What it never does: inspect a machine. The agent does that (`ha-agent inventory`) and writes the same keys.
 
+use crate::schema_as;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use utoipa::ToSchema;
 
 /// Maximum length of a capability value. A DMI string has at most 64 bytes in most firmware, a CPU model at most 48.
 pub const CAPABILITY_TEXT_MAX: usize = 128;
@@ -19,7 +21,7 @@ pub const CAPABILITY_COUNT_MAX: u32 = 256;
 pub const CPUS_MAX: u32 = 8192;
 
 /// A node's hardware, as declared by the operator or found by its agent. Absent values are unknown.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Capabilities {
     /// Instruction set, as the kernel names it: `x86_64`, `aarch64`.
@@ -61,7 +63,7 @@ pub struct Capabilities {
 }
 
 /// Disks of one kind and size.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Disks {
     #[serde(rename = "type")]
@@ -71,7 +73,7 @@ pub struct Disks {
     pub count: u32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskKind {
     /// A rotating disk.
@@ -93,7 +95,7 @@ impl fmt::Display for DiskKind {
 }
 
 /// Network ports of one speed.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Nics {
     pub speed: Speed,
@@ -105,7 +107,7 @@ pub struct Nics {
 }
 
 /// Kinds of remote direct memory access.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Rdma {
     /// An InfiniBand port.
@@ -124,7 +126,7 @@ impl fmt::Display for Rdma {
 }
 
 /// GPUs of one model.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Gpus {
     /// PCI vendor and device, as `lspci -n` prints them.
@@ -134,7 +136,7 @@ pub struct Gpus {
 }
 
 /// How a firmware boots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BootMode {
     /// Legacy PC BIOS.
@@ -273,13 +275,15 @@ pub fn check_counts(what: &str, mut counts: impl Iterator<Item = u32>) -> Result
 }
 
 /// A size in bytes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schema(value_type = String)]
 pub struct Bytes(pub u64);
 
 /// Speed of a network port in megabits per second, the unit of the kernel's `speed` files.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schema(value_type = String)]
 pub struct Speed(pub u64);
 
 /// Sorted by size, so the last unit that divides a value is the largest.
@@ -401,6 +405,8 @@ pub struct PciId {
     pub device: Option<u16>,
 }
 
+schema_as!(PciId, String);
+
 impl PciId {
     /// Whether this id matches `other`.
     pub fn covers(self, other: PciId) -> bool {
@@ -428,8 +434,9 @@ impl fmt::Display for PciId {
 }
 
 /// A boolean feature of a node, in the format of OpenStack's traits.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schema(value_type = String)]
 pub struct Trait(String);
 
 fn read_trait(text: &str) -> Option<Trait> {

@@ -1,5 +1,6 @@
 //! The URL of a plain HTTP request.
 
+use crate::schema_as;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -16,6 +17,8 @@ pub struct HttpUrl {
     port: u16,
     target: String,
 }
+
+schema_as!(HttpUrl, String);
 
 /// The error from parsing an HTTP probe URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -3,11 +3,13 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use utoipa::ToSchema;
 
 /// A MAC address (EUI-48). Parsed with colons or hyphens, in either case, as firmware and iPXE write it; formatted as
 /// `52:54:00:0a:0b:0c`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schema(value_type = String)]
 pub struct Mac([u8; 6]);
 
 /// The error from parsing a MAC address.

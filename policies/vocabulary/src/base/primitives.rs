@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use utoipa::ToSchema;
 
 /// Longest free text of a document (an address, a label, an image). Bounds the snapshot.
 pub const TEXT_MAX: usize = 1024;
@@ -25,11 +26,29 @@ fn check_name(text: &str) -> Result<(), BadName> {
     if fits { Ok(()) } else { Err(BadName { text: text.chars().take(80).collect() }) }
 }
 
+/// Gives a type the OpenAPI schema of the type as which serde writes it.
+#[macro_export]
+macro_rules! schema_as {
+    ($type:ty, $written:ty) => {
+        impl utoipa::PartialSchema for $type {
+            fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
+                <$written as utoipa::PartialSchema>::schema()
+            }
+        }
+        impl utoipa::ToSchema for $type {
+            fn schemas(all: &mut Vec<(String, utoipa::openapi::RefOr<utoipa::openapi::Schema>)>) {
+                <$written as utoipa::ToSchema>::schemas(all);
+            }
+        }
+    };
+}
+
 macro_rules! name {
     ($(#[$doc:meta])* $type:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
         #[serde(try_from = "String")]
+        #[schema(value_type = String)]
         pub struct $type(std::sync::Arc<str>);
 
         impl $type {
@@ -114,7 +133,7 @@ impl Default for PolicyId {
 macro_rules! number {
     ($(#[$doc:meta])* $type:ident, $prefix:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
         #[serde(transparent)]
         pub struct $type(pub u64);
 
@@ -172,8 +191,9 @@ number!(
 );
 
 /// A length of time in milliseconds. Written as `250ms`, `2s`, `10m`, `1h`, `7d`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schema(value_type = String)]
 pub struct Millis(pub u64);
 
 impl Millis {
@@ -227,7 +247,7 @@ impl fmt::Debug for Millis {
 }
 
 /// Milliseconds since 1970, as stamped by the leader that proposed a command. For display; never compared with a clock.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Wall(pub u64);
 
@@ -265,7 +285,7 @@ pub struct Now {
 }
 
 /// A sealed secret (ciphertext, as text). Only the runtime unseals it, and it is never displayed.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Sealed(pub String);
 

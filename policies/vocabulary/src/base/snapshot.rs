@@ -5,6 +5,7 @@
 //! What it never does: accept a name that is not exactly of this form.
 
 use crate::base::primitives::{BackupId, PlanId};
+use crate::schema_as;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,6 +24,8 @@ pub enum SnapshotName {
     /// `ha-bN`: a crash-consistent snapshot for backup N, taken while the volume may have been in use.
     Backup(BackupId),
 }
+
+schema_as!(SnapshotName, String);
 
 impl SnapshotName {
     /// Returns the oldest snapshots in `ours` to delete so that at most `keep` of this kind remain, including this one, which is never

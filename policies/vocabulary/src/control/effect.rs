@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use utoipa::ToSchema;
 
 /// The change that one step makes. Each action fully names its target, so a new leader can execute it without making a choice (R1).
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", tag = "do")]
 pub enum Action {
     /// Request a clean shutdown through the first fencing level (IPMI 2.0 §28.3), and wait until the node is off. Sent once, and not
@@ -273,7 +274,7 @@ pub struct Effect {
 }
 
 /// How an effect ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// A read-back confirmed the desired state.
@@ -285,7 +286,7 @@ pub enum Outcome {
 }
 
 /// What was read back.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Confirmation {
     /// Power read as off twice, the second time in a fresh exchange (R2).
@@ -309,7 +310,7 @@ pub enum Confirmation {
 }
 
 /// Why the executor, a driver or a provider refused an action. The action certainly did not happen.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
     /// The lease of this leadership is over or too short (R5).
@@ -383,7 +384,7 @@ impl fmt::Display for Refusal {
 }
 
 /// Why an outcome is unknown.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum UnknownReason {
     /// The command may have been received, but no response arrived in time.

@@ -5,6 +5,7 @@ use crate::control::reach::{ReachTarget, Reachability, SecondSender};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use utoipa::ToSchema;
 
 /// The time between two heartbeats of an agent by default; `suspect_after` must leave room for lost ones.
 pub const HEARTBEAT_INTERVAL: Millis = Millis(250);
@@ -12,7 +13,7 @@ pub const HEARTBEAT_INTERVAL: Millis = Millis(250);
 pub const HEARTBEAT_PATHS_MAX: u8 = 8;
 
 /// Power as a BMC reads it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Power {
     On,
@@ -33,7 +34,7 @@ pub struct Heartbeat {
 }
 
 /// The reason that a node gives for going down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DownReport {
     /// The operating system is shutting down cleanly.
@@ -43,7 +44,7 @@ pub enum DownReport {
 }
 
 /// One member's observation of one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Observation {
     /// Heartbeats arrive (or probe replies, for a node without an agent).
@@ -72,7 +73,7 @@ pub enum Observation {
 }
 
 /// The path counts of a node whose heartbeats arrive on too few paths.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FewPaths {
     /// Number of paths on which heartbeats arrive.
     pub heard: u32,
@@ -81,7 +82,7 @@ pub struct FewPaths {
 }
 
 /// The result of probing a node's kernel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProbeResult {
     /// No result: the probe is under way, or has a [`ProbeFault`].
@@ -98,7 +99,7 @@ pub enum ProbeResult {
 }
 
 /// Why a probe gives no information about its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProbeFault {
     PingNotPermitted,
@@ -222,7 +223,7 @@ impl fmt::Display for Observation {
 }
 
 /// Why a member distrusts its own observations and abstains.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Abstention {
     /// Most nodes fell silent for this member at once, so the fault is probably the member's.
@@ -317,7 +318,7 @@ pub struct Series {
 }
 
 /// The outlet states that an `agent` fencing level reported while the node was known to be alive.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Wiring {
     /// No recent reading.

@@ -3,6 +3,7 @@
 use crate::base::primitives::*;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -56,8 +57,9 @@ pub enum Reachability {
 }
 
 /// Another machine sends authentic heartbeats under a node's name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecondSender {
+    #[schema(value_type = Option<String>)]
     pub address: Option<core::net::IpAddr>,
     /// Whether the first sender has stopped and this one is now treated as the node.
     pub has_replaced: bool,

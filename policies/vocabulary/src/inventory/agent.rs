@@ -11,6 +11,7 @@ use lists::{PARAMETERS, RENAMED, SECRETS, SINCE_LEVEL_3, SUSPENDED_READS_OFF, ha
 pub use lists::{PORT_AGENTS, POWER_AGENTS};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
 
 /// Maximum number of devices in one fencing level. Their agents run concurrently; large servers have six power supplies.
 const DEVICES_MAX: usize = 8;
@@ -18,7 +19,7 @@ const DEVICES_MAX: usize = 8;
 const VALUE_MAX: usize = 255;
 
 /// An outlet, BMC, virtual machine or switch, and the agent that controls it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AgentDevice {
     /// For example `fence_apc_snmp`.

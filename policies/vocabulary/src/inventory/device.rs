@@ -7,9 +7,10 @@ use crate::inventory::agent::AgentDevice;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use utoipa::ToSchema;
 
 /// One level of a node's fencing topology.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "driver", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum FenceDevice {
     /// An IPMI 2.0 BMC.
@@ -182,7 +183,7 @@ impl FenceDevice {
 }
 
 /// A node's boot device, and whether it boots in UEFI or legacy BIOS mode (IPMI 2.0 table 28-14).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum BootDevice {
     /// The network, BIOS.

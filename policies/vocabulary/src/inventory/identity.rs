@@ -5,9 +5,10 @@
 
 use crate::control::effect::Refusal;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The values that uniquely identify a machine.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
     /// System GUID as 32 hexadecimal digits, in any byte order that BMCs use ([`Identity::verify`]). The BMC must report it before any

@@ -6,6 +6,7 @@
 use crate::base::primitives::{Epoch, InstanceId, NodeId};
 use leon::Template;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// Maximum length of a value in bytes, before placeholders are filled in. Kernels accept 2,048 bytes of arguments (x86,
 /// `COMMAND_LINE_SIZE`).
@@ -17,7 +18,7 @@ const PLACEHOLDERS: [&str; 4] = ["instance", "epoch", "node", "initiator"];
 
 /// A boot image. In every value, `{instance}`, `{epoch}`, `{node}` and `{initiator}` are replaced with those of the placement. A
 /// literal brace is written `\{`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Image {
     /// A Linux kernel.

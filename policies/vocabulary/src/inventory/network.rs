@@ -4,9 +4,11 @@
 //! What it never does: contact a switch.
 
 use crate::control::effect::vlans;
+use crate::schema_as;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
+use utoipa::ToSchema;
 
 /// A network of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +19,8 @@ pub enum Network {
     /// The id of a Neutron port, which carries addresses and security groups. (Ironic calls it a VIF.)
     Vif(String),
 }
+
+schema_as!(Network, NetworkDocument);
 
 /// The VLANs that a switch port carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +35,7 @@ pub struct Vlans {
 
 /// Whether an instance's MAC address may change. A cloud sets its port's address to that of the spare's NIC; on a switch port the
 /// instance can keep its own.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MacRule {
     /// Accept the spare's address.
@@ -48,7 +52,7 @@ impl MacRule {
 }
 
 /// The serialised form of a network.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct NetworkDocument {
     #[serde(default, skip_serializing_if = "Option::is_none")]

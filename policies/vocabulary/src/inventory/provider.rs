@@ -8,8 +8,10 @@ use crate::base::primitives::*;
 use crate::inventory::agent::{AgentDevice, AgentSwitch};
 use crate::inventory::image::Image;
 use crate::inventory::shared_volume::SharedVolume;
+use crate::schema_as;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
 
 /// Maximum number of images, deployments or shared volumes per provider. Bounds the snapshot: 1 MB at 1 kB each.
 const IMAGES_MAX: usize = 1000;
@@ -23,6 +25,8 @@ pub struct Provider {
     pub name: ProviderId,
     pub kind: ProviderKind,
 }
+
+schema_as!(Provider, ProviderDocument);
 
 /// The kinds of back end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +90,7 @@ pub enum ProviderKind {
 
 /// Where the operator vouches that a cloud's records are enforced. Cinder and Neutron report their databases, not the storage or
 /// the switch, so isolation that is not listed here is requested but proves nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CloudTrust {
     /// Cinder back ends (`host@backend`) that end a detached initiator's sessions and refuse its next login.
@@ -115,7 +119,7 @@ impl CloudTrust {
 }
 
 /// What a cloud deploys. In each text `{node}`, `{instance}` and `{epoch}` are filled in.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Deployment {
     /// Ironic's `instance_info`: `image_source`, `boot_iso`, `capabilities`, ...
@@ -173,7 +177,7 @@ fn check_url(key: &str, form: &str, url: &str, ca: Option<&String>) -> Result<()
 }
 
 /// Which endpoint of a cloud's service to use.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CloudInterface {
     /// For everybody.
@@ -193,7 +197,7 @@ impl CloudInterface {
 }
 
 /// The account for logging in to a cloud (Identity API v3). Its secret is the provider's `secret`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "by", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum CloudUser {
     /// An application credential, whose project and roles were fixed when it was made.
@@ -218,7 +222,7 @@ fn default_domain() -> String {
 }
 
 /// Mutual TLS settings for an OVSDB server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OvsdbTls {
     /// The authority that signed the switch's certificate, PEM.
@@ -231,7 +235,7 @@ pub struct OvsdbTls {
 
 /// The serialised form of a provider: one flat table whose `kind` selects the other keys. (Serde cannot reject unknown keys in a
 /// flattened enum.)
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
 enum ProviderDocument {
     Agent {

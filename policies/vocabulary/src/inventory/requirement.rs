@@ -8,9 +8,10 @@ use crate::base::capability::*;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
+use utoipa::ToSchema;
 
 /// An instance's hardware requirements. Absent values impose none.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Requirements {
     /// Instruction set, e.g. `x86_64`.
@@ -52,7 +53,7 @@ pub struct Requirements {
 }
 
 /// A minimum number of disks of a minimum size.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DisksMin {
     /// Their kind; absent: any.
@@ -65,7 +66,7 @@ pub struct DisksMin {
 }
 
 /// A minimum number of network ports of a minimum speed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NicsMin {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,7 +79,7 @@ pub struct NicsMin {
 }
 
 /// A minimum number of GPUs of one model or vendor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GpusMin {
     /// The model. A vendor alone matches all of its devices. Absent: any GPU.

@@ -5,17 +5,19 @@
 
 use crate::base::http_url::HttpUrl;
 use crate::base::primitives::{LIST_MAX, VolumeId};
+use crate::schema_as;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::{NonZeroU8, NonZeroU16};
 use std::str::FromStr;
+use utoipa::ToSchema;
 
 /// Declares a string type whose values have passed `$check`.
 macro_rules! checked_text {
     ($(#[$doc:meta])* $type:ident, $check:expr) => {
         $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize, ToSchema)]
         #[serde(try_from = "String")]
         pub struct $type(String);
 
@@ -140,6 +142,8 @@ pub struct Cidr {
     pub prefix: u8,
 }
 
+schema_as!(Cidr, String);
+
 impl Cidr {
     /// True if `other` is in the same network.
     pub fn contains(&self, other: IpAddr) -> bool {
@@ -190,7 +194,7 @@ impl fmt::Display for Cidr {
 }
 
 /// An IP address that moves with its instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Address {
     pub address: Cidr,
@@ -202,6 +206,7 @@ pub struct Address {
     pub vlan: Option<u16>,
     /// The router for packets from this address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
     pub gateway: Option<IpAddr>,
 }
 
@@ -239,7 +244,7 @@ impl fmt::Display for Address {
 }
 
 /// A file system on one of the instance's volumes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Mount {
     pub volume: VolumeId,
@@ -249,6 +254,7 @@ pub struct Mount {
     pub file_system: Option<FileSystem>,
     /// Absent: the file system fills the volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u8>)]
     pub partition: Option<NonZeroU8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<MountOptions>,
@@ -278,16 +284,26 @@ pub enum ServiceCheck {
     Http(HttpUrl),
 }
 
-#[derive(Serialize, Deserialize)]
+schema_as!(ServiceCheck, CheckDocument);
+
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(untagged, deny_unknown_fields)]
 #[serde(
     expecting = "write a one-shot unit's name, { tcp = PORT }, { postgresql = PORT } or { http = \"URL\" }"
 )]
 enum CheckDocument {
     Unit(String),
-    Tcp { tcp: NonZeroU16 },
-    Postgresql { postgresql: NonZeroU16 },
-    Http { http: String },
+    Tcp {
+        #[schema(value_type = u16)]
+        tcp: NonZeroU16,
+    },
+    Postgresql {
+        #[schema(value_type = u16)]
+        postgresql: NonZeroU16,
+    },
+    Http {
+        http: String,
+    },
 }
 
 impl TryFrom<CheckDocument> for ServiceCheck {

@@ -1,13 +1,15 @@
 //! Where a node finds a volume: the volumes of a provider of kind `shared` (`docs/drivers/shared.md`).
 
 use crate::inventory::service::{checked_text, invalid, is_plain};
+use crate::schema_as;
 use core::net::Ipv6Addr;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use utoipa::ToSchema;
 
 /// A volume that every node can reach. With only `wwid`, the node's own system connects it (FC, SAS, multipath).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SharedVolume {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -67,6 +69,8 @@ pub enum VolumeUrl {
     /// `nfs://HOST[:PORT]/PATH`
     Nfs { host: String, port: u16, path: String },
 }
+
+schema_as!(VolumeUrl, String);
 
 // The ports that IANA has assigned.
 const ISCSI_PORT: u16 = 3260;

@@ -4,13 +4,14 @@ use crate::base::primitives::*;
 use crate::inventory::{Boot, SwitchPort, Volume};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 
 /// How long a check may stay inconclusive before it counts as a problem. If lower, every restart of a storage controller raises an
 /// alarm. If higher, an outage that would block every failover is reported later.
 pub const INCONCLUSIVE_MAX: Millis = Millis(300_000);
 
 /// An object at a provider that a failover will need.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Check {
     /// The switch has this port, and its link is up.
@@ -27,7 +28,7 @@ pub enum Check {
 }
 
 /// A node's identity in its cloud.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct CloudNode {
     pub provider: ProviderId,
     /// The node's UUID in the cloud.
@@ -64,7 +65,7 @@ impl fmt::Display for Check {
 }
 
 /// The result of a check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Finding {
     /// The object exists and works, as far as can be observed.

@@ -4,6 +4,7 @@ use crate::base::capability::Bytes;
 use crate::base::primitives::{Epoch, InstanceId, LogIndex, VolumeId};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// Extra space on a copy's volume, for the kernel and RAM disk that a spare boots.
 pub const BOOT_AREA: Bytes = Bytes(512 << 20);
@@ -15,7 +16,7 @@ pub const MOUNTS_REPORTED_MAX: usize = 8;
 pub const OFFER_PORT: u16 = 10809;
 
 /// The committed stage of a copy. Only in `Apart` may the node acknowledge a write that the volume lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CopyStage {
     /// The node may write to its local disk only.
@@ -72,7 +73,7 @@ pub struct DiskChecks {
 }
 
 /// An order to compare the local disk with its copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerifyOrder {
     /// The entry that ordered it.
     pub id: LogIndex,

@@ -3,12 +3,13 @@
 use crate::{BootDevice, Millis, Power};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 
 /// Maximum length of stored device text, in characters. Leaves room for a URL and a certificate fingerprint.
 const DETAIL_MAX: usize = 400;
 
 /// What a check found at one fencing level.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeviceCheck {
     /// The identifier from [`crate::FenceDevice::place`].
     pub device: String,
@@ -40,7 +41,7 @@ impl DeviceCheck {
 }
 
 /// Whether our user may switch the power.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Permission {
     Granted,
@@ -51,7 +52,7 @@ pub enum Permission {
 }
 
 /// One thing to fix.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceFinding {
     pub fault: FenceFault,
     /// The message from the driver or the device.
@@ -72,7 +73,7 @@ impl FenceFinding {
 }
 
 /// The kinds of fault, by what the operator has to do about them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceFault {
     Settings,

@@ -12,6 +12,7 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use utoipa::ToSchema;
 
 /// Maximum time that a member keeps a poll open. If lower, there are more requests. If higher, a silent holder is noticed later.
 pub const HOLDER_POLL: Millis = Millis(2_000);
@@ -138,7 +139,7 @@ pub enum VolumeSource {
 }
 
 /// The users and groups that run a service or own its files, with their ids.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Owners {
     pub users: BTreeMap<String, u32>,
@@ -158,7 +159,7 @@ pub struct HolderReport {
 }
 
 /// A holder's status. Every change is written to the log, so it contains no times or counters that change on their own.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HolderStatus {
     /// `None` only if the node has no unit, address, mount or connection of any instance.
@@ -173,7 +174,7 @@ pub struct HolderStatus {
 }
 
 /// The result of a spare's advance check for one instance.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SpareReadiness {
     /// The reasons why it could not take over the instance, one sentence each, with the remedy.
@@ -182,12 +183,13 @@ pub struct SpareReadiness {
 }
 
 /// The parts of an instance that are set up on a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Holding {
     pub instance: InstanceId,
     pub epoch: Epoch,
     /// The volumes that the node has, is acquiring, or failed to release.
     pub volumes: BTreeSet<Volume>,
+    #[schema(value_type = BTreeSet<String>)]
     pub addresses: BTreeSet<IpAddr>,
     /// The last milestone reached in this epoch.
     pub reached: Option<Milestone>,
@@ -200,7 +202,7 @@ pub struct Holding {
 }
 
 /// The steps of a take-over, in their order. One with nothing to do is reached at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Milestone {
     Mounted,
@@ -225,7 +227,7 @@ impl fmt::Display for Milestone {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", tag = "state")]
 pub enum ServiceState {
     /// The service has not responded yet. `trouble` is why the last attempt at the current step failed.

@@ -7,13 +7,13 @@ use crate::model::waiting::Waiting;
 use crate::policy::Policy;
 use crate::query::replay::{BlockedFence, ReplayFence};
 use crate::rules::leader_state::BRAKE_WINDOW;
-use crate::rules::limits::{HOLD_SETTLES, check_limits, hold_above};
+use crate::rules::limits::{HOLD_SETTLES, Limits, hold_above};
 use std::collections::BTreeSet;
 use vocabulary::*;
 
 impl Simulation<'_> {
     /// Updates whether the node counts toward the hold.
-    pub(crate) fn recount(&mut self, node: u32) {
+    pub(super) fn recount(&mut self, node: u32) {
         let leader = self.members.iter().position(|replay_member| replay_member.is_recording);
         let Some(replay_node) = self.nodes.get(node as usize) else { return };
         let failed = matches!(replay_node.record.verdict, Verdict::Failed(_));
@@ -28,11 +28,11 @@ impl Simulation<'_> {
         self.count(node, counts);
     }
 
-    pub(crate) fn uncount(&mut self, node: u32) {
+    pub(super) fn uncount(&mut self, node: u32) {
         self.count(node, false);
     }
 
-    pub(crate) fn count(&mut self, node: u32, counts: bool) {
+    pub(super) fn count(&mut self, node: u32, counts: bool) {
         let timeline = self.timeline;
         let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
         if std::mem::replace(&mut replay_node.failing, counts) == counts {
@@ -52,7 +52,7 @@ impl Simulation<'_> {
     }
 
     /// Records the time if a hold blocks a pending fence.
-    pub(crate) fn hold(&mut self) {
+    pub(super) fn hold(&mut self) {
         if let Some(brakes) =
             self.pending.first().and_then(|node| self.policy(*node)).map(|policy| &policy.brakes)
             && hold_above(self.failing, &self.domains, brakes, || None).is_err()
@@ -61,7 +61,7 @@ impl Simulation<'_> {
         }
     }
 
-    pub(crate) fn fail(&mut self, node: u32) {
+    pub(super) fn fail(&mut self, node: u32) {
         let protected = |profile: &NodeProfile| matches!(profile.role, NodeRole::Protected(_));
         if !self.profile(node).is_some_and(protected) {
             return;
@@ -72,7 +72,7 @@ impl Simulation<'_> {
     }
 
     /// Retries all pending fences. If one node is blocked, so are all others with the same policy.
-    pub(crate) fn retry(&mut self) {
+    pub(super) fn retry(&mut self) {
         let mut blocked: BTreeSet<&PolicyId> = BTreeSet::new();
         for node in self.pending.clone() {
             let Some(name) = self.policy_name(node).filter(|name| !blocked.contains(name)) else { continue };
@@ -83,7 +83,7 @@ impl Simulation<'_> {
     }
 
     /// Begins the fence of a failed node if the brakes allow it. Uses the same gates in the same order as production.
-    pub(crate) fn attempt(&mut self, node: u32) -> bool {
+    pub(super) fn attempt(&mut self, node: u32) -> bool {
         let Some(policy) = self.policy(node) else { return false };
         match self.may_begin(policy) {
             Ok(()) => {
@@ -105,18 +105,20 @@ impl Simulation<'_> {
         }
     }
 
-    pub(crate) fn may_begin(&mut self, policy: &Policy) -> Result<(), Waiting> {
-        hold_above(self.failing, &self.domains, &policy.brakes, || None)?;
-        if self.held.is_some_and(|held| self.now.since(held) < HOLD_SETTLES) {
-            return Err(Waiting::HoldSettles { after: HOLD_SETTLES });
-        }
+    pub(super) fn may_begin(&mut self, policy: &Policy) -> Result<(), Waiting> {
         while self.begun.front().is_some_and(|begun| self.now.since(*begun) >= BRAKE_WINDOW) {
             self.begun.pop_front();
         }
-        check_limits(self.in_flight, u32::try_from(self.begun.len()).unwrap_or(u32::MAX), &policy.brakes)
+        let limits = Limits {
+            hold: Some(hold_above(self.failing, &self.domains, &policy.brakes, || None)),
+            settles: self.held.is_some_and(|held| self.now.since(held) < HOLD_SETTLES),
+            in_flight: self.in_flight,
+            begun: u32::try_from(self.begun.len()).unwrap_or(u32::MAX),
+        };
+        limits.pass(&policy.brakes).map(drop)
     }
 
-    pub(crate) fn brake(&mut self, node: u32, reason: &Waiting) {
+    pub(super) fn brake(&mut self, node: u32, reason: &Waiting) {
         let (now, since) = (self.now, self.since);
         let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
         if replay_node.braked.is_some() || now < since {
@@ -129,7 +131,7 @@ impl Simulation<'_> {
         list.push(BlockedFence { node: name, at: Wall(now.0), why: reason.to_string(), fenced_later: false });
     }
 
-    pub(crate) fn fence(&mut self, node: u32) {
+    pub(super) fn fence(&mut self, node: u32) {
         let (now, since) = (self.now, self.since);
         self.pending.remove(&node);
         self.in_flight += 1;
