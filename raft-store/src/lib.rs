@@ -4,19 +4,7 @@
 //! stores a searchable history. Only this crate depends on the three.
 //! What it never does: decide anything about nodes. `policies::ClusterState::apply` interprets the log entries.
 //!
-//! - `store`: the interface (propose, read, barrier, `lease_end`); `members`: learners, voters, removal, transfer.
-//! - `log` (redb), `machine` (policies), `network`: the traits that openraft requires.
-//! - `disk`: one writer thread, one fsync per batch; `identity`: the directory's owner, and no accidental empty start.
-//! - `rollback`: detects old copies, clones and removed members from the `peer_status` in each `handshake`.
-//! - `time`: the cluster's time of day, from the clocks in those statuses.
-//! - `candidacy`: whether this member stands for election; `connectivity`: members reachable in one direction only.
-//! - `survivor`: a cluster of one, from a stopped member or a backup.
-//! - `lease`: the time in which no other member can lead; `gate`: which votes this member may cast.
-//! - `network` -> `peers` -> `link` -> TLS -> `listen`: four connections per pair, one of them for heartbeats.
-//! - `environment`: storage and network, on a real machine (`tls_wire`) or in a simulation.
-//! - `parse`: the parsers of frames, records and stores, for the fuzz harness.
-//! - `frame`: the wire format; `record`: the disk format; `types`: our own structs for both.
-//! - `history`, `flight`: stored in `daily_db`, one sled database per day; may be lost.
+//! [`Store`] is the interface. `docs/ARCHITECTURE.md` has the map of the folders.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

@@ -53,3 +53,25 @@ pub(crate) fn too_long(path: &str, text: &str) -> Option<String> {
     let lines = text.lines().count();
     (lines > LINES_MAX).then(|| format!("{path}: {lines} lines, at most {LINES_MAX}"))
 }
+
+/// Identifiers that contain a metaphor or a private word. The glossary has the usual words.
+pub(crate) fn metaphors(path: &str, code: &str) -> Vec<String> {
+    const WORDS: &str =
+        "brain desk doubt ears errand eye hand keeper mood sight story stranger tell tend told wish";
+    let mut findings = vec![];
+    for (at, line) in code.lines().enumerate() {
+        let mut spaced = String::new();
+        for c in line.chars() {
+            spaced.extend(c.is_uppercase().then_some(' ').filter(|_| spaced.ends_with(char::is_lowercase)));
+            spaced.push(if c.is_alphanumeric() { c } else { ' ' });
+        }
+        // Handing the leadership over is the usual term.
+        let spaced = spaced.to_lowercase().replace("hand over", "").replace("hands over", "");
+        let is_used =
+            |word: &&str| ["", "s", "es"].iter().any(|end| has_word(&spaced, &format!("{word}{end}")));
+        let used = WORDS.split(' ').filter(|word| spaced.contains(word)).filter(is_used);
+        findings
+            .extend(used.map(|word| format!("{path}:{}: `{word}` in a name; use the field's word", at + 1)));
+    }
+    findings
+}

@@ -141,6 +141,12 @@ fn nothing_is_left_for_later_and_every_exception_has_a_reason() {
 }
 
 #[test]
+fn no_name_is_a_metaphor() {
+    let product = repository::ending(".rs").filter(|(path, _)| source::is_product(path));
+    none(product.flat_map(|(path, text)| conventions::metaphors(path, &source::code_of(text).0)));
+}
+
+#[test]
 fn no_file_is_too_long() {
     none(repository::ending(".rs").filter_map(|(path, text)| conventions::too_long(path, text)));
 }

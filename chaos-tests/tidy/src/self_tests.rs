@@ -1,6 +1,6 @@
 //! Each check reports what it should, and nothing else.
 
-use crate::conventions::{LINES_MAX, sleeps, stopped_clocks, too_long, unfinished};
+use crate::conventions::{LINES_MAX, metaphors, sleeps, stopped_clocks, too_long, unfinished};
 use crate::dependencies::forbidden;
 use crate::imports::edges;
 use crate::layers::{crowded, cycles, stray_methods, upward};
@@ -213,4 +213,12 @@ fn on_a_serialized_name_that_changes() {
     assert_eq!(old, [Pin::parse("metric ha_a: node reason").unwrap()]);
     assert_eq!(pinned::lost(&old, &metric("| `ha_b` | gauge | node, reason | Text. |")), old);
     assert_eq!(pinned::lost(&old, &metric("| `ha_a` | gauge | node | Text. |")), old);
+}
+
+#[test]
+fn on_a_metaphor_in_a_name() {
+    for bad in ["struct PlanWishes;", "fn tell_all() {}", "const BY_HAND: u8 = 1;"] {
+        assert_eq!(metaphors("x", bad).len(), 1, "{bad}");
+    }
+    assert_eq!(metaphors("x", "fn hand_over(history: Handle) { extend(HandsOver) }"), Vec::<String>::new());
 }
