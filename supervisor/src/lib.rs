@@ -1,11 +1,10 @@
-//! The runtime of the failover supervisor: the daemon `ha-supervisord`, and the client of its API.
+//! The runtime of the failover supervisor: the daemon `ha-supervisord`.
 //!
 //! This crate does the I/O that `policies` does not: configuration, certificates, the HTTPS API, probes, the executor, and the loop
 //! that feeds the engine. It makes no decisions: every choice that matters is a value that `policies` returned.
 
 pub mod api;
 pub mod base;
-pub mod client;
 pub mod daemon;
 pub mod detect;
 pub mod execute;

@@ -11,6 +11,7 @@ pub(crate) mod health;
 mod readiness;
 mod zero;
 
+use ha_api::base::variant::variant_name;
 use parking_lot::Mutex;
 use policies::query::problems::{MemberFacts, Problem, problems};
 use policies::{
@@ -22,8 +23,6 @@ use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 use raft_store::{FlightStats, LogProgress};
-use serde::Serialize;
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -508,18 +507,6 @@ fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError
         }
     }
     Ok(())
-}
-
-/// Returns the snake-case name of an enum variant, so that labels use the same names as JSON.
-pub fn variant_name(variant: &impl Serialize) -> String {
-    match serde_json::to_value(variant) {
-        Ok(Value::String(name)) => name,
-        Ok(Value::Object(fields)) => match fields.get("do") {
-            Some(Value::String(action)) => action.clone(),
-            Some(_) | None => fields.keys().next().cloned().unwrap_or_default(),
-        },
-        Ok(Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_)) | Err(_) => String::new(),
-    }
 }
 
 fn seconds(length: Millis) -> f64 {

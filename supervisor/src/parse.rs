@@ -5,8 +5,8 @@
 
 pub use crate::detect::ingest::IngestTable;
 
-use crate::api::Problem;
 use crate::security::auth::{self, AuthError};
+use ha_api::Problem;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 

@@ -7,13 +7,12 @@
 use crate::demo::{HarnessError, WorkDir};
 use crate::harness::rig::DemoRig;
 use crate::harness::table::{milliseconds, say, spread, table};
+use ha_api::client::{Client, ClientError};
+use ha_api::types::{Committed, SetPolicyRequest};
 use policies::LogIndex;
 use reqwest::Method;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use supervisor::api::SetPolicyRequest;
-use supervisor::api::views::responses::Committed;
-use supervisor::client::{Client, ClientError};
 use tokio::task::JoinSet;
 
 /// Two values in turn, so that each change is one.

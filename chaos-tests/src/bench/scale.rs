@@ -12,14 +12,14 @@ use crate::harness::process::{ProcessSpawner, end_all};
 use crate::harness::rig::keep;
 use crate::harness::table::{say, seconds, spread};
 use crate::harness::wait::{WaitStatus, until_every};
+use ha_api::client::Client;
+use ha_api::types::{EventList, NodeDetail, NodeLine};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use policies::{MemberId, Verdict, Wall, causes};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use supervisor::api::views::responses::{EventList, NodeDetail, NodeLine};
-use supervisor::client::Client;
 
 /// Longest wait for verdicts or power readings.
 const WAIT_MAX: Duration = Duration::from_secs(120);

@@ -11,12 +11,12 @@ use crate::harness::error::system;
 use crate::harness::process::answer;
 use crate::harness::wait::WaitStatus;
 use ha_agent::disk::client::LeaderClient;
+use ha_api::types::InstanceDetail;
 use policies::{
     BootAssignment, BootRole, Bytes, CopyStage, DiskOrders, DiskReport, DiskResponse, Documents, Instance,
     InstanceRecord, Mirror, causes,
 };
 use std::path::Path;
-use supervisor::api::views::responses::InstanceDetail;
 
 const POOL: Pool = Pool::Redfish;
 const POLICY: &str = "disks";

@@ -15,14 +15,13 @@ use crate::harness::ports;
 use crate::harness::process::{ProcessSpawner, end_all};
 use crate::harness::wait::{WaitStatus, until_every};
 use futures::future::join_all;
+use ha_api::types::{DifferenceKind, NodeLine, ProviderInventory};
 use policies::{Action, Documents, Effect, Epoch, LogIndex, NodeId, NodeState, Outcome, Verdict, causes};
 use provisioning::{Backend, ClusterContext, carry_out};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use supervisor::api::views::responses::NodeLine;
-use supervisor::api::{DifferenceKind, ProviderInventory};
 use tokio::time::Instant;
 
 /// How long everything may take to end when it is asked to; then it is killed.

@@ -15,10 +15,10 @@ use crate::harness::rig::{DemoRig, keep};
 use crate::harness::wait::{WaitStatus, until};
 use crate::rack::array::Handover;
 use crate::rack::{Description, Fault, Report};
+use ha_api::types::{FailoverDetail, FailoverLine, InstanceDetail, NodeDetail};
 use policies::{Action, Event, Verdict, causes};
 use std::path::PathBuf;
 use std::time::Duration;
-use supervisor::api::views::responses::{FailoverDetail, FailoverLine, InstanceDetail, NodeDetail};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

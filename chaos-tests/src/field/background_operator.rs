@@ -3,14 +3,13 @@
 //! Why it exists: whatever breaks, an acknowledged order must be in the state of every member afterwards.
 //! What it never does: send an order twice. One without an answer may or may not have happened, and counts for nothing.
 
+use ha_api::client::Client;
+use ha_api::types::{Committed, SetPolicyRequest};
 use parking_lot::Mutex;
 use policies::{BadPolicy, Command, LogIndex, Policy, PolicyId};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use supervisor::api::SetPolicyRequest;
-use supervisor::api::views::responses::Committed;
-use supervisor::client::Client;
 use tokio::task::JoinSet;
 
 /// Pause between two orders: enough of them that each fault meets one, too few to fill the state.

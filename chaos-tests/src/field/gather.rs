@@ -9,13 +9,13 @@ use super::rig::{ScenarioRig, members};
 use crate::demo::HarnessError;
 use crate::harness::wait::WaitStatus;
 use crate::rack::description::MachineDescription;
-use policies::{LogIndex, MemberId, causes};
-use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
-use supervisor::api::views::responses::{
+use ha_api::types::{
     ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
     PolicyDetail,
 };
+use policies::{LogIndex, MemberId, causes};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 
 /// Ends the scenario and returns what is known of it.
 pub(super) async fn gather(mut rig: ScenarioRig<'_>) -> Result<ScenarioFacts, HarnessError> {

@@ -16,6 +16,8 @@ use crate::harness::process::ProcessEnvironment;
 use crate::harness::rig::DemoRig;
 use crate::harness::wait::{WaitStatus, until};
 use crate::rack::{BehaviorChange, Fault};
+use ha_api::client::Client;
+use ha_api::types::{ClusterStatus, FailoverLine, MemberList, NodeDetail};
 use nix::sys::signal::Signal;
 use policies::{Action, Event, MemberId, Millis, NodeId, VolumeId, causes};
 use rand::SeedableRng;
@@ -27,8 +29,6 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use supervisor::api::views::responses::{ClusterStatus, FailoverLine, MemberList, NodeDetail};
-use supervisor::client::Client;
 use tokio::time::Instant;
 
 /// How long anything is waited for. Far more than it takes: the computer is shared, and a slow one is no failure.

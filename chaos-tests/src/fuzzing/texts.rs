@@ -3,18 +3,18 @@
 //!
 //! Why it exists: bad input gets an error that says where, and changes nothing; what is taken is what was written.
 
+use ha_api::base::document::{self, DocumentError};
+use ha_api::types::{
+    AddMemberRequest, ApplyRequest, ConsoleCertificateRequest, NewInvitation, ReasonRequest,
+    SetPolicyRequest, SetWebhookRequest, ToggleRequest, TransferLeaderRequest,
+};
 use policies::{ClusterState, Documents, Policy, PolicyId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::path::Path;
 use std::sync::LazyLock;
-use supervisor::api::{
-    AddMemberRequest, ApplyRequest, ReasonRequest, SetPolicyRequest, SetWebhookRequest, ToggleRequest,
-    TransferLeaderRequest,
-};
 use supervisor::base::config::{Config, ConfigError};
-use supervisor::base::document::{self, DocumentError};
 use supervisor::parse;
 use supervisor::tasks::notices::endpoint::Endpoint;
 use zeroize::Zeroizing;
@@ -232,8 +232,8 @@ pub(super) fn body(data: &[u8]) -> bool {
         3 => takes::<ApplyRequest>(body),
         4 => takes::<AddMemberRequest>(body),
         5 => takes::<TransferLeaderRequest>(body),
-        7 => takes::<supervisor::setup::invitation::NewInvitation>(body),
-        8 => takes::<supervisor::api::ConsoleCertificateRequest>(body),
+        7 => takes::<NewInvitation>(body),
+        8 => takes::<ConsoleCertificateRequest>(body),
         _ => parse::body(body).is_ok_and(|SetWebhookRequest { url, format, token }| {
             Endpoint::new(&url, format, token.as_deref()).is_ok()
         }),

@@ -8,17 +8,16 @@ use super::error::system;
 use super::process::{Process, ProcessSpawner, answer};
 use super::wait::{LOOK_EVERY, WaitStatus, until};
 use crate::demo::{HarnessError, WorkDir};
+use ha_api::client::context::Context;
+use ha_api::client::{Client, ClientError};
+use ha_api::types::{CONSOLE_STATUS, MemberList};
 use policies::{MemberId, causes};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use supervisor::api::CONSOLE_STATUS;
-use supervisor::api::views::responses::MemberList;
 use supervisor::base::config::Home as MemberHome;
-use supervisor::client::{Client, ClientError};
-use supervisor::setup::init::Context;
 
 /// For members that are processes of this computer. A new leader is there within 1.5 s.
 const NATIVE: PollTiming = PollTiming {

@@ -4,12 +4,12 @@
 
 use crate::rack::client::ClientError as RackClientError;
 use crate::rack::description::DescriptionError;
+use ha_api::client::ClientError;
 use policies::BadName;
 use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use supervisor::client::ClientError;
 
 /// Lines of a log that an error shows.
 const TAIL_LINES_MAX: usize = 15;

@@ -6,13 +6,13 @@
 //! What it never does: interpret the sentences; times and causes come from the committed records.
 
 use crate::demo::times::WallTime;
+use ha_api::client::Client;
 use jiff::Timestamp;
 use policies::{Event, MemberId, NodeId};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use supervisor::client::Client;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

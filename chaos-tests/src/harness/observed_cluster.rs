@@ -9,12 +9,10 @@ use super::history::History;
 use super::process::Process;
 use super::wait::{WaitStatus, until_every};
 use crate::demo::HarnessError;
+use ha_api::types::{ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, NodeLine};
 use policies::{Epoch, Event, MemberId, NodeId, Plan, causes};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use supervisor::api::views::responses::{
-    ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, NodeLine,
-};
 
 /// How long anything is waited for. Far more than it takes: everything runs on one busy computer, machines included.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(300);

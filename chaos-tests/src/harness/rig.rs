@@ -12,11 +12,11 @@ use super::wait::{WaitStatus, until};
 use crate::demo::{HarnessError, WorkDir};
 use crate::rack::client::Client as RackClient;
 use crate::rack::{Description, Report, Status};
+use ha_api::types::NodeLine;
 use policies::{NodeState, Verdict, causes};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use supervisor::api::views::responses::NodeLine;
 
 /// From the start of the rack to its first answer; with `ipmi_sim` six more programs start.
 const RACK_START_MAX: Duration = Duration::from_secs(20);

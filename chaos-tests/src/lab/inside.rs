@@ -17,8 +17,8 @@ use crate::harness::results::TrialResults;
 use crate::harness::wait::WaitStatus;
 use crate::rack::Fault;
 use clap::ValueEnum;
+use ha_api::types::{ClusterStatus, MemberLine};
 use policies::{Event, causes};
-use supervisor::api::views::responses::{ClusterStatus, MemberLine};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Trial {

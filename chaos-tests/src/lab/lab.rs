@@ -11,17 +11,16 @@ use super::hardware::storage::Storage;
 use super::{INSTANCES, Layout, MACHINES, at, disks, documents, ledger};
 use crate::demo::{HarnessError, WorkDir};
 use crate::harness::cluster::Cluster;
-use crate::harness::environment::MemberPlacement;
-use crate::harness::environment::serve_boot;
+use crate::harness::environment::{MemberPlacement, serve_boot};
 use crate::harness::observed_cluster::{ObservedCluster, format_nodes};
 use crate::harness::process::{answer, end_all};
 use crate::harness::wait::WaitStatus;
 use crate::rack::{BehaviorChange, Fault, Rack};
+use ha_api::types::NodeLine;
 use policies::{MemberId, NodeId, NodeState, causes};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use supervisor::api::views::responses::NodeLine;
 
 /// How long a spare may take to start: as long as anything is waited for here.
 pub(super) const START_DEADLINE: &str = "5m";

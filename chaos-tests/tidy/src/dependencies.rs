@@ -4,7 +4,7 @@ use crate::manifest::{self, Value};
 use std::collections::BTreeSet;
 
 /// Which of our crates each of them may use, in its library and in its tests.
-const ALLOWED: [(&str, &[&str]); 18] = [
+const ALLOWED: [(&str, &[&str]); 19] = [
     ("tidy", &[]),
     ("vocabulary", &[]),
     ("policies", &["vocabulary"]),
@@ -17,6 +17,7 @@ const ALLOWED: [(&str, &[&str]); 18] = [
     // Only its tests use `policies`: what is imported from a cloud must pass `apply`.
     ("provisioning", &["vocabulary", "policies", "transport", "openstack", "fence-agents"]),
     ("ha-agent", &["vocabulary"]),
+    ("ha-api", &["vocabulary", "policies", "transport", "openstack"]),
     (
         "supervisor",
         &[
@@ -29,10 +30,11 @@ const ALLOWED: [(&str, &[&str]); 18] = [
             "fencing",
             "provisioning",
             "ha-agent",
+            "ha-api",
         ],
     ),
     // Its tests start members, for which they need what the daemon is made of.
-    ("hactl", &["vocabulary", "policies", "raft-store", "openstack", "fencing", "supervisor"]),
+    ("hactl", &["vocabulary", "policies", "raft-store", "openstack", "fencing", "ha-api", "supervisor"]),
     (
         "chaos-tests",
         &[
@@ -43,6 +45,7 @@ const ALLOWED: [(&str, &[&str]); 18] = [
             "fencing",
             "provisioning",
             "ha-agent",
+            "ha-api",
             "supervisor",
             "checkers",
         ],
@@ -58,6 +61,7 @@ const ALLOWED: [(&str, &[&str]); 18] = [
             "fencing",
             "provisioning",
             "ha-agent",
+            "ha-api",
             "supervisor",
         ],
     ),

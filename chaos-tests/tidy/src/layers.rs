@@ -5,7 +5,7 @@ use crate::source::{code_of, is_part, is_test_file};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The layers of each source folder, lowest first. A layer imports only from those before it. `docs/ARCHITECTURE.md` describes them.
-pub(crate) const LAYERS: [(&str, &[&str]); 6] = [
+pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
     ("policies/vocabulary/src", &["base", "control", "inventory", "message"]),
     (
         "policies/src",
@@ -24,11 +24,12 @@ pub(crate) const LAYERS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("raft-store/src", &["base", "storage", "safety", "net", "store", "parse", "real"]),
+    ("supervisor/api/src", &["base", "security", "problem", "types", "progress", "client"]),
     (
         "supervisor/src",
         &[
-            "base", "security", "client", "setup", "detect", "execute", "metrics", "runtime", "api", "tasks",
-            "daemon", "parse",
+            "base", "security", "setup", "detect", "execute", "metrics", "runtime", "api", "tasks", "daemon",
+            "parse",
         ],
     ),
     (

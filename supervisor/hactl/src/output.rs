@@ -5,13 +5,13 @@
 use crate::args::{Cli, Output};
 use crate::render::{self, Screen};
 use crate::session::{CliError, CliResult};
+use ha_api::base::time;
 use jiff::tz::TimeZone;
 use policies::Event;
 use serde::Serialize;
 use std::ffi::OsStr;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
-use supervisor::base::{clock, time};
 
 /// Clears the terminal and moves the cursor to the top (ECMA-48 ED, CUP).
 const CLEAR: &str = "\x1b[2J\x1b[H";
@@ -29,7 +29,7 @@ impl Printer {
         let wide = cli.output == Output::Wide;
         Printer {
             output: cli.output,
-            screen: Screen { now: clock::wall(), zone: TimeZone::system(), colour, wide, width: None },
+            screen: Screen { now: time::system_now(), zone: TimeZone::system(), colour, wide, width: None },
             is_terminal,
         }
     }
@@ -37,7 +37,7 @@ impl Printer {
     /// Returns the display settings with the current time and terminal width.
     pub(crate) fn screen(&self) -> Screen {
         let width = (self.is_terminal && !self.screen.wide).then(terminal_width);
-        Screen { now: clock::wall(), width, ..self.screen.clone() }
+        Screen { now: time::system_now(), width, ..self.screen.clone() }
     }
 
     pub(crate) fn is_human_readable(&self) -> bool {

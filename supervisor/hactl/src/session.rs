@@ -21,6 +21,15 @@ use crate::output::{PipeState, Printer};
 use crate::render::{self, Screen};
 use ::openstack::CallError;
 use follow::feed::EventFeed;
+use ha_api::ErrorCode;
+use ha_api::base::{document, files, time};
+use ha_api::client::{Client, ClientError};
+use ha_api::types::{
+    AddMemberRequest, AdoptRequest, Committed, DrainRequest, EventList, ExpiringRequest, Explanation,
+    InstanceDetail, InstanceLine, MemberList, NodeDetail, NodeLine, NodePower, OfferDiskRequest,
+    PowerRequest, ReasonRequest, RenameRequest, RestoreRequest, ToggleRequest, TransferLeaderRequest,
+    VerifyDiskRequest,
+};
 use node::console;
 use policies::{Coverage, LogIndex, Loss, MemberId, NodeState};
 use reqwest::Method;
@@ -31,16 +40,6 @@ use std::io::Read;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::views::explain::Explanation;
-use supervisor::api::views::responses::{
-    Committed, EventList, InstanceDetail, InstanceLine, MemberList, NodeDetail, NodeLine, NodePower,
-};
-use supervisor::api::{
-    AddMemberRequest, AdoptRequest, DrainRequest, ErrorCode, ExpiringRequest, PowerRequest, ReasonRequest,
-    ToggleRequest, TransferLeaderRequest,
-};
-use supervisor::base::{clock, document, files};
-use supervisor::client::{Client, ClientError};
 
 #[derive(Debug)]
 pub(crate) enum CliError {
@@ -320,11 +319,7 @@ impl Session {
             NodeVerb::JoinCode { name, ttl } => self.join_code(&name, ttl).await,
             NodeVerb::Set(set) => self.set_node(set).await,
             NodeVerb::Rename { name, to, reason } => {
-                self.order_with_upgrade_hint(
-                    &path(&name, "rename"),
-                    &supervisor::api::RenameRequest { to, reason },
-                )
-                .await
+                self.order_with_upgrade_hint(&path(&name, "rename"), &RenameRequest { to, reason }).await
             }
             NodeVerb::Check { name } => self.check_node(&name).await,
             NodeVerb::Delete(delete) => self.delete_node(delete).await,
@@ -332,9 +327,7 @@ impl Session {
             NodeVerb::Console(console) => console::attach(&self.client, "nodes", &console).await,
             NodeVerb::Power(verb) => self.power(verb).await,
             NodeVerb::OfferDisk(NodeOfferDisk { name, to, reason, wait }) => {
-                let order = self
-                    .commit(&path(&name, "offer-disk"), &supervisor::api::OfferDiskRequest { to, reason })
-                    .await?;
+                let order = self.commit(&path(&name, "offer-disk"), &OfferDiskRequest { to, reason }).await?;
                 self.wait_for_node_operation(wait.wait, order, &name).await
             }
             NodeVerb::Nmi(PowerOrder { name, reason, yes, wait }) => {
@@ -431,8 +424,7 @@ impl Session {
             }
             InstanceVerb::VerifyDisk { name, repair, reason, wait } => {
                 let path = format!("/v1/instances/{}/verify-disk", segment(&name));
-                let order =
-                    self.commit(&path, &supervisor::api::VerifyDiskRequest { repair, reason }).await?;
+                let order = self.commit(&path, &VerifyDiskRequest { repair, reason }).await?;
                 self.wait_for_verification(wait.wait, order, &name).await
             }
             InstanceVerb::Restore { name, backup, in_place, reason, yes, wait } => {
@@ -442,8 +434,7 @@ impl Session {
                     "Its node will be fenced, and all that was written after the backup is lost",
                 )?;
                 let path = format!("/v1/instances/{}/restore", segment(&name));
-                let order =
-                    self.commit(&path, &supervisor::api::RestoreRequest { backup, in_place, reason }).await?;
+                let order = self.commit(&path, &RestoreRequest { backup, in_place, reason }).await?;
                 self.wait_for_evacuation(wait.wait, order, &name).await
             }
             InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,
@@ -544,7 +535,8 @@ impl Session {
             query.push_str(&format!("&about={}", segment(&about)));
         }
         if let Some(since) = since {
-            let since = clock::wall().0.saturating_sub(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+            let since =
+                time::system_now().0.saturating_sub(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
             query.push_str(&format!("&since={since}"));
         }
         if follow {

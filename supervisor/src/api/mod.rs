@@ -15,50 +15,14 @@ pub use agents::boot::boot_router;
 pub(crate) use agents::holders::serve_holders;
 pub(crate) use agents::join::reply_to_joins;
 pub use cache::ApiCache;
-pub use http::problem::{ErrorCode, Problem};
 pub use http::serve::{ApiPeer, serve};
 pub use openapi::description;
 pub(crate) use routes::change::read_json;
-pub use routes::change::{
-    ApplyRequest, ConfirmStepRequest, DrainRequest, ExpiringRequest, ReasonRequest, ToggleRequest,
-    VerifyDiskRequest,
-};
-pub use routes::cluster::certificates::ConsoleCertificateRequest;
-pub(crate) use routes::cluster::certificates::{ConsoleCertificate, RenewedCertificates};
 pub(crate) use routes::cluster::invitations::reconcile as reconcile_invitations;
 pub(crate) use routes::cluster::members::listed as listed_members;
-pub use routes::cluster::members::{AddMemberRequest, TransferLeaderRequest};
-pub use routes::cluster::users::{AddUserRequest, AddUserResponse, RevokeRequest, SetUserRequest, UserLine};
-pub(crate) use routes::cluster::webhook::OwnWebhook;
-pub use routes::cluster::webhook::{
-    SetWebhookRequest, TestWebhookRequest, TestWebhookResponse, WebhookLine, WebhookList,
-};
-pub use routes::instances::moves::MoveRequest;
-pub use routes::instances::power::{InstancePower, InstancePowerOrder};
-pub use routes::instances::restore::RestoreRequest;
-pub use routes::inventory::cloud::{
-    DifferenceKind, DifferenceLine, FieldLine, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine,
-};
 pub(crate) use routes::inventory::documents::WriteLock;
-pub use routes::inventory::documents::{AmendRequest, DryRunResponse};
-pub use routes::inventory::providers::ProviderLine;
-pub use routes::inventory::spares::{HolderState, SpareLine};
-pub use routes::nodes::console::{CONSOLE_STATUS, ConsoleInputRequest};
-pub use routes::nodes::enrol::{BmcCheckRequest, HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
-pub use routes::nodes::fence_check::NodeCheck;
-pub use routes::nodes::power::{OfferDiskRequest, PowerRequest};
-pub use routes::nodes::rename::RenameRequest;
-pub use routes::operations::OperationLine;
-pub use routes::order_state::OrderState;
-pub use routes::orders::OrderLine;
-pub use routes::policy::{
-    DeletePolicyRequest, EffectivePolicy, OtherPolicy, PolicyVersion, SetPolicyRequest, VersionStatus,
-};
-pub use routes::verify::{AdoptRequest, VerifyResponse};
-pub use views::diff::KeyChange;
 pub use web::WebError;
 pub(crate) use web::console as web_console;
-pub use web::sign_in::ConsoleLink;
 
 use crate::base::clock;
 use crate::base::config::Config;
@@ -70,10 +34,12 @@ use crate::security::tenants::Tenants;
 use crate::tasks::renewal::Certificates;
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
-use axum::middleware::Next;
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
-use axum::{Extension, Router, middleware};
+use axum::{Extension, Router};
+use ha_api::types::INVENTORY_TIME_MAX;
+use ha_api::{ErrorCode, Problem};
 use http::credential::PresentedCredential;
 use policies::View;
 use raft_store::{BarrierError, FlightReader, Store};
@@ -327,11 +293,6 @@ async fn unknown_route(request: Request) -> Problem {
 
 /// Size and time limits for reading the body of a refused request, which may come from an unauthenticated client.
 const REFUSED_BODY_MAX: (usize, Duration) = (64 << 10, Duration::from_secs(1));
-
-/// Header in which a cloud user sends a Keystone token, as for any OpenStack service.
-pub const TENANT_TOKEN: &str = "x-auth-token";
-/// Header that names the cloud that issued the token, if there are several.
-pub const TENANT_PROVIDER: &str = "x-ha-provider";
 
 /// Middleware that passes a request only if the caller is authenticated and has the required role.
 async fn authenticate(

@@ -1,13 +1,11 @@
 //! The OpenAPI 3.1 description, generated from the handlers.
 
-use super::http::problem;
 use super::routes::cluster::{flight, members};
 use super::routes::dashboard;
 use super::routes::instances::{console as instance_console, power as instance_power};
 use super::routes::inventory::{cloud, documents, providers, spares};
 use super::routes::nodes::{console, enrol, fence_check, power};
 use super::routes::{change, events, operations, policy, read};
-use super::views::{explain, responses};
 use super::web;
 use axum::Json;
 use utoipa::OpenApi;
@@ -128,15 +126,7 @@ use utoipa::OpenApi;
         events::list,
         events::follow,
         flight::record
-    ),
-    components(schemas(
-        responses::ClusterStatus,
-        responses::NodeLine,
-        responses::InstanceLine,
-        responses::FailoverLine,
-        explain::Explanation,
-        problem::Problem
-    ))
+    )
 )]
 struct ApiDoc;
 

@@ -3,10 +3,11 @@
 //! Leases and deadlines use CLOCK_BOOTTIME, which keeps running during suspend and is never set (R5). The wall clock is for people.
 //! Newtypes keep the two apart. Clocks of two machines are never compared here.
 
+use ha_api::base::time::system_now;
 use nix::time::{ClockId, clock_gettime};
 use policies::{Mono, Now, Wall};
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// CLOCK_BOOTTIME in milliseconds.
 ///
@@ -45,15 +46,9 @@ pub fn set_offset(offset: i64) {
 /// The time of day in milliseconds since 1970: the cluster's in a member, otherwise this machine's.
 pub fn wall() -> Wall {
     match OFFSET.load(Relaxed) {
-        0 => system(),
+        0 => system_now(),
         offset => Wall(mono().0.saturating_add_signed(offset)),
     }
-}
-
-/// This machine's wall clock, which TLS uses to validate certificates; 0 if it is set to a time before 1970.
-pub fn system() -> Wall {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Wall(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Both clocks, read together.

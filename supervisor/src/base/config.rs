@@ -7,8 +7,9 @@ mod console;
 
 pub use console::Console;
 
-use crate::base::document::{self, DocumentError};
-use crate::base::files::{self, FileError};
+use ha_api::base::address::host_port;
+use ha_api::base::document::{self, DocumentError};
+use ha_api::base::files::{self, FileError};
 use policies::{MemberId, Millis};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -436,22 +437,6 @@ fn listen_at(
     }
 }
 
-/// Splits `host:port`, with an IPv6 address in brackets. `None` if `addr` is malformed.
-pub fn host_port(addr: &str) -> Option<(&str, u16)> {
-    let (host, port) = addr.rsplit_once(':')?;
-    let port: u16 = port.parse().ok().filter(|port| *port != 0)?;
-    let host = match host.strip_prefix('[') {
-        Some(inner) => inner.strip_suffix(']')?,
-        None if host.contains(':') => return None,
-        None => host,
-    };
-    let fits = !host.is_empty()
-        && host.len() <= 253
-        && addr.len() <= 253 + "[]:65535".len()
-        && host.bytes().all(|b| b.is_ascii_alphanumeric() || b".-:".contains(&b));
-    fits.then_some((host, port))
-}
-
 fn is_cluster_id(id: &str) -> bool {
     id.len() == 32 && id.bytes().all(|b| b.is_ascii_hexdigit())
 }
@@ -571,7 +556,7 @@ mod tests {
                 .into_iter()
                 .map(|row| row.0)
                 .collect();
-            for key in crate::base::document::expected_keys(&known) {
+            for key in ha_api::base::document::expected_keys(&known) {
                 assert!(
                     documented.contains(&format!("{section}.{key}")),
                     "{section}.{key} is not documented"

@@ -6,7 +6,6 @@
 use policies::{ClusterState, FenceDevice, Node, ProviderKind};
 use raft_store::Store;
 use reqwest::Url;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,18 +13,6 @@ use std::time::Duration;
 
 /// How soon a new name is resolved.
 const PREFETCH_EVERY: Duration = Duration::from_secs(5);
-
-/// Replaces reqwest's default `dns_resolver`, which uses tokio's blocking pool.
-pub(crate) struct Resolver;
-
-impl Resolve for Resolver {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let addresses = transport::resolver::resolve(name.as_str(), 0).await?;
-            Ok(Box::new(addresses.into_iter()) as Addrs)
-        })
-    }
-}
 
 /// Runs for as long as the member does.
 pub(crate) async fn prefetch(store: Store) {

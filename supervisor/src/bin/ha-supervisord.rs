@@ -4,6 +4,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use ha_api::base::files;
 use jiff::Timestamp;
 use policies::{MemberId, Millis, Wall};
 use std::io::{BufRead, IsTerminal, Read, Write};
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use supervisor::base::config::{Config, Home};
-use supervisor::base::{clock, files, telemetry};
+use supervisor::base::{clock, telemetry};
 use supervisor::daemon;
 use supervisor::security::auth::{Role, Tokens, create_token};
 use supervisor::security::expiry::Validity;
@@ -372,7 +373,7 @@ fn invite(home: &Home, id: MemberId, addresses: &Addresses, ttl: Millis, out: Op
         bail!("{} exists already, and is never overwritten; give another --out", out.display());
     }
     let invited = init::InviteBundle::new(home, id, addresses.clone(), Timestamp::now(), ttl)?;
-    let until = supervisor::base::time::utc(invited.invitation.until);
+    let until = ha_api::base::time::utc(invited.invitation.until);
     let is_listed =
         runtime()?.block_on(invitation::record(home, &Config::load(home)?, &invited.invitation))?;
     let Some(out) = out else {
@@ -477,7 +478,7 @@ fn renew(home: &Home) -> Result<()> {
     let config = load(home)?;
     runtime()?.block_on(renewal::renew_now(home, &config))?;
     for Validity { name, until, .. } in Validity::watched(home)? {
-        print(&format!("{name}.pem is valid until {}.\n", supervisor::base::time::utc(until)))?;
+        print(&format!("{name}.pem is valid until {}.\n", ha_api::base::time::utc(until)))?;
     }
     print(
         "A running member uses them within a minute. Copy ca.pem to Prometheus and other clients before their copy expires.\n",

@@ -1,6 +1,7 @@
 //! Gauges for what hinders detection. They are set from the member's view, because the committed state has none of this.
 
-use super::{MetricsError, add, variant_name};
+use super::{MetricsError, add};
+use ha_api::base::variant::variant_name;
 use policies::View;
 use prometheus::{IntCounter, IntGaugeVec, Opts, Registry};
 

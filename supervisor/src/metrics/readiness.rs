@@ -1,6 +1,7 @@
 //! Gauges for whether fence devices and spares are ready for a failover.
 
-use super::{MetricsError, add, variant_name};
+use super::{MetricsError, add};
+use ha_api::base::variant::variant_name;
 use policies::{ClusterState, Coverage};
 use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
 

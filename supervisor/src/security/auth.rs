@@ -6,10 +6,10 @@
 //! Tokens are 256 random bits, so a plain hash protects them at rest; BLAKE3's key-derivation mode makes the hash useless elsewhere.
 //! Comparison timing can leak at most information about a hash.
 
-use crate::base::document::{self, DocumentError};
-use crate::base::files::{self, Access, FileError};
-use crate::security::seal::hex;
 use crate::security::tls;
+use ha_api::base::document::{self, DocumentError};
+use ha_api::base::files::{self, Access, FileError};
+use ha_api::security::secrets::hex;
 use parking_lot::Mutex;
 pub use policies::model::access::Role;
 use policies::model::access::{Credential, User};
@@ -232,7 +232,7 @@ pub fn create_token(
         return Err(invalid(format!("at most {TOKENS_MAX} tokens are allowed")));
     }
     let token = generate_token()?;
-    let created = crate::base::time::utc(now);
+    let created = ha_api::base::time::utc(now);
     let entry = format!(
         "[[token]]\nname = \"{name}\"\nrole = \"{role}\"\nblake3 = \"{}\"\ncreated = \"{created}\"\n",
         hash(&token).to_hex()

@@ -1,8 +1,8 @@
 //! The validity periods of the certificates in a member's directory.
 
 use crate::base::config::Home;
-use crate::base::time::utc;
-use crate::security::tls::{self, TlsError};
+use ha_api::base::time::utc;
+use ha_api::security::client_tls::{self, TlsError};
 use policies::{Millis, Wall};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -42,7 +42,7 @@ impl Validity {
     pub fn read(home: &Home, name: &str) -> Result<Validity, TlsError> {
         let path = home.dir().join(format!("{name}.pem"));
         let mut all = Validity { name: name.to_owned(), from: Wall(0), until: Wall(u64::MAX) };
-        for der in tls::read_chain(&path)? {
+        for der in client_tls::read_chain(&path)? {
             let (_, cert) = x509_parser::parse_x509_certificate(&der)
                 .map_err(|error| TlsError::X509 { path: path.clone(), source: error.into() })?;
             let [from, until] = [cert.validity().not_before, cert.validity().not_after]

@@ -3,14 +3,16 @@
 //! A cluster must be secure from its first packet, without an external certificate authority. No other authority is trusted, and the
 //! CA's key is never cached in memory or sent anywhere.
 
-use crate::base::config::{Home, host_port};
-use crate::base::files::{self, FileError};
+use crate::base::config::Home;
 use crate::setup::invitation::InvitationTerms;
-use jiff::{Timestamp, ToSpan, tz::TimeZone};
-use policies::{MemberId, UserId};
+use ha_api::base::address::host_port;
+use ha_api::base::files::{self, FileError};
+use ha_api::security::certificate::{IssuedCert, PkiError, failed, params};
+use jiff::Timestamp;
+use policies::MemberId;
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData, SanType, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    PublicKeyData, SanType, SubjectPublicKeyInfo,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -19,43 +21,18 @@ use std::time::Duration;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 use zeroize::Zeroizing;
 
-/// Ten years, the lifetime of the hardware: a forgotten date must not stop a cluster. A member is removed by `hactl member remove`, not
-/// by expiry.
-const VALID_YEARS: i64 = 10;
 /// Apple's systems refuse a server's certificate that lasts longer, also from a private CA (<https://support.apple.com/en-za/103769>).
 const APPLE_DAYS_MAX: u64 = 825;
 /// Lifetime of the certificate that the CA issues for a web console.
 const CONSOLE_LIFE: Duration = Duration::from_secs((APPLE_DAYS_MAX - 5) * 86_400);
 
-#[derive(Debug, thiserror::Error)]
-pub enum PkiError {
-    #[error("cannot {doing}")]
-    Generate { doing: &'static str, source: rcgen::Error },
-    /// The clock is outside the range of years that a certificate can represent.
-    #[error("this machine's date is out of range for a certificate; set the clock")]
-    Clock(#[source] jiff::Error),
-    #[error("ca.key is not the key of ca.pem; use the copy from this cluster's `init` or `restore`")]
-    ForeignKey,
-    #[error("the certificate is damaged")]
-    Damaged,
-}
-
-/// A certificate with its key, both as PEM. The key's memory is cleared on drop.
-pub struct IssuedCert {
-    pub cert: String,
-    /// Its key (PKCS #8).
-    pub key: Zeroizing<String>,
-}
-
-impl IssuedCert {
-    /// The cluster's CA, if its key is in this directory.
-    pub(crate) fn ca_in(home: &Home) -> Result<Option<IssuedCert>, FileError> {
-        if !home.ca_key().exists() {
-            return Ok(None);
-        }
-        let key = Zeroizing::new(files::read_text(&home.ca_key())?);
-        Ok(Some(IssuedCert { cert: files::read_text(&home.ca_cert())?, key }))
+/// The cluster's CA, if its key is in this directory.
+pub(crate) fn ca_in(home: &Home) -> Result<Option<IssuedCert>, FileError> {
+    if !home.ca_key().exists() {
+        return Ok(None);
     }
+    let key = Zeroizing::new(files::read_text(&home.ca_key())?);
+    Ok(Some(IssuedCert { cert: files::read_text(&home.ca_cert())?, key }))
 }
 
 /// Name in a member's certificate: its common name and one of its DNS names.
@@ -73,16 +50,6 @@ fn sign_ca(mut params: CertificateParams, key: &KeyPair) -> Result<String, PkiEr
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params.self_signed(key).map_err(failed("create the CA's certificate"))?.pem())
-}
-
-/// Makes a user's client certificate. The cluster identifies it by its fingerprint, so it needs neither the CA nor an expiry.
-pub fn make_user(name: &UserId) -> Result<IssuedCert, PkiError> {
-    let mut params = params(&format!("user/{name}"), vec![], Timestamp::now())?;
-    params.not_after = rcgen::date_time_ymd(9999, 12, 31);
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    let key = KeyPair::generate().map_err(failed("generate a key"))?;
-    let cert = params.self_signed(&key).map_err(failed("sign a certificate"))?;
-    Ok(IssuedCert { cert: cert.pem(), key: Zeroizing::new(key.serialize_pem()) })
 }
 
 /// Reissues a certificate, possibly the CA's own, for the same key with a later expiry.
@@ -226,23 +193,6 @@ pub fn make_operator(ca: &IssuedCert, name: &str, now: Timestamp) -> Result<Issu
     issue(ca, params)
 }
 
-fn params(name: &str, subject_names: Vec<String>, now: Timestamp) -> Result<CertificateParams, PkiError> {
-    let mut params =
-        CertificateParams::new(subject_names).map_err(failed("add the names to a certificate"))?;
-    params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, name);
-    // Backdated by a day, for members whose clocks differ.
-    let today = now.to_zoned(TimeZone::UTC).date();
-    let from = today.checked_sub(1.day()).map_err(PkiError::Clock)?;
-    let until = today.checked_add(VALID_YEARS.years()).map_err(PkiError::Clock)?;
-    let midnight = |date: jiff::civil::Date| {
-        rcgen::date_time_ymd(date.year().into(), date.month().unsigned_abs(), date.day().unsigned_abs())
-    };
-    params.not_before = midnight(from);
-    params.not_after = midnight(until);
-    Ok(params)
-}
-
 fn issue(ca: &IssuedCert, params: CertificateParams) -> Result<IssuedCert, PkiError> {
     let key = KeyPair::generate().map_err(failed("generate a key"))?;
     Ok(IssuedCert { cert: sign(ca, params, &key)?, key: Zeroizing::new(key.serialize_pem()) })
@@ -265,8 +215,4 @@ fn key_of(ca: &IssuedCert) -> Result<KeyPair, PkiError> {
     let key = KeyPair::from_pem(&ca.key).map_err(failed("read the CA's key"))?;
     let is_match = parse(&from_pem(&ca.cert)?)?.public_key().raw == key.subject_public_key_info();
     is_match.then_some(key).ok_or(PkiError::ForeignKey)
-}
-
-fn failed(doing: &'static str) -> impl FnOnce(rcgen::Error) -> PkiError {
-    move |source| PkiError::Generate { doing, source }
 }

@@ -9,27 +9,21 @@
 
 mod fields;
 
-use crate::base::files::{self, FileError};
 use crate::security::auth::Role;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use fields::SecretField;
 use ha_agent::protocol::key::Key;
+use ha_api::base::files::{self, FileError};
+use ha_api::security::secrets::{KEY_BYTES, SEALED, SEALED_V1, UNCHANGED, hex};
 use policies::{Node, NodeId, Provider, ProviderId, Sealed};
 use rand::TryRngCore;
 use std::fmt;
 use std::path::Path;
 use zeroize::Zeroizing;
 
-/// Prefix of every sealed text. In an incoming document, a field without it holds the plain secret.
-pub const SEALED: &str = "sealed:";
-pub const SEALED_V1: &str = "sealed:v1:";
-/// Replaces a sealed secret in responses. In an incoming document it means "keep the stored secret".
-pub const UNCHANGED: &str = "sealed:unchanged";
-
 /// Longest secret in bytes: IPMI allows 20 (IPMI 2.0 §22.30), tokens of back ends may be long JWTs.
 const SECRET_BYTES_MAX: usize = 8192;
-const KEY_BYTES: usize = 32;
 const NONCE_BYTES: usize = 24;
 const NONCE_RANDOM_BYTES: usize = 16;
 
@@ -171,13 +165,6 @@ impl Seal {
             destination_key,
             cluster_id: cluster_id.to_owned(),
         })
-    }
-
-    /// Generates a key, as the text of a key file.
-    pub fn generate_key() -> Result<Zeroizing<String>, SealError> {
-        let mut key = Zeroizing::new([0; KEY_BYTES]);
-        random(key.as_mut())?;
-        Ok(Zeroizing::new(hex(key.as_ref())))
     }
 
     pub fn seal(&self, secret: Secret<'_>, plain: &[u8]) -> Result<Sealed, SealError> {
@@ -363,12 +350,6 @@ fn random(bytes: &mut [u8]) -> Result<(), SealError> {
     rand::rngs::OsRng.try_fill_bytes(bytes).map_err(SealError::Random)
 }
 
-/// Lower-case hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| char::from(if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 });
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
-}
-
 /// Reads an even number of hexadecimal digits.
 pub fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
@@ -380,6 +361,7 @@ pub fn from_hex(text: &str) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ha_api::security::secrets::generate_key;
     use policies::Documents;
     use proptest::prelude::*;
 
@@ -543,7 +525,7 @@ mod tests {
     fn key_files_are_checked() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("seal.key");
-        std::fs::write(&path, format!("{}\n", *Seal::generate_key().unwrap())).unwrap();
+        std::fs::write(&path, format!("{}\n", *generate_key().unwrap())).unwrap();
         assert!(Seal::load(&path, "c1").is_ok());
         std::fs::write(&path, "abcd").unwrap();
         assert!(matches!(Seal::load(&path, "c1"), Err(SealError::BadKey { .. })));

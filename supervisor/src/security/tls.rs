@@ -1,48 +1,23 @@
 //! TLS settings from the files of a member's directory: for traffic between members and for the HTTPS API.
 //!
-//! This is the one place that defines what is trusted: certificates of the cluster's own CA and of its users, TLS 1.3, the ring
-//! provider. The system's CA list and older TLS versions are never used.
+//! The servers trust certificates of the cluster's own CA and of its users, with TLS 1.3 and the ring provider. The system's CA list and
+//! older TLS versions are never used. `ha_api::security::client_tls` has the client's side.
 
 mod known;
 mod own;
 
 use crate::base::config::Home;
-use crate::base::files::{self, FileError};
 use crate::security::expiry::{self, Validity};
+use ha_api::security::client_tls::{TlsError, client_builder, provider, read_pair, read_roots};
 use known::KnownClients;
 use own::ReloadableCert;
 use raft_store::Store;
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
-use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use zeroize::Zeroizing;
-
-#[derive(Debug, thiserror::Error)]
-pub enum TlsError {
-    #[error("cannot set up TLS")]
-    File(#[source] FileError),
-    #[error("{}: no {what} in PEM format found; check that it is the right file", path.display())]
-    Pem {
-        path: PathBuf,
-        /// "certificate" or "private key".
-        what: &'static str,
-        source: pem::Error,
-    },
-    #[error("{}: the certificate is damaged; restore it from a backup", path.display())]
-    X509 { path: PathBuf, source: x509_parser::error::X509Error },
-    #[error("cannot use {} with {}", cert.display(), key.display())]
-    Pair { cert: PathBuf, key: PathBuf, source: Box<rustls::Error> },
-    #[error("cannot {doing}")]
-    Rustls { doing: &'static str, source: rustls::Error },
-    #[error("cannot use the CA to check client certificates")]
-    Verifier(#[source] rustls::server::VerifierBuilderError),
-}
 
 /// The CA and one certificate with its key.
 #[derive(Clone)]
@@ -97,7 +72,7 @@ impl Credentials {
 
     /// Selects the console's certificate: the site's own, else the CA-issued one while it is valid, else the member's.
     pub(crate) fn reload_console(&self, home: &Home) -> Result<(), TlsError> {
-        let is_valid = |it: Validity| !it.has_expired(crate::base::clock::system());
+        let is_valid = |it: Validity| !it.has_expired(ha_api::base::time::system_now());
         let (cert, key) = if home.console_cert().exists() {
             (home.console_cert(), home.console_key())
         } else if Validity::read(home, expiry::CONSOLE_ISSUED).is_ok_and(is_valid) {
@@ -131,69 +106,14 @@ fn server(
     Ok(Arc::new(config))
 }
 
-/// Client without a certificate, for token authentication.
-pub fn token_client(ca: &Path) -> Result<ClientConfig, TlsError> {
-    Ok(client_builder(read_roots(ca)?)?.with_no_client_auth())
-}
-
 pub fn common_name(cert: &CertificateDer<'_>) -> Option<String> {
     let (_, cert) = x509_parser::parse_x509_certificate(cert).ok()?;
     let name = cert.subject().iter_common_name().next()?;
     name.as_str().ok().map(str::to_owned)
 }
 
-fn client_builder(
-    roots: Arc<RootCertStore>,
-) -> Result<rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, TlsError> {
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|source| TlsError::Rustls { doing: "set up a TLS client", source })?;
-    Ok(builder.with_root_certificates(roots))
-}
-
-pub(crate) fn read_cert(path: &Path) -> Result<CertificateDer<'static>, TlsError> {
-    let text = files::read_text(path).map_err(TlsError::File)?;
-    let not_pem = |source| TlsError::Pem { path: path.to_owned(), what: "certificate", source };
-    CertificateDer::from_pem_slice(text.as_bytes()).map_err(not_pem)
-}
-
 /// Whether the certificate is valid for `host`.
 pub(crate) fn is_for(cert: &CertificateDer<'_>, host: &str) -> bool {
     let both = ParsedCertificate::try_from(cert).ok().zip(ServerName::try_from(host).ok());
     both.is_some_and(|(cert, name)| rustls::client::verify_server_name(&cert, &name).is_ok())
-}
-
-/// Reads a chain of at least one certificate.
-pub(crate) fn read_chain(cert: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let text = files::read_text(cert).map_err(TlsError::File)?;
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    chain
-        .and_then(|chain| if chain.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(chain) })
-        .map_err(|source| TlsError::Pem { path: cert.to_owned(), what: "certificate", source })
-}
-
-/// A certificate chain and its key.
-fn read_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
-    CertifiedKey::from_der(read_chain(cert)?, read_key(key)?, &provider()).map_err(|source| TlsError::Pair {
-        cert: cert.to_owned(),
-        key: key.to_owned(),
-        source: source.into(),
-    })
-}
-
-fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let text = Zeroizing::new(files::read_text(path).map_err(TlsError::File)?);
-    let not_pem = |source| TlsError::Pem { path: path.to_owned(), what: "private key", source };
-    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(not_pem)
-}
-
-fn read_roots(ca: &Path) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut roots = RootCertStore::empty();
-    let refused = |source| TlsError::Rustls { doing: "trust the CA's certificate", source };
-    roots.add(read_cert(ca)?).map_err(refused)?;
-    Ok(Arc::new(roots))
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }

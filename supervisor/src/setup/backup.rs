@@ -7,15 +7,12 @@ use crate::base::config::Cluster;
 use crate::security::seal::Seal;
 use chacha20poly1305::XNonce;
 use chacha20poly1305::aead::{Aead, Payload};
+use ha_api::security::secrets::BACKUP_HEADER;
 use policies::{ClusterState, Wall};
 use raft_store::Member;
 use rand::TryRngCore;
 use serde::{Deserialize, Serialize};
 
-/// The first line of every backup.
-pub const HEADER: &[u8] = b"ha-supervisor backup 1\n";
-/// Same limit as for a snapshot.
-pub const BYTES_MAX: usize = 1 << 30;
 const NONCE_BYTES: usize = 24;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -45,14 +42,15 @@ impl Backup {
         let json = serde_json::to_vec(self).map_err(BackupError::Content)?;
         let mut nonce = [0; NONCE_BYTES];
         rand::rngs::OsRng.try_fill_bytes(&mut nonce).map_err(BackupError::Random)?;
-        let sealed = seal.backups.encrypt(XNonce::from_slice(&nonce), Payload { msg: &json, aad: HEADER });
-        Ok([HEADER, &nonce, &sealed.map_err(|_| BackupError::Encrypt)?].concat())
+        let sealed =
+            seal.backups.encrypt(XNonce::from_slice(&nonce), Payload { msg: &json, aad: BACKUP_HEADER });
+        Ok([BACKUP_HEADER, &nonce, &sealed.map_err(|_| BackupError::Encrypt)?].concat())
     }
 
     pub fn open(file: &[u8], seal: &Seal) -> Result<Backup, BackupError> {
-        let rest = file.strip_prefix(HEADER).ok_or(BackupError::UnknownFormat)?;
+        let rest = file.strip_prefix(BACKUP_HEADER).ok_or(BackupError::UnknownFormat)?;
         let (nonce, msg) = rest.split_at_checked(NONCE_BYTES).ok_or(BackupError::Decrypt)?;
-        let json = seal.backups.decrypt(XNonce::from_slice(nonce), Payload { msg, aad: HEADER });
+        let json = seal.backups.decrypt(XNonce::from_slice(nonce), Payload { msg, aad: BACKUP_HEADER });
         serde_json::from_slice(&json.map_err(|_| BackupError::Decrypt)?).map_err(BackupError::Content)
     }
 }
@@ -71,7 +69,7 @@ mod tests {
         assert_eq!(Backup::open(&file, &seal).unwrap(), backup);
         assert!(!String::from_utf8_lossy(&file).contains("prod"));
         assert!(matches!(Backup::open(&file, &other), Err(BackupError::Decrypt)));
-        for length in [0, 5, HEADER.len(), HEADER.len() + NONCE_BYTES, file.len() - 1] {
+        for length in [0, 5, BACKUP_HEADER.len(), BACKUP_HEADER.len() + NONCE_BYTES, file.len() - 1] {
             assert!(Backup::open(&file[..length], &seal).is_err());
         }
     }

@@ -3,12 +3,17 @@
 //! One command creates a cluster with its own CA, sealing key and certificates, so nobody has to copy keys manually. Nothing is
 //! overwritten, and the CA's key never leaves its directory.
 
-use crate::base::config::{Cluster, Config, ConfigError, Home, Member, host_port};
-use crate::base::document::{self, DocumentError};
-use crate::base::files::{self, Access, FileError};
-use crate::security::pki::{self, IssuedCert, PkiError};
-use crate::security::seal::{Seal, SealError, hex};
-use crate::setup::invitation::{self, InvitationTerms, NewInvitation};
+use crate::base::config::{Cluster, Config, ConfigError, Home, Member};
+use crate::security::pki;
+use crate::security::seal::{Seal, SealError};
+use crate::setup::invitation::{self, InvitationTerms};
+use ha_api::base::address::host_port;
+use ha_api::base::document::{self, DocumentError};
+use ha_api::base::files::{self, Access, FileError};
+use ha_api::client::context::{Context, context_text};
+use ha_api::security::certificate::{IssuedCert, PkiError};
+use ha_api::security::secrets::{generate_key, hex};
+use ha_api::types::NewInvitation;
 use jiff::Timestamp;
 use policies::{MemberId, Millis, Wall};
 use rand::TryRngCore;
@@ -34,31 +39,6 @@ pub enum InitError {
     Refused(String),
     #[error("cannot generate a random cluster id")]
     Random(#[source] rand::rand_core::OsError),
-}
-
-/// The endpoints and credentials that `hactl` uses for a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Context {
-    /// `https://host:port` of one or more members.
-    pub endpoints: Vec<String>,
-    /// Certificate of the cluster's CA; a relative path is relative to this file.
-    pub ca: PathBuf,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cert: Option<PathBuf>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<PathBuf>,
-    /// File that holds a token, instead of a certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub token_file: Option<PathBuf>,
-}
-
-impl Context {
-    /// For a directory with ca.pem, `NAME.pem` and `NAME.key`.
-    pub fn with_certificate(name: &str, endpoints: Vec<String>) -> Context {
-        let [cert, key] = ["pem", "key"].map(|kind| Some(format!("{name}.{kind}").into()));
-        Context { endpoints, ca: "ca.pem".into(), cert, key, token_file: None }
-    }
 }
 
 /// What `invite` writes and `join` reads. Secret: it contains the new member's key and the sealing key.
@@ -136,8 +116,14 @@ pub fn init(
     let mut cluster_id = [0; 16];
     rand::rngs::OsRng.try_fill_bytes(&mut cluster_id).map_err(InitError::Random)?;
     let cluster = Cluster { name: cluster.to_owned(), id: hex(&cluster_id) };
-    let config =
-        first_member(home, id, &cluster, addrs, &Seal::generate_key().map_err(InitError::Seal)?, now)?;
+    let config = first_member(
+        home,
+        id,
+        &cluster,
+        addrs,
+        &generate_key().map_err(|error| InitError::Seal(SealError::Random(error)))?,
+        now,
+    )?;
     write_all(&[(home.bootstrap_marker(), "", Access::Member)])?;
     Ok(config)
 }
@@ -163,7 +149,7 @@ pub(crate) fn first_member(
         (home.ca_cert(), &ca.cert, Access::Public),
         (home.admin_key(), &admin.key, Access::Member),
         (home.admin_cert(), &admin.cert, Access::Public),
-        (home.hactl(), &context_text(&context)?, Access::Public),
+        (home.hactl(), &context_text(&context).map_err(|error| not_toml(&error))?, Access::Public),
     ])?;
     write_member(home, &ca.cert, &cert, seal_key, &text, false)?;
     Ok(config)
@@ -203,8 +189,12 @@ impl InviteBundle {
         if read_context(home)? == self.context {
             return Ok(());
         }
-        files::replace(&home.hactl(), context_text(&self.context)?.as_bytes(), Access::Public)
-            .map_err(InitError::File)
+        files::replace(
+            &home.hactl(),
+            context_text(&self.context).map_err(|error| not_toml(&error))?.as_bytes(),
+            Access::Public,
+        )
+        .map_err(InitError::File)
     }
 
     /// Requires the CA's key in this directory.
@@ -222,7 +212,7 @@ impl InviteBundle {
                 id.0
             )));
         }
-        let Some(ca) = IssuedCert::ca_in(home).map_err(InitError::File)? else {
+        let Some(ca) = pki::ca_in(home).map_err(InitError::File)? else {
             let reason =
                 format!("{} does not exist; run `invite` where `init` was run", home.ca_key().display());
             return Err(InitError::Refused(reason));
@@ -290,7 +280,11 @@ pub fn join_from(home: &Home, source: &str, text: &str) -> Result<Config, InitEr
     };
     files::create_dir(home.dir()).map_err(InitError::File)?;
     if !home.hactl().exists() {
-        write_all(&[(home.hactl(), &context_text(&context)?, Access::Public)])?;
+        write_all(&[(
+            home.hactl(),
+            &context_text(&context).map_err(|error| not_toml(&error))?,
+            Access::Public,
+        )])?;
     }
     write_member(home, &bundle.ca, &issued, &bundle.seal_key, &text, true)?;
     Ok(config)
@@ -357,14 +351,12 @@ fn configuration(home: &Home, cluster: &Cluster, member: &Member) -> Result<(Str
     Ok((text, config))
 }
 
-/// Formats a context as the content of `hactl.toml`.
-pub fn context_text(context: &Context) -> Result<String, InitError> {
-    let toml_text = to_toml(context)?;
-    Ok(format!("# Where hactl finds the cluster: `hactl --context FILE` or HACTL_CONFIG=FILE.\n{toml_text}"))
+fn to_toml(value: &impl Serialize) -> Result<String, InitError> {
+    toml::to_string(value).map_err(|error| not_toml(&error))
 }
 
-fn to_toml(value: &impl Serialize) -> Result<String, InitError> {
-    toml::to_string(value).map_err(|error| InitError::Refused(format!("cannot write TOML: {error}")))
+fn not_toml(error: &toml::ser::Error) -> InitError {
+    InitError::Refused(format!("cannot write TOML: {error}"))
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Finds problems in a member's directory that do not prevent the member from starting.
 
-use crate::base::config::{Config, Home, host_port};
+use crate::base::config::{Config, Home};
 use crate::security::expiry::{self, Validity};
 use crate::setup::ownership::{self, FileOwner, UnusableCause};
 use crate::setup::service;
 use crate::tasks::notices::webhook::{self, WebhookError};
+use ha_api::base::address::host_port;
 use policies::{Wall, causes};
 use std::os::unix::fs::MetadataExt;
 
@@ -28,9 +29,10 @@ pub fn warnings(home: &Home, now: Wall) -> Vec<String> {
 
 /// Ignores an unreadable file, which the check of its dates reports.
 fn refused_by_safari(home: &Home) -> Option<String> {
-    let reason =
-        crate::security::pki::refused_by_safari(&crate::security::tls::read_cert(&home.console_cert()).ok()?)
-            .ok()??;
+    let reason = crate::security::pki::refused_by_safari(
+        &ha_api::security::client_tls::read_cert(&home.console_cert()).ok()?,
+    )
+    .ok()??;
     Some(format!(
         "Safari refuses console.pem: {reason}; replace it, or delete it to use one from the cluster's CA"
     ))
@@ -44,7 +46,7 @@ fn exposed_keys(home: &Home) -> impl Iterator<Item = String> {
 /// Ignores unreadable files, which the code that needs them reports.
 fn uncertified_address(home: &Home) -> Option<String> {
     let (config, der) =
-        (Config::load(home).ok()?, crate::security::tls::read_cert(&home.member_cert()).ok()?);
+        (Config::load(home).ok()?, ha_api::security::client_tls::read_cert(&home.member_cert()).ok()?);
     let (host, _) = host_port(&config.member.api_addr)?;
     (!crate::security::tls::is_for(&der, host)).then(|| {
         format!(

@@ -2,19 +2,18 @@
 //!
 //! If the cluster cannot record one at once, it is queued as a file in the member's directory. That file contains no key.
 
-use crate::api::views::responses::Committed;
-use crate::api::{ErrorCode, Problem, read_json};
+use crate::api::read_json;
 use crate::base::config::{Config, Home};
-use crate::base::files::{self, Access, FileError};
-use crate::client::{Client, ClientError};
-use crate::setup::init::Context;
+use ha_api::base::files::{self, Access, FileError};
+use ha_api::client::context::Context;
+use ha_api::client::{Client, ClientError};
+use ha_api::types::{Committed, NewInvitation};
+use ha_api::{ErrorCode, Problem};
 use policies::{MemberId, Millis, Wall};
 use reqwest::Method;
 use rustls::pki_types::CertificateDer;
-use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
-use utoipa::ToSchema;
 use x509_parser::prelude::GeneralName;
 
 /// Long enough to copy a bundle to its machine manually.
@@ -23,19 +22,6 @@ pub const TTL_DEFAULT: Millis = Millis::secs(24 * 3600);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 const FILE_PREFIX: &str = "invitation-";
 const URI_PREFIX: &str = "urn:ha-supervisor:invitation:";
-
-/// An invitation to be recorded.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewInvitation {
-    #[schema(value_type = u64)]
-    pub id: MemberId,
-    /// `host:port` for traffic between members.
-    pub member_addr: String,
-    /// Milliseconds since 1970.
-    #[schema(value_type = u64)]
-    pub until: Wall,
-}
 
 /// Who invited a member, and until when it may add itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 //! files with several hard links.
 
 use crate::base::config::Home;
-use crate::base::files::{self, FileError};
+use ha_api::base::files::{self, FileError};
 use nix::libc::{O_NOFOLLOW, O_PATH};
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;

@@ -3,12 +3,14 @@
 //! Two clusters that manage the same servers would fence each other's instances. So nothing is written while a former member responds,
 //! or before an operator has confirmed that each one is permanently off.
 
+use crate::base::clock;
 use crate::base::config::{Config, Home};
-use crate::base::files::{self, FileError};
-use crate::base::{clock, time};
 use crate::security::seal::{Seal, SealError};
-use crate::setup::backup::{self, Backup, BackupError};
+use crate::setup::backup::{Backup, BackupError};
 use crate::setup::init::{self, Addresses, InitError};
+use ha_api::base::files::{self, FileError};
+use ha_api::base::time;
+use ha_api::security::secrets::BACKUP_BYTES_MAX;
 use policies::{Event, MemberId};
 use raft_store::{Member, OpenError, Survivor};
 use std::io;
@@ -120,7 +122,7 @@ pub async fn restore(
     confirm: Confirm<'_>,
 ) -> Result<(Config, Vec<Event>), RecoveryError> {
     init::refuse_existing(home)?;
-    let backup = Backup::open(&files::read_of(file, backup::BYTES_MAX as u64)?, &Seal::load(key, "")?);
+    let backup = Backup::open(&files::read_of(file, BACKUP_BYTES_MAX as u64)?, &Seal::load(key, "")?);
     let Backup { cluster, taken, members, state } =
         backup.map_err(|error| RecoveryError::Backup(file.to_owned(), error))?;
     ensure_gone(&members, confirm).await?;

@@ -1,6 +1,7 @@
 //! Handles the member issues that the store detects: reports them, and disarms a cluster whose state may be out of date.
 
-use crate::base::{clock, time};
+use crate::base::clock;
+use ha_api::base::time;
 use policies::query::problems::ProblemCode;
 use policies::{Command, MemberId, Millis, Proposal, first_of};
 use raft_store::{MemberIssue, Store};

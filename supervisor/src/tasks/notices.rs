@@ -15,6 +15,7 @@ pub mod webhook;
 use crate::api::{ApiState, listed_members};
 use crate::base::clock;
 use crate::base::config::Home;
+use ha_api::base::time;
 use phases::ReportedPhases;
 use policies::model::webhook::SealedEndpoint;
 use policies::query::problems::Severity;
@@ -170,7 +171,7 @@ fn own_problems(member: &ApiState) -> problems::ActiveProblems {
     let (store, me) = (&member.store, member.store.me());
     let leader = store.leader().map(|it| it.id);
     let is_leaderless = leader.is_none() && store.members().iter().any(|it| it.id == me);
-    let mut found = problems::of_member(me, is_leaderless, &member.certificates.of(me), clock::system());
+    let mut found = problems::of_member(me, is_leaderless, &member.certificates.of(me), time::system_now());
     let has_own = member.cache.own_webhooks().clone();
     // A leader without a webhook cannot send this itself.
     if has_own.get(&me) == Some(&true) {

@@ -5,16 +5,18 @@
 
 mod console;
 
-use crate::api::views::responses::MemberList;
-use crate::api::{ApiState, RenewedCertificates};
-use crate::base::clock;
+use crate::api::ApiState;
 use crate::base::config::{Config, Home};
-use crate::base::files::{self, Access, FileError};
-use crate::client::{Client, ClientError};
 use crate::security::expiry::Validity;
-use crate::security::pki::{self, IssuedCert, PkiError};
-use crate::security::tls::{self, Credentials, TlsError};
-use crate::setup::init::Context;
+use crate::security::pki;
+use crate::security::tls::Credentials;
+use ha_api::base::files::{self, Access, FileError};
+use ha_api::base::time;
+use ha_api::client::context::Context;
+use ha_api::client::{Client, ClientError};
+use ha_api::security::certificate::{IssuedCert, PkiError};
+use ha_api::security::client_tls::{self, TlsError};
+use ha_api::types::{MemberList, RenewedCertificates};
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use policies::{MemberId, Millis, causes};
@@ -67,7 +69,7 @@ impl Certificates {
 
     /// Renews another member's certificate; `None` without the CA's key.
     pub(crate) fn sign(&self, old: &CertificateDer<'_>) -> Result<Option<RenewedCertificates>, RenewalError> {
-        IssuedCert::ca_in(&self.home)?.map(|ca| sign(&self.home, &ca, old)).transpose()
+        pki::ca_in(&self.home)?.map(|ca| sign(&self.home, &ca, old)).transpose()
     }
 
     /// Issues a certificate for another member's web console; `None` without the CA's key.
@@ -77,7 +79,7 @@ impl Certificates {
         host: &str,
     ) -> Result<Option<String>, RenewalError> {
         let issue = |ca| pki::make_console(&ca, member, host, Timestamp::now());
-        Ok(IssuedCert::ca_in(&self.home)?.map(issue).transpose()?)
+        Ok(pki::ca_in(&self.home)?.map(issue).transpose()?)
     }
 
     fn dates(&self) -> MutexGuard<'_, BTreeMap<MemberId, Vec<Validity>>> {
@@ -87,7 +89,7 @@ impl Certificates {
 
 fn sign(home: &Home, ca: &IssuedCert, old: &CertificateDer<'_>) -> Result<RenewedCertificates, RenewalError> {
     let renew = |old: &CertificateDer<'_>| pki::renew(ca, old, Timestamp::now());
-    Ok(RenewedCertificates { certificate: renew(old)?, ca: renew(&tls::read_cert(&home.ca_cert())?)? })
+    Ok(RenewedCertificates { certificate: renew(old)?, ca: renew(&client_tls::read_cert(&home.ca_cert())?)? })
 }
 
 /// Runs until it is dropped.
@@ -122,7 +124,8 @@ pub(crate) async fn run(member: ApiState) {
 
 async fn refresh(member: &ApiState, others: &[String]) -> Result<(), RenewalError> {
     let Certificates { home, credentials, .. } = &*member.certificates;
-    let is_due = Validity::of_member(home)?.iter().any(|it| it.until.since(clock::system()) < RENEW_BEFORE);
+    let is_due =
+        Validity::of_member(home)?.iter().any(|it| it.until.since(time::system_now()) < RENEW_BEFORE);
     let renewed = if is_due { renew(home, others).await } else { Ok(()) };
     // `ha-supervisord renew` may have changed the files too.
     credentials.reload(home)?;
@@ -152,13 +155,13 @@ pub async fn renew_now(home: &Home, config: &Config) -> Result<(), RenewalError>
 }
 
 async fn renew(home: &Home, others: &[String]) -> Result<(), RenewalError> {
-    let renewed = match IssuedCert::ca_in(home)? {
+    let renewed = match pki::ca_in(home)? {
         Some(ca) => {
             if home.admin_cert().exists() {
-                let admin = sign(home, &ca, &tls::read_cert(&home.admin_cert())?)?;
+                let admin = sign(home, &ca, &client_tls::read_cert(&home.admin_cert())?)?;
                 install(&home.admin_cert(), &admin.certificate)?;
             }
-            sign(home, &ca, &tls::read_cert(&home.member_cert())?)?
+            sign(home, &ca, &client_tls::read_cert(&home.member_cert())?)?
         }
         None => request_from_signer(home, others, ROUTE, &()).await?,
     };
@@ -184,7 +187,7 @@ async fn request_from_signer<A: DeserializeOwned>(
 
 /// Installs a renewed certificate, unless the signer's clock is so far behind that it would expire before the old one.
 fn install(path: &Path, new: &str) -> Result<(), RenewalError> {
-    if pki::is_renewal(&tls::read_cert(path)?, new)? {
+    if pki::is_renewal(&client_tls::read_cert(path)?, new)? {
         files::replace(path, new.as_bytes(), Access::Public)?;
     }
     Ok(())

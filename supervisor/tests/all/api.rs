@@ -1,16 +1,19 @@
 //! The API over real TLS with real stores: who is let in, who is sent where, what is committed, what is refused.
 
 use crate::daemon::*;
+use ha_api::ErrorCode;
+use ha_api::client::{Client, ClientError};
+use ha_api::types::{
+    AddMemberRequest, ApplyRequest, ClusterStatus, Committed, EventList, MemberList, NodeDetail,
+    ReasonRequest,
+};
 use policies::detect::flight::FlightEntry;
 use policies::{Documents, MemberId};
 use reqwest::Method;
 use std::net::SocketAddr;
 use std::time::Duration;
-use supervisor::api::views::responses::{ClusterStatus, Committed, EventList, MemberList, NodeDetail};
-use supervisor::api::{AddMemberRequest, ApplyRequest, ErrorCode, ReasonRequest};
 use supervisor::base::clock;
 use supervisor::base::config::Home;
-use supervisor::client::{Client, ClientError};
 use supervisor::security::auth::{Role, create_token};
 use supervisor::setup::init;
 

@@ -2,13 +2,13 @@
 
 use crate::daemon::*;
 use fencing::contract::CountingPermit;
+use ha_api::types::ApplyRequest;
 use policies::{
     Action, Boot, BootRole, Check, Confirmation, Documents, Effect, Epoch, Finding, LogIndex, MemberId,
     Outcome, PlanId, ProviderKind, Refusal,
 };
 use provisioning::{Backend, ClusterContext, DesiredState, Provider, carry_out, check};
 use reqwest::Method;
-use supervisor::api::ApplyRequest;
 use supervisor::base::config::Home;
 use supervisor::setup::init;
 use tokio::time::Instant;

@@ -2,6 +2,7 @@
 
 #![allow(dead_code, reason = "each test uses its own part")]
 
+use ha_api::client::Client;
 use policies::detect::flight::{Fact, FlightEntry, NodeFact, NodeProfile, NodeRole};
 use policies::{BootId, Engine, Epoch, Input, MemberId, Millis, Refusal, View, Wall};
 use raft_store::{FlightReader, FlightWriter, Member, Store, StoreEvent};
@@ -13,7 +14,6 @@ use std::time::{Duration, Instant};
 use supervisor::api::{self, ApiState};
 use supervisor::base::clock;
 use supervisor::base::config::{Config, Home};
-use supervisor::client::Client;
 use supervisor::execute::drivers::Devices;
 use supervisor::execute::executor::Executor;
 use supervisor::metrics::Metrics;

@@ -10,12 +10,12 @@ use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
 use crate::lab::ledger::{self, CounterRecord};
 use crate::lab::moves::{CompletedMove, PendingMove};
 use crate::lab::trial::{go_on, stop};
+use ha_api::types::InstanceDetail;
 use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, causes};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use supervisor::api::views::responses::InstanceDetail;
 
 /// Before this byte, each half has its own metadata.
 const MIRRORED_FROM: u64 = 1 << 20;

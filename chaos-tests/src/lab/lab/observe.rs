@@ -9,9 +9,8 @@ use crate::harness::observed_cluster::{PATIENCE, format_nodes};
 use crate::harness::wait::WaitStatus;
 use crate::lab::client::{InstanceResponse, ask_until};
 use crate::lab::ledger::{self, CounterRecord};
+use ha_api::types::{NodeDetail, SpareLine};
 use policies::{Epoch, NodeState, Verdict, causes};
-use supervisor::api::SpareLine;
-use supervisor::api::views::responses::NodeDetail;
 use tokio::time::timeout;
 
 impl Lab {

@@ -11,13 +11,13 @@ use axum::routing::get;
 use chaos_tests::lab::guest::GuestImage;
 use chaos_tests::rack::{BehaviorChange, Description, Fault, Rack, RackSpec};
 use ha_agent::config::bound;
+use ha_api::client::Client;
 use policies::{Boot, Documents, Millis, NodeId, ProviderKind};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use supervisor::base::config::Home;
-use supervisor::client::Client;
 
 /// Long enough for an emulated machine to start on a loaded computer.
 const PATIENCE: Duration = Duration::from_secs(300);

@@ -5,6 +5,7 @@
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use ha_api::security::secrets::SEALED_V1;
 use serde::Serialize;
 use std::io;
 use std::path::PathBuf;
@@ -99,7 +100,7 @@ const HIDDEN: &str = "[hidden]";
 
 /// Redacts sealed secrets, because anyone who has the sealing key could decrypt them.
 fn hide_sealed(text: &str) -> String {
-    let mut parts = text.split(supervisor::security::seal::SEALED_V1);
+    let mut parts = text.split(SEALED_V1);
     let mut hidden = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         hidden.push_str(HIDDEN);

@@ -6,6 +6,9 @@
 //!
 //! Keys and their meaning: openstacksdk, "Configuring OpenStack SDK Applications", and keystoneauth1's plugins.
 
+use ha_api::base::document;
+use ha_api::base::files::{self, FileError};
+use ha_api::client::TenantLogin;
 use openstack::{Credentials, Domain, Reference, Settings, TokenScope};
 use policies::CloudInterface;
 use serde::Deserialize;
@@ -14,9 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use supervisor::base::document;
-use supervisor::base::files::{self, FileError};
-use supervisor::client::TenantLogin;
 use zeroize::Zeroizing;
 
 /// Maximum file size in bytes. A file with a hundred clouds is about 50 KB.

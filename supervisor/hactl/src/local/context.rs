@@ -2,14 +2,13 @@
 //!
 //! This module never reads a key or a token, and changes nothing in the file but `current`.
 
+use ha_api::base::{document, files};
+use ha_api::client::context::Context;
+use ha_api::client::{ClientError, dir_of};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use supervisor::base::document;
-use supervisor::base::files;
-use supervisor::client::{ClientError, dir_of};
-use supervisor::setup::init::Context;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ContextFile {

@@ -4,19 +4,18 @@ use super::layout::one_line;
 use super::{Screen, Tone, counted, failovers, or_dash};
 use crate::local::archive::BundleContents;
 use crate::local::context::ContextDetail;
+use ha_api::base::time;
+use ha_api::progress::{self, outcome_text};
+use ha_api::types::{
+    ApplyResponse, ChangeKind, Committed, EffectivePolicy, Explanation, FailoverDetail, InstanceDetail,
+    NodeDetail, NodePower, ObjectChange, OtherPolicy, PolicyDetail, PolicyVersion, VersionStatus,
+};
 use policies::query::problems::ABORT_EFFECT;
 use policies::{
     Action, Backup, BootDevice, Event, FenceDevice, Intent, NodeOperation, NodeRecord, Order, Outcome, Pause,
     Power, SelectionReason, ServiceCondition, ServiceHealth,
 };
 use std::collections::BTreeMap;
-use supervisor::api::views::explain::{Explanation, outcome_text};
-use supervisor::api::views::progress;
-use supervisor::api::views::responses::{
-    ApplyResponse, ChangeKind, Committed, FailoverDetail, InstanceDetail, NodeDetail, NodePower, PolicyDetail,
-};
-use supervisor::api::{EffectivePolicy, OtherPolicy, PolicyVersion, VersionStatus};
-use supervisor::base::time;
 
 /// Maximum number of node operations of each kind in `hactl node show`, newest first. `-o json` has all stored ones.
 const OPERATIONS_SHOWN_MAX: usize = 5;
@@ -539,7 +538,7 @@ pub(crate) fn committed(committed: &Committed) -> String {
 
 /// Formats the response to `hactl apply`: one line per object, like `kubectl`.
 pub(crate) fn applied(described: &ApplyResponse, screen: &Screen) -> String {
-    let line = |object: &supervisor::api::views::responses::ObjectChange| {
+    let line = |object: &ObjectChange| {
         let change = match object.change {
             ChangeKind::Created => screen.tint(Tone::Good, "created"),
             ChangeKind::Configured => screen.tint(Tone::Warning, "configured"),

@@ -1,8 +1,7 @@
 //! Renders inventory changes key by key.
 
 use super::{Screen, Tone, applied, table};
-use supervisor::api::KeyChange;
-use supervisor::api::views::responses::{ApplyResponse, ObjectChange};
+use ha_api::types::{ApplyResponse, KeyChange, ObjectChange};
 
 pub(crate) fn diff(objects: &[ObjectChange], suffix: &str, screen: &Screen) -> String {
     let line = |KeyChange { key, old, new }: &KeyChange| {

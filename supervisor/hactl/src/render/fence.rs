@@ -1,9 +1,9 @@
 //! Fence readiness: `hactl node check`, and its line in other screens.
 
 use super::{Screen, Tone};
+use ha_api::base::time;
+use ha_api::types::NodeCheck;
 use policies::{DeviceCheck, FenceFault, FenceReadiness, Permission, Power};
-use supervisor::api::NodeCheck;
-use supervisor::base::time;
 
 pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
     let NodeCheck { name, levels, fenceable, .. } = check;

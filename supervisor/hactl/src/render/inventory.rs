@@ -1,7 +1,7 @@
 //! Differences between a cloud and the inventory: `hactl openstack import` and `hactl openstack drift`.
 
 use super::{Screen, Tone, counted, or_dash};
-use supervisor::api::{DifferenceKind, DifferenceLine, ProviderInventory, RemarkLine};
+use ha_api::types::{DifferenceKind, DifferenceLine, ProviderInventory, RemarkLine};
 
 /// `hactl openstack import`: all differences, what was left out and what to do next.
 pub(crate) fn import(inventory: &ProviderInventory, screen: &Screen) -> String {
@@ -85,8 +85,8 @@ fn drift_hint(inventory: &ProviderInventory) -> String {
 mod tests {
     use super::*;
     use crate::render::tests::{golden, screen};
+    use ha_api::types::FieldLine;
     use policies::Documents;
-    use supervisor::api::FieldLine;
 
     fn line(object: &str, how: DifferenceKind, fields: &[(&str, &str, &str)]) -> DifferenceLine {
         let field = |(key, ours, theirs): &(&str, &str, &str)| {

@@ -2,16 +2,15 @@
 
 use super::{Screen, Tone, or_dash};
 use crate::local::context::ContextDetail;
-use policies::Outcome;
-use policies::{After, Millis, NodeState, OWNERS_ORDER, Phase, ServiceCondition, ServiceHealth, Verdict};
+use ha_api::base::time;
+use ha_api::types::{
+    FailoverLine, InstanceLine, MemberLine, MemberList, NodeLine, OperationLine, PolicyDetail, state_word,
+};
+use policies::{
+    After, Millis, NodeState, OWNERS_ORDER, Outcome, Phase, ServiceCondition, ServiceHealth, Verdict,
+};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use supervisor::api::OperationLine;
-use supervisor::api::views::facts::state_word;
-use supervisor::api::views::responses::{
-    FailoverLine, InstanceLine, MemberLine, MemberList, NodeLine, PolicyDetail,
-};
-use supervisor::base::time;
 
 /// Assembles a list's columns. The last ones may contain sentences, so the wide ones come before them.
 pub(super) fn columns<T>(screen: &Screen, first: Vec<T>, wide: Vec<T>, last: Vec<T>) -> Vec<T> {

@@ -3,15 +3,13 @@
 //! Problems are never hidden for lack of space: the event history shrinks first, and items that do not fit are counted.
 
 use super::{Screen, Tone, status, table};
+use ha_api::base::time;
+use ha_api::types::{ClusterStatus, FailoverLine, InstancePlacement, NodeLine, state_word};
 use policies::{Event, Verdict, Wall};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
-use supervisor::api::views::facts::state_word;
-use supervisor::api::views::overview::InstancePlacement;
-use supervisor::api::views::responses::{ClusterStatus, FailoverLine, NodeLine};
-use supervisor::base::time;
 
 /// Lines each for the problem and failover sections on a 24-line screen. On taller screens each gets a quarter.
 const SECTION_LINES_MIN: usize = 4;

@@ -38,11 +38,10 @@ pub(crate) use status::{check, stale_notice, status};
 pub(crate) use users::users;
 pub(crate) use webhook::{webhook_tests, webhooks};
 
+use ha_api::base::time;
 use jiff::tz::TimeZone;
 use layout::table;
-use policies::counted;
-use policies::{CheckResult, Finding, Wall};
-use supervisor::base::time;
+use policies::{CheckResult, Finding, Wall, counted};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Screen {

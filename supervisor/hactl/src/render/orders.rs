@@ -2,8 +2,8 @@
 
 use super::layout::one_line;
 use super::{Screen, Tone, or_dash};
-use supervisor::api::{OrderLine, VerifyResponse};
-use supervisor::base::time;
+use ha_api::base::time;
+use ha_api::types::{OrderLine, VerifyResponse};
 
 pub(crate) fn orders(orders: &[OrderLine], screen: &Screen) -> String {
     let row = |OrderLine { kind, name, by, reason, at, waiting, until, restore, .. }: &OrderLine| {

@@ -1,6 +1,7 @@
 //! Renders what-if output: policy previews, lint findings and coverage.
 
 use super::{Screen, Tone, counted};
+use ha_api::types::{InstanceLine, PolicyDetail};
 use policies::query::problems::Problem;
 use policies::{
     After, BeforeAfter, CheckResult, Cover, Coverage, FenceDecision, InstanceId, LintFinding, Loss,
@@ -8,7 +9,6 @@ use policies::{
 };
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use supervisor::api::views::responses::{InstanceLine, PolicyDetail};
 
 /// Maximum number of instances named in one note; `hactl coverage` lists all.
 const NAMED_MAX: usize = 5;

@@ -1,10 +1,10 @@
 //! What a candidate policy would have done, as `hactl policy replay` prints it.
 
 use super::{Screen, Tone};
+use ha_api::base::time::{length, local};
 use policies::query::replay::{Actions, Replay, ReplayDifference, ReplayFence};
 use policies::{MemberId, Millis, Wall};
 use serde::{Deserialize, Serialize};
-use supervisor::base::time::{length, local};
 
 /// Maximum number of table rows. JSON and YAML output contain all.
 const ROWS_MAX: usize = 40;

@@ -2,9 +2,9 @@
 
 use super::list::{columns, pairs};
 use super::{Screen, Tone, or_dash};
+use ha_api::base::time::length;
+use ha_api::types::{HolderState, ProviderLine, SpareLine};
 use policies::{LastTakeover, StartMethod};
-use supervisor::api::{HolderState, ProviderLine, SpareLine};
-use supervisor::base::time::length;
 
 /// Maximum number of instances named in a row; the rest are counted.
 const COVERS_MAX: usize = 3;

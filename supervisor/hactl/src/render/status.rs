@@ -3,13 +3,12 @@
 use super::layout::one_line;
 use super::list::health;
 use super::{Screen, Tone, counted, failovers, or_dash};
+use ha_api::base::time;
+use ha_api::base::variant::variant_name;
+use ha_api::types::{AttentionItem, ClusterStatus, InstancePlacement, MemberLine, Overview, ProblemLine};
 use policies::query::problems::{Impact, ProblemCode, Severity};
 use policies::{Millis, first_of};
 use std::collections::{BTreeMap, BTreeSet};
-use supervisor::api::views::overview::{InstancePlacement, Overview};
-use supervisor::api::views::responses::{AttentionItem, ClusterStatus, MemberLine, ProblemLine};
-use supervisor::base::time;
-use supervisor::metrics::variant_name;
 
 /// Maximum number of problems shown without `-o wide`; the rest are counted.
 const ATTENTION_MAX: usize = 8;

@@ -3,8 +3,8 @@
 use super::tests::{golden, members, screen, status_alone, status_of, status_with};
 use super::*;
 use crate::story::*;
+use ha_api::types::{ClusterStatus, MemberList};
 use policies::*;
-use supervisor::api::views::responses::{ClusterStatus, MemberList};
 
 /// `web` runs on n1, and n2 would take over.
 fn cover() -> Coverage {

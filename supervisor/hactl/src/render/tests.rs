@@ -3,14 +3,14 @@
 
 use super::*;
 use crate::story::*;
+use ha_api::types::{
+    ApplyResponse, AttentionItem, ClusterStatus, Committed, LevelPower, MemberLine, MemberList, NodePower,
+    OperationLine, ProblemLine,
+};
 use policies::*;
 use std::path::Path;
 use supervisor::api::views::explain::explain;
 use supervisor::api::views::facts::Facts;
-use supervisor::api::views::responses::{
-    ApplyResponse, AttentionItem, ClusterStatus, Committed, LevelPower, MemberLine, MemberList, NodePower,
-    ProblemLine,
-};
 
 impl ClusterFixture {
     pub(crate) fn facts(&self) -> Facts<'_> {
@@ -140,7 +140,7 @@ fn what_is_done_by_hand() {
     let outcome = Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(340) });
     fixture.apply_step(92, Step::Resolve { token, outcome });
     fixture.apply(94, "admin", order(PowerAction::PowerOn, "DIMMs are in"));
-    golden("operations", &operations(&supervisor::api::OperationLine::newest(&fixture.state, 4), &screen()));
+    golden("operations", &operations(&OperationLine::newest(&fixture.state, 4), &screen()));
     let mut drilled = fixture.facts().node(&name("n3")).unwrap();
     drilled.record.operations.iter_mut().for_each(|operation| operation.order.by = Order::CLUSTER.to_owned());
     let shown = node(&drilled, &screen());

@@ -1,8 +1,8 @@
 //! `hactl user list`.
 
 use super::{Screen, or_dash};
-use supervisor::api::UserLine;
-use supervisor::base::time;
+use ha_api::base::time;
+use ha_api::types::UserLine;
 
 pub(crate) fn users(users: &[UserLine], screen: &Screen) -> String {
     let row = |UserLine { name, role, project, credential, until, by }: &UserLine| {

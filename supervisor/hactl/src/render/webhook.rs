@@ -1,9 +1,9 @@
 //! `hactl webhook show` and `test`.
 
 use super::Screen;
+use ha_api::base::time;
+use ha_api::types::{TestWebhookResponse, WebhookLine, WebhookList};
 use policies::model::webhook::WebhookFormat;
-use supervisor::api::{TestWebhookResponse, WebhookLine, WebhookList};
-use supervisor::base::time;
 
 pub(crate) fn webhooks(webhooks: &WebhookList, screen: &Screen) -> String {
     let cluster = match &webhooks.cluster {

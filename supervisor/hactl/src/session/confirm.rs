@@ -6,13 +6,13 @@
 use crate::args::Yes;
 use crate::session::follow::wait::is_refused_as;
 use crate::session::{CliError, Session, segment};
+use ha_api::client::ClientError;
+use ha_api::types::{InstanceDetail, NodeDetail};
+use ha_api::{ErrorCode, Problem};
 use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{BufRead, IsTerminal, Read, Write};
-use supervisor::api::views::responses::{InstanceDetail, NodeDetail};
-use supervisor::api::{ErrorCode, Problem};
-use supervisor::client::ClientError;
 
 const INPUT_BYTES_MAX: u64 = 256;
 

@@ -4,11 +4,10 @@ use crate::args::OpenstackVerb;
 use crate::output::print_stdout;
 use crate::render;
 use crate::session::{CliError, CliResult, Session, segment};
+use ha_api::types::{ApplyRequest, ApplyResponse, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
 use policies::Documents;
 use reqwest::Method;
 use std::process::ExitCode;
-use supervisor::api::views::responses::ApplyResponse;
-use supervisor::api::{ApplyRequest, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
 
 impl Session {
     pub(crate) async fn openstack(&self, verb: OpenstackVerb) -> CliResult {

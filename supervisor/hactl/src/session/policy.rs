@@ -8,18 +8,19 @@ use crate::args::PolicyVerb;
 use crate::output::print_stdout;
 use crate::render::{self, Screen};
 use crate::session::{CliError, CliResult, Session, read_input, segment};
+use ha_api::base::document;
+use ha_api::client::ClientError;
+use ha_api::types::{
+    Committed, DeletePolicyRequest, EffectivePolicy, InstanceLine, PolicyDetail, PolicyVersion,
+    SetPolicyRequest, VersionStatus,
+};
+use ha_api::{ErrorCode, Problem};
 use policies::{LintFinding, LogIndex, Millis, Policy, Preview};
 use replay::ReplayArgs;
 use reqwest::Method;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, ExitCode};
-use supervisor::api::views::responses::{Committed, InstanceLine, PolicyDetail};
-use supervisor::api::{
-    DeletePolicyRequest, EffectivePolicy, ErrorCode, PolicyVersion, Problem, SetPolicyRequest, VersionStatus,
-};
-use supervisor::base::document;
-use supervisor::client::ClientError;
 
 /// The editor used if neither VISUAL nor EDITOR is set, as in POSIX.
 const EDITOR: &str = "vi";

@@ -7,14 +7,14 @@ use crate::render::{self, Screen};
 use crate::session::follow::timeless::Timeless;
 use crate::session::follow::wait::{is_refused_as, is_transient};
 use crate::session::{CliError, CliResult, Session};
+use ha_api::ErrorCode;
+use ha_api::client::{Client, ClientError, QUORUM_CHECK_AFTER};
+use ha_api::types::ClusterStatus;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::ErrorCode;
-use supervisor::api::views::responses::ClusterStatus;
-use supervisor::client::{Client, ClientError, QUORUM_CHECK_AFTER};
 
 /// The default of `--timeout`. A longer one means that the user wants to wait for a quorum.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

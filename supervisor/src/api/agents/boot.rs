@@ -4,19 +4,19 @@
 //! was replaced while it was off finds out before it runs anything. Requests from the nodes' network are not authenticated. Only a disk
 //! guard, using its node's key, can change state or read a secret (that of its own volume).
 
-use crate::api::http::problem::{ErrorCode, Problem};
 use crate::api::{ApiState, limit_time, record_metrics};
 use crate::security::seal::Secret;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::Next;
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router, middleware};
+use axum::{Json, Router};
 use ha_agent::disk::client::GuardRequest;
 use ha_agent::protocol::key::Key;
 use ha_agent::protocol::sealed::DISKS;
+use ha_api::{ErrorCode, Problem};
 use policies::{BootRole, ClusterState, Epoch, Mac, NodeId, ProviderId, Volume, VolumeLogin};
 use provisioning::ipxe;
 use raft_store::BarrierError;

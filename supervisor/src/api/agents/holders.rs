@@ -1,7 +1,6 @@
 //! Serves the nodes' holders over TCP, on the same port number as the heartbeats.
 
 use super::boot::{agent_key, current_name, login, wrong_key};
-use crate::api::http::problem::{ErrorCode, Problem};
 use crate::api::{ApiPeer, ApiState};
 use crate::execute::holders::{leadership, poll};
 use axum::body::Bytes;
@@ -11,6 +10,7 @@ use axum::response::IntoResponse;
 use axum::routing::post;
 use axum::{Extension, Router};
 use ha_agent::protocol::sealed::HOLDER;
+use ha_api::{ErrorCode, Problem};
 use policies::{HolderRequest, Input, LoginResponse, NodeId, Volume};
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -2,14 +2,16 @@
 //!
 //! A code is bound to the key that it replaces, so a single commit invalidates it on every member.
 
+use crate::api::ApiState;
 use crate::api::routes::change::propose;
 use crate::api::routes::inventory::documents::WriteLock;
-use crate::api::{ApiState, ErrorCode, Problem};
-use crate::base::{clock, guid, time};
+use crate::base::clock;
 use crate::detect::ingest::join::{Joins, PendingJoin};
 use crate::security::auth::{Caller, Role, Scope};
 use crate::security::seal::Secret;
 use ha_agent::join::{JoinMessageKind, JoinOutcome, JoinReply};
+use ha_api::base::{guid, time};
+use ha_api::{ErrorCode, Problem};
 use policies::{Command, Documents, Level, Node, NodeRecord, NodeState, Observation, Verdict};
 use std::time::Duration;
 

@@ -4,13 +4,16 @@
 //! role ends them. Tokens are never printed.
 
 use super::tenant;
+use crate::api::ApiState;
 use crate::api::routes::cluster::invitations;
 use crate::api::web::session::WebSession;
-use crate::api::{ApiState, ErrorCode, Problem, TENANT_PROVIDER, TENANT_TOKEN};
-use crate::base::{clock, time};
+use crate::base::clock;
 use crate::security::auth::{self, Caller};
 use crate::security::tenants;
 use axum::http::{HeaderMap, HeaderValue, header};
+use ha_api::base::time;
+use ha_api::client::{TENANT_PROVIDER, TENANT_TOKEN};
+use ha_api::{ErrorCode, Problem};
 use policies::model::access::{Access, Credential};
 use policies::{MemberId, Wall};
 use rustls::pki_types::CertificateDer;

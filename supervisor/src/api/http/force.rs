@@ -3,12 +3,13 @@
 //! An operator who cordons a spare may not know which instances depend on it. Orders that do not reduce coverage always pass, and
 //! forced orders are recorded as such in the log.
 
+use crate::api::ApiState;
 use crate::api::routes::change::propose;
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, Problem};
 use crate::base::clock;
 use crate::security::auth::Caller;
 use axum::Json;
+use ha_api::Problem;
+use ha_api::types::Committed;
 use policies::{Command, CoverageLoss, Proposal, first_of};
 use serde::Deserialize;
 use utoipa::IntoParams;

@@ -1,6 +1,5 @@
 //! Compresses responses for clients that accept gzip. Streams are never buffered or compressed.
 
-use crate::api::Problem;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -8,6 +7,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use ha_api::Problem;
 use std::io::{self, Write};
 
 /// Smaller responses, such as a page of search results, take one round trip either way.

@@ -3,8 +3,8 @@
 //! Browsers attach their cookie or client certificate to requests triggered by other sites. Other clients send neither `Origin` nor
 //! `Sec-Fetch-Site`, and are never refused here.
 
-use crate::api::{ErrorCode, Problem};
 use axum::extract::Request;
+use ha_api::{ErrorCode, Problem};
 
 pub(crate) fn check(request: &Request) -> Result<(), Problem> {
     let text = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());

@@ -6,10 +6,11 @@
 //! Responses are not filtered individually. They are built by the same functions as for any caller, from a state that contains only the
 //! tenant's objects.
 
-use crate::api::{ErrorCode, Problem};
 use crate::security::auth::{Caller, Scope};
 use crate::security::tenants::TenantAuthError;
+use TenantAccess::{Closed, Own};
 use axum::http::Method;
+use ha_api::{ErrorCode, Problem};
 use policies::{
     Check, ClusterState, Command, Event, InstanceId, InstanceRecord, Level, NodeView, Order, Plan,
     PolicyRecord, Request, TenantId, View, Waiting,
@@ -22,7 +23,6 @@ enum TenantAccess {
     Own,
     Closed,
 }
-use TenantAccess::{Closed, Own};
 
 /// Tenant access for every route. Routes that are not listed are closed.
 const ROUTES: &[(&str, &str, TenantAccess)] = &[

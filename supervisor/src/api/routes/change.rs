@@ -4,71 +4,25 @@
 //! request half done.
 
 use super::read::parse;
+use crate::api::ApiState;
 use crate::api::http::force::{ForceQuery, propose_gated};
-use crate::api::http::tenant;
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, ErrorCode, Problem};
+use crate::api::http::{problem, tenant};
 use crate::base::clock;
-use crate::base::document;
 use crate::security::auth::{Caller, Scope};
 use axum::body::Bytes;
 use axum::extract::{FromRequest, MatchedPath, Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use ha_api::base::document;
+use ha_api::types::{
+    Committed, ConfirmStepRequest, DrainRequest, ExpiringRequest, ReasonRequest, ToggleRequest,
+    VerifyDiskRequest,
+};
+use ha_api::{ErrorCode, Problem};
 use policies::util::text::shortened;
-use policies::{ClusterState, Command, Documents, LogIndex, Millis, Object, Pause, Proposal, Wall};
+use policies::{ClusterState, Command, Object, Pause, Proposal, Wall};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::time::Instant;
-use utoipa::ToSchema;
-
-/// A request with a reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Reason)]
-pub struct ReasonRequest {
-    /// Reason, recorded in the event log.
-    pub reason: String,
-}
-
-/// A request that can expire.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Limited)]
-pub struct ExpiringRequest {
-    /// Reason, recorded in the event log.
-    pub reason: String,
-    /// Expiry time, in milliseconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
-    pub until: Option<Wall>,
-}
-
-/// A request to turn a setting on or off.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Switch)]
-pub struct ToggleRequest {
-    /// On or off.
-    pub on: bool,
-    /// Reason; required to start maintenance.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// When maintenance expires, in milliseconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
-    pub until: Option<Wall>,
-}
-
-/// Documents to apply. The same form as in TOML: `provider`, `node`, `instance`, `policy`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(transparent)]
-#[schema(as = Applying)]
-pub struct ApplyRequest {
-    /// The documents, with secrets in plain text.
-    #[schema(value_type = Object)]
-    pub documents: Documents,
-}
 
 /// The routes whose body may be as large as `api.body_bytes_max`.
 const DOCUMENT_ROUTES: [&str; 3] = ["/v1/apply", "/v1/apply/dry-run", "/v1/amend"];
@@ -157,7 +111,7 @@ pub(crate) async fn commit(
     match outcome {
         Ok((index, Ok(applied))) => Ok(Json(Committed { index, events: applied.events })),
         Ok((_, Err(rejection))) => Err(Problem::rejected(&rejection)),
-        Err(error) => Err(Problem::of_propose(&error)),
+        Err(error) => Err(problem::of_propose(&error)),
     }
 }
 
@@ -276,19 +230,6 @@ pub(crate) async fn fence(Path(name): Path<String>, order: OrderContext) -> Resu
     order.propose(|reason| Command::Fence { node, reason }).await
 }
 
-/// A planned move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Draining)]
-pub struct DrainRequest {
-    /// Reason, recorded in the event log.
-    pub reason: String,
-    /// Time allowed for the shutdown before the node is fenced, e.g. `5m`. Defaults to the policy's value.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub shutdown: Option<Millis>,
-}
-
 /// Cordons a node and moves its instance. The node is shut down, unless its holder can stop the instance.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", params(("name" = String, Path), ForceQuery), request_body = DrainRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(crate) async fn drain(
@@ -346,18 +287,6 @@ pub(crate) async fn backup(
     order.propose(|reason| Command::Backup { instance, reason }).await
 }
 
-/// A request to compare a local disk with its copy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = VerifyDisk)]
-pub struct VerifyDiskRequest {
-    /// First overwrite the copy where it differs from the local disk.
-    #[serde(default)]
-    pub repair: bool,
-    /// Reason, recorded in the event log.
-    pub reason: String,
-}
-
 /// Compares an instance's local disk with its copy, while the instance runs.
 #[utoipa::path(post, path = "/v1/instances/{name}/verify-disk", params(("name" = String, Path)), request_body = VerifyDiskRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(crate) async fn verify_disk(
@@ -385,18 +314,6 @@ pub(crate) async fn approve(
 pub(crate) async fn cancel(Path(id): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
     let plan = parse(&id)?;
     order.propose(|reason| Command::Cancel { plan, reason }).await
-}
-
-/// Confirmation that an operator has performed a failover step manually.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Confirming)]
-pub struct ConfirmStepRequest {
-    /// One of the failover's `confirmable` steps.
-    #[schema(value_type = u64)]
-    pub step: LogIndex,
-    /// How you verified it; recorded in the event log.
-    pub reason: String,
 }
 
 /// Continues a failover as if a failing step had succeeded. If it has not, the instance may start without its data or network.
@@ -474,6 +391,7 @@ pub(crate) async fn disarm(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ha_api::types::ApplyRequest;
     use proptest::prelude::*;
 
     #[test]

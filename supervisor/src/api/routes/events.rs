@@ -2,9 +2,8 @@
 //!
 //! Each member serves it from its own copy, so it stays readable without a leader.
 
+use crate::api::ApiState;
 use crate::api::http::tenant;
-use crate::api::views::responses::EventList;
-use crate::api::{ApiState, Problem};
 use crate::security::auth::{Caller, Scope};
 use axum::body::Body;
 use axum::extract::{Query, State};
@@ -12,6 +11,8 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
+use ha_api::Problem;
+use ha_api::types::EventList;
 use policies::{Event, LogIndex, Wall};
 use serde::Deserialize;
 use std::convert::Infallible;

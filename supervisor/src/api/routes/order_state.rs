@@ -2,58 +2,22 @@
 //! it.
 
 use super::read::{facts, parse};
+use crate::api::ApiState;
 use crate::api::views::facts::Facts;
-use crate::api::views::progress::{self, OrderProgress};
-use crate::api::{ApiState, ErrorCode, Problem};
-use crate::base::time;
 use crate::security::auth::{Caller, Scope};
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use ha_api::base::time;
+use ha_api::progress::{self, OrderProgress};
+use ha_api::types::{OrderStage, OrderState};
+use ha_api::{ErrorCode, Problem};
 use policies::query::order_status::Goal;
 use policies::{Event, LogIndex, OrderStatus, OrderTracker, Wall};
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use utoipa::ToSchema;
 
 /// Maximum wait for the history, which is written separately from the log, usually within a millisecond.
 const HISTORY_LAG_MAX: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-#[schema(as = Stage)]
-enum OrderStage {
-    UnderWay,
-    Done,
-    /// It was withdrawn, has expired, was cancelled or aborted, has failed, or is stuck.
-    NotDone,
-}
-
-/// An order and its progress.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub struct OrderState {
-    /// The event that recorded the order.
-    #[schema(value_type = crate::api::views::responses::EventSchema)]
-    order: Event,
-    stage: OrderStage,
-    /// What has happened so far, and what it waits for.
-    steps: Vec<String>,
-    /// Why it is `not_done`.
-    trouble: Option<String>,
-    /// True while its execution has not started. Absent in older releases.
-    #[serde(default)]
-    pub is_waiting: bool,
-}
-
-impl From<OrderState> for OrderProgress {
-    fn from(OrderState { stage, steps, trouble, .. }: OrderState) -> OrderProgress {
-        match stage {
-            OrderStage::UnderWay => OrderProgress::UnderWay(steps),
-            OrderStage::Done => OrderProgress::Done(steps),
-            OrderStage::NotDone => OrderProgress::Ended(steps, trouble.unwrap_or_default()),
-        }
-    }
-}
 
 /// Derives the progress from the state alone. Returns `None` if the order's object is no longer on record.
 fn progress_of(facts: Facts<'_>, order: &OrderTracker, status: &OrderStatus) -> Option<OrderProgress> {

@@ -1,44 +1,15 @@
 //! Lists and cancels orders that have not begun.
 
-use super::change::{OrderContext, ReasonRequest};
+use super::change::OrderContext;
 use super::read::{facts, parse};
+use crate::api::ApiState;
 use crate::api::views::facts::Facts;
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::security::auth::{Caller, Scope};
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use policies::{BackupId, Command, InstanceId, Request, Wall};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-/// An order that has not begun and can be cancelled.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct OrderLine {
-    /// `evacuate`, `move`, `drain`, `fence` or `release`.
-    pub kind: String,
-    /// The instance to evacuate or move, or the node.
-    pub name: String,
-    pub by: String,
-    pub reason: String,
-    /// When it was given, in milliseconds since 1970.
-    #[schema(value_type = u64)]
-    pub at: Wall,
-    /// Why it has not begun.
-    pub waiting: Vec<String>,
-    /// When it expires unless it has begun.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
-    pub until: Option<Wall>,
-    /// The instance that it moves.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub instance: Option<InstanceId>,
-    /// The backup, if it is a restore.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
-    pub restore: Option<BackupId>,
-}
+use ha_api::types::{Committed, OrderLine, ReasonRequest};
+use ha_api::{ErrorCode, Problem};
+use policies::{Command, Request};
 
 fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
     let line = |(request, order): (Request, &policies::Order)| {

@@ -6,87 +6,26 @@
 use super::change::{JsonBody, validate_reason};
 use super::dashboard::CodedReason;
 use super::read::{facts, parse};
+use crate::api::ApiState;
 use crate::api::http::force::{ForceQuery, propose_gated};
 use crate::api::views::facts::Facts;
-use crate::api::views::responses::{Committed, PolicyDetail};
-use crate::api::{ApiState, Problem};
 use crate::base::clock;
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
-use policies::{
-    Applies, ClusterState, Command, Cover, InstanceId, LintFinding, LogIndex, Order, Policy, PolicyChange,
-    PolicyId, PolicyRecord, Preview, Selection, SelectionReason,
+use ha_api::Problem;
+use ha_api::types::{
+    Committed, DeletePolicyRequest, EffectivePolicy, OtherPolicy, PolicyDetail, PolicyVersion,
+    SetPolicyRequest, VersionStatus,
 };
-use serde::{Deserialize, Serialize};
+use policies::{
+    ClusterState, Command, Cover, InstanceId, LintFinding, LogIndex, Policy, PolicyId, PolicyRecord, Preview,
+    Selection,
+};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
-
-/// A policy change: individual keys, or the whole content.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Policing)]
-pub struct SetPolicyRequest {
-    /// Pairs of `section.key` and new value, in order. A new policy starts from the default preset.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub changes: Vec<(String, String)>,
-    /// The whole content, instead of changes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
-    pub policy: Option<Policy>,
-    /// The expected version; the request is refused if the current version differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
-    pub check: Option<LogIndex>,
-    /// Reason, recorded in the policy's history.
-    pub reason: String,
-}
-
-/// A request to delete a policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Deleting)]
-pub struct DeletePolicyRequest {
-    /// The expected version; the request is refused if the current version differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
-    pub check: Option<LogIndex>,
-    /// Reason, recorded in the policy's history.
-    pub reason: String,
-}
-
-/// One version of a policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct PolicyVersion {
-    /// The log index of this version; 0 for an unmodified preset.
-    #[schema(value_type = u64)]
-    pub version: LogIndex,
-    /// Who made it, why and when.
-    #[schema(value_type = Object)]
-    pub order: Order,
-    /// The status of this version.
-    pub became: VersionStatus,
-    /// Changes from the previous version; empty for the oldest one kept.
-    #[schema(value_type = Vec<Object>)]
-    pub changes: Vec<PolicyChange>,
-    /// The whole content.
-    #[schema(value_type = Object)]
-    pub policy: Policy,
-}
-
-/// The status of a policy version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-#[schema(as = Became)]
-pub enum VersionStatus {
-    /// The current version.
-    InForce,
-    /// Replaced by a later version.
-    Replaced,
-    /// The policy was deleted.
-    Deleted,
-}
 
 /// Lists policies.
 #[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Vec<PolicyDetail>)))]
@@ -156,33 +95,6 @@ impl Facts<'_> {
         versions.reverse();
         versions
     }
-}
-
-/// The policy that protects an instance, and why.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct EffectivePolicy {
-    /// The policy.
-    #[serde(flatten)]
-    pub detail: PolicyDetail,
-    /// The instance.
-    #[schema(value_type = String)]
-    pub instance: InstanceId,
-    /// Why it is this policy: `named` by the instance, `applies` to it, or the `default`.
-    #[schema(value_type = Object)]
-    pub because: SelectionReason,
-    /// The others that apply to the instance, the most specific first.
-    pub others: Vec<OtherPolicy>,
-}
-
-/// A policy that matches an instance but was not selected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct OtherPolicy {
-    /// Its name.
-    #[schema(value_type = String)]
-    pub name: PolicyId,
-    /// Its selector.
-    #[schema(value_type = Object)]
-    pub applies: Applies,
 }
 
 /// Returns the policy that protects an instance, and why.
@@ -319,6 +231,7 @@ pub(crate) async fn delete(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ha_api::ErrorCode;
 
     #[test]
     fn single_keys_change_the_version_that_was_read() {
@@ -336,7 +249,7 @@ mod tests {
         let problem = new_policy(&state, &name, change("detection.suspect_afetr", "1s")).unwrap_err();
         assert!(problem.error.contains("detection.suspect_after"), "{problem:?}");
         let nothing = SetPolicyRequest { changes: vec![], policy: None, check: None, reason: String::new() };
-        assert_eq!(new_policy(&state, &name, nothing).unwrap_err().code, crate::api::ErrorCode::BadRequest);
+        assert_eq!(new_policy(&state, &name, nothing).unwrap_err().code, ErrorCode::BadRequest);
         let new: PolicyId = "mine".parse().unwrap();
         assert_eq!(new_policy(&state, &new, change("detection.reprobe_count", "5")).unwrap().1, None);
     }

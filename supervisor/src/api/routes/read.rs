@@ -2,12 +2,9 @@
 
 use super::cluster::members;
 use crate::api::http::tenant;
-use crate::api::views::explain::{Explanation, explain};
+use crate::api::views::explain::explain;
 use crate::api::views::facts::Facts;
-use crate::api::views::responses::{
-    ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
-};
-use crate::api::{ApiState, ErrorCode, LocalRead, Problem};
+use crate::api::{ApiState, LocalRead};
 use crate::base::clock;
 use crate::metrics::ScrapeContext;
 use crate::security::auth::{Caller, Scope};
@@ -15,22 +12,13 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use ha_api::types::{
+    ClusterStatus, Explanation, FailoverDetail, FailoverLine, HealthResponse, InstanceDetail, InstanceLine,
+    NodeDetail, NodeLine,
+};
+use ha_api::{ErrorCode, Problem};
 use policies::{Coverage, InstanceId, NodeId, PlanId};
-use serde::{Deserialize, Serialize};
 use std::str::FromStr;
-use utoipa::ToSchema;
-
-/// The health of the responding member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = Health)]
-pub(crate) struct HealthResponse {
-    /// The responding member.
-    member: u64,
-    /// The leader that it sees; absent without a quorum, when nothing can fail over.
-    leader: Option<u64>,
-    /// Log index of the last applied entry.
-    applied: u64,
-}
 
 /// Calls `build` with the committed state and the latest view, restricted to what the caller may see.
 pub(crate) fn facts<T>(state: &ApiState, caller: &Caller, build: impl FnOnce(Facts<'_>) -> T) -> T {

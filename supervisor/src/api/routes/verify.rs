@@ -2,39 +2,18 @@
 
 use super::change::{JsonBody, propose, validate_reason};
 use super::read::{facts, parse};
+use crate::api::ApiState;
 use crate::api::http::force::ForceQuery;
-use crate::api::views::facts::{Facts, state_word};
-use crate::api::views::responses::{AttentionItem, Committed};
-use crate::api::{ApiState, ErrorCode, Problem};
+use crate::api::views::facts::Facts;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use ha_api::types::{AdoptRequest, AttentionItem, Committed, VerifyResponse, state_word};
+use ha_api::{ErrorCode, Problem};
 use policies::{Check, Command, Epoch, Finding, Holding, NodeId, NodeRecord, NodeState, Power, first_of};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Maximum number of differences listed in a refusal or an event.
 const NAMED_MAX: usize = 5;
-
-/// The cluster's records, compared with power readings, heartbeats and storage checks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = Comparison)]
-pub struct VerifyResponse {
-    /// Why the records may be out of date. While it is present, the cluster only monitors.
-    pub unverified: Option<String>,
-    /// What contradicts the records, or is not known yet.
-    pub differences: Vec<AttentionItem>,
-}
-
-/// A request to record the node on which an instance actually runs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Adopting)]
-pub struct AdoptRequest {
-    pub node: String,
-    /// How you verified it; recorded in the event log.
-    pub reason: String,
-}
 
 fn reported_epoch(facts: Facts<'_>, node: &NodeId) -> Option<Epoch> {
     facts.view.nodes.get(node)?.heartbeat_epoch()
@@ -165,8 +144,7 @@ pub(crate) async fn adopt(
 mod tests {
     use super::*;
     use crate::fixture::{healthy, name};
-    use policies::Observation;
-    use policies::{Millis, NodeView, View, Wall};
+    use policies::{Millis, NodeView, Observation, View, Wall};
 
     #[test]
     fn only_what_agrees_with_the_records_passes() {

@@ -3,7 +3,7 @@
 //! The response to `apply` and the proposed command come from the same comparison, so they always agree. It reads only the documents
 //! and the committed state.
 
-use super::responses::{ChangeKind, ObjectChange};
+use ha_api::types::{ChangeKind, ObjectChange};
 use policies::{ClusterState, Instance, InstanceRecord, Node};
 
 /// Returns what `apply` would do with each object in `documents`, whose secrets are already sealed. Also removes unchanged objects from

@@ -1,25 +1,12 @@
 //! Computes which keys differ between two sets of documents. Secrets are compared in sealed form and never shown.
 
-use crate::security::seal::SEALED;
+use ha_api::security::secrets::SEALED;
+use ha_api::types::KeyChange;
 use policies::Documents;
 use policies::util::flatten::{differing, flatten};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
-
-/// A key that is added, changed or removed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct KeyChange {
-    /// Its dotted path. Lists count from 1: `fencing.1.address`.
-    pub key: String,
-    /// The old value as JSON text, or `(secret)`. Absent if the key is added.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub old: Option<String>,
-    /// The new value. Absent if the key is removed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub new: Option<String>,
-}
 
 type FlatKeys = BTreeMap<String, Value>;
 

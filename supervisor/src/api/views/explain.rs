@@ -4,61 +4,13 @@
 //! functions of the committed state and the leader's view. They only format what was recorded and never re-evaluate it.
 
 use crate::api::views::facts::Facts;
-use crate::api::views::progress;
+use ha_api::progress::{self, outcome_text};
+use ha_api::types::{Explanation, ExplanationLine, ExplanationSection};
 use policies::query::problems::{holder_fault, outage};
 use policies::{
-    Backup, Confirmation, Decision, Evidence, InstanceId, Intent, NodeId, NodeOperation, NodeRecord, Order,
-    Outcome, Phase, Plan, PlanId, Power, StartMethod, Waiting, Wall,
+    Backup, Decision, Evidence, InstanceId, Intent, NodeId, NodeOperation, NodeRecord, Order, Phase, Plan,
+    PlanId, Power, StartMethod, Waiting, Wall,
 };
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-/// Response to `explain`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Explanation {
-    /// `node/n1`, `instance/web`, `failover/f12`.
-    pub about: String,
-    /// The current state, in one sentence.
-    pub answer: String,
-    /// What blocks progress; empty if nothing is pending.
-    pub waiting: Vec<String>,
-    /// How the cluster reached this state.
-    pub sections: Vec<ExplanationSection>,
-    /// The responding member's time, in milliseconds since 1970.
-    #[schema(value_type = u64)]
-    pub now: Wall,
-}
-
-/// One section of an explanation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = Section)]
-pub struct ExplanationSection {
-    /// `seen`, `judged`, `planned`, `attempted`, `proved`, `released`, `reached`, `service`, `done by hand`, `done by the cluster`, `backed up`.
-    pub question: String,
-    /// What is recorded.
-    pub lines: Vec<ExplanationLine>,
-}
-
-/// One recorded fact.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = Line)]
-pub struct ExplanationLine {
-    /// When it was recorded; absent for a current observation.
-    #[schema(value_type = Option<u64>)]
-    pub at: Option<Wall>,
-    /// The fact as text.
-    pub text: String,
-}
-
-impl ExplanationLine {
-    fn now(text: impl Into<String>) -> Self {
-        ExplanationLine { at: None, text: text.into() }
-    }
-
-    fn at(at: Wall, text: impl Into<String>) -> Self {
-        ExplanationLine { at: Some(at), text: text.into() }
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExplainError {
@@ -224,7 +176,7 @@ fn seen(facts: Facts<'_>, name: &NodeId) -> ExplanationSection {
             Some(Power::Off) => "reported power off",
             None => "did not answer",
         };
-        lines.push(ExplanationLine::now(format!("BMC {read} {} ago", crate::base::time::length(age))));
+        lines.push(ExplanationLine::now(format!("BMC {read} {} ago", ha_api::base::time::length(age))));
     }
     section("seen", lines, "no member has reported on it yet")
 }
@@ -267,7 +219,7 @@ fn judged(record: &NodeRecord, plan: Option<&Plan>) -> ExplanationSection {
 }
 
 fn planned(facts: Facts<'_>, plan: &Plan) -> Vec<ExplanationSection> {
-    let is_clean = progress::is_clean_move(facts.state, plan);
+    let is_clean = is_clean_move(facts.state, plan);
     let attempted = plan.intents.iter().flat_map(attempt).collect();
     let proved = plan.proof.iter().map(|proof| {
         let release = plan.service_stop().filter(|_| is_clean).map(|stop| stop.token);
@@ -380,32 +332,17 @@ fn attempt(intent: &Intent) -> Vec<ExplanationLine> {
     let begun =
         Some(ExplanationLine::at(*at, format!("{action} (log entry {token}, leader epoch {leader})")));
     let end = end.as_ref().map(|(outcome, ended)| {
-        let after = crate::base::time::length(ended.since(*at));
+        let after = ha_api::base::time::length(ended.since(*at));
         ExplanationLine::at(*ended, format!("  {} (took {after})", outcome_text(outcome)))
     });
     let diagnosis = intent.diagnosis().iter().map(|line| ExplanationLine::at(*at, format!("  {line}")));
     begun.into_iter().chain(end).chain(diagnosis).collect()
 }
 
-/// Formats the outcome of an effect.
-pub fn outcome_text(outcome: &Outcome) -> String {
-    match outcome {
-        Outcome::Done(Confirmation::OffTwice { already: true, .. }) => {
-            "done: already off, confirmed twice".to_owned()
-        }
-        Outcome::Done(Confirmation::OffTwice { already: false, took }) => {
-            format!("done: confirmed off twice within {took}")
-        }
-        Outcome::Done(Confirmation::On) => "done: confirmed on".to_owned(),
-        Outcome::Done(Confirmation::Accepted) => "done: accepted by the BMC".to_owned(),
-        Outcome::Done(Confirmation::Diagnosed(lines)) => format!("done: {} lines", lines.len()),
-        Outcome::Done(Confirmation::ReadBack(read)) => format!("done: read back {read}"),
-        Outcome::Done(Confirmation::Asked(message)) => {
-            format!("requested, but cannot be verified: {message}")
-        }
-        Outcome::Refused(refusal) => format!("refused: {refusal}"),
-        Outcome::Unknown(abstention) => format!("outcome unknown: {abstention}"),
-    }
+/// Whether the old node's holder stops the service, and no power-off has become necessary so far.
+fn is_clean_move(state: &policies::ClusterState, plan: &policies::Plan) -> bool {
+    let has_failed = plan.service_stop().is_some_and(|stop| stop.end.is_some()) && !plan.is_released();
+    state.is_stopped_by_holder(plan) && !has_failed
 }
 
 #[cfg(test)]

@@ -2,8 +2,11 @@
 //!
 //! Each response is built in one place for all callers. Responses never include secrets, sealed or not.
 
-use super::responses::*;
 use crate::security::seal;
+use ha_api::types::{
+    FailingStep, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
+    PolicyDetail, state_word,
+};
 use policies::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -244,18 +247,6 @@ fn failing_step(first: &Intent) -> FailingStep {
         _ => "the instance starts without that volume or network",
     };
     FailingStep { step: first.token, action: first.action.to_string(), risk: risk.to_owned() }
-}
-
-/// Returns the name of a node state, as used in `--output json` and in metrics.
-pub fn state_word(state: &NodeState) -> &'static str {
-    match state {
-        NodeState::Spare => "spare",
-        NodeState::Reserved { .. } => "reserved",
-        NodeState::Active { .. } => "active",
-        NodeState::Fencing { .. } => "fencing",
-        NodeState::Quarantined { .. } => "quarantined",
-        NodeState::Cleaning { .. } => "cleaning",
-    }
 }
 
 #[cfg(test)]

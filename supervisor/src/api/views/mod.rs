@@ -5,5 +5,3 @@ pub(crate) mod diff;
 pub mod explain;
 pub mod facts;
 pub mod overview;
-pub mod progress;
-pub mod responses;

@@ -1,59 +1,16 @@
 //! Builds the cluster status: the problem list, which instances are protected, and where they run.
 
 use super::facts::Facts;
-use super::responses::{
-    AttentionItem, ClusterStatus, CoverageSummary, FailoverLine, MemberLine, ProblemLine,
+use ha_api::types::{
+    AttentionItem, ClusterStatus, CoverageSummary, InstancePlacement, MemberLine, Overview, ProblemLine,
 };
 use policies::query::problems::{Impact, MemberFault, Problem, ProblemCode, problems};
-use policies::{Cover, Coverage, InstanceId, InstanceRecord, NodeId, Pause, ServiceHealth, Verdict, Wall};
-use serde::{Deserialize, Serialize};
+use policies::{Cover, Coverage, InstanceId, InstanceRecord, Wall};
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::ToSchema;
 
 /// With these limits the status of a healthy cluster of any size is about one screen.
 const PLACEMENTS_MAX: usize = 8;
 const FINISHED_MAX: usize = 3;
-
-/// Summary of instances and recent failovers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Overview {
-    /// Instances that are down, moving, or would not fail over even if the cluster is armed. Complete only at the leader.
-    pub unprotected: Vec<AttentionItem>,
-    /// The first few instances, unprotected ones first.
-    pub placements: Vec<InstancePlacement>,
-    /// The last few finished failovers, newest first.
-    pub finished: Vec<FailoverLine>,
-    /// The time of this member's latest event; present only if `local` is true.
-    #[schema(value_type = Option<u64>)]
-    pub last_event_at: Option<Wall>,
-    /// How many instances are stopped on purpose. They need no spare, and are not in `unprotected`.
-    #[serde(default)]
-    pub stopped: u64,
-}
-
-/// Where an instance runs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = Placement)]
-pub struct InstancePlacement {
-    #[schema(value_type = String)]
-    pub instance: InstanceId,
-    #[schema(value_type = String)]
-    pub node: NodeId,
-    /// The health of that node.
-    #[schema(value_type = Object)]
-    pub verdict: Verdict,
-    /// The spare that would take over.
-    #[schema(value_type = Option<String>)]
-    pub spare: Option<NodeId>,
-    /// As in the list of instances.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
-    pub service: Option<ServiceHealth>,
-    /// As in the list of instances.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub pause: Option<Pause>,
-}
 
 impl Facts<'_> {
     /// Builds the status of a cluster with a quorum, leaving the cluster name empty. Only the leader passes `coverage`.

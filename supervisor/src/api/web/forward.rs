@@ -4,13 +4,17 @@
 //! the session's rights, and a release without sessions grants none. A change is never sent twice.
 
 use super::session::{self, WebSession};
-use crate::api::{ApiState, ErrorCode, Problem, TENANT_TOKEN};
+use crate::api::ApiState;
 use crate::base::clock;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ha_api::client::TENANT_TOKEN;
+use ha_api::client::resolver::Resolver;
+use ha_api::types::CONSOLE_STATUS;
+use ha_api::{ErrorCode, Problem};
 use std::time::Duration;
 
 /// The page sends only reasons and policy keys. Inventories go to the API's own listener.
@@ -32,7 +36,7 @@ impl LeaderProxy {
             .tls_backend_preconfigured(tls)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
-            .dns_resolver(crate::base::resolver::Resolver)
+            .dns_resolver(Resolver)
             .connect_timeout(CONNECT_TIME_MAX)
             .pool_idle_timeout(IDLE_MAX)
             .build()?;
@@ -65,12 +69,8 @@ impl LeaderProxy {
                 "use a token from `hactl user add`, and check that all members run this release",
             )),
             status => {
-                let copied = [
-                    header::CONTENT_TYPE,
-                    header::CONTENT_ENCODING,
-                    header::CACHE_CONTROL,
-                    crate::api::CONSOLE_STATUS,
-                ];
+                let copied =
+                    [header::CONTENT_TYPE, header::CONTENT_ENCODING, header::CACHE_CONTROL, CONSOLE_STATUS];
                 let headers = copied
                     .into_iter()
                     .filter_map(|it| Some((it.clone(), response.headers().get(it)?.clone())));

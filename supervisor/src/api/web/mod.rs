@@ -10,9 +10,9 @@ pub(super) mod sign_in;
 pub(super) mod sign_in_tracker;
 
 use super::http::origin;
-use super::{ApiState, Problem, limit_time};
+use super::{ApiState, limit_time};
 use crate::base::config::Home;
-use crate::security::tls::{self, Credentials, TlsError};
+use crate::security::tls::Credentials;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::HeaderValue;
@@ -20,6 +20,8 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::get;
 use forward::LeaderProxy;
+use ha_api::Problem;
+use ha_api::security::client_tls::{self, TlsError};
 use std::sync::Arc;
 
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -42,7 +44,7 @@ pub(crate) fn console(
     state: ApiState,
     api: Router,
 ) -> Result<(Arc<rustls::ServerConfig>, Router), WebError> {
-    let to_leader = tls::token_client(&home.ca_cert()).map_err(WebError::Tls)?;
+    let to_leader = client_tls::token_client(&home.ca_cert()).map_err(WebError::Tls)?;
     let forward = LeaderProxy::new(state.clone(), to_leader).map_err(WebError::Client)?;
     let router = Router::new()
         .route("/v1/session", get(sign_in::welcome).post(sign_in::sign_in).delete(sign_in::sign_out))

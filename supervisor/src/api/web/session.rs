@@ -3,10 +3,11 @@
 //! Every member can decrypt it, so a session outlives the member that created it. It does not store the caller; the credential is
 //! resolved for each request.
 
+use crate::api::ApiState;
 use crate::api::http::credential::ClientCredential;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::security::seal::{Seal, Secret};
 use axum::http::{HeaderMap, HeaderValue, header};
+use ha_api::{ErrorCode, Problem};
 use policies::{Millis, Sealed, Wall};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;

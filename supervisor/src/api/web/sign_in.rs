@@ -7,15 +7,17 @@ use super::sign_in_tracker::{AttemptSource, CODE_TTL};
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
 use crate::api::http::tenant;
 use crate::api::routes::change::JsonBody;
-use crate::api::{ApiPeer, ApiState, ErrorCode, Problem};
+use crate::api::{ApiPeer, ApiState};
 use crate::base::clock;
 use crate::security::auth::{Caller, Role, Scope};
-use crate::security::seal::hex;
 use crate::security::tenants;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use ha_api::security::secrets::hex;
+use ha_api::types::ConsoleLink;
+use ha_api::{ErrorCode, Problem};
 use openstack::{CallError, Cloud, Credentials, Domain, Reference, Settings, TokenScope};
 use policies::{MemberId, ProviderId, ProviderKind, TenantId};
 use serde::{Deserialize, Serialize};
@@ -75,15 +77,6 @@ pub(in crate::api) async fn me(
     Extension(caller): Extension<Caller>,
 ) -> Json<CallerIdentity> {
     Json(CallerIdentity::of(&state, caller))
-}
-
-/// A link that signs its caller in to the web console.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ConsoleLink {
-    /// It works once, at the responding member.
-    pub url: String,
-    /// How long it is valid, in seconds.
-    pub valid_s: u64,
 }
 
 /// Creates a one-time link that signs the caller in to this member's web console.

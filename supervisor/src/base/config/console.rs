@@ -1,6 +1,7 @@
 //! The table `[console]` of `config.toml`.
 
-use super::{Member, host_port};
+use super::Member;
+use ha_api::base::address::host_port;
 use serde::Deserialize;
 use std::net::SocketAddr;
 

@@ -2,8 +2,9 @@
 //!
 //! A chat webhook's URL is its password, so error messages contain neither the URL nor any part of the response except its status.
 
-use crate::base::files::FileError;
 use crate::security::seal::{Seal, SealError, Secret};
+use ha_api::base::files::FileError;
+use ha_api::client::resolver::Resolver;
 use policies::model::webhook::{SealedEndpoint, WebhookFormat};
 use reqwest::{Client, StatusCode, Url};
 use serde_json::Value;
@@ -146,11 +147,7 @@ fn client(is_plain: bool) -> Result<Client, WebhookError> {
     let client = Client::builder().timeout(REQUEST_TIME_MAX).redirect(reqwest::redirect::Policy::none());
     // Plain HTTP is for on-site receivers: no proxy may see the URL, and no CA certificates are needed.
     let client = if is_plain { client.no_proxy().tls_certs_only([]) } else { client };
-    client
-        .dns_resolver(crate::base::resolver::Resolver)
-        .user_agent("ha-supervisord")
-        .build()
-        .map_err(send_error)
+    client.dns_resolver(Resolver).user_agent("ha-supervisord").build().map_err(send_error)
 }
 
 fn send_error(error: reqwest::Error) -> WebhookError {

@@ -1,7 +1,7 @@
 //! The body of a request, for each kind of receiver.
 
 use super::{Notice, NoticeStatus};
-use crate::base::time::timestamp;
+use ha_api::base::time::timestamp;
 use policies::MemberId;
 use policies::model::webhook::WebhookFormat;
 use policies::util::text::shortened;

@@ -1,10 +1,11 @@
 //! Finds out which members have a webhook of their own, so that one without is noticed before it leads.
 
 use super::webhook;
-use crate::api::{ApiState, OwnWebhook};
+use crate::api::ApiState;
 use crate::base::config::Home;
 use crate::tasks::renewal::client;
 use futures::future::join_all;
+use ha_api::types::OwnWebhook;
 use raft_store::Member;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

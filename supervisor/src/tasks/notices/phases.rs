@@ -1,7 +1,7 @@
 //! One sentence for each phase that a failover enters.
 
 use super::{Notice, NoticeStatus};
-use crate::base::time::length;
+use ha_api::base::time::length;
 use policies::query::problems::Severity;
 use policies::{ClusterState, Milestone, Phase, Plan, PlanId, Wall};
 use std::collections::BTreeMap;

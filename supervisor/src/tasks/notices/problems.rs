@@ -1,8 +1,8 @@
 //! Renders the list of problems as the alerts of docs/alerts.yml, for sites without Prometheus.
 
 use super::{Notice, NoticeStatus};
-use crate::metrics::variant_name;
 use crate::security::expiry::Validity;
+use ha_api::base::variant::variant_name;
 use policies::model::webhook::Alert;
 use policies::query::problems::{Impact, MemberFault, Problem, ProblemCode, Severity};
 use policies::{MemberId, Millis, Mono, Now, Wall};

@@ -5,7 +5,7 @@ use super::formats::{BATCH_MAX, body};
 use super::{Notice, NoticeStatus};
 use crate::api::ApiState;
 use crate::base::config::{Config, Home};
-use crate::base::files::{self, Access, FileError};
+use ha_api::base::files::{self, Access, FileError};
 use policies::model::webhook::WebhookFormat;
 use reqwest::Url;
 use std::io::ErrorKind;

@@ -4,13 +4,13 @@
 //! key and lasts less than Apple's limit. Only browsers depend on it.
 
 use super::{RENEW_BEFORE, RenewalError, request_from_signer};
-use crate::api::{ConsoleCertificate, ConsoleCertificateRequest};
-use crate::base::clock;
 use crate::base::config::{Config, Home};
-use crate::base::files::{self, Access};
 use crate::security::expiry::{self, Validity};
-use crate::security::pki::{self, IssuedCert};
-use crate::security::tls;
+use crate::security::{pki, tls};
+use ha_api::base::files::{self, Access};
+use ha_api::base::time;
+use ha_api::security::client_tls;
+use ha_api::types::{ConsoleCertificate, ConsoleCertificateRequest};
 use jiff::Timestamp;
 
 /// Obtains the certificate if it is missing or due, and removes it if it is not needed.
@@ -26,14 +26,16 @@ pub(super) async fn renew_if_due(
         }
         return Ok(());
     };
-    let lasts = |it: Validity| it.until.since(clock::system()) >= RENEW_BEFORE;
+    let lasts = |it: Validity| it.until.since(time::system_now()) >= RENEW_BEFORE;
     if Validity::read(home, expiry::CONSOLE_ISSUED).is_ok_and(lasts)
-        && tls::is_for(&tls::read_cert(&path)?, &host)
+        && tls::is_for(&client_tls::read_cert(&path)?, &host)
     {
         return Ok(());
     }
-    let certificate = match IssuedCert::ca_in(home)? {
-        Some(ca) => pki::make_console(&ca, &tls::read_cert(&home.member_cert())?, &host, Timestamp::now())?,
+    let certificate = match pki::ca_in(home)? {
+        Some(ca) => {
+            pki::make_console(&ca, &client_tls::read_cert(&home.member_cert())?, &host, Timestamp::now())?
+        }
         None => {
             let route = "/v1/certificates/console";
             request_from_signer::<ConsoleCertificate>(

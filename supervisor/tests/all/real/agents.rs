@@ -3,14 +3,15 @@
 use crate::daemon::{PATIENCE, addresses};
 use crate::snmpd::{OUTLET, READ_WRITE, Snmpd};
 use axum::http::StatusCode;
+use ha_api::client::Client;
+use ha_api::security::secrets::UNCHANGED;
+use ha_api::types::ApplyRequest;
 use policies::MemberId;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use supervisor::api::ApplyRequest;
 use supervisor::base::config::{Config, Home};
-use supervisor::client::Client;
 
 async fn shows(client: &Client, path: &str, words: &str) -> String {
     let deadline = Instant::now() + 3 * PATIENCE;
@@ -67,7 +68,7 @@ async fn operate(client: &Client) {
     apply(2, "plug = '7'", READ_WRITE).await.unwrap();
     let shown = shows(client, "/v1/nodes/n1", "\"confirmed\"").await;
     assert!(!shown.contains(READ_WRITE) && !shown.contains("sealed:v1"), "{shown}");
-    for same in [READ_WRITE, supervisor::security::seal::UNCHANGED] {
+    for same in [READ_WRITE, UNCHANGED] {
         assert_eq!(apply(1, "plug = '1'", same).await.unwrap()["index"], Value::Null);
     }
     order("/v1/arm").await;

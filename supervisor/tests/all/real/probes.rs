@@ -2,11 +2,11 @@
 //! member (10.1.0.2, fd01::2), router, node (10.2.0.2, fd02::2). Like Debian, a new namespace allows no datagram pings.
 
 use crate::daemon::{PATIENCE, addresses};
+use ha_api::client::Client;
 use policies::{MemberId, Probe, ProbeFault};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use supervisor::base::config::{Config, Home};
-use supervisor::client::Client;
 use supervisor::detect::probe::{ProbePurpose, Prober, may_ping};
 
 /// Set in the process that runs in the member's namespace.

@@ -3,12 +3,12 @@
 use super::command_line::sh;
 use crate::daemon::{Daemon, PATIENCE, addresses, one_member};
 use ha_agent::protocol::watermark::{MemberWatermark, WatermarkStore};
+use ha_api::client::Client;
 use policies::MemberId;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::process::Stdio;
 use supervisor::base::config::Home;
-use supervisor::client::Client;
 use supervisor::setup::init;
 use tokio::process::{Child, Command};
 

@@ -3,18 +3,18 @@
 use super::command_line::{TEN_YEARS, member_aged, sh};
 use super::recovery::{post, start};
 use crate::daemon::{PATIENCE, addresses};
+use ha_api::base::time;
+use ha_api::client::Client;
 use jiff::{Timestamp, ToSpan};
 use policies::MemberId;
 use serde_json::{Value, json};
 use std::time::Instant;
-use supervisor::base::clock;
 use supervisor::base::config::Home;
-use supervisor::client::Client;
 use supervisor::security::expiry::Validity;
 use supervisor::setup::init;
 
 async fn until_renewed(member: &Client) {
-    let (deadline, nine_years) = (Instant::now() + PATIENCE, clock::system().0 + 9 * 365 * 86_400_000);
+    let (deadline, nine_years) = (Instant::now() + PATIENCE, time::system_now().0 + 9 * 365 * 86_400_000);
     let is_renewed =
         |dates: Vec<Validity>| dates.len() >= 2 && dates.iter().all(|it| it.until.0 > nine_years);
     while !member.get("/v1/certificates").await.is_ok_and(is_renewed) {

@@ -4,12 +4,12 @@ use super::command_line::{member_aged, sh};
 use super::recovery::{post, start};
 use crate::daemon::{PATIENCE, addresses};
 use ha_agent::join::{Code, DATAGRAM_BYTES, JoinMessageKind, JoinOutcome, JoinReply, JoinRequest};
+use ha_api::client::Client;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Instant;
 use supervisor::base::config::{Config, Home};
-use supervisor::client::Client;
 use supervisor::setup::init::Addresses;
 
 struct Invitee {

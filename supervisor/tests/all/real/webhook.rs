@@ -3,6 +3,7 @@
 use super::command_line::{member_aged, sh};
 use super::recovery::{post, start};
 use crate::daemon::{Daemon, PATIENCE, addresses, one_member};
+use ha_api::client::Client;
 use policies::model::access::{AccessChange, Credential, Role};
 use policies::model::webhook::{Alert, WebhookChange};
 use policies::query::problems::Severity;
@@ -13,7 +14,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use supervisor::base::clock;
 use supervisor::base::config::Home;
-use supervisor::client::Client;
 use supervisor::security::seal::Seal;
 use supervisor::setup::backup::Backup;
 use supervisor::setup::init;

@@ -2,9 +2,9 @@
 
 use crate::session::follow::wait::ProgressLog;
 use crate::session::{CliResult, Session};
+use ha_api::types::ReasonRequest;
 use policies::{Cover, Coverage, Waiting, first_of};
 use std::process::ExitCode;
-use supervisor::api::ReasonRequest;
 
 /// Maximum number of instances named in warnings; `hactl coverage` lists all.
 const NAMED_MAX: usize = 5;

@@ -3,10 +3,10 @@
 use crate::output::print_stdout;
 use crate::session::inventory::with_upgrade_hint;
 use crate::session::{CliError, CliResult, Session};
+use ha_api::base::files::{self, Access};
+use ha_api::security::secrets::{BACKUP_BYTES_MAX, BACKUP_HEADER};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use supervisor::base::files::{self, Access};
-use supervisor::setup::backup::{BYTES_MAX, HEADER};
 
 /// File name pattern. Names sort chronologically.
 const NAME: &str = "ha-%Y%m%dT%H%M%SZ.backup";
@@ -40,13 +40,13 @@ impl Session {
     async fn download(&self) -> Result<Vec<u8>, CliError> {
         let mut response = self.client.stream("/v1/backup").await.map_err(with_upgrade_hint)?;
         let mut bytes = vec![];
-        while bytes.len() <= BYTES_MAX
+        while bytes.len() <= BACKUP_BYTES_MAX
             && let Some(chunk) =
                 response.chunk().await.map_err(|error| CliError::local("download the backup", &error))?
         {
             bytes.extend_from_slice(&chunk);
         }
-        match bytes.starts_with(HEADER) && bytes.len() <= BYTES_MAX {
+        match bytes.starts_with(BACKUP_HEADER) && bytes.len() <= BACKUP_BYTES_MAX {
             true => Ok(bytes),
             false => Err(CliError::Local("the member's answer is not a backup; upgrade hactl".to_owned())),
         }

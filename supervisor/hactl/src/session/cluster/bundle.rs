@@ -8,14 +8,14 @@ use crate::local::archive::Bundle;
 use crate::local::context::ContextDetail;
 use crate::render;
 use crate::session::{CliError, CliResult, Session, segment};
+use ha_api::base::files::{self, Access};
+use ha_api::base::time;
+use ha_api::client::{Client, ClientError};
+use ha_api::types::MemberLine;
 use policies::PlanId;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
-use supervisor::api::views::responses::MemberLine;
-use supervisor::base::files::{self, Access};
-use supervisor::base::{clock, time};
-use supervisor::client::{Client, ClientError};
 
 /// Maximum number of nodes, instances and failovers (each) whose details are collected. This limits the load on a struggling cluster;
 /// the lists are always complete.
@@ -36,7 +36,7 @@ impl Session {
         add_response(&mut bundle, "status.json", Ok(serde_json::to_value(&status)))?;
         self.collect_lists(&mut bundle, source, events).await?;
         self.collect_members(&mut bundle, &status.members).await?;
-        let now = clock::wall();
+        let now = time::system_now();
         let at = time::utc(now).replace(['-', ':'], "");
         let folder = format!("hactl-debug-{}-{at}", segment(&status.cluster));
         add_client_info(&mut bundle, context, source)?;

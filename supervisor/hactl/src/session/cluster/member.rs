@@ -5,13 +5,13 @@
 use crate::render;
 use crate::session::follow::wait::{ProgressLog, is_refused_as};
 use crate::session::{CliError, CliResult, Session};
+use ha_api::base::address::host_port;
+use ha_api::client::ClientError;
+use ha_api::types::{AddMemberRequest, Committed, MemberList};
+use ha_api::{ErrorCode, Problem};
 use policies::MemberId;
 use reqwest::Method;
 use std::time::{Duration, Instant};
-use supervisor::api::views::responses::{Committed, MemberList};
-use supervisor::api::{AddMemberRequest, ErrorCode, Problem};
-use supervisor::base::config::host_port;
-use supervisor::client::ClientError;
 
 /// Pause between attempts while the new member starts or catches up.
 const RETRY_AFTER: Duration = Duration::from_millis(200);

@@ -4,8 +4,8 @@ use crate::args::OrderVerb;
 use crate::render::{self, Screen};
 use crate::session::inventory::with_upgrade_hint;
 use crate::session::{CliResult, Session, segment};
+use ha_api::types::{OrderLine, ReasonRequest, VerifyResponse};
 use std::process::ExitCode;
-use supervisor::api::{OrderLine, ReasonRequest, VerifyResponse};
 
 impl Session {
     pub(crate) async fn orders(&self, verb: OrderVerb) -> CliResult {

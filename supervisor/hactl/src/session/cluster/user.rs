@@ -6,19 +6,19 @@ use crate::render;
 use crate::session::follow::wait::ProgressLog;
 use crate::session::inventory::with_upgrade_hint;
 use crate::session::{CliError, CliResult, Session, segment};
+use ha_api::base::files::{self, Access};
+use ha_api::client::ClientError;
+use ha_api::client::context::{Context, context_text};
+use ha_api::security::certificate::{self, IssuedCert};
+use ha_api::types::{
+    AddUserRequest, AddUserResponse, Committed, MemberList, RevokeRequest, SetUserRequest, UserLine,
+};
+use ha_api::{ErrorCode, Problem};
 use policies::causes;
 use reqwest::Method;
 use serde::Serialize;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use supervisor::api::views::responses::{Committed, MemberList};
-use supervisor::api::{
-    AddUserRequest, AddUserResponse, ErrorCode, Problem, RevokeRequest, SetUserRequest, UserLine,
-};
-use supervisor::base::files::{self, Access};
-use supervisor::client::ClientError;
-use supervisor::security::pki::{self, IssuedCert};
-use supervisor::setup::init::{Context, context_text};
 
 impl Session {
     pub(crate) async fn user(&self, verb: UserVerb) -> CliResult {
@@ -65,7 +65,7 @@ impl Session {
         let mut new = AddUserRequest { name, role: role.into(), project, until, certificate: None };
         // Write the key first, so that no user is added whose key could not be saved.
         if let Some(dir) = &dir {
-            let own = pki::make_user(&new.name).map_err(|error| CliError::Local(causes(&error)))?;
+            let own = certificate::make_user(&new.name).map_err(|error| CliError::Local(causes(&error)))?;
             self.write_context(dir, &own).await?;
             new.certificate = Some(own.cert);
         }

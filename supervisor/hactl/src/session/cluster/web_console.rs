@@ -2,11 +2,12 @@
 
 use crate::session::follow::wait::is_refused_as;
 use crate::session::{CliError, CliResult, Session};
+use ha_api::ErrorCode;
+use ha_api::client::{Client, ClientError};
+use ha_api::types::ConsoleLink;
 use reqwest::Method;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
-use supervisor::api::{ConsoleLink, ErrorCode};
-use supervisor::client::{Client, ClientError};
 
 /// Timeout for each further member, if the first one that responds serves no console.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,14 +5,17 @@ use crate::render;
 use crate::session::inventory::{read_secret, with_upgrade_hint};
 use crate::session::{CliError, CliResult, Session};
 use futures::future::join_all;
+use ha_api::ErrorCode;
+use ha_api::client::ClientError;
+use ha_api::types::{
+    Committed, MemberLine, MemberList, SetWebhookRequest, TestWebhookRequest, TestWebhookResponse,
+    WebhookList,
+};
 use policies::causes;
 use reqwest::Method;
 use serde::Serialize;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::views::responses::{Committed, MemberLine, MemberList};
-use supervisor::api::{ErrorCode, SetWebhookRequest, TestWebhookRequest, TestWebhookResponse, WebhookList};
-use supervisor::client::ClientError;
 
 const ROUTE: &str = "/v1/webhook";
 /// Longer than a member waits for the receiver by default.

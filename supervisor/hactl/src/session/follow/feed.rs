@@ -4,10 +4,10 @@
 //! at another member after the last event received.
 
 use crate::session::CliError;
+use ha_api::client::{Client, ClientError};
 use policies::{Event, LogIndex};
 use reqwest::Response;
 use std::time::Duration;
-use supervisor::client::{Client, ClientError};
 use tokio::time::Instant;
 
 /// Delay before a broken event stream is reopened.

@@ -1,11 +1,9 @@
-//! Progress of membership changes and disk comparisons. For other orders, see `supervisor::api::views::progress`.
+//! Progress of membership changes and disk comparisons. For other orders, see `ha_api::progress`.
 
 use OrderProgress::{Done, Ended, UnderWay};
+use ha_api::progress::OrderProgress;
+use ha_api::types::ClusterStatus;
 use policies::{DiskCopy, LogIndex, MemberId};
-pub(crate) use supervisor::api::views::progress::{
-    OrderProgress, approval, backup, drill, evacuation, fence, manual_power, release,
-};
-use supervisor::api::views::responses::ClusterStatus;
 
 /// Maximum lag, in log entries, of a member that counts as caught up: what a busy cluster writes between two polls.
 pub(crate) const BEHIND_MAX: u64 = 16;
@@ -62,9 +60,10 @@ mod tests {
     use super::*;
     use crate::render::tests::{members, status_of};
     use crate::story::{ClusterFixture, mid_failover, name};
+    use ha_api::progress::{approval, evacuation, fence, manual_power, release};
+    use ha_api::types::{FailoverDetail, InstanceDetail};
     use policies::*;
     use supervisor::api::views::facts::Facts;
-    use supervisor::api::views::responses::{FailoverDetail, InstanceDetail};
 
     fn instance(fixture: &ClusterFixture) -> InstanceDetail {
         fixture.facts().instance(&name("web")).unwrap()

@@ -4,13 +4,12 @@
 //! preserved: a report that becomes too old does count as a change.
 
 use crate::session::follow::progress::BEHIND_MAX;
-use policies::{MemberId, Millis, Observation, Wall};
-use supervisor::api::views::explain::Explanation;
-use supervisor::api::views::responses::{
-    ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, MemberLine, MemberList,
-    NodeDetail, NodeLine, PolicyDetail,
+use ha_api::types::{
+    ClusterStatus, Explanation, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, MemberLine,
+    MemberList, NodeDetail, NodeLine, OperationLine, OrderLine, PolicyDetail, PolicyVersion, ProviderLine,
+    SpareLine,
 };
-use supervisor::api::{OperationLine, OrderLine, PolicyVersion, ProviderLine, SpareLine};
+use policies::{MemberId, Millis, Observation, Wall};
 
 /// A response that can be compared with a later one.
 pub(crate) trait Timeless: Clone + PartialEq {

@@ -4,19 +4,18 @@
 //! success: a timeout gives the exit code for "outcome unknown".
 
 use crate::session::follow::feed::EventFeed;
-use crate::session::follow::progress::{self, OrderProgress};
+use crate::session::follow::progress::{joined, removed, transferred, verification};
 use crate::session::{CliError, CliResult, Session, segment};
+use ha_api::ErrorCode;
+use ha_api::client::ClientError;
+use ha_api::progress::{self, OrderProgress};
+use ha_api::types::{ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, NodeDetail, OrderState};
 use openstack::CallError;
 use policies::{LogIndex, MemberId, NodeId, PlanId};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::views::responses::{
-    ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, NodeDetail,
-};
-use supervisor::api::{ErrorCode, OrderState};
-use supervisor::client::ClientError;
 use tokio::time::Instant;
 
 /// Poll interval when no event arrives. Verdicts and waiting reasons can change without an event.
@@ -231,7 +230,7 @@ impl Session {
         let path = format!("/v1/instances/{}", segment(name));
         let poll = async || {
             let InstanceDetail { record, .. } = self.client.get(&path).await?;
-            Ok(progress::verification(order, name, record.copy.as_deref()))
+            Ok(verification(order, name, record.copy.as_deref()))
         };
         self.wait(limit, POLL_INTERVAL, poll).await
     }
@@ -242,17 +241,17 @@ impl Session {
         id: MemberId,
         learner: bool,
     ) -> CliResult {
-        let poll = async || Ok(progress::joined(id, learner, &self.leaders_status().await?));
+        let poll = async || Ok(joined(id, learner, &self.leaders_status().await?));
         self.wait(limit, MEMBER_POLL_INTERVAL, poll).await
     }
 
     pub(crate) async fn wait_for_removal(&self, limit: Option<Duration>, id: MemberId) -> CliResult {
-        let poll = async || Ok(progress::removed(id, &self.leaders_status().await?));
+        let poll = async || Ok(removed(id, &self.leaders_status().await?));
         self.wait(limit, MEMBER_POLL_INTERVAL, poll).await
     }
 
     pub(crate) async fn wait_for_transfer(&self, limit: Option<Duration>, to: MemberId) -> CliResult {
-        let poll = async || Ok(progress::transferred(to, &self.leaders_status().await?));
+        let poll = async || Ok(transferred(to, &self.leaders_status().await?));
         self.wait(limit, MEMBER_POLL_INTERVAL, poll).await
     }
 

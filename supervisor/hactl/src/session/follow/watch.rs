@@ -11,11 +11,11 @@ use crate::session::follow::timeless::Timeless;
 use crate::session::follow::wait::{POLL_INTERVAL, is_transient};
 use crate::session::stale::MaybeStale;
 use crate::session::{CliError, CliResult, Session};
+use ha_api::client::ClientError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::Write;
 use std::process::ExitCode;
-use supervisor::client::ClientError;
 use tokio::time::Instant;
 
 impl Session {

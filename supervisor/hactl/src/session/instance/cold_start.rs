@@ -8,15 +8,17 @@ use crate::output::print_stdout;
 use crate::session::follow::wait::ProgressLog;
 use crate::session::inventory::with_upgrade_hint;
 use crate::session::{CliError, CliResult, Session};
+use ha_api::base::time;
+use ha_api::client::ClientError;
+use ha_api::types::{
+    Committed, ExpiringRequest, InstanceDetail, InstanceLine, InstancePower, NodeDetail, NodeLine,
+    PowerRequest, ReasonRequest, VerifyResponse,
+};
 use policies::{Instance, InstanceId, NodeId, NodeState, Pause, Verdict, Wall};
 use reqwest::Method;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::views::responses::{Committed, InstanceDetail, InstanceLine, NodeDetail, NodeLine};
-use supervisor::api::{ExpiringRequest, InstancePower, PowerRequest, ReasonRequest, VerifyResponse};
-use supervisor::base::clock;
-use supervisor::client::ClientError;
 
 const ORDER_LABEL: &str = "start-order";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -166,7 +168,7 @@ impl Session {
                 .saturating_add((start.pause + POLL_INTERVAL).saturating_mul(turns));
             for PendingStart { node, .. } in group.iter().filter(|it| it.needs != StartAction::Start) {
                 let until = Wall(
-                    clock::wall().0.saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX)),
+                    time::system_now().0.saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX)),
                 );
                 self.order_node(
                     node,

@@ -3,10 +3,9 @@
 use crate::args::FailoverVerb;
 use crate::render::{self, Screen};
 use crate::session::{CliError, CliResult, Session, segment};
+use ha_api::client::ClientError;
+use ha_api::types::{ConfirmStepRequest, FailingStep, FailoverDetail, FailoverLine, ReasonRequest};
 use policies::LogIndex;
-use supervisor::api::views::responses::{FailingStep, FailoverDetail, FailoverLine};
-use supervisor::api::{ConfirmStepRequest, ReasonRequest};
-use supervisor::client::ClientError;
 
 const ABORT_RISK: &str = "Nothing is undone: its instance stays down, and its node is quarantined. If that still runs, its power is cut";
 

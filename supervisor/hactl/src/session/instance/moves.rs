@@ -3,9 +3,9 @@
 use crate::args::InstanceMove;
 use crate::session::follow::wait::is_refused_as;
 use crate::session::{CliError, CliResult, Session, segment};
+use ha_api::ErrorCode;
+use ha_api::types::{Committed, InstanceDetail, MoveRequest, NodeDetail};
 use serde::de::DeserializeOwned;
-use supervisor::api::views::responses::{Committed, InstanceDetail, NodeDetail};
-use supervisor::api::{ErrorCode, MoveRequest};
 
 impl Session {
     pub(crate) async fn move_instance(

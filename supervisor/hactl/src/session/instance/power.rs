@@ -1,13 +1,12 @@
 //! `instance shutdown`, `start`, `reboot` and `nmi`.
 
 use crate::args::PowerOrder;
-use crate::session::follow::progress::OrderProgress;
 use crate::session::follow::wait::POLL_INTERVAL;
 use crate::session::{CliResult, Session, segment};
+use ha_api::progress::OrderProgress;
+use ha_api::types::{Committed, InstancePower, ReasonRequest};
 use reqwest::Method;
 use std::time::Duration;
-use supervisor::api::views::responses::Committed;
-use supervisor::api::{InstancePower, ReasonRequest};
 
 /// How long a reboot waits for the shutdown if `--wait` is not given. Equal to the default of `--wait`.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(600);

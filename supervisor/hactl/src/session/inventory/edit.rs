@@ -188,7 +188,7 @@ fn parse_value(steps: &[&str], text: &str) -> Result<Value, String> {
         }
         [.., key] if TEXT_LISTS.contains(key) => text.split(',').map(str::trim).collect(),
         ["fencing", .., "system"] => redfish_system(text)?.into(),
-        ["identity", "guid"] => supervisor::base::guid::normalize(text).into(),
+        ["identity", "guid"] => ha_api::base::guid::normalize(text).into(),
         _ => text.into(),
     })
 }

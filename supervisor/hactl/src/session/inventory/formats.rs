@@ -2,14 +2,14 @@
 //! Errors never quote a line, because it may contain a password.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use ha_api::base::document;
+use ha_api::base::files::FILE_BYTES_MAX;
 use policies::Documents;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
-use supervisor::base::document;
-use supervisor::base::files::FILE_BYTES_MAX;
 
 /// Enough for 10,000 nodes with their instances. Stops unbounded alias expansion.
 const YAML_EVENTS_MAX: usize = 4_000_000;

@@ -5,9 +5,9 @@ use super::{edits, formats, parts, print_stderr, usage};
 use crate::args::{InstanceAdd, InstanceSet};
 use crate::session::node::add::pairs;
 use crate::session::{CliError, CliResult, Session};
+use ha_api::types::AmendRequest;
 use policies::{Documents, Instance, InstanceId};
 use serde_json::json;
-use supervisor::api::AmendRequest;
 
 impl Session {
     pub(crate) async fn add_instance(&self, add: InstanceAdd) -> CliResult {

@@ -14,15 +14,15 @@ use crate::args::{ExportArgs, NodeSet, WriteOptions};
 use crate::render;
 use crate::session::{CliError, CliResult, Session, segment};
 use edit::KeyEdit;
+use ha_api::ErrorCode;
+use ha_api::base::files::FILE_BYTES_MAX;
+use ha_api::client::ClientError;
+use ha_api::types::{AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, ObjectChange};
 use policies::{Documents, NodeId, first_of};
 use reqwest::Method;
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::path::Path;
 use std::process::ExitCode;
-use supervisor::api::views::responses::{ApplyResponse, ObjectChange};
-use supervisor::api::{AmendRequest, ApplyRequest, DryRunResponse, ErrorCode};
-use supervisor::base::files::FILE_BYTES_MAX;
-use supervisor::client::ClientError;
 
 /// Minimum number of nodes and instances for which progress is shown. Fewer are applied almost instantly.
 const PROGRESS_FROM: usize = 1000;

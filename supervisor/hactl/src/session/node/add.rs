@@ -7,6 +7,9 @@ use crate::session::inventory::probe::{self, BmcHosts};
 use crate::session::inventory::{read_secret, with_upgrade_hint};
 use crate::session::node::join_code::{JoinCommand, TTL};
 use crate::session::{CliError, CliResult, Session, read_input, segment};
+use ha_api::ErrorCode;
+use ha_api::security::secrets::generate_key;
+use ha_api::types::{ApplyRequest, ApplyResponse, BmcCheckRequest, InstanceDetail, NodeDetail};
 use policies::{
     DeviceCheck, Documents, FenceDevice, FenceFault, Identity, Node, Power, Probe, Sealed, SwitchPort,
 };
@@ -14,9 +17,6 @@ use reqwest::Method;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};
-use supervisor::api::views::responses::{ApplyResponse, InstanceDetail, NodeDetail};
-use supervisor::api::{ApplyRequest, BmcCheckRequest, ErrorCode};
-use supervisor::security::seal::Seal;
 
 /// Where IPMI over LAN listens (IPMI 2.0 §13.1.2).
 const RMCP_PORT: u16 = 623;
@@ -45,7 +45,7 @@ impl Session {
         if !add.no_agent {
             members = Some(self.heartbeat_addresses().await?);
             // No agent has this key, so no heartbeat is accepted and the node is never judged failed before its server joins.
-            let key = Seal::generate_key().map_err(|error| CliError::local("generate a key", &error))?;
+            let key = generate_key().map_err(|error| CliError::local("generate a key", &error))?;
             node.agent_key = Some(Sealed(key.to_string()));
         }
         let instances =
@@ -132,7 +132,7 @@ impl Session {
         if add.instance.is_some() && power == Some(Power::Off) {
             return refuse("the server is powered off, so it cannot be running an instance", "check --bmc");
         }
-        let guid = guid.filter(|guid| supervisor::base::guid::is_unique(guid));
+        let guid = guid.filter(|guid| ha_api::base::guid::is_unique(guid));
         if guid.is_none() {
             warnings.push(format!(
                 "warning: {device} reports no unique GUID; make sure that it is this server's BMC"

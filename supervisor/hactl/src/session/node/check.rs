@@ -2,10 +2,10 @@
 
 use crate::render;
 use crate::session::{CliError, CliResult, Session, segment};
+use ha_api::types::NodeCheck;
 use reqwest::Method;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use supervisor::api::NodeCheck;
 
 /// Longer than two checks: one may be running when ours is ordered.
 const WAIT_MAX: Duration = Duration::from_secs(300);

@@ -5,12 +5,12 @@
 
 use crate::args::NodeConsole;
 use crate::session::{CliError, CliResult, segment};
+use ha_api::client::Client;
+use ha_api::types::{CONSOLE_STATUS, ConsoleInputRequest};
 use nix::sys::termios::{self, SetArg, Termios};
 use std::io::{ErrorKind, IsTerminal, Read, Write};
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::{CONSOLE_STATUS, ConsoleInputRequest};
-use supervisor::client::Client;
 use tokio::sync::mpsc;
 
 /// Delay before reconnecting after the stream ends, because another member must first become leader.

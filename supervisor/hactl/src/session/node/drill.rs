@@ -1,11 +1,10 @@
 //! `hactl spare drill`: orders a drill and follows it. The leader runs it, so it goes on if `hactl` is stopped.
 
-use crate::session::follow::progress;
 use crate::session::follow::wait::POLL_INTERVAL;
 use crate::session::{CliResult, Session, segment};
+use ha_api::progress;
+use ha_api::types::{NodeDetail, ReasonRequest};
 use std::time::Duration;
-use supervisor::api::ReasonRequest;
-use supervisor::api::views::responses::NodeDetail;
 
 /// Time limit without `--wait`. A drill ends by itself; this only bounds the wait if the cluster loses its leader.
 const WAIT_MAX: Duration = Duration::from_secs(3600);

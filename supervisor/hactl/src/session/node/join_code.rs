@@ -3,13 +3,12 @@
 use crate::session::follow::wait::ProgressLog;
 use crate::session::{CliError, CliResult, Session, segment};
 use futures::future::join_all;
+use ha_api::base::address::host_port;
+use ha_api::types::{HeartbeatAddress, JoinCodeRequest, JoinCodeResponse, MemberLine, MemberList};
 use policies::{Millis, Wall};
 use reqwest::Method;
 use serde::Serialize;
 use std::net::SocketAddr;
-use supervisor::api::views::responses::{MemberLine, MemberList};
-use supervisor::api::{HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
-use supervisor::base::config::host_port;
 
 /// Long enough to add a rack of servers first and visit them afterwards.
 pub(crate) const TTL: Millis = Millis::secs(3600);
@@ -47,7 +46,7 @@ impl Session {
     }
 
     pub(crate) fn render_join(&self, JoinCommand { node, command, expires, allow }: &JoinCommand) -> String {
-        let until = supervisor::base::time::local(*expires, &self.printer.screen().zone);
+        let until = ha_api::base::time::local(*expires, &self.printer.screen().zone);
         let allow = if allow.is_empty() { "--allow-unit UNIT --allow-path PATH" } else { allow };
         format!(
             "Run this as root on {node}. The code works once, until {until}:\n\n  {command}\n\n\

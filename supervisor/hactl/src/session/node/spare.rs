@@ -6,9 +6,8 @@
 use crate::args::{NodeAdd, ProviderVerb, SpareVerb};
 use crate::render::{self, Screen};
 use crate::session::{CliResult, Session, segment};
+use ha_api::types::{Committed, ProviderLine, ReasonRequest, SpareLine};
 use reqwest::Method;
-use supervisor::api::views::responses::Committed;
-use supervisor::api::{ProviderLine, ReasonRequest, SpareLine};
 
 impl Session {
     pub(crate) async fn spare(&self, verb: SpareVerb) -> CliResult {

@@ -5,6 +5,9 @@
 
 use crate::render::{self, ReplayOutput};
 use crate::session::{CliError, CliResult, Session, read_input};
+use ha_api::base::time;
+use ha_api::client::ClientError;
+use ha_api::types::{FailoverLine, MemberLine, MemberList, PolicyDetail};
 use policies::detect::flight::FlightEntry;
 use policies::query::replay::{self, BadReplay, ReplayParams};
 use policies::{MemberId, Millis, Phase, PolicyId, Wall, causes};
@@ -13,8 +16,6 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::views::responses::{FailoverLine, MemberLine, MemberList, PolicyDetail};
-use supervisor::client::ClientError;
 
 /// Maximum size of one member's flight record: half its default disk limit, and far more than a replay accepts.
 const RECORD_BYTES_MAX: usize = 512 << 20;
@@ -52,7 +53,7 @@ impl Session {
             ))?;
         }
         let ago = u64::try_from(args.since.min(SINCE_MAX).as_millis()).unwrap_or(0);
-        let since = Wall(supervisor::base::clock::wall().0.saturating_sub(ago));
+        let since = Wall(time::system_now().0.saturating_sub(ago));
         let (failover_takes, failovers_measured) = self.failover_takes(args.failover_takes).await?;
         let (recordings, mut missing) = self.fetch_records(&members.members, since).await?;
         let voters = members.members.iter().filter(|member| member.voter).count();

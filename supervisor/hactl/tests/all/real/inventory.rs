@@ -3,10 +3,9 @@
 use super::stock::{cluster, typed, write};
 use crate::daemon::*;
 use crate::program::*;
+use ha_api::types::{AmendRequest, ApplyResponse};
 use policies::{Documents, Node, NodeId};
 use reqwest::Method;
-use supervisor::api::AmendRequest;
-use supervisor::api::views::responses::ApplyResponse;
 use supervisor::security::auth::{Role, create_token};
 use supervisor::security::seal::{Seal, Secret};
 

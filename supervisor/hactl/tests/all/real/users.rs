@@ -3,13 +3,14 @@
 use super::orders::{propose, raise};
 use crate::daemon::*;
 use crate::program::*;
+use ha_api::security::certificate::IssuedCert;
 use policies::model::access::AccessChange;
 use policies::{Command, MemberId, Wall};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
 use supervisor::security::auth::{Role, create_token};
-use supervisor::security::pki::{self, IssuedCert};
+use supervisor::security::pki;
 
 fn as_user(daemon: &Daemon, context: &Path, line: &str) -> (i32, String) {
     let args = Vec::from_iter(line.split(' '));
@@ -48,7 +49,7 @@ async fn a_user_has_its_role_until_it_is_changed_or_removed() {
     assert_eq!(row[..5], ["anna", "reader", "-", "certificate", "2099-03-04"], "{listed}");
 
     // A connection that is already open is no way around it.
-    let open = supervisor::client::Client::open(&own, PATIENCE).unwrap();
+    let open = ha_api::client::Client::open(&own, PATIENCE).unwrap();
     open.get::<Value>("/v1/me").await.unwrap();
     assert_eq!(admin("user remove anna").0, 0);
     assert!(open.get::<Value>("/v1/me").await.unwrap_err().to_string().contains("authenticate"));
@@ -143,7 +144,7 @@ async fn a_removed_users_streams_end_and_deliver_nothing_newer() {
     let (_dir, daemon) = one_member().await;
     raise(&daemon).await;
     assert_eq!(apply(&daemon, NODE).0, 0);
-    let ann = supervisor::client::Client::open(&operator(&daemon), PATIENCE).unwrap();
+    let ann = ha_api::client::Client::open(&operator(&daemon), PATIENCE).unwrap();
     let mut streams = vec![];
     for path in ["/v1/nodes/n1/console?follow=true", "/v1/events/follow"] {
         let mut stream = ann.stream(path).await.unwrap();

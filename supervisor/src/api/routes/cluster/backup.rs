@@ -1,9 +1,10 @@
 //! Serves a backup of the cluster state. It is encrypted, so the role reader may download it.
 
-use crate::api::{ApiState, Problem};
+use crate::api::ApiState;
 use crate::base::clock;
 use crate::setup::backup::Backup;
 use axum::extract::State;
+use ha_api::Problem;
 
 /// Returns an encrypted backup for `ha-supervisord restore`. Running failovers and drills are marked as ended in the backup.
 #[utoipa::path(get, path = "/v1/backup", responses((status = 200, content_type = "application/octet-stream", body = Vec<u8>), (status = 503, body = Problem)))]

@@ -2,26 +2,17 @@
 
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
 use crate::api::routes::change::JsonBody;
-use crate::api::{ApiPeer, ApiState, ErrorCode, Problem};
-use crate::base::clock;
-use crate::base::config::host_port;
+use crate::api::{ApiPeer, ApiState};
 use crate::security::auth::{Caller, member_named};
 use crate::security::expiry::Validity;
 use crate::security::tls;
 use axum::extract::State;
 use axum::{Extension, Json};
+use ha_api::base::address::host_port;
+use ha_api::base::time;
+use ha_api::types::{ConsoleCertificate, ConsoleCertificateRequest, RenewedCertificates};
+use ha_api::{ErrorCode, Problem};
 use policies::MemberId;
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-/// Certificates in PEM, for the same keys as the old ones.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = Renewed)]
-pub(crate) struct RenewedCertificates {
-    /// The caller's new certificate.
-    pub certificate: String,
-    pub ca: String,
-}
 
 /// Lists the dates of the certificates that the responding member uses.
 #[utoipa::path(get, path = "/v1/certificates", operation_id = "certificates", responses((status = 200, body = Vec<Validity>)))]
@@ -52,21 +43,6 @@ pub(crate) async fn renew(
 
 fn no_ca_key() -> Problem {
     Problem::new(ErrorCode::NotThere, "this member has no ca.key", "ask the member that has it")
-}
-
-/// A request for a web console's certificate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = ConsoleHost)]
-pub struct ConsoleCertificateRequest {
-    /// The name or IP address at which browsers reach it.
-    pub host: String,
-}
-
-/// A server certificate in PEM, for the caller's key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub(crate) struct ConsoleCertificate {
-    pub certificate: String,
 }
 
 /// Issues a certificate for the calling member's web console. Only a member that has ca.key can; the others answer 404.
@@ -106,7 +82,7 @@ pub(crate) async fn issue_for_console(
 pub(crate) fn expiry_warnings(state: &ApiState) -> impl Iterator<Item = (MemberId, (String, String))> {
     state.store.members().into_iter().filter_map(|member| {
         let all = state.certificates.of(member.id);
-        let warnings = all.iter().filter_map(|it| Some((it.until, it.warning(clock::system())?)));
+        let warnings = all.iter().filter_map(|it| Some((it.until, it.warning(time::system_now())?)));
         let (_, warning) = warnings.min_by_key(|(until, _)| *until)?;
         let (what, next) = warning.split_once("; ")?;
         Some((member.id, (what.to_owned(), next.to_owned())))

@@ -2,14 +2,15 @@
 //!
 //! Each member serves its own record, even if it is not the leader, because a replay needs the records of all members.
 
+use crate::api::ApiState;
 use crate::api::http::streams::Download;
-use crate::api::{ApiState, Problem};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::stream::{self, TryStreamExt};
+use ha_api::Problem;
 use policies::Wall;
 use raft_store::{Blocks, Cursor, FlightReader};
 use serde::Deserialize;

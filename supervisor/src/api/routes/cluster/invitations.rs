@@ -4,16 +4,19 @@
 
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
 use crate::api::routes::change::{JsonBody, propose};
-use crate::api::views::responses::{Committed, InvitationLine, MemberList};
-use crate::api::{ApiPeer, ApiState, ErrorCode, Problem, to_leader};
-use crate::base::config::{Home, host_port};
-use crate::base::{clock, time};
+use crate::api::{ApiPeer, ApiState, to_leader};
+use crate::base::clock;
+use crate::base::config::Home;
 use crate::security::auth::{self, Caller, Role, Scope};
-use crate::setup::invitation::{self, InvitationTerms, NewInvitation};
+use crate::setup::invitation::{self, InvitationTerms};
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use ha_api::base::address::host_port;
+use ha_api::base::time;
+use ha_api::types::{Committed, InvitationLine, MemberList, NewInvitation};
+use ha_api::{ErrorCode, Problem};
 use policies::model::access::AccessChange;
 use policies::{Command, Level, MemberId, Order, Wall, causes};
 use std::time::Duration;

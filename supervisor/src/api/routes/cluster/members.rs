@@ -3,37 +3,25 @@
 //! Handlers never wait long for a new member; `hactl member add` retries instead.
 
 use super::invitations;
+use crate::api::ApiState;
 use crate::api::http::force::ForceQuery;
+use crate::api::http::problem;
 use crate::api::routes::change::{JsonBody, propose};
 use crate::api::routes::read::{facts, parse};
 use crate::api::views::facts::Facts;
-use crate::api::views::responses::{Committed, MemberLine, MemberList};
-use crate::api::{ApiState, ErrorCode, Problem};
-use crate::base::config::host_port;
 use crate::security::auth::{Caller, member_named};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
+use ha_api::base::address::host_port;
+use ha_api::types::{AddMemberRequest, Committed, MemberLine, MemberList, TransferLeaderRequest};
+use ha_api::{ErrorCode, Problem};
 use policies::model::access::AccessChange;
 use policies::query::problems::{self, MemberFault, expected_agents};
 use policies::{ClusterState, Command, MemberId, NodeId, Observation, View, first_of};
 use raft_store::Member;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeMap;
-use utoipa::{IntoParams, ToSchema};
-
-/// A member to be added.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = NewMember)]
-pub struct AddMemberRequest {
-    /// A member ID that was never used before.
-    #[schema(value_type = u64)]
-    pub id: MemberId,
-    /// `host:port` for traffic between members.
-    pub member_addr: String,
-    /// `host:port` of its API.
-    pub api_addr: String,
-}
+use utoipa::IntoParams;
 
 #[derive(Clone, Copy, Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -41,16 +29,6 @@ pub(crate) struct AddMemberQuery {
     /// If true, refuses the member unless it responds at `member_addr`.
     #[serde(default)]
     verify: bool,
-}
-
-/// The target of a leadership transfer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Transfer)]
-pub struct TransferLeaderRequest {
-    /// The voter that becomes leader.
-    #[schema(value_type = u64)]
-    pub to: MemberId,
 }
 
 /// Lists the members as seen by this member.
@@ -183,9 +161,9 @@ pub(crate) async fn add(
     invitations::require_not_ended(&state, id)?;
     let member = Member { id, address, api, voter: false };
     if verify {
-        state.store.reach(&member).await.map_err(|error| Problem::of_member(&error))?;
+        state.store.reach(&member).await.map_err(|error| problem::of_member(&error))?;
     }
-    state.store.add_learner(member).await.map_err(|error| Problem::of_member(&error))?;
+    state.store.add_learner(member).await.map_err(|error| problem::of_member(&error))?;
     invitations::joined(&state, &caller, id).await?;
     note(&state, &caller, format!("added {id} as a learner")).await
 }
@@ -198,7 +176,7 @@ pub(crate) async fn promote(
     Path(id): Path<String>,
 ) -> Result<Json<Committed>, Problem> {
     let id = existing_member(&state, &id)?;
-    state.store.promote(id).await.map_err(|error| Problem::of_member(&error))?;
+    state.store.promote(id).await.map_err(|error| problem::of_member(&error))?;
     note(&state, &caller, format!("{id} is now a voter")).await
 }
 
@@ -248,7 +226,7 @@ pub(crate) async fn remove(
     if has_records {
         drop(propose(&state, &caller, Command::Retire { member: id }).await?);
     }
-    state.store.remove(id).await.map_err(|error| Problem::of_member(&error))?;
+    state.store.remove(id).await.map_err(|error| problem::of_member(&error))?;
     // Change the session salt after the removal, so that the removed member never receives it.
     if has_records {
         let change = AccessChange::EndSessions { salt: crate::security::seal::generate_salt() };
@@ -266,7 +244,7 @@ pub(crate) async fn transfer(
 ) -> Result<axum::http::StatusCode, Problem> {
     let to = existing_member(&state, &to.0.to_string())?;
     tracing::info!(by = caller.name, %to, "leadership transfer requested");
-    state.store.transfer(to).await.map_err(|error| Problem::of_member(&error))?;
+    state.store.transfer(to).await.map_err(|error| problem::of_member(&error))?;
     Ok(axum::http::StatusCode::NO_CONTENT)
 }
 

@@ -1,94 +1,17 @@
 //! Lists, adds, changes and removes users, and revokes other credentials.
 
 use super::invitations;
+use crate::api::ApiState;
 use crate::api::routes::change::{JsonBody, propose, require_future};
 use crate::api::routes::read::parse;
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, ErrorCode, Problem};
-use crate::security::auth::{self, Caller, Role};
+use crate::security::auth::{self, Caller};
 use crate::security::pki;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use ha_api::types::{AddUserRequest, AddUserResponse, Committed, RevokeRequest, SetUserRequest, UserLine};
+use ha_api::{ErrorCode, Problem};
 use policies::model::access::{AccessChange, Credential};
-use policies::{Command, TenantId, UserId, Wall, causes};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-/// An API user, another credential, or a revoked name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct UserLine {
-    pub name: String,
-    /// `reader`, `operator` or `admin`; `null` if the name is revoked.
-    #[schema(value_type = Option<String>)]
-    pub role: Option<Role>,
-    /// `null` for the whole cluster.
-    #[schema(value_type = Option<String>)]
-    pub project: Option<TenantId>,
-    /// `certificate` or `token` for a user; otherwise `ca`, or `file` for the leader's tokens.toml.
-    pub credential: String,
-    /// When a user's access ends, in milliseconds since 1970.
-    #[schema(value_type = Option<u64>)]
-    pub until: Option<Wall>,
-    /// Who last added or changed the user.
-    pub by: Option<String>,
-}
-
-/// A user to be added.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = NewUser)]
-pub struct AddUserRequest {
-    #[schema(value_type = String)]
-    pub name: UserId,
-    /// `reader`, `operator` or `admin`.
-    #[schema(value_type = String)]
-    pub role: Role,
-    /// Limits the user to the instances of this tenant.
-    #[serde(default)]
-    #[schema(value_type = Option<String>)]
-    pub project: Option<TenantId>,
-    /// When its access ends, in milliseconds since 1970.
-    #[serde(default)]
-    #[schema(value_type = Option<u64>)]
-    pub until: Option<Wall>,
-    /// Its client certificate in PEM, from any issuer. Without one the user gets a token.
-    #[serde(default)]
-    pub certificate: Option<String>,
-}
-
-/// Response to adding a user.
-#[derive(Clone, Serialize, Deserialize, ToSchema)]
-#[schema(as = UserAdded)]
-pub struct AddUserResponse {
-    #[serde(flatten)]
-    pub committed: Committed,
-    /// The user's token. It is shown only once.
-    pub token: Option<String>,
-}
-
-/// A user's new role and expiry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = UserRights)]
-pub struct SetUserRequest {
-    /// `reader`, `operator` or `admin`.
-    #[schema(value_type = String)]
-    pub role: Role,
-    /// In milliseconds since 1970; `null`: never.
-    #[serde(default)]
-    #[schema(value_type = Option<u64>)]
-    pub until: Option<Wall>,
-}
-
-/// A request to revoke credentials that do not belong to a user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Revoking)]
-pub struct RevokeRequest {
-    /// `admin` or `operator-NAME` for certificates from the CA, `token/NAME` for tokens in any member's tokens.toml,
-    /// `member-ID` for an invited member that has not joined.
-    pub name: String,
-}
+use policies::{Command, UserId, causes};
 
 /// The maximum length of a certificate's common name (RFC 5280, ub-common-name), plus room for `token/`.
 const NAME_BYTES_MAX: usize = 70;

@@ -1,85 +1,20 @@
 //! Routes for the cluster's webhook. Responses never include any part of its URL or token.
 
+use crate::api::ApiState;
 use crate::api::routes::change::{JsonBody, propose};
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::security::auth::Caller;
 use crate::tasks::notices::endpoint::Endpoint;
 use crate::tasks::notices::{Notice, webhook};
 use axum::extract::State;
 use axum::{Extension, Json};
-use policies::model::webhook::{Webhook, WebhookChange, WebhookFormat};
-use policies::{Command, LogIndex, MemberId, Wall, causes};
-use serde::{Deserialize, Serialize};
+use ha_api::types::{
+    Committed, OwnWebhook, SetWebhookRequest, TestWebhookRequest, TestWebhookResponse, WebhookLine,
+    WebhookList,
+};
+use ha_api::{ErrorCode, Problem};
+use policies::model::webhook::{Webhook, WebhookChange};
+use policies::{Command, causes};
 use std::time::Duration;
-use utoipa::ToSchema;
-
-/// A webhook for the whole cluster.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = NewWebhook)]
-pub struct SetWebhookRequest {
-    pub url: String,
-    /// `json`, `slack`, `teams`, `google-chat` or `alertmanager`. By default the URL decides.
-    #[serde(default)]
-    #[schema(value_type = Option<String>)]
-    pub format: Option<WebhookFormat>,
-    /// Sent as `Authorization: Bearer`.
-    #[serde(default)]
-    pub token: Option<String>,
-}
-
-/// The webhooks that are set.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = Webhooks)]
-pub struct WebhookList {
-    /// The last entry that the responding member has applied.
-    #[schema(value_type = u64)]
-    pub index: LogIndex,
-    /// `null` if the cluster has none.
-    pub cluster: Option<WebhookLine>,
-    /// The members that are known to have their own webhook.
-    #[schema(value_type = Vec<u64>)]
-    pub members: Vec<MemberId>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct WebhookLine {
-    #[schema(value_type = String)]
-    pub format: WebhookFormat,
-    pub has_token: bool,
-    /// Who set it.
-    pub by: String,
-    /// When, in milliseconds since 1970.
-    #[schema(value_type = u64)]
-    pub at: Wall,
-}
-
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
-pub(crate) struct OwnWebhook {
-    pub is_set: bool,
-}
-
-/// A request for a test notice.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = WebhookTest)]
-pub struct TestWebhookRequest {
-    /// The `index` of `/v1/webhook`. A member that is behind it answers 503, as it may have an older webhook.
-    #[serde(default)]
-    #[schema(value_type = Option<u64>)]
-    pub index: Option<LogIndex>,
-}
-
-/// The result of one member's test notice.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = WebhookTested)]
-pub struct TestWebhookResponse {
-    #[schema(value_type = u64)]
-    pub member: MemberId,
-    /// `null` if the webhook accepted it.
-    pub error: Option<String>,
-}
 
 /// Shows which webhooks are set, without their URLs.
 #[utoipa::path(get, path = "/v1/webhook", operation_id = "webhook", responses((status = 200, body = WebhookList)))]

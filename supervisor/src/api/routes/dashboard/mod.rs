@@ -9,10 +9,11 @@ mod rows;
 pub(crate) mod search;
 pub(crate) mod summary;
 
+use crate::api::ApiState;
 use crate::api::http::tenant;
 use crate::api::views::facts::Facts;
-use crate::api::{ApiState, Problem};
 use crate::security::auth::{Caller, Scope};
+use ha_api::Problem;
 use parking_lot::RwLock;
 use policies::{ClusterState, Cover, Coverage, InstanceId, LogIndex, NodeId, TenantId, View, Waiting};
 pub(crate) use rows::CodedReason;

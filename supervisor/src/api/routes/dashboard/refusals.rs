@@ -4,9 +4,11 @@
 //! history and have the same retention.
 
 use super::CodedReason;
-use crate::api::{ApiState, ErrorCode, Problem};
+use crate::api::ApiState;
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use ha_api::types::EventSchema;
+use ha_api::{ErrorCode, Problem};
 use policies::{Event, LogIndex, Waiting, Wall};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -36,7 +38,7 @@ pub(in crate::api) struct RefusalRecord {
     /// The preceding verdict as text, if it is still in the history.
     pub(super) verdict: Option<String>,
     /// The verdict, failover or order that ended it; `null` while it lasts.
-    #[schema(value_type = Option<crate::api::views::responses::EventSchema>)]
+    #[schema(value_type = Option<EventSchema>)]
     pub(super) end: Option<Event>,
 }
 

@@ -1,7 +1,7 @@
 //! The dashboard's rows for nodes, instances and failovers.
 
 use super::{Dashboard, SearchEntry};
-use crate::api::views::progress::is_clean_move;
+use crate::api::views::explain::is_clean_move;
 use policies::query::problems::{Outage, outage};
 use policies::*;
 use serde::{Deserialize, Serialize};

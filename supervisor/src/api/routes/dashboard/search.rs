@@ -2,12 +2,13 @@
 
 use super::rows::{FailoverRow, InstanceRow, NodeRow, RowCondition, failover_row};
 use super::{AGE_FOR_SEARCH_MAX, Dashboard, SearchEntry, natural_sort_key};
+use crate::api::ApiState;
 use crate::api::routes::read::facts;
-use crate::api::{ApiState, Problem};
 use crate::security::auth::Caller;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
+use ha_api::Problem;
 use policies::{LogIndex, NodeId, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

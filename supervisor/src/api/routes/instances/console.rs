@@ -2,13 +2,11 @@
 //!
 //! Output from an earlier instance or owner of the node is never shown.
 
+use crate::api::ApiState;
 use crate::api::http::tenant;
 use crate::api::routes::change;
-use crate::api::routes::nodes::console::{
-    CONSOLE_STATUS, ConsoleInputRequest, LEADER_CHECK_INTERVAL, find, may_read,
-};
+use crate::api::routes::nodes::console::{LEADER_CHECK_INTERVAL, find, may_read, send_input};
 use crate::api::routes::read::parse;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::execute::consoles::occupant;
 use crate::security::auth::Caller;
 use axum::Extension;
@@ -19,6 +17,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use fencing::Console;
 use futures::stream;
+use ha_api::types::{CONSOLE_STATUS, ConsoleInputRequest};
+use ha_api::{ErrorCode, Problem};
 use policies::{InstanceId, NodeId};
 use serde::Deserialize;
 use std::convert::Infallible;
@@ -112,5 +112,5 @@ pub(crate) async fn type_in(
 ) -> Result<StatusCode, Problem> {
     let InstanceConsoleReader { console, node, caller, .. } =
         InstanceConsoleReader::open(state, caller, &name).await?;
-    input.send(&console, &node, &caller)
+    send_input(&input, &console, &node, &caller)
 }

@@ -1,29 +1,15 @@
 //! The planned move of one instance.
 
+use crate::api::ApiState;
 use crate::api::routes::change::{JsonBody, propose, validate_reason};
 use crate::api::routes::inventory::documents::rejection;
 use crate::api::routes::read::parse;
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use ha_api::types::{Committed, MoveRequest};
+use ha_api::{ErrorCode, Problem};
 use policies::{ClusterState, Command, Coverage, InstanceId, NodeId, View};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-/// A request to move an instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Moving)]
-pub struct MoveRequest {
-    /// Reason, recorded in the event log.
-    pub reason: String,
-    /// The spare. Defaults to the one that a failover would take.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub to: Option<NodeId>,
-}
 
 /// Stops an instance cleanly and starts it on a spare. Refused if no spare fits.
 #[utoipa::path(post, path = "/v1/instances/{name}/move", params(("name" = String, Path)), request_body = MoveRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]

@@ -3,22 +3,21 @@
 //! From cluster level 3, a stop or start is one command that the state machine validates. Below that it takes two log entries: a power
 //! command and a maintenance of the node. If only the first is committed, the instance runs in maintenance until a start ends that.
 
+use crate::api::ApiState;
 use crate::api::http::tenant;
-use crate::api::routes::change::{JsonBody, ReasonRequest, commit, validate_reason};
+use crate::api::routes::change::{JsonBody, commit, validate_reason};
 use crate::api::routes::nodes::fence_check::require_own_bmc;
 use crate::api::routes::read::{facts, parse};
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use ha_api::types::{Committed, InstancePower, InstancePowerOrder, ReasonRequest};
+use ha_api::{ErrorCode, Problem};
 use policies::{
-    Action, ClusterState, Command, InstanceId, LogIndex, Millis, NodeId, NodeOperation, Order, Pause,
-    PowerAction, Verdict, Wall,
+    Action, ClusterState, Command, InstanceId, LogIndex, Millis, NodeId, NodeOperation, Pause, PowerAction,
+    Verdict, Wall,
 };
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Maximum number of an owner's orders for one instance within [`ORDERS_WITHIN`], enough for three restarts. Each uses a BMC session,
 /// which a fence needs too.
@@ -204,34 +203,6 @@ pub(crate) async fn interrupt_instance(
     JsonBody(ReasonRequest { reason }): JsonBody<ReasonRequest>,
 ) -> CommitResult {
     execute(state, caller, name, InstanceAction::Interrupt, reason).await
-}
-
-/// The power commands for an instance on its current node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct InstancePower {
-    /// The shutdown or start that suspends its protection; `pause` in it is `shut_down` or `starting`.
-    #[schema(value_type = Option<Object>)]
-    pub paused: Option<Order>,
-    /// True if its console is captured.
-    pub console: bool,
-    /// The most recent commands, newest first. A tenant sees those of its project.
-    pub orders: Vec<InstancePowerOrder>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = PowerOrder)]
-pub struct InstancePowerOrder {
-    /// The `index` in the response to the order.
-    #[schema(value_type = u64)]
-    pub index: LogIndex,
-    /// `shutdown`, `start`, `nmi` or `power-off`.
-    pub what: String,
-    /// Who ordered it, why and when.
-    #[schema(value_type = Object)]
-    pub order: Order,
-    pub done: bool,
-    /// Why it failed. It is in progress while it is not done and has no `trouble`.
-    pub trouble: Option<String>,
 }
 
 fn power_order(NodeOperation { order, intent }: &NodeOperation) -> Option<InstancePowerOrder> {

@@ -1,31 +1,17 @@
 //! Restores an instance from a backup.
 
+use crate::api::ApiState;
 use crate::api::http::tenant;
 use crate::api::routes::change::{JsonBody, propose, validate_reason};
 use crate::api::routes::read::parse;
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use ha_api::types::{Committed, RestoreRequest};
+use ha_api::{ErrorCode, Problem};
 use policies::{BackupId, Command, Volume};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use utoipa::ToSchema;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Restoring)]
-pub struct RestoreRequest {
-    /// The backup, as `b12` or `ha-b12`.
-    pub backup: String,
-    /// Start it on its own node instead of a spare. This overwrites the node's local disk.
-    #[serde(default)]
-    pub in_place: bool,
-    /// Reason, recorded in the event log.
-    pub reason: String,
-}
 
 /// Fences an instance's node, restores its volumes from a backup and starts it on a spare, or in place. Later writes are lost.
 #[utoipa::path(post, path = "/v1/instances/{name}/restore", params(("name" = String, Path)), request_body = RestoreRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]

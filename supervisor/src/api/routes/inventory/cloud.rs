@@ -3,28 +3,24 @@
 //! Operators use it to preview an import and to detect later drift. It changes nothing: the resulting documents go through `apply` like
 //! any others.
 
+use crate::api::ApiState;
 use crate::api::routes::read::parse;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::runtime::RuntimeQuery;
 use crate::security::seal::hide_node;
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use ha_api::types::{DifferenceLine, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
+use ha_api::{ErrorCode, Problem};
 use policies::{
-    ClusterState, Command, Differences, Documents, Drift, FieldDrift, ObjectDrift, Provider, ProviderId,
-    ProviderKind, Remark, first_of,
+    ClusterState, Command, Differences, Documents, Provider, ProviderId, ProviderKind, Remark, first_of,
 };
 use provisioning::inventory::{CloudInventory, SpareRule, survey};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tokio::time::Instant;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 pub(crate) const ROUTE: &str = "/v1/providers/{name}/inventory";
-
-/// Time allowed for the cloud, in addition to the normal request timeout. Its lists are paginated, and a busy Ironic takes seconds per
-/// page.
-pub const INVENTORY_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Options for the comparison.
 #[derive(Clone, Debug, Deserialize, IntoParams)]
@@ -33,83 +29,6 @@ pub const INVENTORY_TIME_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct InventoryQuery {
     /// Which of the cloud's free nodes become spares: `none` (default), `available`, `resource-class=CLASS`, `trait=TRAIT`.
     spares: Option<String>,
-}
-
-/// A comparison of a cloud with the inventory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ProviderInventory {
-    /// The cloud.
-    #[schema(value_type = String)]
-    pub provider: ProviderId,
-    /// How many nodes it has.
-    pub nodes: u64,
-    /// Objects that differ.
-    pub differences: Vec<DifferenceLine>,
-    /// Cloud nodes that are neither in the inventory nor proposed for import, with the reason.
-    pub left_out: Vec<RemarkLine>,
-    /// What was not compared, or not understood.
-    pub notes: Vec<RemarkLine>,
-    /// Documents of the new objects, for `apply`.
-    #[schema(value_type = Object)]
-    pub additions: Documents,
-    /// Documents of existing objects with the cloud's current values. Secrets are hidden, and `apply` keeps them.
-    #[schema(value_type = Object)]
-    pub changes: Documents,
-    /// Why `apply` would refuse the additions as they are.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refused: Option<String>,
-}
-
-impl ProviderInventory {
-    /// Counts the objects in the inventory that have changed or disappeared in the cloud.
-    pub fn drifted(&self) -> usize {
-        self.differences.iter().filter(|line| line.how != DifferenceKind::New).count()
-    }
-}
-
-/// An object that differs between the cloud and the inventory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct DifferenceLine {
-    /// `node/n1`, `instance/web`, ...
-    pub object: String,
-    /// How it differs.
-    pub how: DifferenceKind,
-    /// The keys that differ, for a changed object.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub fields: Vec<FieldLine>,
-}
-
-/// How an object differs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-#[schema(as = How)]
-pub enum DifferenceKind {
-    /// Only in the cloud.
-    New,
-    /// In both, with different values.
-    Changed,
-    /// Only in the inventory.
-    Gone,
-}
-
-/// A key that differs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct FieldLine {
-    /// The key, as in a document.
-    pub key: String,
-    /// The value in the inventory; empty if unset.
-    pub ours: String,
-    /// The value in the cloud; empty if unset.
-    pub theirs: String,
-}
-
-/// A note about one or more objects.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RemarkLine {
-    /// The objects.
-    pub about: String,
-    /// The note.
-    pub text: String,
 }
 
 /// Compares a cloud with the inventory.
@@ -196,17 +115,4 @@ fn group_remarks(remarks: Vec<Remark>) -> Vec<RemarkLine> {
         text,
     };
     about.into_iter().map(line).collect()
-}
-
-impl From<ObjectDrift> for DifferenceLine {
-    fn from(ObjectDrift { object, drift }: ObjectDrift) -> DifferenceLine {
-        let (how, fields) = match drift {
-            Drift::New => (DifferenceKind::New, vec![]),
-            Drift::Changed(fields) => (DifferenceKind::Changed, fields),
-            Drift::Gone => (DifferenceKind::Gone, vec![]),
-        };
-        let line =
-            |FieldDrift { key, ours, theirs }: FieldDrift| FieldLine { key: key.to_owned(), ours, theirs };
-        DifferenceLine { object, how, fields: fields.into_iter().map(line).collect() }
-    }
 }

@@ -3,25 +3,27 @@
 //! Dry runs and conditional changes have their own routes, because an older leader would ignore an unknown query parameter of
 //! `/v1/apply` and make the change.
 
+use crate::api::ApiState;
 use crate::api::http::force::{ForceQuery, gated};
-use crate::api::routes::change::{ApplyRequest, JsonBody, propose};
+use crate::api::routes::change::{JsonBody, propose};
 use crate::api::views::compare::{compare, duplicate};
 use crate::api::views::diff;
-use crate::api::views::responses::{ApplyResponse, ChangeKind, ObjectChange};
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::base::clock;
 use crate::execute::agents::Agents;
 use crate::security::auth::{Caller, Role};
 use crate::security::seal::{Seal, SealError, hide_node, hide_provider};
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
+use ha_api::security::secrets::UNCHANGED;
+use ha_api::types::{AmendRequest, ApplyRequest, ApplyResponse, ChangeKind, DryRunResponse, ObjectChange};
+use ha_api::{ErrorCode, Problem};
 use policies::{
     ClusterState, Command, Documents, Instance, LogIndex, PolicyDocument, Proposal, Rejected, first_of,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 const KINDS: [&str; 4] = ["provider", "node", "instance", "policy"];
 /// Target size of one chunk of documents in the log. Lower: more commits. Higher: storing an entry takes longer than a Raft heartbeat
@@ -50,30 +52,6 @@ pub(crate) struct DryRunQuery {
     /// If true, previews `/v1/amend`, which removes an `agent_key` that the documents leave out.
     #[serde(default)]
     amend: bool,
-}
-
-/// Documents to apply unless somebody else has changed their objects.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Amending)]
-pub struct AmendRequest {
-    /// The same objects as returned by `/v1/export?sealed=true`. An omitted object must not exist yet.
-    #[schema(value_type = Object)]
-    pub before: Documents,
-    /// As for `/v1/apply`.
-    #[schema(value_type = Object)]
-    pub documents: Documents,
-}
-
-/// What `apply` would do.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = DryRun)]
-pub struct DryRunResponse {
-    /// One entry per object, in document order.
-    pub objects: Vec<ObjectChange>,
-    /// Why the cluster would refuse them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refused: Option<Problem>,
 }
 
 /// Exports the inventory in the format of `apply`. Requires the role operator, because it includes provider settings.
@@ -193,7 +171,7 @@ async fn keep_agent_keys(state: &ApiState, documents: &mut Documents) -> Result<
     state.store.read(|committed| {
         for node in documents.nodes.iter_mut().filter(|node| node.agent_key.is_none()) {
             let has_key = committed.nodes.get(&node.name).is_some_and(|it| it.node.agent_key.is_some());
-            node.agent_key = has_key.then(|| policies::Sealed(crate::security::seal::UNCHANGED.to_owned()));
+            node.agent_key = has_key.then(|| policies::Sealed(UNCHANGED.to_owned()));
         }
     });
     Ok(())
@@ -339,7 +317,7 @@ fn prepare(
         ));
     }
     for node in &mut documents.nodes {
-        node.identity.guid = node.identity.guid.as_deref().map(crate::base::guid::normalize);
+        node.identity.guid = node.identity.guid.as_deref().map(ha_api::base::guid::normalize);
         let old = state.nodes.get(&node.name).map(|record| &*record.node);
         seal.seal_node(node, old, role).map_err(|error| not_sealed(&error))?;
         crate::api::routes::nodes::fence_check::validate_ipmi_credentials(seal, node, old).map_err(bad)?;

@@ -8,26 +8,9 @@ use crate::api::views::facts::Facts;
 use crate::security::auth::Caller;
 use axum::extract::State;
 use axum::{Extension, Json};
-use policies::{FenceDevice, Provider, ProviderId, ProviderKind};
-use serde::{Deserialize, Serialize};
+use ha_api::types::ProviderLine;
+use policies::{FenceDevice, Provider, ProviderKind};
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::ToSchema;
-
-/// A provider in a list.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ProviderLine {
-    /// Its name.
-    #[schema(value_type = String)]
-    pub name: ProviderId,
-    /// Its kind, as in its document.
-    pub kind: String,
-    /// Its address.
-    pub address: String,
-    /// Nodes with a port on this provider.
-    pub nodes: u64,
-    /// Instances with a volume or a boot source on this provider.
-    pub instances: u64,
-}
 
 /// Lists providers.
 #[utoipa::path(get, path = "/v1/providers", responses((status = 200, body = Vec<ProviderLine>)))]

@@ -3,72 +3,16 @@
 //! Operators manage spares as a pool and need more detail than `node list` shows. This module neither selects nor changes spares; they
 //! are added and removed like any other node.
 
+use crate::api::ApiState;
 use crate::api::routes::read::facts;
 use crate::api::views::facts::Facts;
-use crate::api::{ApiState, Problem};
 use crate::security::auth::Caller;
 use axum::extract::State;
 use axum::{Extension, Json};
-use policies::{Bytes, InstanceId, LastTakeover, NodeId, NodeRecord, NodeState, NodeView, SpareUse, Wall};
-use serde::{Deserialize, Serialize};
+use ha_api::Problem;
+use ha_api::types::{HolderState, SpareLine};
+use policies::{NodeId, NodeRecord, NodeState, NodeView, SpareUse};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
-
-/// How a spare with a holder would take over a service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum HolderState {
-    /// It is running, and needs no boot.
-    Warm,
-    /// It sends no heartbeats, and is powered on first.
-    Cold,
-    /// Its holder has stopped reporting, so it cannot take over a service.
-    Silent,
-}
-
-/// A spare in a list.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct SpareLine {
-    /// Its name.
-    #[schema(value_type = String)]
-    pub name: NodeId,
-    /// The last BMC reading: `on`, `off`, `no answer`; `null` if this member has not queried it.
-    pub power: Option<String>,
-    /// True for a hot spare: powered on, with its agent waiting for an instance.
-    pub waits_hot: bool,
-    /// Its last takeover: the start method, and the time from the completed fence until the instance was running; `null` if there
-    /// was none.
-    #[schema(value_type = Option<Object>)]
-    pub takeover: Option<LastTakeover>,
-    /// True if it is excluded as a failover target.
-    pub cordoned: bool,
-    /// True if automatic fencing is suspended for it.
-    pub maintenance: bool,
-    /// Chassis serial number.
-    pub serial: Option<String>,
-    /// Number of logical CPUs, if known.
-    pub cpus: Option<u32>,
-    /// Its memory, if known.
-    #[schema(value_type = Option<String>)]
-    pub memory: Option<Bytes>,
-    /// Its declared and detected hardware, one kind per line.
-    pub hardware: Vec<String>,
-    /// The recorded times at which it was fenced after a failure or a failed start.
-    #[schema(value_type = Vec<u64>)]
-    pub strikes: Vec<Wall>,
-    /// Its failure domains.
-    pub domains: BTreeMap<String, String>,
-    /// Instances that would move to it if their node were lost now.
-    #[schema(value_type = Vec<String>)]
-    pub covers: Vec<InstanceId>,
-    /// Number of instances whose requirements it meets.
-    pub fits: u64,
-    /// Why it does not fit the other instances.
-    pub misses: Vec<String>,
-    /// Absent if no holder has reported from it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub holder: Option<HolderState>,
-}
 
 /// Lists spares.
 #[utoipa::path(get, path = "/v1/spares", responses((status = 200, body = Vec<SpareLine>)))]

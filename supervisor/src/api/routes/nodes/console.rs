@@ -3,29 +3,29 @@
 //! Operators use it to see a kernel panic, or to watch a machine boot and log in. The role reader has no access, because console output
 //! may contain secrets. Input is never logged.
 
+use crate::api::ApiState;
 use crate::api::routes::change;
 use crate::api::routes::read::parse;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
-use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use fencing::{Console, ConsoleInputError};
 use futures::stream;
+use ha_api::types::{CONSOLE_STATUS, ConsoleInputRequest};
+use ha_api::{ErrorCode, Problem};
 use policies::NodeId;
 use raft_store::Store;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
-/// Response header that states since when this member has captured the console, or why it is not capturing now.
-pub const CONSOLE_STATUS: HeaderName = HeaderName::from_static("x-console");
 /// How often an idle console stream checks that this member is still the leader. Only the leader captures consoles.
 pub(crate) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -72,29 +72,18 @@ pub(crate) fn may_read(caller: &Caller) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Console input.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Typing)]
-pub struct ConsoleInputRequest {
-    /// Characters as a terminal sends them: a return is `\r`.
-    pub text: String,
-}
-
-impl ConsoleInputRequest {
-    pub(crate) fn send(
-        &self,
-        console: &Console,
-        node: &NodeId,
-        caller: &Caller,
-    ) -> Result<StatusCode, Problem> {
-        let later = |error: ConsoleInputError| {
-            Problem::new(ErrorCode::NotYet, error.to_string(), "try again in a moment")
-        };
-        console.type_in(self.text.as_bytes()).map_err(later)?;
-        tracing::info!(%node, by = caller.name, bytes = self.text.len(), "console input sent");
-        Ok(StatusCode::NO_CONTENT)
-    }
+pub(crate) fn send_input(
+    input: &ConsoleInputRequest,
+    console: &Console,
+    node: &NodeId,
+    caller: &Caller,
+) -> Result<StatusCode, Problem> {
+    let later = |error: ConsoleInputError| {
+        Problem::new(ErrorCode::NotYet, error.to_string(), "try again in a moment")
+    };
+    console.type_in(input.text.as_bytes()).map_err(later)?;
+    tracing::info!(%node, by = caller.name, bytes = input.text.len(), "console input sent");
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Sends input to a node's console. Delivery is not confirmed; read the console to see the result.
@@ -106,7 +95,7 @@ pub(crate) async fn type_in(
     change::JsonBody(input): change::JsonBody<ConsoleInputRequest>,
 ) -> Result<StatusCode, Problem> {
     let name = parse(&name)?;
-    input.send(&*find(&state, &name).await?, &name, &caller)
+    send_input(&input, &*find(&state, &name).await?, &name, &caller)
 }
 
 /// Returns a node's console, if this member is capturing it.

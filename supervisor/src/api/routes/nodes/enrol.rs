@@ -1,59 +1,21 @@
 //! Routes for `hactl node add` and `node join-code`: testing a new BMC, the members' heartbeat addresses, and join codes.
 
+use crate::api::ApiState;
 use crate::api::routes::change::{JsonBody, propose};
 use crate::api::routes::read::parse;
-use crate::api::{ApiState, Problem};
-use crate::base::{clock, time};
+use crate::base::clock;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use fencing::{Bmc, check, ipmi};
 use ha_agent::join::{Code, Ticket};
+use ha_api::Problem;
+use ha_api::base::time;
+use ha_api::types::{BmcCheckRequest, HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
 use policies::model::access::{AccessChange, JOIN_CODE_TTL_MAX};
-use policies::{Command, DeviceCheck, FenceDevice, Identity, Level, Millis, NodeId, Wall};
-use serde::{Deserialize, Serialize};
+use policies::{Command, DeviceCheck, Identity, Level, NodeId, Wall};
 use std::time::Duration;
 use tokio::time::Instant;
-use utoipa::ToSchema;
-
-/// A BMC that is not in the inventory yet.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = NewBmc)]
-pub struct BmcCheckRequest {
-    /// An `ipmi` or `redfish` fencing level, with its password in plain text.
-    #[schema(value_type = Object)]
-    pub device: FenceDevice,
-    /// The GUID that it must report.
-    pub guid: Option<String>,
-}
-
-/// The address at which the responding member receives heartbeats.
-#[derive(Serialize, Deserialize, ToSchema)]
-pub struct HeartbeatAddress {
-    /// `host:port`, as configured.
-    pub address: String,
-}
-
-/// A request for a join code.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = NewJoinCode)]
-pub struct JoinCodeRequest {
-    /// How long it is valid, e.g. `1h`; at most 24 hours.
-    #[schema(value_type = String)]
-    pub ttl: Millis,
-}
-
-/// A secret with which one agent can get the node's key.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[schema(as = JoinCode)]
-pub struct JoinCodeResponse {
-    pub code: String,
-    /// Milliseconds since 1970.
-    #[schema(value_type = u64)]
-    pub expires: Wall,
-}
 
 /// Logs in to a BMC and reads its power state and GUID. Does not change power or store anything.
 #[utoipa::path(post, path = "/v1/bmc-check", request_body = BmcCheckRequest, responses((status = 200, body = Object)))]
@@ -63,7 +25,7 @@ pub(crate) async fn check_bmc(
 ) -> Json<DeviceCheck> {
     // A BMC that hangs is reported before the request itself times out.
     let deadline = Instant::now() + Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
-    let expected = Identity { guid: guid.as_deref().map(crate::base::guid::normalize), serial: None };
+    let expected = Identity { guid: guid.as_deref().map(ha_api::base::guid::normalize), serial: None };
     let (password, port) = (device.password().map_or("", |it| &it.0), ipmi::Port::new());
     Json(match Bmc::from(&device, password.as_bytes(), &port) {
         Ok(bmc) => check::check(&bmc, device.place(), &expected, deadline).await,

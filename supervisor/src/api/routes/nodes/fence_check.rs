@@ -2,35 +2,18 @@
 //!
 //! A slow BMC can exceed the request timeout, so POST starts a check and GET reads its result.
 
+use crate::api::ApiState;
 use crate::api::routes::read::parse;
-use crate::api::{ApiState, ErrorCode, Problem};
 use crate::runtime::RuntimeQuery;
 use crate::security::seal::{Seal, Secret};
 use axum::Json;
 use axum::extract::{Path, State};
-use policies::{DeviceCheck, FenceDevice, FenceFault, FenceReadiness, Node, NodeId};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use ha_api::types::NodeCheck;
+use ha_api::{ErrorCode, Problem};
+use policies::{FenceDevice, FenceFault, FenceReadiness, Node, NodeId};
 
 /// The body is read and dropped, because an unread body can close the connection before the response is delivered.
 type IgnoredBody = axum::body::Bytes;
-
-/// The newest check of a node's fence devices.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NodeCheck {
-    #[schema(value_type = String)]
-    pub name: NodeId,
-    /// True while a newer check is running; poll again.
-    pub pending: bool,
-    /// At least one level would work.
-    pub fenceable: bool,
-    /// The GUID in the node's document.
-    pub guid: Option<String>,
-    /// For each fencing level: `device`, `power`, `guid`, `peer`, `permission`, `fence_needs`, `start_needs`, `boot_device`, and
-    /// `findings` (`fault`, `detail`, `blocks`).
-    #[schema(value_type = Vec<Object>)]
-    pub levels: Vec<DeviceCheck>,
-}
 
 /// Returns the latest check of a node's fence devices.
 #[utoipa::path(get, path = "/v1/nodes/{name}/check", params(("name" = String, Path)), responses((status = 200, body = NodeCheck), (status = 404, body = Problem)))]

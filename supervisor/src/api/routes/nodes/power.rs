@@ -4,32 +4,19 @@
 //! change power themselves: each change is one proposal, which the leader executes if the state machine accepts it.
 
 use super::fence_check::require_own_bmc;
-use crate::api::routes::change::{JsonBody, OrderContext, ReasonRequest, propose, validate_reason};
+use crate::api::ApiState;
+use crate::api::routes::change::{JsonBody, OrderContext, propose, validate_reason};
 use crate::api::routes::read::parse;
-use crate::api::views::responses::{Committed, LevelPower, NodePower};
-use crate::api::{ApiState, Problem};
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use fencing::{Confidence, PowerStatus};
+use ha_api::Problem;
+use ha_api::types::{Committed, LevelPower, NodePower, OfferDiskRequest, PowerRequest, ReasonRequest};
 use policies::{Command, Identity, NodeId, Power, PowerAction, Refusal};
-use serde::{Deserialize, Serialize};
-use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
-use utoipa::ToSchema;
-
-/// A request to power a node on or off.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Powering)]
-pub struct PowerRequest {
-    /// True to power on, false to power off.
-    pub on: bool,
-    /// Reason, recorded in the event log.
-    pub reason: String,
-}
 
 /// Reads a node's power state from each fence device.
 #[utoipa::path(get, path = "/v1/nodes/{name}/power", params(("name" = String, Path)), responses((status = 200, body = NodePower), (status = 404, body = Problem)))]
@@ -106,17 +93,6 @@ pub(crate) async fn interrupt(
     let node = parse(&name)?;
     require_own_bmc(&state, &node)?;
     order.propose(|reason| Command::ManualPower { node, action: PowerAction::Interrupt, reason }).await
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Offering)]
-pub struct OfferDiskRequest {
-    /// IP address of the one host that may read the disk.
-    #[schema(value_type = String)]
-    pub to: IpAddr,
-    /// Reason, recorded in the event log.
-    pub reason: String,
 }
 
 /// Powers a quarantined node on to serve its old disk read-only over NBD, until it is powered off or released.

@@ -1,28 +1,15 @@
 //! Renames a node. Its sealed secrets are bound to its name, so they are sealed again here; the state machine has no key.
 
+use crate::api::ApiState;
 use crate::api::routes::change::{JsonBody, propose, validate_reason};
 use crate::api::routes::inventory::documents::WriteLock;
 use crate::api::routes::read::parse;
-use crate::api::views::responses::Committed;
-use crate::api::{ApiState, Problem};
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use ha_api::Problem;
+use ha_api::types::{Committed, RenameRequest};
 use policies::{Command, NodeId};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-/// A request to rename a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Renaming)]
-pub struct RenameRequest {
-    /// The new name.
-    #[schema(value_type = String)]
-    pub to: NodeId,
-    /// Reason, recorded in the event log.
-    pub reason: String,
-}
 
 /// Renames a node. Its instance keeps running, and its agent needs no change.
 #[utoipa::path(post, path = "/v1/nodes/{name}/rename", params(("name" = String, Path)), request_body = RenameRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]

@@ -1,6 +1,6 @@
 use super::*;
-use crate::api::views::progress::{OrderProgress, evacuation};
 use crate::fixture::{ClusterFixture, NOW, healthy, held, mid_failover, moved, name};
+use ha_api::progress::{OrderProgress, evacuation};
 use policies::query::problems::Severity;
 use policies::{Cause, Command, Documents, Evidence, Level, MemberId, ServiceState, Step, Waiting};
 use std::sync::Arc;

@@ -27,11 +27,11 @@ use crate::render::{self, Screen};
 use crate::session::confirm::prompt_line;
 use crate::session::{CliError, CliResult, Session};
 use columns::{ColumnMapping, ColumnOverrides};
+use ha_api::client::ClientError;
 use policies::{Documents, first_of};
 use servers::ImportedServer;
 use std::io::IsTerminal;
 use std::path::Path;
-use supervisor::client::ClientError;
 use table::{ImportRow, ImportTable};
 
 /// Five times a cluster's node limit, because `--limit` and `--where` may select a subset.

@@ -6,11 +6,11 @@ use super::warnings::ImportWarnings;
 use super::{ImportRow, ImportTable};
 use crate::session::inventory::edit::{self, KeyEdit};
 use crate::session::inventory::listed;
+use ha_api::types::AmendRequest;
 use policies::{Documents, Instance, Node};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeMap;
-use supervisor::api::AmendRequest;
 
 /// The keys that a BMC requires, and whether one prompted value may apply to several nodes.
 pub(super) const REQUIRED: [(&str, bool); 4] =

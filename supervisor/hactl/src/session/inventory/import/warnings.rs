@@ -3,9 +3,9 @@
 use super::columns::names_bmc;
 use crate::session::inventory::listed;
 use crate::session::inventory::probe::{self, BmcHosts};
+use ha_api::types::AmendRequest;
 use policies::{Documents, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
-use supervisor::api::AmendRequest;
 
 #[derive(Default)]
 pub(super) struct ImportWarnings(BTreeMap<String, BTreeSet<NodeId>>);

@@ -1,8 +1,9 @@
-//! Formats timestamps and durations for people.
+//! Reads this machine's wall clock, and formats timestamps and durations for people.
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Unit};
 use policies::{Millis, Wall};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// `2026-11-23T05:20:07Z`; for files.
 pub fn utc(at: Wall) -> String {
@@ -61,8 +62,14 @@ pub fn length(length: Millis) -> String {
     }
 }
 
-pub(crate) fn timestamp(at: Wall) -> Option<Timestamp> {
+pub fn timestamp(at: Wall) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(at.0).ok()?).ok()
+}
+
+/// This machine's wall clock, which TLS uses to validate certificates; 0 if it is set to a time before 1970.
+pub fn system_now() -> Wall {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Wall(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

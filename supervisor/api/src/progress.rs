@@ -3,13 +3,12 @@
 //! `--wait` and `/v1/orders/INDEX` use it to decide whether an order has really finished. These are pure functions of API responses:
 //! they make no requests, never wait and read no clock.
 
-use super::explain::outcome_text;
-use super::responses::{FailoverDetail, InstanceDetail, NodeDetail};
 use crate::base::time;
+use crate::types::{FailoverDetail, InstanceDetail, NodeDetail, OrderStage, OrderState};
 use OrderProgress::{Done, Ended, UnderWay};
 use policies::{
-    Cause, DrillResult, LogIndex, Milestone, NodeState, OrderStatus, Phase, Plan, ServiceCondition, Waiting,
-    Wall,
+    Cause, Confirmation, DrillResult, LogIndex, Milestone, NodeState, OrderStatus, Outcome, Phase, Plan,
+    ServiceCondition, Waiting, Wall,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +62,7 @@ pub fn approval(
 }
 
 /// Progress of `instance shutdown` or `start`. `plans` are the failovers that a start has caused.
-pub(crate) fn stop_or_start(
+pub fn stop_or_start(
     verb: &str,
     status: &OrderStatus,
     detail: &InstanceDetail,
@@ -323,8 +322,33 @@ fn with(mut lines: Vec<String>, more: impl IntoIterator<Item = String>) -> Vec<S
     lines
 }
 
-/// Whether the old node's holder stops the service, and no power-off has become necessary so far.
-pub(crate) fn is_clean_move(state: &policies::ClusterState, plan: &policies::Plan) -> bool {
-    let has_failed = plan.service_stop().is_some_and(|stop| stop.end.is_some()) && !plan.is_released();
-    state.is_stopped_by_holder(plan) && !has_failed
+/// Formats the outcome of an effect.
+pub fn outcome_text(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Done(Confirmation::OffTwice { already: true, .. }) => {
+            "done: already off, confirmed twice".to_owned()
+        }
+        Outcome::Done(Confirmation::OffTwice { already: false, took }) => {
+            format!("done: confirmed off twice within {took}")
+        }
+        Outcome::Done(Confirmation::On) => "done: confirmed on".to_owned(),
+        Outcome::Done(Confirmation::Accepted) => "done: accepted by the BMC".to_owned(),
+        Outcome::Done(Confirmation::Diagnosed(lines)) => format!("done: {} lines", lines.len()),
+        Outcome::Done(Confirmation::ReadBack(read)) => format!("done: read back {read}"),
+        Outcome::Done(Confirmation::Asked(message)) => {
+            format!("requested, but cannot be verified: {message}")
+        }
+        Outcome::Refused(refusal) => format!("refused: {refusal}"),
+        Outcome::Unknown(abstention) => format!("outcome unknown: {abstention}"),
+    }
+}
+
+impl From<OrderState> for OrderProgress {
+    fn from(OrderState { stage, steps, trouble, .. }: OrderState) -> OrderProgress {
+        match stage {
+            OrderStage::UnderWay => OrderProgress::UnderWay(steps),
+            OrderStage::Done => OrderProgress::Done(steps),
+            OrderStage::NotDone => OrderProgress::Ended(steps, trouble.unwrap_or_default()),
+        }
+    }
 }

@@ -1,10 +1,9 @@
 //! Queries each member for its own status, to distinguish a lost quorum from an election that will soon be over.
 
-use super::{Client, ClientError};
-use crate::api::views::responses::ClusterStatus;
-use crate::api::{ErrorCode, Problem};
+use crate::client::{Client, ClientError};
+use crate::types::ClusterStatus;
+use crate::{ErrorCode, Problem};
 use futures::future::join_all;
-use policies::REPORT_AGE_MAX;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -12,13 +11,6 @@ use std::time::Duration;
 pub const QUORUM_CHECK_AFTER: Duration = Duration::from_millis(1500);
 /// How long a dead member can delay the check.
 const QUORUM_CHECK_TIME_MAX: Duration = Duration::from_secs(2);
-
-impl ClusterStatus {
-    /// True if the responding member has no recent reports from a majority.
-    pub fn is_cut_off(&self) -> bool {
-        self.majority_age().is_none_or(|age| age > REPORT_AGE_MAX)
-    }
-}
 
 impl Client {
     /// With `true`, requests fail before the timeout once every reachable member is cut off from the majority.

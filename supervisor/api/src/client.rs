@@ -3,15 +3,17 @@
 //! It never resends a change that may have arrived, follows a redirect away from TLS, trusts a certificate from another CA,
 //! or sends two kinds of token at once.
 
+pub mod context;
 mod quorum_check;
+pub mod resolver;
 
 pub use quorum_check::QUORUM_CHECK_AFTER;
 
-use crate::api::{ErrorCode, Problem, TENANT_PROVIDER, TENANT_TOKEN};
 use crate::base::document::{self, DocumentError};
 use crate::base::files::{self, FileError};
-use crate::security::tls::{self, Credentials, TlsError};
-use crate::setup::init::Context;
+use crate::client::context::Context;
+use crate::security::client_tls::{self, TlsError};
+use crate::{ErrorCode, Problem};
 use openstack::{CallError, Cloud, Settings};
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, Url};
@@ -22,6 +24,12 @@ use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use zeroize::Zeroizing;
+
+/// Header in which a cloud user sends a Keystone token, as for any OpenStack service.
+pub const TENANT_TOKEN: &str = "x-auth-token";
+
+/// Header that names the cloud that issued the token, if there are several.
+pub const TENANT_PROVIDER: &str = "x-ha-provider";
 
 /// Timeout of one connection attempt. A member in the same site responds within milliseconds, and a dead one must not delay trying the
 /// next.
@@ -181,10 +189,8 @@ impl Client {
         let dir = dir_of(file);
         let ca = dir.join(&context.ca);
         let tls = match (&context.cert, &context.key) {
-            (Some(cert), Some(key)) => {
-                Credentials::load(&ca, &dir.join(cert), &dir.join(key)).and_then(|c| c.client())
-            }
-            (None, None) => tls::token_client(&ca),
+            (Some(cert), Some(key)) => client_tls::certificate_client(&ca, &dir.join(cert), &dir.join(key)),
+            (None, None) => client_tls::token_client(&ca),
             (Some(_), None) | (None, Some(_)) => {
                 let reason = format!("{}: set both `cert` and `key`, or neither", file.display());
                 return Err(ClientError::Context(reason));
@@ -209,7 +215,7 @@ impl Client {
         provider: Option<String>,
         timeout: Duration,
     ) -> Result<Client, ClientError> {
-        let tls = tls::token_client(&dir_of(file).join(&context.ca)).map_err(ClientError::Tls)?;
+        let tls = client_tls::token_client(&dir_of(file).join(&context.ca)).map_err(ClientError::Tls)?;
         let by = match login {
             TenantLogin::Token(token) => TokenSource::Given(token),
             TenantLogin::Keystone(settings) => {
@@ -235,7 +241,7 @@ impl Client {
             .tls_backend_preconfigured(tls)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
-            .dns_resolver(crate::base::resolver::Resolver)
+            .dns_resolver(resolver::Resolver)
             .connect_timeout(CONNECT_TIME_MAX.min(timeout))
             .build()
             .map_err(|error| {

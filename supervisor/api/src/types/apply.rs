@@ -1,0 +1,89 @@
+//! Documents, and what applying them does.
+
+use crate::Problem;
+use policies::{Documents, LogIndex};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Documents to apply. The same form as in TOML: `provider`, `node`, `instance`, `policy`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(transparent)]
+#[schema(as = Applying)]
+pub struct ApplyRequest {
+    /// The documents, with secrets in plain text.
+    #[schema(value_type = Object)]
+    pub documents: Documents,
+}
+
+/// Documents to apply unless somebody else has changed their objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Amending)]
+pub struct AmendRequest {
+    /// The same objects as returned by `/v1/export?sealed=true`. An omitted object must not exist yet.
+    #[schema(value_type = Object)]
+    pub before: Documents,
+    /// As for `/v1/apply`.
+    #[schema(value_type = Object)]
+    pub documents: Documents,
+}
+
+/// What `apply` would do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = DryRun)]
+pub struct DryRunResponse {
+    /// One entry per object, in document order.
+    pub objects: Vec<ObjectChange>,
+    /// Why the cluster would refuse them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<Problem>,
+}
+
+/// Response to `apply`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Described)]
+pub struct ApplyResponse {
+    /// One entry per object, in document order.
+    pub objects: Vec<ObjectChange>,
+    /// The log index; absent if nothing changed.
+    #[schema(value_type = Option<u64>)]
+    pub index: Option<LogIndex>,
+}
+
+/// What `apply` did with one object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ObjectChange {
+    /// `node/n1`, `instance/web`, ...
+    pub object: String,
+    /// What was done.
+    pub change: ChangeKind,
+    /// The keys that differ. Those of a new object are listed only in a dry run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<KeyChange>,
+}
+
+/// What `apply` did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = Change)]
+pub enum ChangeKind {
+    /// The object was created.
+    Created,
+    /// The object was updated.
+    Configured,
+    /// The object already matched.
+    Unchanged,
+}
+
+/// A key that is added, changed or removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KeyChange {
+    /// Its dotted path. Lists count from 1: `fencing.1.address`.
+    pub key: String,
+    /// The old value as JSON text, or `(secret)`. Absent if the key is added.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old: Option<String>,
+    /// The new value. Absent if the key is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new: Option<String>,
+}

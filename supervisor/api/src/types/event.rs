@@ -1,0 +1,32 @@
+//! The event history.
+
+use policies::Event;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Response to `events`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Events)]
+pub struct EventList {
+    /// Oldest first.
+    #[schema(value_type = Vec<EventSchema>)]
+    pub events: Vec<Event>,
+}
+
+/// An event in the history.
+#[derive(ToSchema)]
+#[schema(as = Event)]
+pub struct EventSchema {
+    /// The log entry that caused it.
+    pub index: u64,
+    /// Milliseconds since 1970.
+    pub at: u64,
+    /// The objects that it concerns, such as `node/n1`, `instance/web`, `failover/f12`.
+    pub about: Vec<String>,
+    pub text: String,
+    /// Such as `node_judged`; docs/events.md lists them. Absent in events recorded by release f055d52.
+    pub code: Option<String>,
+    /// Structured details, which depend on `code`.
+    #[schema(value_type = Option<Object>)]
+    pub values: serde_json::Value,
+}

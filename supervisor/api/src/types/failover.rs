@@ -1,0 +1,84 @@
+//! Failovers and their steps.
+
+use policies::{Cause, InstanceId, LogIndex, NodeId, Phase, Plan, PlanId, Wall};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A failover in a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailoverLine {
+    /// Failover id.
+    #[schema(value_type = u64)]
+    pub id: PlanId,
+    /// When it began.
+    #[schema(value_type = u64)]
+    pub at: Wall,
+    /// The instance to move; absent if the node is only fenced.
+    #[schema(value_type = Option<String>)]
+    pub instance: Option<InstanceId>,
+    /// The source node.
+    #[schema(value_type = String)]
+    pub from: NodeId,
+    /// The target node.
+    #[schema(value_type = Option<String>)]
+    pub spare: Option<NodeId>,
+    /// What triggered it.
+    #[schema(value_type = String)]
+    pub cause: Cause,
+    /// True if the instance's owner requested it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_owner: bool,
+    /// The current phase.
+    #[schema(value_type = String)]
+    pub phase: Phase,
+    /// When it entered that phase.
+    #[schema(value_type = u64)]
+    pub entered: Wall,
+    /// Why it needs an operator, if it is stuck.
+    pub stuck: Option<String>,
+    /// What it waits for.
+    pub waiting: Vec<String>,
+}
+
+/// Response to `failover show`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailoverDetail {
+    /// The plan.
+    #[schema(value_type = Object)]
+    pub plan: Plan,
+    /// What it waits for.
+    pub waiting: Vec<String>,
+    /// Failing steps that an operator can perform manually and then confirm.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub confirmable: Vec<FailingStep>,
+    /// True if an operator can abort it, and can edit its nodes and instance while it runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_abort: bool,
+    /// The responding member's time, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub now: Wall,
+}
+
+/// A failing step that blocks a failover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailingStep {
+    /// The token of its first attempt.
+    #[schema(value_type = u64)]
+    pub step: LogIndex,
+    /// The action that it performs.
+    pub action: String,
+    /// The consequence of confirming the step without having performed it.
+    pub risk: String,
+}
+
+/// Confirmation that an operator has performed a failover step manually.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Confirming)]
+pub struct ConfirmStepRequest {
+    /// One of the failover's `confirmable` steps.
+    #[schema(value_type = u64)]
+    pub step: LogIndex,
+    /// How you verified it; recorded in the event log.
+    pub reason: String,
+}

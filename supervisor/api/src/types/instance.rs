@@ -1,0 +1,165 @@
+//! Instances, and orders for them.
+
+use crate::types::FailoverLine;
+use policies::{
+    CheckResult, InstanceId, InstanceRecord, LogIndex, NodeId, Order, PlanId, PolicyId, SelectionReason,
+    ServiceHealth, TenantId, Verdict, Wall,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// An instance in a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct InstanceLine {
+    /// Its name.
+    #[schema(value_type = String)]
+    pub name: InstanceId,
+    /// The node that it is assigned to.
+    #[schema(value_type = String)]
+    pub node: NodeId,
+    /// The health of that node.
+    #[schema(value_type = Object)]
+    pub verdict: Verdict,
+    /// Increases each time it is placed on a node.
+    #[schema(value_type = u64)]
+    pub epoch: policies::Epoch,
+    /// The policy that protects it.
+    #[schema(value_type = String)]
+    pub policy: PolicyId,
+    /// The failover that moves it.
+    #[schema(value_type = Option<u64>)]
+    pub failover: Option<PlanId>,
+    /// What blocks its failover.
+    pub waiting: Vec<String>,
+    /// Its networks.
+    #[serde(default)]
+    pub vlans: Vec<u16>,
+    /// Its volumes, as `PROVIDER/VOLUME`.
+    #[serde(default)]
+    pub volumes: Vec<String>,
+    /// What it boots.
+    #[serde(default)]
+    pub boot: Option<String>,
+    /// Labels that a spare must carry.
+    #[serde(default)]
+    pub needs: BTreeMap<String, String>,
+    /// Who owns it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub tenant: Option<TenantId>,
+    /// Its labels.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Its service: `condition` (`starting`, `running`, `restarting`, `failed`, `stopping`, `stopped` or `unknown`), `since`, `trouble`
+    /// and `warnings`. Absent without addresses, mounts or units, unless it is stopped or its node's `probe.http` fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub service: Option<ServiceHealth>,
+    /// `shut_down` while it is stopped on purpose, and `starting` until it is up again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub pause: Option<policies::Pause>,
+}
+
+/// Response to `instance show`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct InstanceDetail {
+    /// The record.
+    #[schema(value_type = Object)]
+    pub record: InstanceRecord,
+    /// Its entry in `instance list`.
+    pub line: InstanceLine,
+    /// Why its policy was selected; absent if the member does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub because: Option<SelectionReason>,
+    /// True if a move or a drain has its holder stop it, so that its node stays on.
+    #[serde(default)]
+    pub can_release: bool,
+    /// Its failovers, newest first.
+    pub failovers: Vec<FailoverLine>,
+    /// Provider checks of its volumes and boot source; reported only by the leader.
+    #[serde(default)]
+    #[schema(value_type = Vec<Object>)]
+    pub checks: Vec<CheckResult>,
+    /// The responding member's time, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub now: Wall,
+}
+
+/// The power commands for an instance on its current node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct InstancePower {
+    /// The shutdown or start that suspends its protection; `pause` in it is `shut_down` or `starting`.
+    #[schema(value_type = Option<Object>)]
+    pub paused: Option<Order>,
+    /// True if its console is captured.
+    pub console: bool,
+    /// The most recent commands, newest first. A tenant sees those of its project.
+    pub orders: Vec<InstancePowerOrder>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = PowerOrder)]
+pub struct InstancePowerOrder {
+    /// The `index` in the response to the order.
+    #[schema(value_type = u64)]
+    pub index: LogIndex,
+    /// `shutdown`, `start`, `nmi` or `power-off`.
+    pub what: String,
+    /// Who ordered it, why and when.
+    #[schema(value_type = Object)]
+    pub order: Order,
+    pub done: bool,
+    /// Why it failed. It is in progress while it is not done and has no `trouble`.
+    pub trouble: Option<String>,
+}
+
+/// A request to move an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Moving)]
+pub struct MoveRequest {
+    /// Reason, recorded in the event log.
+    pub reason: String,
+    /// The spare. Defaults to the one that a failover would take.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub to: Option<NodeId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Restoring)]
+pub struct RestoreRequest {
+    /// The backup, as `b12` or `ha-b12`.
+    pub backup: String,
+    /// Start it on its own node instead of a spare. This overwrites the node's local disk.
+    #[serde(default)]
+    pub in_place: bool,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// A request to compare a local disk with its copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = VerifyDisk)]
+pub struct VerifyDiskRequest {
+    /// First overwrite the copy where it differs from the local disk.
+    #[serde(default)]
+    pub repair: bool,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// A request to record the node on which an instance actually runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Adopting)]
+pub struct AdoptRequest {
+    pub node: String,
+    /// How you verified it; recorded in the event log.
+    pub reason: String,
+}

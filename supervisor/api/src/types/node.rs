@@ -1,0 +1,307 @@
+//! Nodes and spares, and orders for them.
+
+use policies::{
+    Bytes, CheckResult, DeviceCheck, FenceDevice, InstanceId, LastTakeover, Millis, NodeId, NodeRecord,
+    NodeState, NodeView, PolicyId, Verdict, Wall,
+};
+use reqwest::header::HeaderName;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use utoipa::ToSchema;
+
+/// A node in a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodeLine {
+    /// Its name.
+    #[schema(value_type = String)]
+    pub name: NodeId,
+    /// Its lifecycle state.
+    #[schema(value_type = Object)]
+    pub state: NodeState,
+    /// Its health.
+    #[schema(value_type = Object)]
+    pub verdict: Verdict,
+    /// The last BMC reading: `on`, `off`, `no answer`; `null` if this member has not queried it.
+    pub power: Option<String>,
+    /// The instance assigned to it.
+    #[schema(value_type = Option<String>)]
+    pub instance: Option<InstanceId>,
+    /// True if it is excluded as a failover target.
+    pub cordoned: bool,
+    /// True if automatic fencing is suspended for it.
+    pub maintenance: bool,
+    /// What blocks action on it.
+    pub waiting: Vec<String>,
+    /// When the verdict was committed; 0 if there is no verdict yet.
+    #[serde(default)]
+    #[schema(value_type = u64)]
+    pub judged: Wall,
+    /// True if it has an agent; otherwise only probes monitor it.
+    #[serde(default)]
+    pub agent: bool,
+    /// Its fence devices, level 1 first, e.g. `ipmi:10.1.0.1:623`.
+    #[serde(default)]
+    pub fencing: Vec<String>,
+    /// Chassis serial number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<String>,
+    /// Its failure domains.
+    #[serde(default)]
+    pub domains: BTreeMap<String, String>,
+    /// Its labels.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// The state as one word, such as `active` or `spare`. Older members omit it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub state_name: String,
+}
+
+/// Response to `node show`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodeDetail {
+    /// The record; its secrets are hidden.
+    #[schema(value_type = Object)]
+    pub record: NodeRecord,
+    /// What the members see now.
+    #[schema(value_type = Object)]
+    pub view: NodeView,
+    /// The instance assigned to it.
+    #[schema(value_type = Option<String>)]
+    pub instance: Option<InstanceId>,
+    /// The policy that applies to it.
+    #[schema(value_type = Option<String>)]
+    pub policy: Option<PolicyId>,
+    /// Provider checks of its ports; reported only by the leader.
+    #[serde(default)]
+    #[schema(value_type = Vec<Object>)]
+    pub checks: Vec<CheckResult>,
+    /// The responding member's time, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub now: Wall,
+    /// The state as one word, such as `active` or `spare`. Older members omit it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub state_name: String,
+}
+
+/// Response to `node power status`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodePower {
+    /// The node.
+    #[schema(value_type = String)]
+    pub name: NodeId,
+    /// A fresh reading from each fence device, level 1 first.
+    pub levels: Vec<LevelPower>,
+}
+
+/// The reading of one fence device.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LevelPower {
+    /// The device, e.g. `ipmi:10.1.0.1:623`.
+    pub device: String,
+    /// `on` or `off`; absent if it could not be read.
+    pub power: Option<String>,
+    /// The GUID that it reports, if it does.
+    pub guid: Option<String>,
+    /// Why the reading failed or cannot be trusted.
+    pub trouble: Option<String>,
+}
+
+/// Returns the name of a node state, as used in `--output json` and in metrics.
+pub fn state_word(state: &NodeState) -> &'static str {
+    match state {
+        NodeState::Spare => "spare",
+        NodeState::Reserved { .. } => "reserved",
+        NodeState::Active { .. } => "active",
+        NodeState::Fencing { .. } => "fencing",
+        NodeState::Quarantined { .. } => "quarantined",
+        NodeState::Cleaning { .. } => "cleaning",
+    }
+}
+
+/// A spare in a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SpareLine {
+    /// Its name.
+    #[schema(value_type = String)]
+    pub name: NodeId,
+    /// The last BMC reading: `on`, `off`, `no answer`; `null` if this member has not queried it.
+    pub power: Option<String>,
+    /// True for a hot spare: powered on, with its agent waiting for an instance.
+    pub waits_hot: bool,
+    /// Its last takeover: the start method, and the time from the completed fence until the instance was running; `null` if there
+    /// was none.
+    #[schema(value_type = Option<Object>)]
+    pub takeover: Option<LastTakeover>,
+    /// True if it is excluded as a failover target.
+    pub cordoned: bool,
+    /// True if automatic fencing is suspended for it.
+    pub maintenance: bool,
+    /// Chassis serial number.
+    pub serial: Option<String>,
+    /// Number of logical CPUs, if known.
+    pub cpus: Option<u32>,
+    /// Its memory, if known.
+    #[schema(value_type = Option<String>)]
+    pub memory: Option<Bytes>,
+    /// Its declared and detected hardware, one kind per line.
+    pub hardware: Vec<String>,
+    /// The recorded times at which it was fenced after a failure or a failed start.
+    #[schema(value_type = Vec<u64>)]
+    pub strikes: Vec<Wall>,
+    /// Its failure domains.
+    pub domains: BTreeMap<String, String>,
+    /// Instances that would move to it if their node were lost now.
+    #[schema(value_type = Vec<String>)]
+    pub covers: Vec<InstanceId>,
+    /// Number of instances whose requirements it meets.
+    pub fits: u64,
+    /// Why it does not fit the other instances.
+    pub misses: Vec<String>,
+    /// Absent if no holder has reported from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holder: Option<HolderState>,
+}
+
+/// How a spare with a holder would take over a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HolderState {
+    /// It is running, and needs no boot.
+    Warm,
+    /// It sends no heartbeats, and is powered on first.
+    Cold,
+    /// Its holder has stopped reporting, so it cannot take over a service.
+    Silent,
+}
+
+/// The newest check of a node's fence devices.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodeCheck {
+    #[schema(value_type = String)]
+    pub name: NodeId,
+    /// True while a newer check is running; poll again.
+    pub pending: bool,
+    /// At least one level would work.
+    pub fenceable: bool,
+    /// The GUID in the node's document.
+    pub guid: Option<String>,
+    /// For each fencing level: `device`, `power`, `guid`, `peer`, `permission`, `fence_needs`, `start_needs`, `boot_device`, and
+    /// `findings` (`fault`, `detail`, `blocks`).
+    #[schema(value_type = Vec<Object>)]
+    pub levels: Vec<DeviceCheck>,
+}
+
+/// A request to turn a setting on or off.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Switch)]
+pub struct ToggleRequest {
+    /// On or off.
+    pub on: bool,
+    /// Reason; required to start maintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// When maintenance expires, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub until: Option<Wall>,
+}
+
+/// A planned move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Draining)]
+pub struct DrainRequest {
+    /// Reason, recorded in the event log.
+    pub reason: String,
+    /// Time allowed for the shutdown before the node is fenced, e.g. `5m`. Defaults to the policy's value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub shutdown: Option<Millis>,
+}
+
+/// A request to power a node on or off.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Powering)]
+pub struct PowerRequest {
+    /// True to power on, false to power off.
+    pub on: bool,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Offering)]
+pub struct OfferDiskRequest {
+    /// IP address of the one host that may read the disk.
+    #[schema(value_type = String)]
+    pub to: IpAddr,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// A request to rename a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Renaming)]
+pub struct RenameRequest {
+    /// The new name.
+    #[schema(value_type = String)]
+    pub to: NodeId,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// Response header that states since when this member has captured the console, or why it is not capturing now.
+pub const CONSOLE_STATUS: HeaderName = HeaderName::from_static("x-console");
+
+/// Console input.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Typing)]
+pub struct ConsoleInputRequest {
+    /// Characters as a terminal sends them: a return is `\r`.
+    pub text: String,
+}
+
+/// A BMC that is not in the inventory yet.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewBmc)]
+pub struct BmcCheckRequest {
+    /// An `ipmi` or `redfish` fencing level, with its password in plain text.
+    #[schema(value_type = Object)]
+    pub device: FenceDevice,
+    /// The GUID that it must report.
+    pub guid: Option<String>,
+}
+
+/// The address at which the responding member receives heartbeats.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct HeartbeatAddress {
+    /// `host:port`, as configured.
+    pub address: String,
+}
+
+/// A request for a join code.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewJoinCode)]
+pub struct JoinCodeRequest {
+    /// How long it is valid, e.g. `1h`; at most 24 hours.
+    #[schema(value_type = String)]
+    pub ttl: Millis,
+}
+
+/// A secret with which one agent can get the node's key.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[schema(as = JoinCode)]
+pub struct JoinCodeResponse {
+    pub code: String,
+    /// Milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub expires: Wall,
+}

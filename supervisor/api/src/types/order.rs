@@ -1,0 +1,141 @@
+//! What all orders share: their request, their response and their progress.
+
+use crate::types::EventSchema;
+use policies::{
+    BackupId, Cause, ClusterState, Event, InstanceId, Intent, LogIndex, Operation, OperationOwner, Order,
+    Wall,
+};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use utoipa::ToSchema;
+
+/// A request with a reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Reason)]
+pub struct ReasonRequest {
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// A request that can expire.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Limited)]
+pub struct ExpiringRequest {
+    /// Reason, recorded in the event log.
+    pub reason: String,
+    /// Expiry time, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub until: Option<Wall>,
+}
+
+/// Response to a committed command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Committed {
+    /// Its index in the log.
+    #[schema(value_type = u64)]
+    pub index: LogIndex,
+    /// The resulting events.
+    #[schema(value_type = Vec<EventSchema>)]
+    pub events: Vec<Event>,
+}
+
+/// An order that has not begun and can be cancelled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OrderLine {
+    /// `evacuate`, `move`, `drain`, `fence` or `release`.
+    pub kind: String,
+    /// The instance to evacuate or move, or the node.
+    pub name: String,
+    pub by: String,
+    pub reason: String,
+    /// When it was given, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub at: Wall,
+    /// Why it has not begun.
+    pub waiting: Vec<String>,
+    /// When it expires unless it has begun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub until: Option<Wall>,
+    /// The instance that it moves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub instance: Option<InstanceId>,
+    /// The backup, if it is a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub restore: Option<BackupId>,
+}
+
+/// An order and its progress.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct OrderState {
+    /// The event that recorded the order.
+    #[schema(value_type = EventSchema)]
+    pub order: Event,
+    pub stage: OrderStage,
+    /// What has happened so far, and what it waits for.
+    pub steps: Vec<String>,
+    /// Why it is `not_done`.
+    pub trouble: Option<String>,
+    /// True while its execution has not started. Absent in older releases.
+    #[serde(default)]
+    pub is_waiting: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = Stage)]
+pub enum OrderStage {
+    UnderWay,
+    Done,
+    /// It was withdrawn, has expired, was cancelled or aborted, has failed, or is stuck.
+    NotDone,
+}
+
+/// One action on a BMC, storage system, switch or cloud.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OperationLine {
+    /// `failover/ID`, `node/NAME`, or `instance/NAME` for a backup.
+    pub owner: String,
+    /// The user who ordered it, `the cluster`, or `an operator` for a requested failover (its events name the user).
+    pub by: String,
+    /// The reason of the order, or the cause of the failover.
+    pub reason: String,
+    /// Its `token`, `leader` epoch, start time (`at`), `action` and `end`.
+    #[schema(value_type = Object)]
+    pub intent: Intent,
+}
+
+impl OperationLine {
+    pub fn newest(state: &ClusterState, limit: usize) -> Vec<OperationLine> {
+        let mut all = Vec::from_iter(state.operations());
+        all.sort_by_key(|operation| Reverse(operation.intent.token));
+        all.into_iter().take(limit).map(|operation| OperationLine::of(state, operation)).collect()
+    }
+
+    fn of(state: &ClusterState, Operation { owner, order, intent }: Operation) -> OperationLine {
+        let decision = state.plans.owner_of(intent.token).map(|plan| &plan.decision);
+        let decider = match decision.filter(|it| it.cause == Cause::Ordered) {
+            Some(ordered) if ordered.by_owner => "its owner",
+            Some(_) => "an operator",
+            None => Order::CLUSTER,
+        };
+        OperationLine {
+            owner: match owner {
+                OperationOwner::Failover(id) => format!("failover/{id}"),
+                OperationOwner::Node(name) => format!("node/{name}"),
+                OperationOwner::Backup(name) => format!("instance/{name}"),
+            },
+            by: order.map_or(decider, |order| &order.by).to_owned(),
+            reason: order
+                .map(|order| order.reason.clone())
+                .or(decision.map(policies::Decision::cause_text))
+                .unwrap_or_default(),
+            intent: intent.clone(),
+        }
+    }
+}

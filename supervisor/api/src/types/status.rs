@@ -1,0 +1,201 @@
+//! The cluster status.
+
+use crate::base::variant::variant_name;
+use crate::types::{FailoverLine, MemberLine};
+use policies::query::problems::{Impact, Problem, Severity};
+use policies::{
+    Armed, Coverage, InstanceId, MemberId, NodeId, Pause, REPORT_AGE_MAX, ServiceHealth, Verdict, Wall,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// Cluster status.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Status)]
+pub struct ClusterStatus {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The cluster level; absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<u32>,
+    /// The responding member's time, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub now: Wall,
+    /// The responding member.
+    #[schema(value_type = u64)]
+    pub answered_by: MemberId,
+    /// True if this is the member's local state, not confirmed by a quorum.
+    pub local: bool,
+    /// Why the responding member takes no action, if so.
+    pub not_acting: Option<String>,
+    /// Why failure detection is suspended: so many members abstain that the rest are not a majority.
+    pub not_judging: Option<String>,
+    /// Whether automatic failover is on.
+    #[schema(value_type = Object)]
+    pub armed: Armed,
+    /// The members.
+    pub members: Vec<MemberLine>,
+    /// How many nodes are in each state.
+    pub nodes: BTreeMap<String, u64>,
+    /// How many instances there are.
+    pub instances: u64,
+    /// Failovers in progress.
+    pub failovers: Vec<FailoverLine>,
+    /// Coverage summary; reported only by the leader.
+    #[serde(default)]
+    pub coverage: Option<CoverageSummary>,
+    /// The faults among `problems`: those for which `hactl status` exits with 1.
+    pub attention: Vec<AttentionItem>,
+    /// All problems, the most severe first. Absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problems: Option<Vec<ProblemLine>>,
+    /// Absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overview: Option<Overview>,
+}
+
+impl ClusterStatus {
+    /// Time since the responding member last had reports from a majority of the voters; `None` if it has had none since it started.
+    pub fn majority_age(&self) -> Option<policies::Millis> {
+        let voters = self.members.iter().filter(|it| it.voter);
+        let age = |it: &MemberLine| if it.id == self.answered_by { Some(0) } else { it.report_age_ms };
+        let mut ages: Vec<u64> = voters.clone().filter_map(age).collect();
+        ages.sort_unstable();
+        ages.get(voters.count() / 2).copied().map(policies::Millis)
+    }
+}
+
+/// Coverage summary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = CoverageTold)]
+pub struct CoverageSummary {
+    /// Instances that would not fail over automatically if their node failed.
+    #[schema(value_type = Vec<String>)]
+    pub instances_uncovered: Vec<InstanceId>,
+    /// Failure domains whose loss would cause an outage, e.g. `rack/r1`.
+    pub losses_uncovered: Vec<String>,
+    /// Number of failure domains in which an instance runs.
+    pub losses: u64,
+}
+
+impl CoverageSummary {
+    pub fn of(coverage: &Coverage) -> Self {
+        let uncovered = coverage.losses.iter().filter(|(_, loss)| !loss.is_covered());
+        CoverageSummary {
+            instances_uncovered: coverage.uncovered().map(|(name, _)| name.clone()).collect(),
+            losses_uncovered: uncovered.map(|(domain, _)| domain.clone()).collect(),
+            losses: coverage.losses.len() as u64,
+        }
+    }
+}
+
+/// An entry of the list of problems.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProblemLine {
+    /// Such as `instance_down`; docs/monitoring.md lists them. A later release may add codes.
+    pub code: String,
+    /// `critical`, `warning`, or `info` for planned work.
+    #[schema(value_type = String)]
+    pub severity: Severity,
+    #[serde(flatten)]
+    pub line: AttentionItem,
+    /// The instance that it concerns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub instance: Option<InstanceId>,
+    /// What it means for that instance: `down`, `service_down` or `unprotected`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub impact: Option<Impact>,
+}
+
+impl ProblemLine {
+    pub fn of(problem: &Problem) -> Self {
+        ProblemLine {
+            code: variant_name(&problem.code),
+            severity: problem.severity,
+            line: AttentionItem::of(problem),
+            instance: problem.instance.clone(),
+            impact: problem.impact,
+        }
+    }
+}
+
+/// A problem that needs attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Attention)]
+pub struct AttentionItem {
+    /// `node/n1`, `instance/web`, `failover/f12`.
+    pub about: String,
+    /// The problem, and what blocks progress.
+    pub what: String,
+    /// The suggested next step, as text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+impl AttentionItem {
+    pub fn of(problem: &Problem) -> Self {
+        let next = problem.next.as_ref().map(ToString::to_string);
+        AttentionItem { about: problem.subject.to_string(), what: problem.text.clone(), next }
+    }
+}
+
+impl ClusterStatus {
+    /// True if the responding member has no recent reports from a majority.
+    pub fn is_cut_off(&self) -> bool {
+        self.majority_age().is_none_or(|age| age > REPORT_AGE_MAX)
+    }
+}
+
+/// Summary of instances and recent failovers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Overview {
+    /// Instances that are down, moving, or would not fail over even if the cluster is armed. Complete only at the leader.
+    pub unprotected: Vec<AttentionItem>,
+    /// The first few instances, unprotected ones first.
+    pub placements: Vec<InstancePlacement>,
+    /// The last few finished failovers, newest first.
+    pub finished: Vec<FailoverLine>,
+    /// The time of this member's latest event; present only if `local` is true.
+    #[schema(value_type = Option<u64>)]
+    pub last_event_at: Option<Wall>,
+    /// How many instances are stopped on purpose. They need no spare, and are not in `unprotected`.
+    #[serde(default)]
+    pub stopped: u64,
+}
+
+/// Where an instance runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Placement)]
+pub struct InstancePlacement {
+    #[schema(value_type = String)]
+    pub instance: InstanceId,
+    #[schema(value_type = String)]
+    pub node: NodeId,
+    /// The health of that node.
+    #[schema(value_type = Object)]
+    pub verdict: Verdict,
+    /// The spare that would take over.
+    #[schema(value_type = Option<String>)]
+    pub spare: Option<NodeId>,
+    /// As in the list of instances.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub service: Option<ServiceHealth>,
+    /// As in the list of instances.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub pause: Option<Pause>,
+}
+
+/// The cluster's records, compared with power readings, heartbeats and storage checks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Comparison)]
+pub struct VerifyResponse {
+    /// Why the records may be out of date. While it is present, the cluster only monitors.
+    pub unverified: Option<String>,
+    /// What contradicts the records, or is not known yet.
+    pub differences: Vec<AttentionItem>,
+}
