@@ -2,7 +2,9 @@ use super::*;
 use crate::fixture::{ClusterFixture, NOW, healthy, held, mid_failover, moved, name};
 use ha_api::progress::{OrderProgress, evacuation};
 use policies::query::problems::Severity;
-use policies::{Cause, Command, Documents, Evidence, Level, MemberId, ServiceState, Step, Waiting};
+use policies::{
+    Cause, Command, Documents, Evidence, Level, MemberId, NodeId, Pause, ServiceState, Step, Verdict, Waiting,
+};
 use std::sync::Arc;
 
 fn facts(fixture: &ClusterFixture) -> Facts<'_> {
