@@ -15,7 +15,7 @@ use std::path::Path;
 /// # Errors
 /// The error response that the caller would get.
 pub fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
-    crate::api::read_json(bytes)
+    crate::base::json::read_json(bytes)
 }
 
 /// Parses a tokens file and returns the names of its callers.

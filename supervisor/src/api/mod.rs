@@ -17,18 +17,18 @@ pub(crate) use agents::join::reply_to_joins;
 pub use cache::ApiCache;
 pub use http::serve::{ApiPeer, serve};
 pub use openapi::description;
-pub(crate) use routes::change::read_json;
 pub(crate) use routes::cluster::invitations::reconcile as reconcile_invitations;
 pub(crate) use routes::cluster::members::listed as listed_members;
 pub(crate) use routes::inventory::documents::WriteLock;
 pub use web::WebError;
 pub(crate) use web::console as web_console;
 
+use crate::api::http::table::{Permissions, RouteTable};
 use crate::base::clock;
 use crate::base::config::Config;
 use crate::metrics::Metrics;
 use crate::runtime::RuntimeQuery;
-use crate::security::auth::{Caller, Role, Scope, Tokens};
+use crate::security::auth::Tokens;
 use crate::security::seal::Seal;
 use crate::security::tenants::Tenants;
 use crate::tasks::renewal::Certificates;
@@ -36,7 +36,6 @@ use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
 use axum::{Extension, Router};
 use ha_api::types::INVENTORY_TIME_MAX;
 use ha_api::{ErrorCode, Problem};
@@ -87,140 +86,27 @@ pub fn router(state: ApiState) -> Router {
 pub(crate) fn router_with(state: ApiState, lock: WriteLock) -> Router {
     let body_bytes_max = state.config.api.body_bytes_max;
     let by_leader = middleware::from_fn_with_state(state.clone(), require_leader);
-    local_routes()
-        .merge(leader_routes().route_layer(by_leader))
+    let table = route_table();
+    let authentication = (state.clone(), Arc::new(table.permissions));
+    table
+        .by_any_member
+        .merge(table.by_leader.route_layer(by_leader))
         .fallback(unknown_route)
         .layer(Extension(lock))
         .layer(middleware::from_fn(http::gzip::compress_large_responses))
         .layer(DefaultBodyLimit::max(body_bytes_max))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
-        .layer(middleware::from_fn_with_state(state.clone(), authenticate))
+        .layer(middleware::from_fn_with_state(authentication, authenticate))
         .layer(middleware::from_fn_with_state(state.clone(), record_metrics))
         .with_state(state)
 }
 
-/// Routes that every member serves itself.
-fn local_routes() -> Router<ApiState> {
-    Router::new()
-        .route("/healthz", get(routes::read::healthz))
-        .route("/metrics", get(routes::read::metrics))
-        .route("/openapi.json", get(openapi::document))
-        .route("/v1/members", get(routes::cluster::members::list))
-        .route("/v1/events", get(routes::events::list))
-        .route("/v1/events/follow", get(routes::events::follow))
-        .route("/v1/heartbeat-address", get(routes::nodes::enrol::heartbeat_address))
-        .route(
-            "/v1/certificates",
-            get(routes::cluster::certificates::list).post(routes::cluster::certificates::renew),
-        )
-        .route("/v1/certificates/console", post(routes::cluster::certificates::issue_for_console))
-        .route("/v1/me", get(web::sign_in::me))
-        .route("/v1/console-link", post(web::sign_in::link))
-        .route("/v1/refusals", get(routes::dashboard::refusals::list))
-        .route("/v1/refusals/{id}", get(routes::dashboard::refusals::one))
-        .route("/v1/webhook/own", get(routes::cluster::webhook::own))
-        .route("/v1/webhook/test", post(routes::cluster::webhook::test))
-        .route("/v1/flight", get(routes::cluster::flight::record))
-}
-
-/// Routes that only the leader serves, because it has the latest state and the view that decisions are based on.
-fn leader_routes() -> Router<ApiState> {
-    Router::new()
-        .route("/v1/status", get(routes::read::status))
-        .route("/v1/overview", get(routes::dashboard::summary::overview))
-        .route("/v1/search/nodes", get(routes::dashboard::search::nodes))
-        .route("/v1/search/racks", get(routes::dashboard::search::racks))
-        .route("/v1/search/instances", get(routes::dashboard::search::instances))
-        .route("/v1/search/failovers", get(routes::dashboard::search::failovers))
-        .route("/v1/nodes", get(routes::read::nodes))
-        .route("/v1/nodes/{name}", get(routes::read::node).delete(routes::change::delete_node))
-        .route(
-            "/v1/nodes/{name}/check",
-            get(routes::nodes::fence_check::last_check).post(routes::nodes::fence_check::start_check),
-        )
-        .route("/v1/nodes/{name}/cordon", post(routes::change::cordon))
-        .route("/v1/nodes/{name}/maintenance", post(routes::change::maintenance))
-        .route("/v1/nodes/{name}/starting", post(routes::change::starting))
-        .route("/v1/nodes/{name}/drain", post(routes::change::drain))
-        .route("/v1/nodes/{name}/drill", post(routes::nodes::power::drill))
-        .route("/v1/nodes/{name}/fence", post(routes::change::fence))
-        .route("/v1/nodes/{name}/confirm-off", post(routes::change::confirm_off))
-        .route("/v1/nodes/{name}/rename", post(routes::nodes::rename::rename))
-        .route("/v1/nodes/{name}/release", post(routes::change::release))
-        .route("/v1/nodes/{name}/power", get(routes::nodes::power::look).post(routes::nodes::power::switch))
-        .route(
-            "/v1/nodes/{name}/console",
-            get(routes::nodes::console::read).post(routes::nodes::console::type_in),
-        )
-        .route("/v1/nodes/{name}/shutdown", post(routes::nodes::power::shut_down))
-        .route("/v1/nodes/{name}/nmi", post(routes::nodes::power::interrupt))
-        .route("/v1/nodes/{name}/offer-disk", post(routes::nodes::power::offer_disk))
-        .route("/v1/nodes/{name}/join-code", post(routes::nodes::enrol::join_code))
-        .route("/v1/bmc-check", post(routes::nodes::enrol::check_bmc))
-        .route("/v1/instances", get(routes::read::instances))
-        .route("/v1/instances/{name}", get(routes::read::instance).delete(routes::change::delete_instance))
-        .route("/v1/instances/{name}/evacuate", post(routes::change::evacuate))
-        .route("/v1/instances/{name}/move", post(routes::instances::moves::move_instance))
-        .route("/v1/instances/{name}/backup", post(routes::change::backup))
-        .route("/v1/instances/{name}/verify-disk", post(routes::change::verify_disk))
-        .route("/v1/instances/{name}/restore", post(routes::instances::restore::restore))
-        .route("/v1/instances/{name}/approve", post(routes::change::approve))
-        .route("/v1/instances/{name}/power", get(routes::instances::power::power_orders))
-        .route("/v1/instances/{name}/shutdown", post(routes::instances::power::shut_down_instance))
-        .route("/v1/instances/{name}/start", post(routes::instances::power::start_instance))
-        .route("/v1/instances/{name}/nmi", post(routes::instances::power::interrupt_instance))
-        .route(
-            "/v1/instances/{name}/console",
-            get(routes::instances::console::read).post(routes::instances::console::type_in),
-        )
-        .route("/v1/instances/{name}/policy", get(routes::policy::effective))
-        .route("/v1/operations", get(routes::operations::operations))
-        .route("/v1/spares", get(routes::inventory::spares::list))
-        .route("/v1/providers", get(routes::inventory::providers::list))
-        .route("/v1/providers/{name}", delete(routes::change::delete_provider))
-        .route("/v1/providers/{name}/inventory", get(routes::inventory::cloud::compare))
-        .route("/v1/failovers", get(routes::read::failovers))
-        .route("/v1/failovers/{id}", get(routes::read::failover))
-        .route("/v1/failovers/{id}/cancel", post(routes::change::cancel))
-        .route("/v1/failovers/{id}/confirm", post(routes::change::confirm_step))
-        .route("/v1/failovers/{id}/abort", post(routes::change::abort))
-        .route("/v1/explain/{*target}", get(routes::read::explanation))
-        .route("/v1/policies", get(routes::policy::list))
-        .route(
-            "/v1/policies/{name}",
-            get(routes::policy::get).put(routes::policy::set).delete(routes::policy::delete),
-        )
-        .route("/v1/policies/{name}/history", get(routes::policy::history))
-        .route("/v1/policies/{name}/plan", post(routes::policy::plan))
-        .route("/v1/coverage", get(routes::read::coverage))
-        .route("/v1/lint", get(routes::policy::lint))
-        .route("/v1/apply", post(routes::inventory::documents::apply))
-        .route("/v1/apply/dry-run", post(routes::inventory::documents::dry_run))
-        .route("/v1/apply/progress", get(routes::inventory::documents::progress))
-        .route("/v1/amend", post(routes::inventory::documents::amend))
-        .route("/v1/export", get(routes::inventory::documents::export))
-        .route("/v1/arm", post(routes::change::arm))
-        .route("/v1/disarm", post(routes::change::disarm))
-        .route("/v1/members", post(routes::cluster::members::add))
-        .route("/v1/members/{id}", delete(routes::cluster::members::remove))
-        .route("/v1/members/{id}/promote", post(routes::cluster::members::promote))
-        .route("/v1/invitations", post(routes::cluster::invitations::record))
-        .route("/v1/users", get(routes::cluster::users::list).post(routes::cluster::users::add))
-        .route("/v1/users/{name}", delete(routes::cluster::users::remove).put(routes::cluster::users::set))
-        .route("/v1/revocations", post(routes::cluster::users::revoke))
-        .route("/v1/leader", post(routes::cluster::members::transfer))
-        .route("/v1/orders", get(routes::orders::list))
-        .route("/v1/orders/{index}", get(routes::order_state::read))
-        .route("/v1/orders/{kind}/{name}/cancel", post(routes::orders::cancel))
-        .route("/v1/backup", get(routes::cluster::backup::take))
-        .route(
-            "/v1/webhook",
-            get(routes::cluster::webhook::show)
-                .put(routes::cluster::webhook::set)
-                .delete(routes::cluster::webhook::remove),
-        )
-        .route("/v1/verify", get(routes::verify::compare))
-        .route("/v1/instances/{name}/adopt", post(routes::verify::adopt))
+fn route_table() -> RouteTable {
+    let mut table = RouteTable::default();
+    openapi::register(&mut table);
+    routes::register(&mut table);
+    web::sign_in::register(&mut table);
+    table
 }
 
 /// Request extension: true if the request is served from this member's local state, regardless of who leads.
@@ -296,7 +182,7 @@ const REFUSED_BODY_MAX: (usize, Duration) = (64 << 10, Duration::from_secs(1));
 
 /// Middleware that passes a request only if the caller is authenticated and has the required role.
 async fn authenticate(
-    State(state): State<ApiState>,
+    State((state, permissions)): State<(ApiState, Arc<Permissions>)>,
     Extension(peer): Extension<ApiPeer>,
     mut request: Request,
     next: Next,
@@ -314,7 +200,9 @@ async fn authenticate(
         Some(Ok(invitee)) => Ok(invitee),
         None => presented.credential.caller(&state).await,
     };
-    let caller = match caller.and_then(|caller| authorize(caller, &request)) {
+    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    let authorize = |caller| permissions.check(&caller, request.method(), route).map(|()| caller);
+    let caller = match caller.and_then(authorize) {
         Ok(caller) => caller,
         Err(problem) => return refuse(request, problem).await,
     };
@@ -329,27 +217,6 @@ async fn refuse(request: Request, response: impl IntoResponse) -> Response {
     let (bytes, time) = REFUSED_BODY_MAX;
     drop(tokio::time::timeout(time, axum::body::to_bytes(request.into_body(), bytes)).await);
     response.into_response()
-}
-
-fn authorize(caller: Caller, request: &Request) -> Result<Caller, Problem> {
-    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    http::tenant::may_use(&caller, request.method(), route)?;
-    let needed = match (request.method(), route.unwrap_or_default()) {
-        (&Method::GET | &Method::HEAD, _) | (_, "/v1/console-link") => Role::Reader,
-        (_, "/v1/users" | "/v1/users/{name}" | "/v1/revocations" | "/v1/invitations") => Role::Admin,
-        // The webhook determines who is notified of failures, and where the members send requests.
-        (_, "/v1/webhook") => Role::Admin,
-        _ => Role::Operator,
-    };
-    if caller.role >= needed {
-        return Ok(caller);
-    }
-    let error = format!("{} has the role {} and may not do this", caller.name, caller.role);
-    let hint = match caller.scope {
-        Scope::Cluster => format!("use credentials with the role {needed}"),
-        Scope::Tenant { .. } => "ask for the role operator; in OpenStack, for the role member".to_owned(),
-    };
-    Err(Problem::new(ErrorCode::NotAllowed, error, hint))
 }
 
 /// Responds with 503 when a request takes longer than `request_time_max`. Only the time to the first byte counts, so event streams are

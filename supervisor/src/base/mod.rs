@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod config;
+pub(crate) mod json;
 pub mod notify;
 pub(crate) mod pool;
 pub(crate) mod resolver;

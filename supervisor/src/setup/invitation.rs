@@ -2,8 +2,8 @@
 //!
 //! If the cluster cannot record one at once, it is queued as a file in the member's directory. That file contains no key.
 
-use crate::api::read_json;
 use crate::base::config::{Config, Home};
+use crate::base::json::read_json;
 use ha_api::base::files::{self, Access, FileError};
 use ha_api::client::context::Context;
 use ha_api::client::{Client, ClientError};

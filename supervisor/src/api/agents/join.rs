@@ -3,7 +3,7 @@
 //! A code is bound to the key that it replaces, so a single commit invalidates it on every member.
 
 use crate::api::ApiState;
-use crate::api::routes::change::propose;
+use crate::api::http::commit::propose;
 use crate::api::routes::inventory::documents::WriteLock;
 use crate::base::clock;
 use crate::detect::ingest::join::{Joins, PendingJoin};

@@ -4,7 +4,7 @@
 //! forced orders are recorded as such in the log.
 
 use crate::api::ApiState;
-use crate::api::routes::change::propose;
+use crate::api::http::commit::propose;
 use crate::base::clock;
 use crate::security::auth::Caller;
 use axum::Json;

@@ -1,161 +1,25 @@
 //! Tenant authorization and visibility: a tenant sees and controls only its own instances.
 //!
-//! Both are defined here and deny by default: a new route is closed to tenants, a new kind of order is refused, and a new state field
-//! is empty until it is listed here. A tenant cannot distinguish another tenant's object from one that does not exist.
+//! Both deny by default: a new kind of order is refused, and a new state field is empty until it is listed here. Each route declares
+//! whether it is open to tenants (`table.rs`).
+//!
+//! A tenant cannot distinguish another tenant's object from one that does not exist.
 //!
 //! Responses are not filtered individually. They are built by the same functions as for any caller, from a state that contains only the
 //! tenant's objects.
 
+use crate::api::ApiState;
+use crate::api::views::facts::Facts;
+use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
 use crate::security::tenants::TenantAuthError;
-use TenantAccess::{Closed, Own};
-use axum::http::Method;
 use ha_api::{ErrorCode, Problem};
 use policies::{
     Check, ClusterState, Command, Event, InstanceId, InstanceRecord, Level, NodeView, Order, Plan,
     PolicyRecord, Request, TenantId, View, Waiting,
 };
 
-/// What tenants may do with a route.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TenantAccess {
-    /// A tenant may use the route on its own objects.
-    Own,
-    Closed,
-}
-
-/// Tenant access for every route. Routes that are not listed are closed.
-const ROUTES: &[(&str, &str, TenantAccess)] = &[
-    ("GET", "/healthz", Closed),
-    ("GET", "/metrics", Closed),
-    ("GET", "/openapi.json", Closed),
-    ("GET", "/v1/members", Closed),
-    ("GET", "/v1/events", Own),
-    ("GET", "/v1/events/follow", Own),
-    ("GET", "/v1/flight", Closed),
-    ("GET", "/v1/me", Own),
-    ("POST", "/v1/console-link", Own),
-    // The web console's listener serves these before authentication.
-    ("GET", "/v1/session", Closed),
-    ("POST", "/v1/session", Closed),
-    ("DELETE", "/v1/session", Closed),
-    ("GET", "/v1/refusals", Closed),
-    ("GET", "/v1/refusals/{id}", Closed),
-    ("GET", "/v1/overview", Closed),
-    ("GET", "/v1/search/nodes", Closed),
-    ("GET", "/v1/search/racks", Closed),
-    ("GET", "/v1/search/instances", Own),
-    ("GET", "/v1/search/failovers", Own),
-    ("GET", "/v1/status", Closed),
-    ("GET", "/v1/nodes", Closed),
-    ("GET", "/v1/nodes/{name}", Closed),
-    ("DELETE", "/v1/nodes/{name}", Closed),
-    ("POST", "/v1/nodes/{name}/cordon", Closed),
-    ("POST", "/v1/nodes/{name}/maintenance", Closed),
-    ("POST", "/v1/nodes/{name}/starting", Closed),
-    ("POST", "/v1/nodes/{name}/drain", Closed),
-    ("POST", "/v1/nodes/{name}/fence", Closed),
-    ("GET", "/v1/nodes/{name}/check", Closed),
-    ("POST", "/v1/nodes/{name}/check", Closed),
-    ("POST", "/v1/nodes/{name}/drill", Closed),
-    ("POST", "/v1/nodes/{name}/confirm-off", Closed),
-    ("POST", "/v1/nodes/{name}/rename", Closed),
-    ("POST", "/v1/nodes/{name}/release", Closed),
-    ("GET", "/v1/nodes/{name}/power", Closed),
-    ("POST", "/v1/nodes/{name}/power", Closed),
-    ("GET", "/v1/nodes/{name}/console", Closed),
-    ("POST", "/v1/nodes/{name}/console", Closed),
-    ("POST", "/v1/nodes/{name}/shutdown", Closed),
-    ("POST", "/v1/nodes/{name}/nmi", Closed),
-    ("POST", "/v1/nodes/{name}/offer-disk", Closed),
-    ("POST", "/v1/nodes/{name}/join-code", Closed),
-    ("POST", "/v1/bmc-check", Closed),
-    ("GET", "/v1/heartbeat-address", Closed),
-    ("GET", "/v1/instances", Own),
-    ("GET", "/v1/instances/{name}", Own),
-    ("DELETE", "/v1/instances/{name}", Closed),
-    ("POST", "/v1/instances/{name}/evacuate", Own),
-    ("POST", "/v1/instances/{name}/move", Closed),
-    ("POST", "/v1/instances/{name}/approve", Own),
-    ("POST", "/v1/instances/{name}/backup", Own),
-    ("POST", "/v1/instances/{name}/verify-disk", Closed),
-    ("POST", "/v1/instances/{name}/restore", Own),
-    ("GET", "/v1/instances/{name}/power", Own),
-    ("POST", "/v1/instances/{name}/shutdown", Own),
-    ("POST", "/v1/instances/{name}/start", Own),
-    ("POST", "/v1/instances/{name}/nmi", Own),
-    ("GET", "/v1/instances/{name}/console", Own),
-    ("POST", "/v1/instances/{name}/console", Own),
-    ("GET", "/v1/instances/{name}/policy", Own),
-    ("GET", "/v1/operations", Closed),
-    ("GET", "/v1/spares", Closed),
-    ("GET", "/v1/providers", Closed),
-    ("DELETE", "/v1/providers/{name}", Closed),
-    ("GET", "/v1/providers/{name}/inventory", Closed),
-    ("GET", "/v1/failovers", Own),
-    ("GET", "/v1/failovers/{id}", Own),
-    ("POST", "/v1/failovers/{id}/cancel", Own),
-    ("POST", "/v1/failovers/{id}/confirm", Closed),
-    ("POST", "/v1/failovers/{id}/abort", Closed),
-    ("GET", "/v1/explain/{*target}", Own),
-    ("GET", "/v1/policies", Closed),
-    ("GET", "/v1/policies/{name}", Closed),
-    ("PUT", "/v1/policies/{name}", Closed),
-    ("DELETE", "/v1/policies/{name}", Closed),
-    ("GET", "/v1/policies/{name}/history", Closed),
-    ("POST", "/v1/policies/{name}/plan", Closed),
-    ("GET", "/v1/coverage", Closed),
-    ("GET", "/v1/lint", Closed),
-    ("POST", "/v1/apply", Closed),
-    ("POST", "/v1/apply/dry-run", Closed),
-    ("GET", "/v1/apply/progress", Closed),
-    ("POST", "/v1/amend", Closed),
-    ("GET", "/v1/export", Closed),
-    ("POST", "/v1/arm", Closed),
-    ("POST", "/v1/disarm", Closed),
-    ("POST", "/v1/members", Closed),
-    ("DELETE", "/v1/members/{id}", Closed),
-    ("POST", "/v1/members/{id}/promote", Closed),
-    ("GET", "/v1/users", Closed),
-    ("POST", "/v1/users", Closed),
-    ("PUT", "/v1/users/{name}", Closed),
-    ("DELETE", "/v1/users/{name}", Closed),
-    ("POST", "/v1/revocations", Closed),
-    ("GET", "/v1/certificates", Closed),
-    ("POST", "/v1/certificates", Closed),
-    ("POST", "/v1/certificates/console", Closed),
-    ("POST", "/v1/invitations", Closed),
-    ("POST", "/v1/leader", Closed),
-    ("GET", "/v1/orders", Own),
-    ("GET", "/v1/orders/{index}", Own),
-    ("POST", "/v1/orders/{kind}/{name}/cancel", Own),
-    ("GET", "/v1/backup", Closed),
-    ("GET", "/v1/webhook", Closed),
-    ("PUT", "/v1/webhook", Closed),
-    ("DELETE", "/v1/webhook", Closed),
-    ("POST", "/v1/webhook/test", Closed),
-    ("GET", "/v1/webhook/own", Closed),
-    ("GET", "/v1/verify", Closed),
-    ("POST", "/v1/instances/{name}/adopt", Closed),
-];
-
-/// Whether this caller may use this route at all.
-///
-/// # Errors
-/// If the route is closed to tenants. The hint lists what they may do.
-pub(crate) fn may_use(caller: &Caller, method: &Method, route: Option<&str>) -> Result<(), Problem> {
-    // HEAD has the same access as GET.
-    let method = if *method == Method::HEAD { Method::GET } else { method.clone() };
-    let is_this =
-        |(of, path, _): &&(&str, &str, TenantAccess)| *of == method.as_str() && Some(*path) == route;
-    let access = ROUTES.iter().find(is_this).map_or(Closed, |(_, _, access)| *access);
-    match (&caller.scope, access) {
-        (Scope::Cluster, Own | Closed) | (Scope::Tenant { .. }, Own) => Ok(()),
-        (Scope::Tenant { .. }, Closed) => Err(not_for_tenants(caller)),
-    }
-}
-
-fn not_for_tenants(caller: &Caller) -> Problem {
+pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
     let error = format!("{} may not do this: only cluster operators can", caller.name);
     let hint = "tenants can use these commands on their own instances and failovers: `instance list` and `show`, \
                 `instance evacuate`, `backup`, `restore`, `shutdown`, `start`, `reboot`, `nmi` and `console`, \
@@ -449,15 +313,30 @@ pub(crate) fn denied(cause: &TenantAuthError) -> Problem {
     Problem::new(code, cause.to_string(), hint)
 }
 
+/// Calls `build` with the committed state and the latest view, restricted to what the caller may see.
+pub(crate) fn facts<T>(state: &ApiState, caller: &Caller, build: impl FnOnce(Facts<'_>) -> T) -> T {
+    let view = state.view.borrow().clone();
+    let now = clock::wall();
+    let mut committed = state.store.read(Clone::clone);
+    if !caller.reads_consoles() {
+        committed.hide_console_text();
+    }
+    match &caller.scope {
+        Scope::Cluster => build(Facts { state: &committed, view: &view, now }),
+        Scope::Tenant { tenant, .. } => {
+            let (own, view) = part(&committed, &view, tenant);
+            build(Facts { state: &own, view: &view, now })
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::api::views::explain::{ExplainError, explain};
-    use crate::api::views::facts::Facts;
     use crate::fixture::{mid_failover, name};
     use crate::security::auth::Role;
     use policies::{InstanceId, LogIndex, PlanId, Wall};
-    use std::collections::BTreeSet;
     use std::sync::Arc;
     use tokio::time::Instant;
 
@@ -483,10 +362,6 @@ mod tests {
         view.instances.insert(name("web"), vec![Waiting::NoFittingSpare { missing: missing.clone() }]);
         view.instances.insert(name("db"), vec![Waiting::NoFittingSpare { missing }]);
         (state, view)
-    }
-
-    fn listed() -> BTreeSet<(String, String)> {
-        ROUTES.iter().map(|(method, path, _)| ((*method).to_owned(), (*path).to_owned())).collect()
     }
 
     #[test]
@@ -520,50 +395,6 @@ mod tests {
         {
             let event = crate::api::routes::events::redact_for(&caller, event.clone());
             assert_eq!(shown(format!("{event:?}")), [true, sees], "{caller:?}");
-        }
-    }
-
-    #[test]
-    fn every_route_is_open_or_closed_to_tenants() {
-        let described = serde_json::to_value(crate::api::description()).unwrap();
-        let mut routes = BTreeSet::from([("GET".to_owned(), "/openapi.json".to_owned())]);
-        for (path, methods) in described["paths"].as_object().unwrap() {
-            let path = path.replace("{target}", "{*target}");
-            routes.extend(methods.as_object().unwrap().keys().map(|it| (it.to_uppercase(), path.clone())));
-        }
-        assert_eq!(listed(), routes);
-        assert_eq!(ROUTES.len(), routes.len(), "each is said once");
-        let open = ROUTES.iter().filter(|(_, _, access)| *access == Own);
-        let changing: Vec<&str> = open.filter(|it| it.0 != "GET").map(|it| it.1).collect();
-        let own = [
-            "console-link",
-            "instances/{name}/evacuate",
-            "instances/{name}/approve",
-            "instances/{name}/backup",
-            "instances/{name}/restore",
-            "instances/{name}/shutdown",
-            "instances/{name}/start",
-            "instances/{name}/nmi",
-            "instances/{name}/console",
-            "failovers/{id}/cancel",
-            "orders/{kind}/{name}/cancel",
-        ];
-        assert_eq!(changing, own.map(|path| format!("/v1/{path}")));
-    }
-
-    #[test]
-    fn what_is_not_listed_is_closed_to_tenants_and_to_nobody_else() {
-        let (operator, tenant) = (Caller { scope: Scope::Cluster, ..caller("shop") }, caller("shop"));
-        for (method, route, open) in [
-            (Method::GET, Some("/v1/instances"), true),
-            (Method::HEAD, Some("/v1/instances"), true),
-            (Method::POST, Some("/v1/instances"), false),
-            (Method::GET, Some("/v1/nodes"), false),
-            (Method::GET, Some("/v1/new"), false),
-            (Method::GET, None, false),
-        ] {
-            assert!(may_use(&operator, &method, route).is_ok());
-            assert_eq!(may_use(&tenant, &method, route).is_ok(), open, "{method} {route:?}");
         }
     }
 

@@ -3,6 +3,7 @@
 //! Each member serves it from its own copy, so it stays readable without a leader.
 
 use crate::api::ApiState;
+use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
 use crate::security::auth::{Caller, Scope};
 use axum::body::Body;
@@ -19,6 +20,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::Interval;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Own, AnyMember);
+    table.add(routes!(follow), Reader, Own, AnyMember);
+}
 
 /// Interval of the keep-alive events sent to browsers.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -110,7 +116,7 @@ fn is_visible_to(state: &ApiState, caller: &Caller, event: &Event) -> bool {
 
 /// Lists the latest events, oldest first.
 #[utoipa::path(get, path = "/v1/events", params(("since" = Option<u64>, Query), ("until" = Option<u64>, Query), ("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query), ("q" = Option<String>, Query)), responses((status = 200, body = EventList)))]
-pub(crate) async fn list(
+async fn list(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<EventsQuery>, axum::extract::rejection::QueryRejection>,
@@ -126,7 +132,7 @@ pub(crate) async fn list(
 /// With `Accept: text/event-stream` they come as server-sent events whose id is the log index, with an event `alive` every 5 s.
 /// `Last-Event-ID` then means `after`.
 #[utoipa::path(get, path = "/v1/events/follow", params(("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query)), responses((status = 200, content_type = "application/x-ndjson", body = String)))]
-pub(crate) async fn follow(
+async fn follow(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,

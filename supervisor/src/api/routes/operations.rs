@@ -1,13 +1,18 @@
 //! Lists the ledger for operators: past and running actions on devices, with their purpose and who ordered them.
 
-use super::read::facts;
 use crate::api::ApiState;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::security::auth::Caller;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
 use ha_api::types::OperationLine;
 use serde::Deserialize;
 use utoipa::IntoParams;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(operations), Reader, Closed, Leader);
+}
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -18,7 +23,7 @@ pub(crate) struct OperationsQuery {
 
 /// Lists operations, newest first.
 #[utoipa::path(get, path = "/v1/operations", params(OperationsQuery), responses((status = 200, body = Vec<OperationLine>)))]
-pub(crate) async fn operations(
+async fn operations(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Query(OperationsQuery { limit }): Query<OperationsQuery>,

@@ -1,8 +1,10 @@
 //! `/v1/orders/INDEX`: the progress of the order at a log index. `policies::query::order_status` determines the status; this module formats
 //! it.
 
-use super::read::{facts, parse};
 use crate::api::ApiState;
+use crate::api::http::request::parse;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
 use crate::security::auth::{Caller, Scope};
 use axum::extract::{Path, State};
@@ -15,6 +17,10 @@ use policies::query::order_status::Goal;
 use policies::{Event, LogIndex, OrderStatus, OrderTracker, Wall};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(read), Reader, Own, Leader);
+}
 
 /// Maximum wait for the history, which is written separately from the log, usually within a millisecond.
 const HISTORY_LAG_MAX: Duration = Duration::from_secs(1);
@@ -111,7 +117,7 @@ async fn events_of(state: &ApiState, index: LogIndex) -> Result<Vec<Event>, Prob
 
 /// Returns the progress of an order, identified by the `index` in its response. A tenant sees the orders of its project.
 #[utoipa::path(get, path = "/v1/orders/{index}", operation_id = "order", params(("index" = u64, Path)), responses((status = 200, body = OrderState), (status = 404, body = Problem)))]
-pub(crate) async fn read(
+async fn read(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(index): Path<String>,

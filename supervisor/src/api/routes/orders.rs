@@ -1,8 +1,10 @@
 //! Lists and cancels orders that have not begun.
 
-use super::change::OrderContext;
-use super::read::{facts, parse};
 use crate::api::ApiState;
+use crate::api::http::commit::OrderContext;
+use crate::api::http::request::parse;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
 use crate::security::auth::{Caller, Scope};
 use axum::extract::{Path, State};
@@ -10,6 +12,11 @@ use axum::{Extension, Json};
 use ha_api::types::{Committed, OrderLine, ReasonRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::{Command, Request};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Own, Leader);
+    table.add(routes!(cancel), Operator, Own, Leader);
+}
 
 fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
     let line = |(request, order): (Request, &policies::Order)| {
@@ -38,10 +45,7 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
 
 /// Lists the orders that have not begun, oldest first. A tenant sees those that move its instances.
 #[utoipa::path(get, path = "/v1/orders", operation_id = "orders", responses((status = 200, body = Vec<OrderLine>)))]
-pub(crate) async fn list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<OrderLine>> {
+async fn list(State(state): State<ApiState>, Extension(caller): Extension<Caller>) -> Json<Vec<OrderLine>> {
     let mut lines = facts(&state, &caller, lines);
     lines.retain(|line| line.instance.is_some() || caller.scope == Scope::Cluster);
     Json(lines)
@@ -49,7 +53,7 @@ pub(crate) async fn list(
 
 /// Cancels an order that has not begun. A tenant cannot cancel an operator's.
 #[utoipa::path(post, path = "/v1/orders/{kind}/{name}/cancel", operation_id = "cancel_order", params(("kind" = String, Path), ("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn cancel(
+async fn cancel(
     Path((kind, name)): Path<(String, String)>,
     order: OrderContext,
 ) -> Result<Json<Committed>, Problem> {

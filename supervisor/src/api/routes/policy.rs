@@ -3,11 +3,12 @@
 //! A policy determines which nodes may be powered off, so each version has an author and a reason, and can be previewed before it takes
 //! effect. Values are validated by `Policy`, not here.
 
-use super::change::{JsonBody, validate_reason};
 use super::dashboard::CodedReason;
-use super::read::{facts, parse};
 use crate::api::ApiState;
 use crate::api::http::force::{ForceQuery, propose_gated};
+use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
 use crate::base::clock;
 use crate::runtime::RuntimeQuery;
@@ -27,9 +28,20 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(effective), Reader, Own, Leader);
+    table.add(routes!(list), Reader, Closed, Leader);
+    table.add(routes!(get), Reader, Closed, Leader);
+    table.add(routes!(set), Operator, Closed, Leader);
+    table.add(routes!(delete), Operator, Closed, Leader);
+    table.add(routes!(history), Reader, Closed, Leader);
+    table.add(routes!(plan), Operator, Closed, Leader);
+    table.add(routes!(lint), Reader, Closed, Leader);
+}
+
 /// Lists policies.
 #[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Vec<PolicyDetail>)))]
-pub(crate) async fn list(
+async fn list(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
 ) -> Json<Vec<PolicyDetail>> {
@@ -38,7 +50,7 @@ pub(crate) async fn list(
 
 /// Returns a policy.
 #[utoipa::path(get, path = "/v1/policies/{name}", params(("name" = String, Path)), responses((status = 200, body = PolicyDetail), (status = 404, body = Problem)))]
-pub(crate) async fn get(
+async fn get(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -50,7 +62,7 @@ pub(crate) async fn get(
 
 /// Lists the stored versions of a policy, newest first. Also works for deleted policies.
 #[utoipa::path(get, path = "/v1/policies/{name}/history", params(("name" = String, Path)), responses((status = 200, body = Vec<PolicyVersion>), (status = 404, body = Problem)))]
-pub(crate) async fn history(
+async fn history(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -99,7 +111,7 @@ impl Facts<'_> {
 
 /// Returns the policy that protects an instance, and why.
 #[utoipa::path(get, path = "/v1/instances/{name}/policy", params(("name" = String, Path)), responses((status = 200, body = EffectivePolicy), (status = 404, body = Problem)))]
-pub(crate) async fn effective(
+async fn effective(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -111,10 +123,7 @@ pub(crate) async fn effective(
 
 /// Lists snapshots and backups that policies require but the storage does not support.
 #[utoipa::path(get, path = "/v1/lint", responses((status = 200, body = Vec<Object>)))]
-pub(crate) async fn lint(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<LintFinding>> {
+async fn lint(State(state): State<ApiState>, Extension(caller): Extension<Caller>) -> Json<Vec<LintFinding>> {
     Json(facts(&state, &caller, |facts| LintFinding::all(facts.state, &facts.view.checks)))
 }
 
@@ -155,7 +164,7 @@ impl PolicyPlan {
 
 /// Previews a policy change without applying it.
 #[utoipa::path(post, path = "/v1/policies/{name}/plan", params(("name" = String, Path)), request_body = SetPolicyRequest, responses((status = 200, body = PolicyPlan), (status = 409, body = Problem)))]
-pub(crate) async fn plan(
+async fn plan(
     State(state): State<ApiState>,
     Path(name): Path<String>,
     JsonBody(request): JsonBody<SetPolicyRequest>,
@@ -175,7 +184,7 @@ pub(crate) async fn plan(
 
 /// Changes a policy.
 #[utoipa::path(put, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = SetPolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn set(
+async fn set(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -217,7 +226,7 @@ fn new_policy(
 
 /// Deletes an unused policy.
 #[utoipa::path(delete, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = DeletePolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn delete(
+async fn delete(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,

@@ -340,7 +340,7 @@ fn attempt(intent: &Intent) -> Vec<ExplanationLine> {
 }
 
 /// Whether the old node's holder stops the service, and no power-off has become necessary so far.
-fn is_clean_move(state: &policies::ClusterState, plan: &policies::Plan) -> bool {
+pub(crate) fn is_clean_move(state: &policies::ClusterState, plan: &policies::Plan) -> bool {
     let has_failed = plan.service_stop().is_some_and(|stop| stop.end.is_some()) && !plan.is_released();
     state.is_stopped_by_holder(plan) && !has_failed
 }

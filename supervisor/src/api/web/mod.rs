@@ -18,7 +18,6 @@ use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::HeaderValue;
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use axum::routing::get;
 use forward::LeaderProxy;
 use ha_api::Problem;
 use ha_api::security::client_tls::{self, TlsError};
@@ -46,8 +45,7 @@ pub(crate) fn console(
 ) -> Result<(Arc<rustls::ServerConfig>, Router), WebError> {
     let to_leader = client_tls::token_client(&home.ca_cert()).map_err(WebError::Tls)?;
     let forward = LeaderProxy::new(state.clone(), to_leader).map_err(WebError::Client)?;
-    let router = Router::new()
-        .route("/v1/session", get(sign_in::welcome).post(sign_in::sign_in).delete(sign_in::sign_out))
+    let router = Router::from(sign_in::session_routes())
         .route_layer(middleware::from_fn(same_origin))
         .route_layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .route_layer(DefaultBodyLimit::max(forward::BODY_BYTES_MAX))

@@ -5,8 +5,9 @@
 use super::session::{self, WebSession};
 use super::sign_in_tracker::{AttemptSource, CODE_TTL};
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
+use crate::api::http::request::JsonBody;
+use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
-use crate::api::routes::change::JsonBody;
 use crate::api::{ApiPeer, ApiState};
 use crate::base::clock;
 use crate::security::auth::{Caller, Role, Scope};
@@ -23,7 +24,18 @@ use policies::{MemberId, ProviderId, ProviderKind, TenantId};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
 use zeroize::Zeroizing;
+
+pub(in crate::api) fn register(table: &mut RouteTable) {
+    table.add(routes!(me), Reader, Own, AnyMember);
+    table.add(routes!(link), Reader, Own, AnyMember);
+}
+
+/// The routes that only the web console's listener serves, without authentication.
+pub(in crate::api) fn session_routes() -> OpenApiRouter<ApiState> {
+    OpenApiRouter::new().routes(routes!(welcome, sign_in, sign_out))
+}
 
 /// Keystone hashes the password, which takes a few hundred milliseconds.
 const KEYSTONE_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -35,7 +47,7 @@ const PASSWORD_CHARS_MAX: usize = 4096;
 /// The caller, as this member knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Me)]
-pub(in crate::api) struct CallerIdentity {
+struct CallerIdentity {
     /// The name that goes into the event log.
     name: String,
     /// `reader`, `operator` or `admin`.
@@ -72,16 +84,13 @@ impl CallerIdentity {
 
 /// Returns the caller's name, role and project.
 #[utoipa::path(get, path = "/v1/me", responses((status = 200, body = CallerIdentity)))]
-pub(in crate::api) async fn me(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<CallerIdentity> {
+async fn me(State(state): State<ApiState>, Extension(caller): Extension<Caller>) -> Json<CallerIdentity> {
     Json(CallerIdentity::of(&state, caller))
 }
 
 /// Creates a one-time link that signs the caller in to this member's web console.
 #[utoipa::path(post, path = "/v1/console-link", responses((status = 200, body = ConsoleLink), (status = 404, body = Problem)))]
-pub(in crate::api) async fn link(
+async fn link(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(presented): Extension<PresentedCredential>,
@@ -106,7 +115,7 @@ pub(in crate::api) async fn link(
 /// The signed-in caller, and the available sign-in methods.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Welcome)]
-pub(in crate::api) struct SessionResponse {
+struct SessionResponse {
     /// `null` without a session.
     me: Option<CallerIdentity>,
     /// Clouds whose users can sign in with a password.
@@ -116,7 +125,7 @@ pub(in crate::api) struct SessionResponse {
 
 /// Returns the session's caller. Only on the web console's listener; needs no credentials.
 #[utoipa::path(get, path = "/v1/session", responses((status = 200, body = SessionResponse)))]
-pub(in crate::api) async fn welcome(
+async fn welcome(
     State(state): State<ApiState>,
     headers: HeaderMap,
 ) -> Result<Json<SessionResponse>, Problem> {
@@ -142,7 +151,7 @@ pub(in crate::api) async fn welcome(
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = SignIn)]
-pub(in crate::api) enum SignInRequest {
+enum SignInRequest {
     /// From a link of `hactl console`.
     Code(String),
     /// From `hactl user add --token`.
@@ -153,7 +162,7 @@ pub(in crate::api) enum SignInRequest {
 /// An account in a cloud.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::api) struct CloudLogin {
+struct CloudLogin {
     user: String,
     password: String,
     project: String,
@@ -166,7 +175,7 @@ pub(in crate::api) struct CloudLogin {
 
 /// Signs in and sets the session's cookie. Only on the web console's listener.
 #[utoipa::path(post, path = "/v1/session", request_body = SignInRequest, responses((status = 200, body = CallerIdentity), (status = 401, body = Problem), (status = 403, body = Problem)))]
-pub(in crate::api) async fn sign_in(
+async fn sign_in(
     State(state): State<ApiState>,
     Extension(peer): Extension<ApiPeer>,
     JsonBody(request): JsonBody<SignInRequest>,
@@ -265,6 +274,6 @@ async fn keystone_login(state: &ApiState, login: CloudLogin) -> Result<ClientCre
 
 /// Signs out by removing the cookie. Only on the web console's listener.
 #[utoipa::path(delete, path = "/v1/session", responses((status = 204)))]
-pub(in crate::api) async fn sign_out() -> impl IntoResponse {
+async fn sign_out() -> impl IntoResponse {
     (StatusCode::NO_CONTENT, [(header::SET_COOKIE, session::removal_cookie())])
 }

@@ -1,14 +1,19 @@
 //! Serves a backup of the cluster state. It is encrypted, so the role reader may download it.
 
 use crate::api::ApiState;
+use crate::api::http::table::prelude::*;
 use crate::base::clock;
 use crate::setup::backup::Backup;
 use axum::extract::State;
 use ha_api::Problem;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(take), Reader, Closed, Leader);
+}
+
 /// Returns an encrypted backup for `ha-supervisord restore`. Running failovers and drills are marked as ended in the backup.
 #[utoipa::path(get, path = "/v1/backup", responses((status = 200, content_type = "application/octet-stream", body = Vec<u8>), (status = 503, body = Problem)))]
-pub(crate) async fn take(State(member): State<ApiState>) -> Result<Vec<u8>, Problem> {
+async fn take(State(member): State<ApiState>) -> Result<Vec<u8>, Problem> {
     let state = member.store.read(Clone::clone);
     let (cluster, members) = (member.config.cluster.clone(), member.store.members());
     let taken = clock::wall();

@@ -1,7 +1,8 @@
 //! Lists the validity of this member's certificates, and renews callers' certificates.
 
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
-use crate::api::routes::change::JsonBody;
+use crate::api::http::request::JsonBody;
+use crate::api::http::table::prelude::*;
 use crate::api::{ApiPeer, ApiState};
 use crate::security::auth::{Caller, member_named};
 use crate::security::expiry::Validity;
@@ -14,15 +15,21 @@ use ha_api::types::{ConsoleCertificate, ConsoleCertificateRequest, RenewedCertif
 use ha_api::{ErrorCode, Problem};
 use policies::MemberId;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, AnyMember);
+    table.add(routes!(renew), Operator, Closed, AnyMember);
+    table.add(routes!(issue_for_console), Operator, Closed, AnyMember);
+}
+
 /// Lists the dates of the certificates that the responding member uses.
 #[utoipa::path(get, path = "/v1/certificates", operation_id = "certificates", responses((status = 200, body = Vec<Validity>)))]
-pub(crate) async fn list(State(state): State<ApiState>) -> Json<Vec<Validity>> {
+async fn list(State(state): State<ApiState>) -> Json<Vec<Validity>> {
     Json(state.certificates.of(state.config.me()))
 }
 
 /// Renews the caller's certificate from the CA. Only a member that has ca.key can; the others answer 404.
 #[utoipa::path(post, path = "/v1/certificates", responses((status = 200, body = RenewedCertificates), (status = 404, body = Problem)))]
-pub(crate) async fn renew(
+async fn renew(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(presented): Extension<PresentedCredential>,
@@ -47,7 +54,7 @@ fn no_ca_key() -> Problem {
 
 /// Issues a certificate for the calling member's web console. Only a member that has ca.key can; the others answer 404.
 #[utoipa::path(post, path = "/v1/certificates/console", request_body = ConsoleCertificateRequest, responses((status = 200, body = ConsoleCertificate), (status = 404, body = Problem)))]
-pub(crate) async fn issue_for_console(
+async fn issue_for_console(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(peer): Extension<ApiPeer>,

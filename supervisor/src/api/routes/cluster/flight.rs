@@ -4,6 +4,7 @@
 
 use crate::api::ApiState;
 use crate::api::http::streams::Download;
+use crate::api::http::table::prelude::*;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Query, State};
@@ -16,6 +17,10 @@ use raft_store::{Blocks, Cursor, FlightReader};
 use serde::Deserialize;
 use std::io;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(record), Reader, Closed, AnyMember);
+}
+
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FlightQuery {
@@ -25,7 +30,7 @@ pub(crate) struct FlightQuery {
 
 /// Returns this member's observations since a given time, as a sequence of binary `policies::detect::flight` records.
 #[utoipa::path(get, path = "/v1/flight", params(("since" = u64, Query)), responses((status = 200, content_type = "application/octet-stream", body = Vec<u8>)))]
-pub(crate) async fn record(
+async fn record(
     State(state): State<ApiState>,
     query: Result<Query<FlightQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Problem> {

@@ -2,8 +2,10 @@
 //!
 //! `invite` works without a running member, so the invitee's certificate itself names the inviter and the expiry time.
 
+use crate::api::http::commit::propose;
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
-use crate::api::routes::change::{JsonBody, propose};
+use crate::api::http::request::JsonBody;
+use crate::api::http::table::prelude::*;
 use crate::api::{ApiPeer, ApiState, to_leader};
 use crate::base::clock;
 use crate::base::config::Home;
@@ -20,6 +22,10 @@ use ha_api::{ErrorCode, Problem};
 use policies::model::access::AccessChange;
 use policies::{Command, Level, MemberId, Order, Wall, causes};
 use std::time::Duration;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(record), Admin, Closed, Leader);
+}
 
 pub(crate) const WITHDRAWAL_REASON: &str = "its bundle no longer works";
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -123,7 +129,7 @@ pub(crate) fn is_listed(state: &ApiState, id: MemberId) -> bool {
 
 /// Records an invitation. `ha-supervisord invite` does this; the bundle is not sent.
 #[utoipa::path(post, path = "/v1/invitations", request_body = NewInvitation, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn record(
+async fn record(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     JsonBody(NewInvitation { id, member_addr, until }): JsonBody<NewInvitation>,

@@ -4,10 +4,12 @@
 
 use super::invitations;
 use crate::api::ApiState;
+use crate::api::http::commit::propose;
 use crate::api::http::force::ForceQuery;
 use crate::api::http::problem;
-use crate::api::routes::change::{JsonBody, propose};
-use crate::api::routes::read::{facts, parse};
+use crate::api::http::request::{JsonBody, parse};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
 use crate::security::auth::{Caller, member_named};
 use axum::extract::{Path, Query, State};
@@ -22,6 +24,14 @@ use raft_store::Member;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use utoipa::IntoParams;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, AnyMember);
+    table.add(routes!(add), Operator, Closed, Leader);
+    table.add(routes!(remove), Operator, Closed, Leader);
+    table.add(routes!(promote), Operator, Closed, Leader);
+    table.add(routes!(transfer), Operator, Closed, Leader);
+}
 
 #[derive(Clone, Copy, Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -127,7 +137,7 @@ fn would_appear_dead<'a>(facts: Facts<'a>, voters: &[MemberId]) -> Vec<&'a NodeI
 
 /// Lists the members and the open invitations, as seen by the responding member.
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = MemberList)))]
-pub(crate) async fn list(State(state): State<ApiState>) -> Json<MemberList> {
+async fn list(State(state): State<ApiState>) -> Json<MemberList> {
     Json(MemberList {
         answered_by: state.config.me(),
         members: lines(&state),
@@ -137,7 +147,7 @@ pub(crate) async fn list(State(state): State<ApiState>) -> Json<MemberList> {
 
 /// Adds a member that does not vote yet.
 #[utoipa::path(post, path = "/v1/members", params(AddMemberQuery), request_body = AddMemberRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn add(
+async fn add(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Query(AddMemberQuery { verify }): Query<AddMemberQuery>,
@@ -170,7 +180,7 @@ pub(crate) async fn add(
 
 /// Promotes a learner to a voter if it responds and has caught up.
 #[utoipa::path(post, path = "/v1/members/{id}/promote", params(("id" = u64, Path)), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn promote(
+async fn promote(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
@@ -185,7 +195,7 @@ pub(crate) async fn promote(
 ///
 /// For an invited member that has not joined, it withdraws the invitation. One that is not listed needs `force`.
 #[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path), ForceQuery), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn remove(
+async fn remove(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
@@ -237,7 +247,7 @@ pub(crate) async fn remove(
 
 /// Transfers leadership to another voter.
 #[utoipa::path(post, path = "/v1/leader", request_body = TransferLeaderRequest, responses((status = 204), (status = 409, body = Problem)))]
-pub(crate) async fn transfer(
+async fn transfer(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     JsonBody(TransferLeaderRequest { to }): JsonBody<TransferLeaderRequest>,

@@ -1,9 +1,25 @@
-//! Routes about members, users and credentials.
+//! Routes about the cluster as a whole, and its members, users and credentials.
 
+mod arming;
 pub(crate) mod backup;
 pub(crate) mod certificates;
 pub(crate) mod flight;
 pub(crate) mod invitations;
 pub(crate) mod members;
+mod status;
 pub(crate) mod users;
 pub(crate) mod webhook;
+
+use crate::api::http::table::RouteTable;
+
+pub(super) fn register(table: &mut RouteTable) {
+    arming::register(table);
+    backup::register(table);
+    certificates::register(table);
+    flight::register(table);
+    invitations::register(table);
+    members::register(table);
+    status::register(table);
+    users::register(table);
+    webhook::register(table);
+}

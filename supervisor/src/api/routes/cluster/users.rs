@@ -2,8 +2,9 @@
 
 use super::invitations;
 use crate::api::ApiState;
-use crate::api::routes::change::{JsonBody, propose, require_future};
-use crate::api::routes::read::parse;
+use crate::api::http::commit::propose;
+use crate::api::http::request::{JsonBody, parse, require_future};
+use crate::api::http::table::prelude::*;
 use crate::security::auth::{self, Caller};
 use crate::security::pki;
 use axum::extract::{Path, State};
@@ -13,12 +14,20 @@ use ha_api::{ErrorCode, Problem};
 use policies::model::access::{AccessChange, Credential};
 use policies::{Command, UserId, causes};
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, Leader);
+    table.add(routes!(add), Admin, Closed, Leader);
+    table.add(routes!(remove), Admin, Closed, Leader);
+    table.add(routes!(set), Admin, Closed, Leader);
+    table.add(routes!(revoke), Admin, Closed, Leader);
+}
+
 /// The maximum length of a certificate's common name (RFC 5280, ub-common-name), plus room for `token/`.
 const NAME_BYTES_MAX: usize = 70;
 
 /// Lists the users, the other credentials that the leader knows of, and the revoked names.
 #[utoipa::path(get, path = "/v1/users", operation_id = "users", responses((status = 200, body = Vec<UserLine>)))]
-pub(crate) async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserLine>>, Problem> {
+async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserLine>>, Problem> {
     let access = state.store.read(|committed| committed.access.clone());
     let users = access.users.iter().map(|(name, user)| {
         let credential = match user.credential {
@@ -46,7 +55,7 @@ pub(crate) async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserL
 
 /// Adds a user.
 #[utoipa::path(post, path = "/v1/users", operation_id = "add_user", request_body = AddUserRequest, responses((status = 200, body = AddUserResponse), (status = 409, body = Problem)))]
-pub(crate) async fn add(
+async fn add(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     JsonBody(AddUserRequest { name, role, project, until, certificate }): JsonBody<AddUserRequest>,
@@ -84,7 +93,7 @@ fn fingerprint(pem: &str) -> Result<String, Problem> {
 
 /// Sets a user's role and expiry.
 #[utoipa::path(put, path = "/v1/users/{name}", operation_id = "set_user", params(("name" = String, Path)), request_body = SetUserRequest, responses((status = 200, body = Committed), (status = 404, body = Problem)))]
-pub(crate) async fn set(
+async fn set(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -96,7 +105,7 @@ pub(crate) async fn set(
 
 /// Removes a user. Its credentials, sessions, streams and join codes stop working.
 #[utoipa::path(delete, path = "/v1/users/{name}", operation_id = "remove_user", params(("name" = String, Path)), responses((status = 200, body = Committed), (status = 404, body = Problem)))]
-pub(crate) async fn remove(
+async fn remove(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -126,7 +135,7 @@ fn is_revocable(name: &str) -> bool {
 
 /// Permanently revokes all certificates from the CA, or all tokens in the members' files, that have the given name.
 #[utoipa::path(post, path = "/v1/revocations", request_body = RevokeRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn revoke(
+async fn revoke(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     JsonBody(RevokeRequest { name }): JsonBody<RevokeRequest>,

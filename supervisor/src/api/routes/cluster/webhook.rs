@@ -1,7 +1,9 @@
 //! Routes for the cluster's webhook. Responses never include any part of its URL or token.
 
 use crate::api::ApiState;
-use crate::api::routes::change::{JsonBody, propose};
+use crate::api::http::commit::propose;
+use crate::api::http::request::JsonBody;
+use crate::api::http::table::prelude::*;
 use crate::security::auth::Caller;
 use crate::tasks::notices::endpoint::Endpoint;
 use crate::tasks::notices::{Notice, webhook};
@@ -16,9 +18,18 @@ use policies::model::webhook::{Webhook, WebhookChange};
 use policies::{Command, causes};
 use std::time::Duration;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(own), Reader, Closed, AnyMember);
+    table.add(routes!(test), Operator, Closed, AnyMember);
+    table.add(routes!(show), Reader, Closed, Leader);
+    // The webhook determines who is notified of failures, and where the members send requests.
+    table.add(routes!(set), Admin, Closed, Leader);
+    table.add(routes!(remove), Admin, Closed, Leader);
+}
+
 /// Shows which webhooks are set, without their URLs.
 #[utoipa::path(get, path = "/v1/webhook", operation_id = "webhook", responses((status = 200, body = WebhookList)))]
-pub(crate) async fn show(State(state): State<ApiState>) -> Json<WebhookList> {
+async fn show(State(state): State<ApiState>) -> Json<WebhookList> {
     let (index, webhook) = state.store.read(|committed| (committed.applied, committed.webhook.clone()));
     let cluster = webhook.as_deref().map(|Webhook { endpoint, by, at, .. }| WebhookLine {
         format: endpoint.format,
@@ -33,7 +44,7 @@ pub(crate) async fn show(State(state): State<ApiState>) -> Json<WebhookList> {
 
 /// Sets or replaces the cluster's webhook. Requires the role admin.
 #[utoipa::path(put, path = "/v1/webhook", operation_id = "set_webhook", request_body = SetWebhookRequest, responses((status = 200, body = Committed), (status = 400, body = Problem)))]
-pub(crate) async fn set(
+async fn set(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     JsonBody(SetWebhookRequest { url, format, token }): JsonBody<SetWebhookRequest>,
@@ -47,7 +58,7 @@ pub(crate) async fn set(
 
 /// Removes the cluster's webhook; members keep their own. Requires the role admin.
 #[utoipa::path(delete, path = "/v1/webhook", operation_id = "remove_webhook", responses((status = 200, body = Committed), (status = 404, body = Problem)))]
-pub(crate) async fn remove(
+async fn remove(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Committed>, Problem> {
@@ -57,7 +68,7 @@ pub(crate) async fn remove(
 
 /// Sends a test notice from the responding member to the cluster's webhook.
 #[utoipa::path(post, path = "/v1/webhook/test", operation_id = "test_webhook", request_body = TestWebhookRequest, responses((status = 200, body = TestWebhookResponse), (status = 404, body = Problem)))]
-pub(crate) async fn test(
+async fn test(
     State(state): State<ApiState>,
     JsonBody(TestWebhookRequest { index }): JsonBody<TestWebhookRequest>,
 ) -> Result<Json<TestWebhookResponse>, Problem> {
@@ -81,7 +92,7 @@ pub(crate) async fn test(
 
 /// Reports whether the responding member has its own webhook.
 #[utoipa::path(get, path = "/v1/webhook/own", operation_id = "own_webhook", responses((status = 200, body = OwnWebhook), (status = 503, body = Problem)))]
-pub(crate) async fn own(State(state): State<ApiState>) -> Result<Json<OwnWebhook>, Problem> {
+async fn own(State(state): State<ApiState>) -> Result<Json<OwnWebhook>, Problem> {
     let is_set = state.cache.own_webhooks().get(&state.config.me()).copied();
     let is_set =
         is_set.ok_or_else(|| Problem::new(ErrorCode::NotYet, "this member is starting", "try again"))?;

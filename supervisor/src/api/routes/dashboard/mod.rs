@@ -10,6 +10,7 @@ pub(crate) mod search;
 pub(crate) mod summary;
 
 use crate::api::ApiState;
+use crate::api::http::table::RouteTable;
 use crate::api::http::tenant;
 use crate::api::views::facts::Facts;
 use crate::security::auth::{Caller, Scope};
@@ -22,6 +23,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
+
+pub(super) fn register(table: &mut RouteTable) {
+    refusals::register(table);
+    search::register(table);
+    summary::register(table);
+}
 
 /// The view can change without a log entry, so a cached dashboard expires after this multiple of its build time, or after [`AGE_MAX`]
 /// if that is shorter. Between log entries, open pages then cost 5% of a core.

@@ -5,6 +5,7 @@
 
 use super::CodedReason;
 use crate::api::ApiState;
+use crate::api::http::table::prelude::*;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use ha_api::types::EventSchema;
@@ -14,6 +15,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, AnyMember);
+    table.add(routes!(one), Reader, Closed, AnyMember);
+}
 
 /// Maximum number of events (verdicts, refusals and failover starts) that are read; the newest are used.
 const EVENTS_MAX: usize = 5000;
@@ -136,7 +142,7 @@ pub(in crate::api) struct RefusalsQuery {
 
 /// Lists the last 200 times that a failed node was not acted on, newest first, from this member's event history.
 #[utoipa::path(get, operation_id = "refusals", path = "/v1/refusals", params(RefusalsQuery), responses((status = 200, body = Vec<RefusalRecord>)))]
-pub(in crate::api) async fn list(
+async fn list(
     State(state): State<ApiState>,
     Query(RefusalsQuery { node }): Query<RefusalsQuery>,
 ) -> Result<Json<Vec<RefusalRecord>>, Problem> {
@@ -145,10 +151,7 @@ pub(in crate::api) async fn list(
 
 /// Returns one refusal record, if it is still in this member's event history.
 #[utoipa::path(get, operation_id = "refusal", path = "/v1/refusals/{id}", params(("id" = String, Path)), responses((status = 200, body = RefusalRecord), (status = 404, body = Problem)))]
-pub(in crate::api) async fn one(
-    State(state): State<ApiState>,
-    Path(id): Path<String>,
-) -> Result<Json<RefusalRecord>, Problem> {
+async fn one(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Json<RefusalRecord>, Problem> {
     let (_, node) = id.split_once('-').unwrap_or_default();
     let record = read(&state, Some(node)).await?.into_iter().find(|record| record.id == id);
     let hint = "take an id from /v1/refusals; records last as long as `history.keep`";

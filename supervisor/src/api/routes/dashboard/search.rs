@@ -3,7 +3,8 @@
 use super::rows::{FailoverRow, InstanceRow, NodeRow, RowCondition, failover_row};
 use super::{AGE_FOR_SEARCH_MAX, Dashboard, SearchEntry, natural_sort_key};
 use crate::api::ApiState;
-use crate::api::routes::read::facts;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::security::auth::Caller;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -15,6 +16,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(nodes), Reader, Closed, Leader);
+    table.add(routes!(racks), Reader, Closed, Leader);
+    table.add(routes!(instances), Reader, Own, Leader);
+    table.add(routes!(failovers), Reader, Own, Leader);
+}
 
 const ROWS_DEFAULT: usize = 50;
 const ROWS_MAX: usize = 500;
@@ -174,7 +182,7 @@ impl Dashboard {
 
 /// Searches nodes; unhealthy ones come first.
 #[utoipa::path(get, operation_id = "search_nodes", path = "/v1/search/nodes", params(SearchQuery), responses((status = 200, body = Page<NodeRow>)))]
-pub(in crate::api) async fn nodes(
+async fn nodes(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     query: QueryResult,
@@ -186,7 +194,7 @@ pub(in crate::api) async fn nodes(
 
 /// Searches instances; unhealthy ones come first.
 #[utoipa::path(get, operation_id = "search_instances", path = "/v1/search/instances", params(SearchQuery), responses((status = 200, body = Page<InstanceRow>)))]
-pub(in crate::api) async fn instances(
+async fn instances(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     query: QueryResult,
@@ -201,7 +209,7 @@ pub(in crate::api) async fn instances(
 
 /// Searches nodes and groups them by rack: at most 200 racks, with 150 nodes expanded. There is only one page.
 #[utoipa::path(get, operation_id = "search_racks", path = "/v1/search/racks", params(SearchQuery), responses((status = 200, body = Page<RackRow>)))]
-pub(in crate::api) async fn racks(
+async fn racks(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     query: QueryResult,
@@ -213,14 +221,14 @@ pub(in crate::api) async fn racks(
 
 /// Searches failovers, newest first.
 #[utoipa::path(get, operation_id = "search_failovers", path = "/v1/search/failovers", params(SearchQuery), responses((status = 200, body = Page<FailoverRow>)))]
-pub(in crate::api) async fn failovers(
+async fn failovers(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     query: QueryResult,
 ) -> Result<Json<Page<FailoverRow>>, Problem> {
     let search = parse_query(query)?;
     let after =
-        search.after.as_deref().map(crate::api::routes::read::parse::<policies::PlanId>).transpose()?;
+        search.after.as_deref().map(crate::api::http::request::parse::<policies::PlanId>).transpose()?;
     let matches = |plan: &&Plan| {
         let mut names = vec![plan.id.to_string()];
         names.extend(

@@ -5,6 +5,7 @@ use super::rows::{FailoverRow, RowCondition, failover_row};
 use super::search::counts;
 use super::{Dashboard, natural_sort_key};
 use crate::api::ApiState;
+use crate::api::http::table::prelude::*;
 use crate::api::routes::cluster::members;
 use crate::security::auth::Caller;
 use axum::extract::State;
@@ -17,6 +18,10 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use utoipa::ToSchema;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(overview), Reader, Closed, Leader);
+}
 
 /// These limits keep the response at a few kilobytes for a cluster of any size.
 const PROBLEMS_MAX: usize = 30;
@@ -67,7 +72,7 @@ struct LossRow {
 
 /// Returns health, problems, coverage and recent failovers, all at the same log index.
 #[utoipa::path(get, path = "/v1/overview", params(("local" = Option<bool>, Query)), responses((status = 200, body = OverviewResponse)))]
-pub(in crate::api) async fn overview(
+async fn overview(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<OverviewResponse>, Problem> {

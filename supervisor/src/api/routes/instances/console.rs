@@ -3,10 +3,10 @@
 //! Output from an earlier instance or owner of the node is never shown.
 
 use crate::api::ApiState;
+use crate::api::http::request::{JsonBody, parse};
+use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
-use crate::api::routes::change;
 use crate::api::routes::nodes::console::{LEADER_CHECK_INTERVAL, find, may_read, send_input};
-use crate::api::routes::read::parse;
 use crate::execute::consoles::occupant;
 use crate::security::auth::Caller;
 use axum::Extension;
@@ -24,6 +24,12 @@ use serde::Deserialize;
 use std::convert::Infallible;
 use std::sync::Arc;
 use utoipa::IntoParams;
+
+pub(super) fn register(table: &mut RouteTable) {
+    // The handler requires the role operator itself, to say why.
+    table.add(routes!(read), Reader, Own, Leader);
+    table.add(routes!(type_in), Operator, Own, Leader);
+}
 
 #[derive(Clone, Copy, Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -81,7 +87,7 @@ impl InstanceConsoleReader {
 
 /// Returns an instance's console output on its current node since this member became the leader, up to 64 KiB.
 #[utoipa::path(get, operation_id = "read_instance_console", path = "/v1/instances/{name}/console", params(("name" = String, Path), InstanceConsoleQuery), responses((status = 200, content_type = "application/octet-stream", body = String), (status = 404, body = Problem)))]
-pub(crate) async fn read(
+async fn read(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -104,11 +110,11 @@ pub(crate) async fn read(
 
 /// Sends input to an instance's console. Delivery is not confirmed; read the console to see the result.
 #[utoipa::path(post, operation_id = "type_at_instance", path = "/v1/instances/{name}/console", params(("name" = String, Path)), request_body = ConsoleInputRequest, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
-pub(crate) async fn type_in(
+async fn type_in(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    change::JsonBody(input): change::JsonBody<ConsoleInputRequest>,
+    JsonBody(input): JsonBody<ConsoleInputRequest>,
 ) -> Result<StatusCode, Problem> {
     let InstanceConsoleReader { console, node, caller, .. } =
         InstanceConsoleReader::open(state, caller, &name).await?;

@@ -1,6 +1,98 @@
-//! Routes about one instance.
+//! Lists and shows instances, and takes the orders that need no further checks here.
 
 pub(crate) mod console;
 pub(crate) mod moves;
 pub(crate) mod power;
 pub(crate) mod restore;
+
+use crate::api::ApiState;
+use crate::api::http::commit::{OrderContext, propose};
+use crate::api::http::force::ForceQuery;
+use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
+use crate::security::auth::Caller;
+use axum::extract::{Path, Query, State};
+use axum::{Extension, Json};
+use ha_api::Problem;
+use ha_api::types::{Committed, InstanceDetail, InstanceLine, ReasonRequest, VerifyDiskRequest};
+use policies::{Command, InstanceId, Object};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(instances), Reader, Own, Leader);
+    table.add(routes!(instance), Reader, Own, Leader);
+    table.add(routes!(delete_instance), Operator, Closed, Leader);
+    table.add(routes!(evacuate), Operator, Own, Leader);
+    table.add(routes!(backup), Operator, Own, Leader);
+    table.add(routes!(verify_disk), Operator, Closed, Leader);
+    table.add(routes!(approve), Operator, Own, Leader);
+    console::register(table);
+    moves::register(table);
+    power::register(table);
+    restore::register(table);
+}
+
+/// Lists instances.
+#[utoipa::path(get, path = "/v1/instances", responses((status = 200, body = Vec<InstanceLine>)))]
+async fn instances(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<InstanceLine>> {
+    Json(facts(&state, &caller, |facts| facts.instances()))
+}
+
+/// Returns an instance.
+#[utoipa::path(get, path = "/v1/instances/{name}", params(("name" = String, Path)), responses((status = 200, body = InstanceDetail), (status = 404, body = Problem)))]
+async fn instance(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<InstanceDetail>, Problem> {
+    let id: InstanceId = parse(&name)?;
+    let found = facts(&state, &caller, |facts| facts.instance(&id));
+    found.map(Json).ok_or_else(|| Problem::not_found(&format!("instance {id}"), "instance list"))
+}
+
+/// Deletes an instance and cordons its node. One with addresses, mounts or units is stopped; any other keeps running.
+#[utoipa::path(delete, path = "/v1/instances/{name}", params(("name" = String, Path), ForceQuery), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn delete_instance(
+    Path(name): Path<String>,
+    Query(force): Query<ForceQuery>,
+    order: OrderContext,
+) -> Result<Json<Committed>, Problem> {
+    let what = Object::Instance(parse(&name)?);
+    order.delete_gated(what, force).await
+}
+
+/// Fences an instance's node and moves the instance to a spare.
+#[utoipa::path(post, path = "/v1/instances/{name}/evacuate", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn evacuate(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let instance = parse(&name)?;
+    order.propose(|reason| Command::Evacuate { instance, reason }).await
+}
+
+/// Takes a snapshot of each of an instance's volumes.
+#[utoipa::path(post, path = "/v1/instances/{name}/backup", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn backup(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let instance = parse(&name)?;
+    order.propose(|reason| Command::Backup { instance, reason }).await
+}
+
+/// Compares an instance's local disk with its copy, while the instance runs.
+#[utoipa::path(post, path = "/v1/instances/{name}/verify-disk", params(("name" = String, Path)), request_body = VerifyDiskRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn verify_disk(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(VerifyDiskRequest { repair, reason }): JsonBody<VerifyDiskRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
+    propose(&state, &caller, Command::VerifyDisk { instance, repair, reason }).await
+}
+
+/// Approves an instance's pending failover.
+#[utoipa::path(post, path = "/v1/instances/{name}/approve", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn approve(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let instance = parse(&name)?;
+    order.propose(|reason| Command::Approve { instance, reason }).await
+}

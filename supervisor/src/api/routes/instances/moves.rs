@@ -1,9 +1,10 @@
 //! The planned move of one instance.
 
 use crate::api::ApiState;
-use crate::api::routes::change::{JsonBody, propose, validate_reason};
+use crate::api::http::commit::propose;
+use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::table::prelude::*;
 use crate::api::routes::inventory::documents::rejection;
-use crate::api::routes::read::parse;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
@@ -11,9 +12,13 @@ use ha_api::types::{Committed, MoveRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::{ClusterState, Command, Coverage, InstanceId, NodeId, View};
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(move_instance), Operator, Closed, Leader);
+}
+
 /// Stops an instance cleanly and starts it on a spare. Refused if no spare fits.
 #[utoipa::path(post, path = "/v1/instances/{name}/move", params(("name" = String, Path)), request_body = MoveRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn move_instance(
+async fn move_instance(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,

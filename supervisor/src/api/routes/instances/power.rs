@@ -4,10 +4,11 @@
 //! command and a maintenance of the node. If only the first is committed, the instance runs in maintenance until a start ends that.
 
 use crate::api::ApiState;
-use crate::api::http::tenant;
-use crate::api::routes::change::{JsonBody, commit, validate_reason};
+use crate::api::http::commit::commit;
+use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::{self, facts};
 use crate::api::routes::nodes::fence_check::require_own_bmc;
-use crate::api::routes::read::{facts, parse};
 use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
 use axum::extract::{Path, State};
@@ -18,6 +19,13 @@ use policies::{
     Action, ClusterState, Command, InstanceId, LogIndex, Millis, NodeId, NodeOperation, Pause, PowerAction,
     Verdict, Wall,
 };
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(power_orders), Reader, Own, Leader);
+    table.add(routes!(shut_down_instance), Operator, Own, Leader);
+    table.add(routes!(start_instance), Operator, Own, Leader);
+    table.add(routes!(interrupt_instance), Operator, Own, Leader);
+}
 
 /// Maximum number of an owner's orders for one instance within [`ORDERS_WITHIN`], enough for three restarts. Each uses a BMC session,
 /// which a fence needs too.
@@ -174,7 +182,7 @@ async fn execute(
 
 /// Shuts an instance's operating system down (ACPI), or has its holder stop its service. It stays stopped and does not fail over until it is started.
 #[utoipa::path(post, path = "/v1/instances/{name}/shutdown", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn shut_down_instance(
+async fn shut_down_instance(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -185,7 +193,7 @@ pub(crate) async fn shut_down_instance(
 
 /// Starts an instance that was shut down. It is protected again once it is up, or after its policy's `takeover.start_deadline`.
 #[utoipa::path(post, path = "/v1/instances/{name}/start", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn start_instance(
+async fn start_instance(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -196,7 +204,7 @@ pub(crate) async fn start_instance(
 
 /// Sends an NMI to crash an instance's kernel and get a dump.
 #[utoipa::path(post, path = "/v1/instances/{name}/nmi", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn interrupt_instance(
+async fn interrupt_instance(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -225,7 +233,7 @@ fn power_order(NodeOperation { order, intent }: &NodeOperation) -> Option<Instan
 
 /// Lists the power commands for an instance and how they ended.
 #[utoipa::path(get, path = "/v1/instances/{name}/power", params(("name" = String, Path)), responses((status = 200, body = InstancePower), (status = 404, body = Problem)))]
-pub(crate) async fn power_orders(
+async fn power_orders(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,

@@ -1,9 +1,10 @@
 //! Restores an instance from a backup.
 
 use crate::api::ApiState;
+use crate::api::http::commit::propose;
+use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
-use crate::api::routes::change::{JsonBody, propose, validate_reason};
-use crate::api::routes::read::parse;
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
@@ -13,9 +14,13 @@ use ha_api::{ErrorCode, Problem};
 use policies::{BackupId, Command, Volume};
 use tokio::time::Instant;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(restore), Operator, Own, Leader);
+}
+
 /// Fences an instance's node, restores its volumes from a backup and starts it on a spare, or in place. Later writes are lost.
 #[utoipa::path(post, path = "/v1/instances/{name}/restore", params(("name" = String, Path)), request_body = RestoreRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn restore(
+async fn restore(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,

@@ -4,7 +4,8 @@
 //! any others.
 
 use crate::api::ApiState;
-use crate::api::routes::read::parse;
+use crate::api::http::request::parse;
+use crate::api::http::table::prelude::*;
 use crate::runtime::RuntimeQuery;
 use crate::security::seal::hide_node;
 use axum::Json;
@@ -20,6 +21,10 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use utoipa::IntoParams;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(compare), Reader, Closed, Leader);
+}
+
 pub(crate) const ROUTE: &str = "/v1/providers/{name}/inventory";
 
 /// Options for the comparison.
@@ -33,7 +38,7 @@ pub(crate) struct InventoryQuery {
 
 /// Compares a cloud with the inventory.
 #[utoipa::path(get, path = "/v1/providers/{name}/inventory", params(("name" = String, Path), InventoryQuery), responses((status = 200, body = ProviderInventory), (status = 400, body = Problem), (status = 404, body = Problem), (status = 409, body = Problem)))]
-pub(crate) async fn compare(
+async fn compare(
     State(state): State<ApiState>,
     Path(name): Path<String>,
     Query(InventoryQuery { spares }): Query<InventoryQuery>,

@@ -4,8 +4,10 @@
 //! `/v1/apply` and make the change.
 
 use crate::api::ApiState;
+use crate::api::http::commit::propose;
 use crate::api::http::force::{ForceQuery, gated};
-use crate::api::routes::change::{JsonBody, propose};
+use crate::api::http::request::JsonBody;
+use crate::api::http::table::prelude::*;
 use crate::api::views::compare::{compare, duplicate};
 use crate::api::views::diff;
 use crate::base::clock;
@@ -24,6 +26,15 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use utoipa::IntoParams;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(apply), Operator, Closed, Leader);
+    table.add(routes!(dry_run), Operator, Closed, Leader);
+    table.add(routes!(progress), Reader, Closed, Leader);
+    table.add(routes!(amend), Operator, Closed, Leader);
+    // The handler requires the role operator itself, to say why.
+    table.add(routes!(export), Reader, Closed, Leader);
+}
 
 const KINDS: [&str; 4] = ["provider", "node", "instance", "policy"];
 /// Target size of one chunk of documents in the log. Lower: more commits. Higher: storing an entry takes longer than a Raft heartbeat
@@ -56,7 +67,7 @@ pub(crate) struct DryRunQuery {
 
 /// Exports the inventory in the format of `apply`. Requires the role operator, because it includes provider settings.
 #[utoipa::path(get, path = "/v1/export", params(ExportQuery), responses((status = 200, body = ApplyRequest), (status = 404, body = Problem)))]
-pub(crate) async fn export(
+async fn export(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Query(ExportQuery { only, sealed }): Query<ExportQuery>,
@@ -88,7 +99,7 @@ pub(crate) async fn export(
 
 /// Creates or updates providers, nodes, instances and policies atomically. A node without `agent_key` keeps its stored one.
 #[utoipa::path(post, path = "/v1/apply", params(ForceQuery), request_body = ApplyRequest, responses((status = 200, body = ApplyResponse), (status = 400, body = Problem), (status = 409, body = Problem)))]
-pub(crate) async fn apply(
+async fn apply(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(lock): Extension<WriteLock>,
@@ -103,7 +114,7 @@ pub(crate) async fn apply(
 
 /// Counts the nodes and instances of a large `apply` that are staged but not yet in effect.
 #[utoipa::path(get, path = "/v1/apply/progress", responses((status = 200, body = usize, content_type = "application/json")))]
-pub(crate) async fn progress(State(state): State<ApiState>) -> Json<usize> {
+async fn progress(State(state): State<ApiState>) -> Json<usize> {
     Json(
         state
             .store
@@ -113,7 +124,7 @@ pub(crate) async fn progress(State(state): State<ApiState>) -> Json<usize> {
 
 /// Applies documents if their objects have not changed since the caller read them.
 #[utoipa::path(post, path = "/v1/amend", params(ForceQuery), request_body = AmendRequest, responses((status = 200, body = ApplyResponse), (status = 400, body = Problem), (status = 409, body = Problem)))]
-pub(crate) async fn amend(
+async fn amend(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(lock): Extension<WriteLock>,
@@ -141,7 +152,7 @@ pub(crate) async fn amend(
 
 /// Previews `apply` without changing anything.
 #[utoipa::path(post, path = "/v1/apply/dry-run", params(ForceQuery, DryRunQuery), request_body = ApplyRequest, responses((status = 200, body = DryRunResponse), (status = 400, body = Problem)))]
-pub(crate) async fn dry_run(
+async fn dry_run(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Query(force): Query<ForceQuery>,

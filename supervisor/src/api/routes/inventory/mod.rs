@@ -4,3 +4,12 @@ pub(crate) mod cloud;
 pub(crate) mod documents;
 pub(crate) mod providers;
 pub(crate) mod spares;
+
+use crate::api::http::table::RouteTable;
+
+pub(super) fn register(table: &mut RouteTable) {
+    cloud::register(table);
+    documents::register(table);
+    providers::register(table);
+    spares::register(table);
+}

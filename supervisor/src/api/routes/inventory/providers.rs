@@ -3,18 +3,27 @@
 //! A provider can be deleted only when it is unused, which this list shows. Tokens are never included, sealed or not.
 
 use crate::api::ApiState;
-use crate::api::routes::read::facts;
+use crate::api::http::commit::OrderContext;
+use crate::api::http::request::parse;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
 use crate::security::auth::Caller;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use ha_api::types::ProviderLine;
-use policies::{FenceDevice, Provider, ProviderKind};
+use ha_api::Problem;
+use ha_api::types::{Committed, ProviderLine, ReasonRequest};
+use policies::{Command, FenceDevice, Object, Provider, ProviderKind};
 use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, Leader);
+    table.add(routes!(delete_provider), Operator, Closed, Leader);
+}
 
 /// Lists providers.
 #[utoipa::path(get, path = "/v1/providers", responses((status = 200, body = Vec<ProviderLine>)))]
-pub(crate) async fn list(
+async fn list(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
 ) -> Json<Vec<ProviderLine>> {
@@ -69,6 +78,13 @@ fn redacted_url(url: &str) -> String {
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let host = authority.rsplit('@').next().unwrap_or_default();
     if scheme.is_empty() { host.to_owned() } else { format!("{scheme}://{host}") }
+}
+
+/// Deletes an unused provider.
+#[utoipa::path(delete, path = "/v1/providers/{name}", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn delete_provider(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let what = Object::Provider(parse(&name)?);
+    order.propose(|reason| Command::Delete { what, reason }).await
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 //! are added and removed like any other node.
 
 use crate::api::ApiState;
-use crate::api::routes::read::facts;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
 use crate::security::auth::Caller;
 use axum::extract::State;
@@ -14,9 +15,13 @@ use ha_api::types::{HolderState, SpareLine};
 use policies::{NodeId, NodeRecord, NodeState, NodeView, SpareUse};
 use std::collections::BTreeMap;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, Leader);
+}
+
 /// Lists spares.
 #[utoipa::path(get, path = "/v1/spares", responses((status = 200, body = Vec<SpareLine>)))]
-pub(crate) async fn list(
+async fn list(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<SpareLine>>, Problem> {

@@ -4,8 +4,8 @@
 //! may contain secrets. Input is never logged.
 
 use crate::api::ApiState;
-use crate::api::routes::change;
-use crate::api::routes::read::parse;
+use crate::api::http::request::{JsonBody, parse};
+use crate::api::http::table::prelude::*;
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
 use axum::Extension;
@@ -26,6 +26,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use utoipa::IntoParams;
 
+pub(super) fn register(table: &mut RouteTable) {
+    // The handler requires the role operator itself, to say why.
+    table.add(routes!(read), Reader, Closed, Leader);
+    table.add(routes!(type_in), Operator, Closed, Leader);
+}
+
 /// How often an idle console stream checks that this member is still the leader. Only the leader captures consoles.
 pub(crate) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -41,7 +47,7 @@ pub(crate) struct ConsoleQuery {
 
 /// Returns a node's raw console output since this member became the leader, up to 64 KiB.
 #[utoipa::path(get, path = "/v1/nodes/{name}/console", params(("name" = String, Path), ConsoleQuery), responses((status = 200, content_type = "application/octet-stream", body = String), (status = 404, body = Problem)))]
-pub(crate) async fn read(
+async fn read(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -88,11 +94,11 @@ pub(crate) fn send_input(
 
 /// Sends input to a node's console. Delivery is not confirmed; read the console to see the result.
 #[utoipa::path(post, path = "/v1/nodes/{name}/console", params(("name" = String, Path)), request_body = ConsoleInputRequest, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
-pub(crate) async fn type_in(
+async fn type_in(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    change::JsonBody(input): change::JsonBody<ConsoleInputRequest>,
+    JsonBody(input): JsonBody<ConsoleInputRequest>,
 ) -> Result<StatusCode, Problem> {
     let name = parse(&name)?;
     send_input(&input, &*find(&state, &name).await?, &name, &caller)

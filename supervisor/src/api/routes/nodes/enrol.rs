@@ -1,8 +1,9 @@
 //! Routes for `hactl node add` and `node join-code`: testing a new BMC, the members' heartbeat addresses, and join codes.
 
 use crate::api::ApiState;
-use crate::api::routes::change::{JsonBody, propose};
-use crate::api::routes::read::parse;
+use crate::api::http::commit::propose;
+use crate::api::http::request::{JsonBody, parse};
+use crate::api::http::table::prelude::*;
 use crate::base::clock;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
@@ -17,9 +18,15 @@ use policies::{Command, DeviceCheck, Identity, Level, NodeId, Wall};
 use std::time::Duration;
 use tokio::time::Instant;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(heartbeat_address), Reader, Closed, AnyMember);
+    table.add(routes!(join_code), Operator, Closed, Leader);
+    table.add(routes!(check_bmc), Operator, Closed, Leader);
+}
+
 /// Logs in to a BMC and reads its power state and GUID. Does not change power or store anything.
 #[utoipa::path(post, path = "/v1/bmc-check", request_body = BmcCheckRequest, responses((status = 200, body = Object)))]
-pub(crate) async fn check_bmc(
+async fn check_bmc(
     State(state): State<ApiState>,
     JsonBody(BmcCheckRequest { device, guid }): JsonBody<BmcCheckRequest>,
 ) -> Json<DeviceCheck> {
@@ -35,13 +42,13 @@ pub(crate) async fn check_bmc(
 
 /// Returns the address at which this member receives heartbeats.
 #[utoipa::path(get, path = "/v1/heartbeat-address", responses((status = 200, body = HeartbeatAddress)))]
-pub(crate) async fn heartbeat_address(State(state): State<ApiState>) -> Json<HeartbeatAddress> {
+async fn heartbeat_address(State(state): State<ApiState>) -> Json<HeartbeatAddress> {
     Json(HeartbeatAddress { address: state.config.member.heartbeat_addr.clone() })
 }
 
 /// Creates a code for `ha-agent join`. The node's current key stays valid until the code is used.
 #[utoipa::path(post, path = "/v1/nodes/{name}/join-code", params(("name" = String, Path)), request_body = JoinCodeRequest, responses((status = 200, body = JoinCodeResponse), (status = 404, body = Problem)))]
-pub(crate) async fn join_code(
+async fn join_code(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,

@@ -3,7 +3,8 @@
 //! A slow BMC can exceed the request timeout, so POST starts a check and GET reads its result.
 
 use crate::api::ApiState;
-use crate::api::routes::read::parse;
+use crate::api::http::request::parse;
+use crate::api::http::table::prelude::*;
 use crate::runtime::RuntimeQuery;
 use crate::security::seal::{Seal, Secret};
 use axum::Json;
@@ -12,12 +13,17 @@ use ha_api::types::NodeCheck;
 use ha_api::{ErrorCode, Problem};
 use policies::{FenceDevice, FenceFault, FenceReadiness, Node, NodeId};
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(last_check), Reader, Closed, Leader);
+    table.add(routes!(start_check), Operator, Closed, Leader);
+}
+
 /// The body is read and dropped, because an unread body can close the connection before the response is delivered.
 type IgnoredBody = axum::body::Bytes;
 
 /// Returns the latest check of a node's fence devices.
 #[utoipa::path(get, path = "/v1/nodes/{name}/check", params(("name" = String, Path)), responses((status = 200, body = NodeCheck), (status = 404, body = Problem)))]
-pub(crate) async fn last_check(
+async fn last_check(
     State(state): State<ApiState>,
     Path(name): Path<String>,
 ) -> Result<Json<NodeCheck>, Problem> {
@@ -33,7 +39,7 @@ pub(crate) async fn last_check(
 
 /// Starts a check of a node's fence devices. It does not switch power, but logs in even if the password was recently rejected.
 #[utoipa::path(post, path = "/v1/nodes/{name}/check", params(("name" = String, Path)), responses((status = 200, body = NodeCheck), (status = 404, body = Problem)))]
-pub(crate) async fn start_check(
+async fn start_check(
     State(state): State<ApiState>,
     Path(name): Path<String>,
     _: IgnoredBody,

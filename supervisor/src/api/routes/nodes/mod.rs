@@ -1,7 +1,158 @@
-//! Routes about one node.
+//! Lists and shows nodes, and takes the orders that need no further checks here.
 
 pub(crate) mod console;
 pub(crate) mod enrol;
 pub(crate) mod fence_check;
 pub(crate) mod power;
 pub(crate) mod rename;
+
+use crate::api::ApiState;
+use crate::api::http::commit::{OrderContext, propose};
+use crate::api::http::force::{ForceQuery, propose_gated};
+use crate::api::http::request::{JsonBody, parse, require_future, validate_reason};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
+use crate::security::auth::Caller;
+use axum::extract::{Path, Query, State};
+use axum::{Extension, Json};
+use ha_api::Problem;
+use ha_api::types::{
+    Committed, DrainRequest, ExpiringRequest, NodeDetail, NodeLine, ReasonRequest, ToggleRequest,
+};
+use policies::{ClusterState, Command, NodeId, Object, Pause};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(nodes), Reader, Closed, Leader);
+    table.add(routes!(node), Reader, Closed, Leader);
+    table.add(routes!(delete_node), Operator, Closed, Leader);
+    table.add(routes!(cordon), Operator, Closed, Leader);
+    table.add(routes!(maintenance), Operator, Closed, Leader);
+    table.add(routes!(starting), Operator, Closed, Leader);
+    table.add(routes!(drain), Operator, Closed, Leader);
+    table.add(routes!(fence), Operator, Closed, Leader);
+    table.add(routes!(confirm_off), Operator, Closed, Leader);
+    table.add(routes!(release), Operator, Closed, Leader);
+    console::register(table);
+    enrol::register(table);
+    fence_check::register(table);
+    power::register(table);
+    rename::register(table);
+}
+
+/// Lists nodes.
+#[utoipa::path(get, path = "/v1/nodes", responses((status = 200, body = Vec<NodeLine>)))]
+async fn nodes(State(state): State<ApiState>, Extension(caller): Extension<Caller>) -> Json<Vec<NodeLine>> {
+    Json(facts(&state, &caller, |facts| facts.nodes()))
+}
+
+/// Returns a node.
+#[utoipa::path(get, path = "/v1/nodes/{name}", params(("name" = String, Path)), responses((status = 200, body = NodeDetail), (status = 404, body = Problem)))]
+async fn node(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<NodeDetail>, Problem> {
+    let id: NodeId = parse(&name)?;
+    facts(&state, &caller, |facts| facts.node(&id))
+        .map(Json)
+        .ok_or_else(|| Problem::not_found(&format!("node {id}"), "node list"))
+}
+
+/// Deletes a node, which must be a spare.
+#[utoipa::path(delete, path = "/v1/nodes/{name}", params(("name" = String, Path), ForceQuery), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn delete_node(
+    Path(name): Path<String>,
+    Query(force): Query<ForceQuery>,
+    order: OrderContext,
+) -> Result<Json<Committed>, Problem> {
+    let what = Object::Node(parse(&name)?);
+    order.delete_gated(what, force).await
+}
+
+/// Cordons or uncordons a node.
+#[utoipa::path(post, path = "/v1/nodes/{name}/cordon", params(("name" = String, Path), ForceQuery), request_body = ToggleRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn cordon(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(force): Query<ForceQuery>,
+    JsonBody(ToggleRequest { on, .. }): JsonBody<ToggleRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let node = parse(&name)?;
+    let command = Command::Cordon { node, on };
+    // Uncordoning cannot reduce coverage.
+    match on {
+        true => propose_gated(&state, &caller, command, force).await,
+        false => propose(&state, &caller, command).await,
+    }
+}
+
+/// Starts or ends maintenance of a node.
+#[utoipa::path(post, path = "/v1/nodes/{name}/maintenance", params(("name" = String, Path), ForceQuery), request_body = ToggleRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn maintenance(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(force): Query<ForceQuery>,
+    JsonBody(ToggleRequest { on, reason, until }): JsonBody<ToggleRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let node = parse(&name)?;
+    let reason = if on { Some(validate_reason(&reason.unwrap_or_default())?) } else { None };
+    let until = until.map(require_future).transpose()?;
+    let command = Command::Maintain { node, reason, until };
+    match on {
+        true => propose_gated(&state, &caller, command, force).await,
+        false => propose(&state, &caller, command).await,
+    }
+}
+
+/// Records that the instance of a node is starting: it does not fail over until the node is up. Powers nothing on.
+#[utoipa::path(post, path = "/v1/nodes/{name}/starting", params(("name" = String, Path)), request_body = ExpiringRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn starting(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(ExpiringRequest { reason, until }): JsonBody<ExpiringRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (node, reason, until) =
+        (parse(&name)?, validate_reason(&reason)?, until.map(require_future).transpose()?);
+    propose(&state, &caller, Command::Pause { node, pause: Pause::Starting, reason, until }).await
+}
+
+/// Fences a node, even if it is healthy.
+#[utoipa::path(post, path = "/v1/nodes/{name}/fence", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn fence(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let node = parse(&name)?;
+    order.propose(|reason| Command::Fence { node, reason }).await
+}
+
+/// Cordons a node and moves its instance. The node is shut down, unless its holder can stop the instance.
+#[utoipa::path(post, path = "/v1/nodes/{name}/drain", params(("name" = String, Path), ForceQuery), request_body = DrainRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn drain(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(force): Query<ForceQuery>,
+    JsonBody(DrainRequest { reason, shutdown }): JsonBody<DrainRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (node, reason) = (parse(&name)?, validate_reason(&reason)?);
+    let by_policy = |state: &ClusterState| {
+        state.policy_of_node(&node).map(|(_, record)| record.policy.takeover.shutdown_deadline)
+    };
+    let shutdown = shutdown.or_else(|| state.store.read(by_policy)).unwrap_or_default();
+    propose_gated(&state, &caller, Command::Drain { node, reason, shutdown }, force).await
+}
+
+/// Confirms manually that a node is off.
+#[utoipa::path(post, path = "/v1/nodes/{name}/confirm-off", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn confirm_off(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let node = parse(&name)?;
+    order.propose(|reason| Command::ConfirmOff { node, reason }).await
+}
+
+/// Returns a quarantined node to the spares.
+#[utoipa::path(post, path = "/v1/nodes/{name}/release", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn release(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let node = parse(&name)?;
+    order.propose(|reason| Command::Release { node, reason }).await
+}

@@ -5,8 +5,9 @@
 
 use super::fence_check::require_own_bmc;
 use crate::api::ApiState;
-use crate::api::routes::change::{JsonBody, OrderContext, propose, validate_reason};
-use crate::api::routes::read::parse;
+use crate::api::http::commit::{OrderContext, propose};
+use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::table::prelude::*;
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
@@ -18,12 +19,18 @@ use policies::{Command, Identity, NodeId, Power, PowerAction, Refusal};
 use std::time::Duration;
 use tokio::time::Instant;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(drill), Operator, Closed, Leader);
+    table.add(routes!(look), Reader, Closed, Leader);
+    table.add(routes!(switch), Operator, Closed, Leader);
+    table.add(routes!(shut_down), Operator, Closed, Leader);
+    table.add(routes!(interrupt), Operator, Closed, Leader);
+    table.add(routes!(offer_disk), Operator, Closed, Leader);
+}
+
 /// Reads a node's power state from each fence device.
 #[utoipa::path(get, path = "/v1/nodes/{name}/power", params(("name" = String, Path)), responses((status = 200, body = NodePower), (status = 404, body = Problem)))]
-pub(crate) async fn look(
-    State(state): State<ApiState>,
-    Path(name): Path<String>,
-) -> Result<Json<NodePower>, Problem> {
+async fn look(State(state): State<ApiState>, Path(name): Path<String>) -> Result<Json<NodePower>, Problem> {
     let name: NodeId = parse(&name)?;
     let record = state.store.read(|state| state.nodes.get(&name).cloned());
     let record = record.ok_or_else(|| Problem::not_found(&format!("node {name}"), "node list"))?;
@@ -59,7 +66,7 @@ fn level(expected: &Identity, device: String, reading: Result<PowerStatus, Refus
 
 /// Powers a free spare or a node in maintenance on or off.
 #[utoipa::path(post, path = "/v1/nodes/{name}/power", params(("name" = String, Path)), request_body = PowerRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn switch(
+async fn switch(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -73,7 +80,7 @@ pub(crate) async fn switch(
 
 /// Shuts down the operating system of a free spare or a node in maintenance (ACPI). Never cuts the power.
 #[utoipa::path(post, path = "/v1/nodes/{name}/shutdown", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn shut_down(
+async fn shut_down(
     State(state): State<ApiState>,
     Path(name): Path<String>,
     order: OrderContext,
@@ -85,7 +92,7 @@ pub(crate) async fn shut_down(
 
 /// Sends an NMI to crash a node's kernel and get a dump.
 #[utoipa::path(post, path = "/v1/nodes/{name}/nmi", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn interrupt(
+async fn interrupt(
     State(state): State<ApiState>,
     Path(name): Path<String>,
     order: OrderContext,
@@ -97,7 +104,7 @@ pub(crate) async fn interrupt(
 
 /// Powers a quarantined node on to serve its old disk read-only over NBD, until it is powered off or released.
 #[utoipa::path(post, path = "/v1/nodes/{name}/offer-disk", params(("name" = String, Path)), request_body = OfferDiskRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn offer_disk(
+async fn offer_disk(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -110,7 +117,7 @@ pub(crate) async fn offer_disk(
 
 /// Tests a free spare: powers it on, waits for it to respond, and powers it off. The result is in the node's `record.drill`.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drill", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn drill(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+async fn drill(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
     order.propose(|reason| Command::Drill { node, reason }).await
 }

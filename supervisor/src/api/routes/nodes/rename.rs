@@ -1,9 +1,10 @@
 //! Renames a node. Its sealed secrets are bound to its name, so they are sealed again here; the state machine has no key.
 
 use crate::api::ApiState;
-use crate::api::routes::change::{JsonBody, propose, validate_reason};
+use crate::api::http::commit::propose;
+use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::table::prelude::*;
 use crate::api::routes::inventory::documents::WriteLock;
-use crate::api::routes::read::parse;
 use crate::security::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
@@ -11,9 +12,13 @@ use ha_api::Problem;
 use ha_api::types::{Committed, RenameRequest};
 use policies::{Command, NodeId};
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(rename), Operator, Closed, Leader);
+}
+
 /// Renames a node. Its instance keeps running, and its agent needs no change.
 #[utoipa::path(post, path = "/v1/nodes/{name}/rename", params(("name" = String, Path)), request_body = RenameRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn rename(
+async fn rename(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Extension(lock): Extension<WriteLock>,

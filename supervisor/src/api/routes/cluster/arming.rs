@@ -1,16 +1,27 @@
-//! Compares the state with the members' observations of the servers, and lets an operator correct it after a restore or recovery.
+//! Arms and disarms the cluster. After a restore or recovery, compares its records with the servers and lets an operator correct them.
 
-use super::change::{JsonBody, propose, validate_reason};
-use super::read::{facts, parse};
 use crate::api::ApiState;
+use crate::api::http::commit::{OrderContext, propose};
 use crate::api::http::force::ForceQuery;
+use crate::api::http::request::{JsonBody, parse, require_future, validate_reason};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
 use crate::security::auth::Caller;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
-use ha_api::types::{AdoptRequest, AttentionItem, Committed, VerifyResponse, state_word};
+use ha_api::types::{
+    AdoptRequest, AttentionItem, Committed, ExpiringRequest, ReasonRequest, VerifyResponse, state_word,
+};
 use ha_api::{ErrorCode, Problem};
 use policies::{Check, Command, Epoch, Finding, Holding, NodeId, NodeRecord, NodeState, Power, first_of};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(arm), Operator, Closed, Leader);
+    table.add(routes!(disarm), Operator, Closed, Leader);
+    table.add(routes!(compare), Reader, Closed, Leader);
+    table.add(routes!(adopt), Operator, Closed, Leader);
+}
 
 /// Maximum number of differences listed in a refusal or an event.
 const NAMED_MAX: usize = 5;
@@ -86,7 +97,7 @@ fn differences(facts: Facts<'_>) -> Vec<AttentionItem> {
 }
 
 /// Refuses to arm if the servers contradict the unverified state. With `force`, logs the accepted differences instead.
-pub(crate) async fn before_arming(
+async fn before_arming(
     state: &ApiState,
     caller: &Caller,
     ForceQuery { force }: ForceQuery,
@@ -112,7 +123,7 @@ pub(crate) async fn before_arming(
 
 /// Compares the cluster's records with the servers.
 #[utoipa::path(get, path = "/v1/verify", operation_id = "verify", responses((status = 200, body = VerifyResponse)))]
-pub(crate) async fn compare(
+async fn compare(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
 ) -> Json<VerifyResponse> {
@@ -124,7 +135,7 @@ pub(crate) async fn compare(
 
 /// Records that an instance runs on another node, after a restore or recovery. Touches no server.
 #[utoipa::path(post, path = "/v1/instances/{name}/adopt", params(("name" = String, Path)), request_body = AdoptRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn adopt(
+async fn adopt(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -138,6 +149,24 @@ pub(crate) async fn adopt(
     }
     propose(&state, &caller, Command::Adopt { instance, node, epoch: epoch.unwrap_or_default(), reason })
         .await
+}
+
+/// Turns automatic failover on. After a restore or recovery it is refused while `/v1/verify` finds differences, unless forced.
+#[utoipa::path(post, path = "/v1/arm", params(ForceQuery), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn arm(Query(force): Query<ForceQuery>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    before_arming(&order.state, &order.caller, force).await?;
+    order.propose(|reason| Command::Arm { reason }).await
+}
+
+/// Turns automatic failover off; monitoring continues.
+#[utoipa::path(post, path = "/v1/disarm", request_body = ExpiringRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn disarm(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(ExpiringRequest { reason, until }): JsonBody<ExpiringRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (reason, until) = (validate_reason(&reason)?, until.map(require_future).transpose()?);
+    propose(&state, &caller, Command::Disarm { reason, until }).await
 }
 
 #[cfg(test)]

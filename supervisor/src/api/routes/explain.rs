@@ -1,0 +1,27 @@
+//! The route of `hactl explain`.
+
+use crate::api::ApiState;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
+use crate::api::views::explain::explain;
+use crate::security::auth::Caller;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use ha_api::types::Explanation;
+use ha_api::{ErrorCode, Problem};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(explanation), Reader, Own, Leader);
+}
+
+/// Explains why the cluster acted on a node, instance or failover, or what it is waiting for.
+#[utoipa::path(get, path = "/v1/explain/{target}", params(("target" = String, Path)), responses((status = 200, body = Explanation), (status = 404, body = Problem)))]
+async fn explanation(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(target): Path<String>,
+) -> Result<Json<Explanation>, Problem> {
+    let found = facts(&state, &caller, |facts| explain(facts, &target));
+    let hint = "check the name with `hactl node list`, `hactl instance list` or `hactl failover list`";
+    found.map(Json).map_err(|error| Problem::new(ErrorCode::NotThere, error.to_string(), hint))
+}
