@@ -1,35 +1,27 @@
-//! The subcommands of `hactl`, with their arguments and help texts.
+//! The top-level commands of `hactl` and the options that commands share. The verbs of a noun stand beside their code in `session/`.
 
 pub(crate) mod complete;
-mod debug;
-mod instance;
-mod inventory;
-mod node;
-mod openstack;
-mod order;
-mod policy;
 #[cfg(test)]
 pub(crate) mod schema;
 mod tenant;
 pub(crate) mod until;
-mod user;
-mod webhook;
 
-pub(crate) use debug::{BundleArgs, DebugVerb};
-pub(crate) use instance::{ColdStart, InstanceAdd, InstanceMove, InstanceSet, InstanceVerb};
-pub(crate) use inventory::{ExportArgs, ImportArgs, NodeSet, WriteOptions};
-pub(crate) use node::{
-    NodeAdd, NodeDelete, NodeOfferDisk, NodeRelease, OnOff, PowerOn, PowerOrder, PowerVerb,
-};
-pub(crate) use openstack::OpenstackVerb;
-pub(crate) use order::OrderVerb;
-pub(crate) use policy::PolicyVerb;
 pub(crate) use tenant::TenantOptions;
-pub(crate) use user::{UserAdd, UserVerb};
-pub(crate) use webhook::WebhookVerb;
 
+use crate::session::cluster::bundle::DebugVerb;
+use crate::session::cluster::member::MemberVerb;
+use crate::session::cluster::orders::OrderVerb;
+use crate::session::cluster::user::UserVerb;
+use crate::session::cluster::webhook::WebhookVerb;
+use crate::session::contexts::ContextVerb;
+use crate::session::instance::InstanceVerb;
+use crate::session::instance::failover::FailoverVerb;
+use crate::session::inventory::{ExportArgs, ImportArgs, WriteOptions};
+use crate::session::node::NodeVerb;
+use crate::session::node::spare::{ProviderVerb, SpareVerb};
+use crate::session::openstack::OpenstackVerb;
+use crate::session::policy::PolicyVerb;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use policies::{BootDevice, Mac};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -343,390 +335,6 @@ pub(crate) enum Verb {
     },
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum NodeVerb {
-    /// Add a server, and print the command that sets up its agent.
-    ///
-    /// The cluster first logs in to the BMC and reads its GUID. Nothing is added if that fails.
-    #[command(
-        after_help = "Example:\n  hactl node add db-1 --address 10.0.1.11 --bmc 10.0.9.11 --user ha --instance orders\n  hactl node add spare-1 --address 10.0.1.13 --bmc 10.0.9.13 --user ha --password-file bmc.pw"
-    )]
-    Add(Box<NodeAdd>),
-    /// Print a new one-time command that sets up a node's agent or replaces its key.
-    #[command(after_help = "Example:\n  hactl node join-code db-1 --ttl 10m")]
-    JoinCode {
-        /// Node name.
-        name: String,
-        /// How long the code is valid; at most 24h.
-        #[arg(long, value_name = "TIME", default_value_t = crate::session::node::join_code::TTL)]
-        ttl: policies::Millis,
-    },
-    /// List nodes.
-    #[command(
-        after_help = "Example:\n  hactl node list --watch\n  hactl node list -o json | jq '.[] | select(.state_name == \"spare\")'"
-    )]
-    List(Watch),
-    /// Show a node's details, without secrets.
-    #[command(after_help = "Example:\n  hactl node show node-3")]
-    Show {
-        /// Node name.
-        name: String,
-        #[command(flatten)]
-        watch: Watch,
-    },
-    /// Change or remove individual keys of a node.
-    Set(NodeSet),
-    /// Rename a node; its instance keeps running.
-    ///
-    /// Its agent needs no change. Change the name in your inventory files too.
-    #[command(after_help = "Example:\n  hactl node rename node-3 db-1")]
-    Rename {
-        /// Node name.
-        name: String,
-        /// Its new name.
-        #[arg(value_name = "NEW")]
-        to: policies::NodeId,
-        /// Reason, recorded in the event log.
-        #[arg(long, default_value = "new name")]
-        reason: String,
-    },
-    /// Test a node's fence devices without switching power.
-    ///
-    /// Says how to fix each problem, and exits with 1 if there is one.
-    #[command(after_help = "Example:\n  hactl node check node-3")]
-    Check {
-        /// Node name.
-        name: String,
-    },
-    /// Stop using a node as a failover target.
-    #[command(after_help = "Example:\n  hactl node cordon node-3\n  hactl node cordon node-3 --force")]
-    Cordon {
-        /// Node name.
-        name: String,
-        #[command(flatten)]
-        force: Force,
-    },
-    /// Allow a node as a failover target again.
-    #[command(after_help = "Example:\n  hactl node uncordon node-3")]
-    Uncordon {
-        /// Node name.
-        name: String,
-    },
-    /// Suspend (`on`) or resume (`off`) automatic fencing of a node.
-    #[command(
-        after_help = "Example:\n  hactl node maintenance on node-3 --until 2h --reason 'new DIMMs'\n  hactl node maintenance off node-3"
-    )]
-    Maintenance {
-        /// Start or end maintenance.
-        switch: OnOff,
-        /// Node name.
-        name: String,
-        /// Reason; required for `on`.
-        #[arg(long, required_if_eq("switch", "on"))]
-        reason: Option<String>,
-        /// End automatically: 2h, 06:00 or 2026-11-26T06:00 (local time unless an offset is given).
-        #[arg(long, value_name = "TIME", value_parser = until::from_now)]
-        until: Option<policies::Wall>,
-        #[command(flatten)]
-        force: Force,
-    },
-    /// Remove a spare from the inventory.
-    ///
-    /// Only spares can be deleted. To delete a quarantined node, cordon it, release it, then delete it.
-    #[command(
-        after_help = "Example:\n  hactl node delete node-3 --reason 'sent back, RMA-4711'\n  hactl node delete node-3 --reason scrapped --yes node-3 --force"
-    )]
-    Delete(NodeDelete),
-    /// Cordon a node and move its instance cleanly to a spare.
-    ///
-    /// An instance with addresses, mounts or units is stopped, and the node stays on. With any other, the node is asked to shut
-    /// down, and then fenced.
-    #[command(
-        after_help = "Example:\n  hactl node drain node-3 --reason 'new DIMMs' --wait\n  hactl node drain node-3 --reason 'new DIMMs' --shutdown 10m --yes node-3"
-    )]
-    Drain {
-        /// Node name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        /// Time allowed to stop or shut down, e.g. 10m (default: the policy's takeover.shutdown_deadline).
-        #[arg(long, value_name = "TIME")]
-        shutdown: Option<policies::Millis>,
-        #[command(flatten)]
-        yes: Yes,
-        #[command(flatten)]
-        force: Force,
-        #[command(flatten)]
-        wait: Wait,
-    },
-    /// Return a quarantined node to the spares.
-    ///
-    /// An OpenStack node is cleaned first, which erases its disks.
-    #[command(
-        after_help = "Example:\n  hactl node release node-3 --reason 'disk replaced, memory tested' --wait"
-    )]
-    Release(NodeRelease),
-    /// Show or attach to a node's serial console.
-    Console(NodeConsole),
-    /// Read or switch a node's power.
-    #[command(subcommand)]
-    Power(PowerVerb),
-    /// Crash a node's kernel with an NMI to get a dump.
-    ///
-    /// The kernel must be set up to write one. The node's instance fails over.
-    #[command(
-        after_help = "Example:\n  hactl node nmi node-3 --reason 'hangs, we want the dump' --wait\n  hactl node nmi node-3 --reason 'hangs' --yes node-3"
-    )]
-    Nmi(PowerOrder),
-    /// Read the local disk of a quarantined node over the network.
-    ///
-    /// Powers the node on without starting its system. It serves the disk read-only over NBD (port 10809), to one host,
-    /// until `node power off` or `node release`.
-    #[command(
-        after_help = "Example:\n  hactl node offer-disk node-3 --to 192.0.2.7 --reason 'recover the last orders' --wait"
-    )]
-    OfferDisk(NodeOfferDisk),
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum SpareVerb {
-    /// List spares and the instances they can take over.
-    #[command(after_help = "Example:\n  hactl spare list --watch\n  hactl spare list -o wide")]
-    List(Watch),
-    /// Add a spare (like `node add --no-agent --no-check`).
-    #[command(
-        after_help = "Example:\n  hactl spare add node-9 --bmc 10.1.0.9 --user ha --password-file node-9.pw --domain rack=r2 --port rack/sw1/9\n  pass bmc/node-9 | hactl spare add node-9 --bmc 10.1.0.9:7623 --user ha --password-file - --cipher-suite 3"
-    )]
-    Add(Box<NewNode>),
-    /// Test that a spare boots.
-    ///
-    /// Powers it on, waits for its agent or a probe reply, and powers it off. Always waits; exits with 1 unless it passes.
-    #[command(after_help = "Example:\n  hactl spare drill node-9")]
-    Drill {
-        /// Spare name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long, default_value = "routine test")]
-        reason: String,
-        #[command(flatten)]
-        wait: Wait,
-    },
-    /// Remove a spare from the inventory (same as `node delete`).
-    #[command(
-        after_help = "Example:\n  hactl spare remove node-9 --reason 'sent back, RMA-4711' --yes node-9"
-    )]
-    Remove(NodeDelete),
-    /// Return a quarantined node to the spares (same as `node release`).
-    #[command(after_help = "Example:\n  hactl spare release node-9 --reason 'disk replaced' --wait")]
-    Release(NodeRelease),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct NewNode {
-    /// Node name; a deleted node's name can be reused.
-    pub(crate) name: String,
-    /// BMC address (default port: 623).
-    #[arg(long, value_name = "HOST[:PORT]")]
-    pub(crate) bmc: String,
-    /// BMC user name.
-    #[arg(long)]
-    pub(crate) user: String,
-    /// File with the BMC password on its first line; `-` is standard input (default: prompt).
-    #[arg(long, value_name = "FILE")]
-    pub(crate) password_file: Option<PathBuf>,
-    /// IPMI cipher suite: 17, or 3 for old BMCs.
-    #[arg(long, value_name = "NUMBER", default_value_t = 17)]
-    pub(crate) cipher_suite: u8,
-    /// Failure domain, e.g. rack=r2; may be repeated.
-    #[arg(long, value_name = "KIND=NAME")]
-    pub(crate) domain: Vec<String>,
-    /// A label; may be repeated.
-    #[arg(long, value_name = "KEY=VALUE")]
-    pub(crate) label: Vec<String>,
-    /// Switch port, in the order of an instance's networks; may be repeated.
-    #[arg(long, value_name = "PROVIDER/PORT")]
-    pub(crate) port: Vec<String>,
-    /// iSCSI initiator name.
-    #[arg(long, value_name = "IQN")]
-    pub(crate) initiator: Option<String>,
-    /// MAC address for network boot; may be repeated.
-    #[arg(long, value_name = "MAC")]
-    pub(crate) boot_mac: Vec<Mac>,
-    /// Boot device to set at each power-on: pxe, pxe-uefi, disk, disk-uefi.
-    #[arg(long, value_name = "DEVICE")]
-    pub(crate) boot_device: Option<BootDevice>,
-    /// The server's own address, probed by ping and on TCP port 22.
-    #[arg(long, value_name = "IP")]
-    pub(crate) address: Option<std::net::IpAddr>,
-    /// TCP address to probe, e.g. its SSH port.
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) probe_tcp: Option<String>,
-    /// Chassis serial number; you must then type it to fence or remove the node.
-    #[arg(long)]
-    pub(crate) serial: Option<String>,
-    /// The GUID that its BMC must report before any power-off.
-    #[arg(long)]
-    pub(crate) guid: Option<String>,
-    /// The member that runs on this server.
-    #[arg(long, value_name = "ID")]
-    pub(crate) member: Option<u64>,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum ProviderVerb {
-    /// List providers and how many nodes and instances use them.
-    #[command(after_help = "Example:\n  hactl provider list")]
-    List(Watch),
-    /// Delete an unused provider.
-    #[command(after_help = "Example:\n  hactl provider delete old-array --reason 'emptied, INC-4711'")]
-    Delete {
-        /// Provider name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum FailoverVerb {
-    /// List failovers, newest first.
-    #[command(after_help = "Example:\n  hactl failover list --watch -o json")]
-    List(Watch),
-    /// Show a failover's phases, steps and proof of fencing.
-    #[command(after_help = "Example:\n  hactl failover show f1234 --watch")]
-    Show {
-        /// Failover id, e.g. f1234.
-        id: String,
-        #[command(flatten)]
-        watch: Watch,
-    },
-    /// Approve a pending failover (acting.mode = approval).
-    #[command(after_help = "Example:\n  hactl failover approve web --reason 'confirmed on site' --wait")]
-    Approve {
-        /// Instance to move; a failover has no id until it starts.
-        instance: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        wait: Wait,
-    },
-    /// Cancel a failover that has not taken any action yet.
-    #[command(after_help = "Example:\n  hactl failover cancel f1234 --reason 'it is only rebooting'")]
-    Cancel {
-        /// Failover id, e.g. f1234.
-        id: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-    },
-    /// Let a stuck failover go on after you have done its failing step by hand.
-    ///
-    /// The cluster cannot verify this. After a confirmed revoke or port closure, the old node must be off and stay off.
-    #[command(after_help = "Example:\n  hactl failover confirm f1234 --reason 'attached it on the array'")]
-    Confirm {
-        /// Failover id, e.g. f1234.
-        id: String,
-        /// The step, as `hactl failover show` lists it (default: the only failing one).
-        step: Option<policies::LogIndex>,
-        /// How you know; recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        yes: Yes,
-    },
-    /// End a failover that cannot finish.
-    ///
-    /// Nothing is undone. The node that has the instance is quarantined and powered off, and the instance is stopped.
-    /// `hactl instance start` then begins a new failover.
-    #[command(after_help = "Example:\n  hactl failover abort f1234 --reason 'the array is gone' --yes f1234")]
-    Abort {
-        /// Failover id, e.g. f1234.
-        id: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        yes: Yes,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum MemberVerb {
-    /// List members and open invitations; works without a quorum.
-    #[command(after_help = "Example:\n  hactl member list --watch")]
-    List(Watch),
-    /// Add a running member; it votes once it has caught up.
-    ///
-    /// Nothing is changed unless it answers at both addresses within --timeout (or --wait).
-    #[command(
-        after_help = "Example:\n  hactl member add 2 --member-addr 10.0.0.2:7101 --api-addr 10.0.0.2:7201"
-    )]
-    Add {
-        /// Member id, as given to `ha-supervisord invite`.
-        id: u64,
-        #[command(flatten)]
-        addrs: Box<MemberAddrs>,
-        /// Add it without a vote; its addresses are not checked.
-        #[arg(long)]
-        learner: bool,
-        #[command(flatten)]
-        wait: Wait,
-    },
-    /// Remove a member, or withdraw its invitation or an unfinished `member add`.
-    ///
-    /// Refused if the remaining voters would have no quorum. Give a replacement a new id.
-    #[command(after_help = "Example:\n  hactl member remove 2 --wait=30s")]
-    Remove {
-        /// Member id.
-        id: u64,
-        #[command(flatten)]
-        wait: Wait,
-        /// Proceed even if most remaining voters receive no heartbeats from a node, or the invitation is not listed.
-        #[arg(long)]
-        force: bool,
-    },
-    /// Transfer leadership to another voter.
-    #[command(after_help = "Example:\n  hactl member transfer 2 --wait=30s")]
-    Transfer {
-        /// Member id.
-        id: u64,
-        #[command(flatten)]
-        wait: Wait,
-    },
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct MemberAddrs {
-    /// Its HOST:PORT for traffic between members.
-    #[arg(long)]
-    pub(crate) member_addr: String,
-    /// Its HOST:PORT for the API.
-    #[arg(long)]
-    pub(crate) api_addr: String,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum ContextVerb {
-    /// List contexts.
-    #[command(after_help = "Example:\n  hactl context list -o wide")]
-    List,
-    /// Set the current context.
-    #[command(after_help = "Example:\n  hactl context use prod")]
-    Use {
-        /// Context name.
-        name: String,
-    },
-    /// Show a context's addresses and file paths.
-    #[command(after_help = "Example:\n  hactl context show\n  hactl context show prod")]
-    Show {
-        /// Context name (default: the current one).
-        name: Option<String>,
-    },
-}
-
 /// Falls back to the member's own context file, so `hactl` needs no setup on a member.
 fn default_context() -> &'static str {
     let (configured, member) = ("/etc/ha/hactl.toml", "/var/lib/ha/hactl.toml");
@@ -736,7 +344,7 @@ fn default_context() -> &'static str {
 }
 
 /// Parses a duration such as `10s` or `2h`, with the same syntax as everywhere else.
-fn parse_duration(text: &str) -> Result<Duration, policies::BadMillis> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, policies::BadMillis> {
     text.parse::<policies::Millis>().map(|length| Duration::from_millis(length.0))
 }
 
@@ -768,20 +376,4 @@ mod tests {
         }
         assert!(found > 25, "{found}");
     }
-}
-
-/// A node's console. It needs `console = true` in the node's first fencing device.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hactl node console node-3\n  hactl node console node-3 --once | tail -40\n  hactl node console node-3 -i"
-)]
-pub(crate) struct NodeConsole {
-    /// Node or instance name.
-    pub name: String,
-    /// Print the buffered output and exit.
-    #[arg(long)]
-    pub once: bool,
-    /// Attach: what you type goes to the node. `~.` at the beginning of a line detaches
-    #[arg(long, short, conflicts_with = "once")]
-    pub interactive: bool,
 }

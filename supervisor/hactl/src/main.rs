@@ -11,7 +11,8 @@ mod session;
 #[path = "../../src/fixture.rs"]
 mod story;
 
-use args::{Cli, PolicyVerb, Verb};
+use crate::session::policy::PolicyVerb;
+use args::{Cli, Verb};
 use clap::{CommandFactory, Parser};
 use session::{CliError, Session};
 use std::io::Write;

@@ -11,27 +11,19 @@ pub(crate) mod openstack;
 pub(crate) mod policy;
 pub(crate) mod stale;
 
-use crate::args::{
-    Cli, DebugVerb, InstanceVerb, MemberVerb, NodeDelete, NodeOfferDisk, NodeRelease, NodeVerb, OnOff,
-    PowerOn, PowerOrder, PowerVerb, TenantOptions, Verb, Watch,
-};
+use crate::args::{Cli, TenantOptions, Verb, Watch};
 use crate::local::clouds_yaml::CloudsLocator;
 use crate::local::context::{ContextDetail, ContextFile};
 use crate::output::{PipeState, Printer};
 use crate::render::{self, Screen};
+use crate::session::cluster::bundle::DebugVerb;
 use ::openstack::CallError;
 use follow::feed::EventFeed;
 use ha_api::ErrorCode;
 use ha_api::base::{document, files, time};
 use ha_api::client::{Client, ClientError};
-use ha_api::types::{
-    AddMemberRequest, AdoptRequest, Committed, DrainRequest, EventList, ExpiringRequest, Explanation,
-    InstanceDetail, InstanceLine, MemberList, NodeDetail, NodeLine, NodePower, OfferDiskRequest,
-    PowerRequest, ReasonRequest, RenameRequest, RestoreRequest, ToggleRequest, TransferLeaderRequest,
-    VerifyDiskRequest,
-};
-use node::console;
-use policies::{Coverage, LogIndex, Loss, MemberId, NodeState};
+use ha_api::types::{Committed, EventList, ExpiringRequest, Explanation, ReasonRequest};
+use policies::{Coverage, LogIndex, Loss};
 use reqwest::Method;
 use serde::Serialize;
 use stale::DEFAULT_TIMEOUT;
@@ -268,190 +260,10 @@ impl Session {
         Ok(ExitCode::from(code))
     }
 
-    async fn node(&self, verb: NodeVerb) -> CliResult {
-        let path = |name: &str, verb: &str| format!("/v1/nodes/{}/{verb}", segment(name));
-        match verb {
-            NodeVerb::List(watch) => {
-                let screen = |list: &Vec<NodeLine>, screen: &Screen| render::nodes(list, screen);
-                self.show_or_watch(watch, "/v1/nodes", screen).await
-            }
-            NodeVerb::Show { name, watch } => {
-                let path = format!("/v1/nodes/{}", segment(&name));
-                self.show_or_watch(watch, &path, render::node as fn(&NodeDetail, &Screen) -> String).await
-            }
-            NodeVerb::Cordon { name, force } => {
-                let switch = ToggleRequest { on: true, reason: None, until: None };
-                self.switch(&path(&name, "cordon"), &switch, force.force).await
-            }
-            NodeVerb::Uncordon { name } => {
-                self.order(&path(&name, "cordon"), &ToggleRequest { on: false, reason: None, until: None })
-                    .await
-            }
-            NodeVerb::Maintenance { switch, name, reason, until, force } => {
-                let on = match switch {
-                    OnOff::On => true,
-                    OnOff::Off => false,
-                };
-                self.switch(&path(&name, "maintenance"), &ToggleRequest { on, reason, until }, force.force)
-                    .await?;
-                self.print_deadline("maintenance ends", until.filter(|_| on))
-            }
-            NodeVerb::Drain { name, reason, shutdown, yes, force, wait } => {
-                self.confirm_node(&name, yes, self.drain_warning(&name).await?).await?;
-                let node: NodeDetail = self.client.get(&format!("/v1/nodes/{}", segment(&name))).await?;
-                let (path, request) = (path(&name, "drain"), DrainRequest { reason, shutdown });
-                let committed: Committed =
-                    self.order_gated(Method::POST, &path, &request, force.force).await?;
-                self.print(&committed, render::committed)?;
-                match node.record.state {
-                    NodeState::Active { instance } => {
-                        self.wait_for_evacuation(wait.wait, committed.index, instance.as_str()).await
-                    }
-                    // The node runs no instance that could move.
-                    NodeState::Spare
-                    | NodeState::Reserved { .. }
-                    | NodeState::Fencing { .. }
-                    | NodeState::Quarantined { .. }
-                    | NodeState::Cleaning { .. } => Ok(ExitCode::SUCCESS),
-                }
-            }
-            NodeVerb::Add(add) => self.add_node(*add).await,
-            NodeVerb::JoinCode { name, ttl } => self.join_code(&name, ttl).await,
-            NodeVerb::Set(set) => self.set_node(set).await,
-            NodeVerb::Rename { name, to, reason } => {
-                self.order_with_upgrade_hint(&path(&name, "rename"), &RenameRequest { to, reason }).await
-            }
-            NodeVerb::Check { name } => self.check_node(&name).await,
-            NodeVerb::Delete(delete) => self.delete_node(delete).await,
-            NodeVerb::Release(release) => self.release(release).await,
-            NodeVerb::Console(console) => console::attach(&self.client, "nodes", &console).await,
-            NodeVerb::Power(verb) => self.power(verb).await,
-            NodeVerb::OfferDisk(NodeOfferDisk { name, to, reason, wait }) => {
-                let order = self.commit(&path(&name, "offer-disk"), &OfferDiskRequest { to, reason }).await?;
-                self.wait_for_node_operation(wait.wait, order, &name).await
-            }
-            NodeVerb::Nmi(PowerOrder { name, reason, yes, wait }) => {
-                let warning = "Its kernel will crash, and its instance will fail over";
-                self.confirm_node(&name, yes, warning).await?;
-                let order = self.commit(&path(&name, "nmi"), &ReasonRequest { reason }).await?;
-                self.wait_for_node_operation(wait.wait, order, &name).await
-            }
-        }
-    }
-
-    async fn power(&self, verb: PowerVerb) -> CliResult {
-        let path = |name: &str| format!("/v1/nodes/{}/power", segment(name));
-        let (name, request, wait) = match verb {
-            PowerVerb::Status { name } => {
-                let power: NodePower = self.client.get(&path(&name)).await?;
-                self.print(&power, |power| render::power(power, &self.printer.screen()))?;
-                let is_read = power.levels.iter().any(|level| level.power.is_some());
-                return Ok(if is_read { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-            }
-            PowerVerb::On(PowerOn { name, reason, wait }) => (name, PowerRequest { on: true, reason }, wait),
-            PowerVerb::Shutdown(PowerOrder { name, reason, yes, wait }) => {
-                self.confirm_node(&name, yes, "Its operating system will shut down").await?;
-                let order = self
-                    .commit(&format!("/v1/nodes/{}/shutdown", segment(&name)), &ReasonRequest { reason })
-                    .await?;
-                return self.wait_for_node_operation(wait.wait, order, &name).await;
-            }
-            PowerVerb::Off(PowerOrder { name, reason, yes, wait }) => {
-                self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
-                    .await?;
-                (name, PowerRequest { on: false, reason }, wait)
-            }
-        };
-        let order = self.commit(&path(&name), &request).await?;
-        self.wait_for_node_operation(wait.wait, order, &name).await
-    }
-
     /// Prints how `--until` was interpreted.
     pub(crate) fn print_deadline(&self, what: &str, until: Option<policies::Wall>) -> CliResult {
         let line = until.map(|until| format!("{what} at {}", self.printer.screen().deadline(until)));
         follow::wait::ProgressLog::default().print(Vec::from_iter(line)).map(|()| ExitCode::SUCCESS)
-    }
-
-    async fn switch(&self, path: &str, switch: &ToggleRequest, force: bool) -> CliResult {
-        let committed: Committed = self.order_gated(Method::POST, path, switch, force).await?;
-        self.print(&committed, render::committed)
-    }
-
-    pub(crate) async fn release(&self, NodeRelease { name, reason, wait }: NodeRelease) -> CliResult {
-        let order =
-            self.commit(&format!("/v1/nodes/{}/release", segment(&name)), &ReasonRequest { reason }).await?;
-        self.wait_for_release(wait.wait, order, &name).await
-    }
-
-    pub(crate) async fn delete_node(&self, delete: NodeDelete) -> CliResult {
-        let NodeDelete { name, reason, yes, force } = delete;
-        self.confirm_node(&name, yes, "It will no longer be monitored or used as a spare").await?;
-        let path = format!("/v1/nodes/{}", segment(&name));
-        let committed: Committed =
-            self.order_gated(Method::DELETE, &path, &ReasonRequest { reason }, force.force).await?;
-        self.print(&committed, render::committed)
-    }
-
-    async fn instance(&self, verb: InstanceVerb) -> CliResult {
-        match verb {
-            InstanceVerb::List(watch) => {
-                let screen = |list: &Vec<InstanceLine>, screen: &Screen| render::instances(list, screen);
-                self.show_or_watch(watch, "/v1/instances", screen).await
-            }
-            InstanceVerb::Show { name, watch } => {
-                let path = format!("/v1/instances/{}", segment(&name));
-                let screen = render::instance as fn(&InstanceDetail, &Screen) -> String;
-                self.show_or_watch(watch, &path, screen).await
-            }
-            InstanceVerb::Evacuate { name, reason, yes, wait } => {
-                self.confirm_node_of(&name, yes, "Its node will be fenced first").await?;
-                let path = format!("/v1/instances/{}/evacuate", segment(&name));
-                let order = self.commit(&path, &ReasonRequest { reason }).await?;
-                self.wait_for_evacuation(wait.wait, order, &name).await
-            }
-            InstanceVerb::Add(add) => self.add_instance(*add).await,
-            InstanceVerb::Set(set) => self.set_instance(set).await,
-            InstanceVerb::Move(order) => self.move_instance(order).await,
-            InstanceVerb::ColdStart(start) => self.cold_start(start).await,
-            InstanceVerb::Adopt { name, node, reason } => {
-                self.order(&format!("/v1/instances/{}/adopt", segment(&name)), &AdoptRequest { node, reason })
-                    .await
-            }
-            InstanceVerb::Backup { name, reason, wait } => {
-                let path = format!("/v1/instances/{}/backup", segment(&name));
-                let order = self.commit(&path, &ReasonRequest { reason }).await?;
-                self.wait_for_backup(wait.wait, order, &name).await
-            }
-            InstanceVerb::VerifyDisk { name, repair, reason, wait } => {
-                let path = format!("/v1/instances/{}/verify-disk", segment(&name));
-                let order = self.commit(&path, &VerifyDiskRequest { repair, reason }).await?;
-                self.wait_for_verification(wait.wait, order, &name).await
-            }
-            InstanceVerb::Restore { name, backup, in_place, reason, yes, wait } => {
-                self.confirm_name(
-                    &name,
-                    yes,
-                    "Its node will be fenced, and all that was written after the backup is lost",
-                )?;
-                let path = format!("/v1/instances/{}/restore", segment(&name));
-                let order = self.commit(&path, &RestoreRequest { backup, in_place, reason }).await?;
-                self.wait_for_evacuation(wait.wait, order, &name).await
-            }
-            InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,
-            InstanceVerb::Start(PowerOn { name, reason, wait }) => {
-                self.power_instance(&name, "start", &reason, wait.wait).await
-            }
-            InstanceVerb::Reboot(order) => self.reboot_instance(order).await,
-            InstanceVerb::Nmi(order) => self.interrupt_instance(order).await,
-            InstanceVerb::Console(console) => console::attach(&self.client, "instances", &console).await,
-            InstanceVerb::Delete { name, reason, yes, force } => {
-                self.confirm_name(&name, yes, self.delete_warning(&name).await?)?;
-                let path = format!("/v1/instances/{}", segment(&name));
-                let committed: Committed =
-                    self.order_gated(Method::DELETE, &path, &ReasonRequest { reason }, force.force).await?;
-                self.print(&committed, render::committed)
-            }
-        }
     }
 
     async fn coverage(&self, losing: Option<&str>) -> CliResult {
@@ -477,50 +289,6 @@ impl Session {
             }
         };
         Ok(if covered { ExitCode::SUCCESS } else { ExitCode::from(1) })
-    }
-
-    async fn member(&self, verb: MemberVerb) -> CliResult {
-        match verb {
-            MemberVerb::List(watch) => {
-                let screen = render::members as fn(&MemberList, &Screen) -> String;
-                self.show_or_watch(watch, "/v1/members", screen).await
-            }
-            MemberVerb::Add { id, addrs, learner, wait } => {
-                let (member_addr, api_addr) = (addrs.member_addr, addrs.api_addr);
-                let new = AddMemberRequest { id: MemberId(id), member_addr, api_addr };
-                self.add_member(&new, learner, wait.wait).await
-            }
-            MemberVerb::Remove { id, wait, force } => {
-                let path = format!("/v1/members/{id}{}", if force { "?force=true" } else { "" });
-                let committed: Committed = self.client.order(Method::DELETE, &path, &()).await?;
-                self.print(&committed, render::committed)?;
-                if id == 1 {
-                    inventory::print_stderr(
-                        "note: the first member also has ca.key and the credentials `admin`, which stay valid; see `hactl user revoke --help`\n",
-                    )?;
-                }
-                self.wait_for_removal(wait.wait, MemberId(id)).await
-            }
-            MemberVerb::Transfer { id, wait } => {
-                let transfer = TransferLeaderRequest { to: MemberId(id) };
-                self.transfer(&transfer).await?;
-                self.wait_for_transfer(wait.wait, transfer.to).await?;
-                self.print(&transfer, |transfer| format!("member {} leads\n", transfer.to.0))
-            }
-        }
-    }
-
-    /// The target has a head start of only one Raft heartbeat, so it can lose the election on a busy host. The request is then repeated
-    /// at the new leader.
-    async fn transfer(&self, transfer: &TransferLeaderRequest) -> Result<(), ClientError> {
-        const ELECTIONS_MAX: usize = 3;
-        for _ in 1..ELECTIONS_MAX {
-            match self.client.order_no_content(Method::POST, "/v1/leader", transfer).await {
-                Err(error) if follow::wait::is_refused_as(&error, ErrorCode::Rejected) => {}
-                result => return result,
-            }
-        }
-        self.client.order_no_content(Method::POST, "/v1/leader", transfer).await
     }
 
     async fn events(

@@ -8,7 +8,7 @@ use clap::CommandFactory;
 use serde_json::Value;
 use std::path::Path;
 
-enum OutputSchema {
+pub(crate) enum OutputSchema {
     /// An API response, identified by its method and path in `/openapi.json`.
     Api(&'static str, &'static str),
     /// A type specific to `hactl`, with its description.
@@ -16,12 +16,16 @@ enum OutputSchema {
     /// No machine-readable output; describes what is printed instead.
     Text(&'static str),
 }
-use OutputSchema::{Api, Own, Text};
+pub(crate) use OutputSchema::{Api, Own, Text};
 
-const COMMITTED: OutputSchema = Api("post", "/v1/arm");
-const DESCRIBED: OutputSchema = Own("`Described`; with `--dry-run`, `DryRun`");
+pub(crate) const COMMITTED: OutputSchema = Api("post", "/v1/arm");
+pub(crate) const DESCRIBED: OutputSchema = Own("`Described`; with `--dry-run`, `DryRun`");
 
-const VERBS: &[(&str, OutputSchema)] = &[
+/// Verbs with their outputs.
+pub(crate) type Outputs = &'static [(&'static str, OutputSchema)];
+
+/// The verbs without a noun. Those of a noun are listed beside its code.
+const TOP_LEVEL: Outputs = &[
     ("apply", DESCRIBED),
     ("arm", COMMITTED),
     ("backup", Text("one line of text")),
@@ -29,136 +33,44 @@ const VERBS: &[(&str, OutputSchema)] = &[
     ("confirm-off", Api("post", "/v1/nodes/{name}/confirm-off")),
     ("console", Api("post", "/v1/console-link")),
     (
-        "context list",
-        Own(
-            "`ContextDetail`, a list: `name`, `current`, `file`, `endpoints`, `ca`, `cert`, `key`, `token_file`",
-        ),
-    ),
-    ("context show", Own("`ContextDetail`")),
-    ("context use", Text("one line of text")),
-    (
         "coverage",
         Own(
             "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any), `needs_power_off` (by instance), `untold`; with `--losing` one of `losses`",
         ),
     ),
-    (
-        "debug bundle",
-        Own("`BundleContents`: `file`, `bytes`, `parts` (`name`, `bytes`), `missing` (`name`, `why`)"),
-    ),
     ("disarm", Api("post", "/v1/disarm")),
     ("events", Api("get", "/v1/events")),
     ("explain", Api("get", "/v1/explain/{target}")),
     ("export", Own("documents for `hactl apply`")),
-    ("failover abort", Api("post", "/v1/failovers/{id}/abort")),
-    ("failover approve", Api("post", "/v1/instances/{name}/approve")),
-    ("failover cancel", Api("post", "/v1/failovers/{id}/cancel")),
-    ("failover confirm", Api("post", "/v1/failovers/{id}/confirm")),
-    ("failover list", Api("get", "/v1/failovers")),
-    ("failover show", Api("get", "/v1/failovers/{id}")),
     ("fence", Api("post", "/v1/nodes/{name}/fence")),
     ("import", DESCRIBED),
-    ("instance add", DESCRIBED),
-    ("instance adopt", COMMITTED),
-    ("instance backup", Api("post", "/v1/instances/{name}/backup")),
-    ("instance cold-start", Text("its progress")),
-    ("instance console", Text("the raw console output")),
-    ("instance delete", Api("delete", "/v1/instances/{name}")),
-    ("instance evacuate", Api("post", "/v1/instances/{name}/evacuate")),
-    ("instance list", Api("get", "/v1/instances")),
-    ("instance move", Api("post", "/v1/instances/{name}/move")),
-    ("instance nmi", Api("post", "/v1/instances/{name}/nmi")),
-    ("instance reboot", Api("post", "/v1/instances/{name}/start")),
-    ("instance restore", Api("post", "/v1/instances/{name}/restore")),
-    ("instance set", DESCRIBED),
-    ("instance show", Api("get", "/v1/instances/{name}")),
-    ("instance shutdown", Api("post", "/v1/instances/{name}/shutdown")),
-    ("instance start", Api("post", "/v1/instances/{name}/start")),
-    ("instance verify-disk", Api("post", "/v1/instances/{name}/verify-disk")),
     ("man", Text("nothing; it writes files")),
-    ("member add", Api("post", "/v1/members")),
-    ("member list", Api("get", "/v1/members")),
-    ("member remove", Api("delete", "/v1/members/{id}")),
-    ("member transfer", Own("`Transfer`, as in the request")),
-    ("node add", Own("`Described`, and `join` as `node join-code` prints it (absent with `--no-agent`)")),
-    ("node check", Api("get", "/v1/nodes/{name}/check")),
-    ("node console", Text("the raw console output")),
-    ("node cordon", Api("post", "/v1/nodes/{name}/cordon")),
-    ("node delete", Api("delete", "/v1/nodes/{name}")),
-    ("node drain", Api("post", "/v1/nodes/{name}/drain")),
-    (
-        "node join-code",
-        Own(
-            "`JoinCommand`: `node`, `command`, `expires`, `allow` (options for the services that exist, if any)",
-        ),
-    ),
-    ("node list", Api("get", "/v1/nodes")),
-    ("node maintenance", Api("post", "/v1/nodes/{name}/maintenance")),
-    ("node nmi", Api("post", "/v1/nodes/{name}/nmi")),
-    ("node offer-disk", Api("post", "/v1/nodes/{name}/offer-disk")),
-    ("node power off", Api("post", "/v1/nodes/{name}/power")),
-    ("node power on", Api("post", "/v1/nodes/{name}/power")),
-    ("node power shutdown", Api("post", "/v1/nodes/{name}/shutdown")),
-    ("node power status", Api("get", "/v1/nodes/{name}/power")),
-    ("node release", Api("post", "/v1/nodes/{name}/release")),
-    ("node rename", Api("post", "/v1/nodes/{name}/rename")),
-    ("node set", DESCRIBED),
-    ("node show", Api("get", "/v1/nodes/{name}")),
-    ("node uncordon", Api("post", "/v1/nodes/{name}/cordon")),
-    ("openstack drift", Api("get", "/v1/providers/{name}/inventory")),
-    (
-        "openstack import",
-        Own("`ProviderInventory`; with `--apply`, `Described`; with `--document`, TOML for `hactl apply`"),
-    ),
     ("operations", Api("get", "/v1/operations")),
-    ("order cancel", COMMITTED),
-    ("order list", Api("get", "/v1/orders")),
-    ("policy delete", Api("delete", "/v1/policies/{name}")),
-    ("policy edit", Api("put", "/v1/policies/{name}")),
-    ("policy effective", Api("get", "/v1/instances/{name}/policy")),
-    ("policy get", Api("get", "/v1/policies/{name}")),
-    ("policy history", Api("get", "/v1/policies/{name}/history")),
-    (
-        "policy lint",
-        Own(
-            "`Unable`, a list: `policy`, `instance`, `check` (the feature and its provider), `why`; with a file, one line of text",
-        ),
-    ),
-    ("policy list", Api("get", "/v1/policies")),
-    (
-        "policy plan",
-        Own(
-            "`Preview`: `version`, `new`, `changes` (`key`, `old`, `new`), `instances`, and `before` and `after` of what would change in `protected`, `verdicts`, `fences`, `covers`, `losses`; `unable` (features that the storage lacks, if any)",
-        ),
-    ),
-    (
-        "policy replay",
-        Own(
-            "`Replayed`: `candidate`, `missing`, `failover_takes`, and `replay` with `members`, `in_force`, `candidate`, `differences`, `downtime_ms`, `notes`",
-        ),
-    ),
-    ("policy rollback", Api("put", "/v1/policies/{name}")),
-    ("policy set", Api("put", "/v1/policies/{name}")),
-    ("provider delete", Api("delete", "/v1/providers/{name}")),
-    ("provider list", Api("get", "/v1/providers")),
-    ("spare add", Api("post", "/v1/apply")),
-    ("spare drill", Api("post", "/v1/nodes/{name}/drill")),
-    ("spare list", Api("get", "/v1/spares")),
-    ("spare release", Api("post", "/v1/nodes/{name}/release")),
-    ("spare remove", Api("delete", "/v1/nodes/{name}")),
     ("status", Api("get", "/v1/status")),
-    ("user add", Api("post", "/v1/users")),
-    ("user list", Api("get", "/v1/users")),
-    ("user remove", COMMITTED),
-    ("user revoke", COMMITTED),
-    ("user set", COMMITTED),
     ("verify", Api("get", "/v1/verify")),
     ("watch", Text("a full-screen view")),
-    ("webhook remove", COMMITTED),
-    ("webhook set", COMMITTED),
-    ("webhook show", Api("get", "/v1/webhook")),
-    ("webhook test", Own("`WebhookTested`, a list")),
 ];
+
+fn verbs() -> Vec<&'static (&'static str, OutputSchema)> {
+    let lists = [
+        TOP_LEVEL,
+        crate::session::cluster::bundle::OUTPUTS,
+        crate::session::cluster::member::OUTPUTS,
+        crate::session::cluster::orders::OUTPUTS,
+        crate::session::cluster::user::OUTPUTS,
+        crate::session::cluster::webhook::OUTPUTS,
+        crate::session::contexts::OUTPUTS,
+        crate::session::instance::OUTPUTS,
+        crate::session::instance::failover::OUTPUTS,
+        crate::session::node::OUTPUTS,
+        crate::session::node::spare::OUTPUTS,
+        crate::session::openstack::OUTPUTS,
+        crate::session::policy::OUTPUTS,
+    ];
+    let mut verbs = Vec::from_iter(lists.into_iter().flatten());
+    verbs.sort_by_key(|(verb, _)| *verb);
+    verbs
+}
 
 /// Returns the leaf subcommands with their paths.
 pub(crate) fn leaves() -> Vec<(String, clap::Command)> {
@@ -193,7 +105,7 @@ fn type_of(api: &Value, method: &str, path: &str) -> String {
 fn table() -> String {
     let api = serde_json::to_value(supervisor::api::description()).unwrap();
     let mut text = "| verb | prints |\n| --- | --- |\n".to_owned();
-    for (verb, prints) in VERBS {
+    for (verb, prints) in verbs() {
         let prints = match prints {
             Api(method, path) => type_of(&api, method, path),
             Own(what) => (*what).to_owned(),
@@ -206,9 +118,9 @@ fn table() -> String {
 
 #[test]
 fn the_page_says_what_each_verb_prints() {
-    let verbs: Vec<String> = leaves().into_iter().map(|(path, _)| path).collect();
-    let named: Vec<&str> = VERBS.iter().map(|(verb, _)| *verb).collect();
-    assert_eq!(verbs, named, "name each verb, in order, in VERBS");
+    let known: Vec<String> = leaves().into_iter().map(|(path, _)| path).collect();
+    let named: Vec<&str> = verbs().into_iter().map(|(verb, _)| *verb).collect();
+    assert_eq!(known, named, "name each verb in the OUTPUTS of its noun");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/CLI.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (begin, end) = ("<!-- verbs: made by a test -->\n", "<!-- end of verbs -->");

@@ -19,7 +19,7 @@ fn width(text: &str) -> usize {
 }
 
 /// Escapes control characters other than colours, so that user input cannot move the cursor or forge a row.
-pub(super) fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     let is_colour =
         |at| text.get(at..).is_some_and(|rest: &str| COLOURS.iter().any(|it| rest.starts_with(it)));
     let mut line = String::new();
@@ -66,7 +66,7 @@ impl Screen {
     }
 
     /// Formats a table to fit the terminal: the last column wraps, and columns that do not fit go below their row.
-    pub(super) fn table(&self, headers: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
+    pub(crate) fn table(&self, headers: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
         if rows.is_empty() {
             self.fit(none)
         } else {

@@ -1,22 +1,19 @@
 //! Renders `hactl`'s output, as pure functions of the API responses and the time.
 //!
 //! Operators rely on this output during incidents, so each screen is compared with a golden file in `testdata/`. This module never
-//! accesses the clock, the terminal or the cluster.
+//! accesses the clock, the terminal or the cluster. A short screen stands beside its verb instead, and uses [`Screen`] from here.
 
 mod detail;
 mod diff;
 mod fence;
 mod inventory;
-mod layout;
+pub(crate) mod layout;
 mod list;
 mod live;
-mod orders;
 mod preview;
 mod replay;
 mod spares;
 mod status;
-mod users;
-mod webhook;
 
 pub(crate) use detail::{
     applied, bundle, committed, context, effective_policy, events, explanation, failover, instance, node,
@@ -28,15 +25,12 @@ pub(crate) use inventory::{drift, import};
 pub(crate) use layout::sanitize;
 pub(crate) use list::{contexts, failovers, instances, members, nodes, operations, policies};
 pub(crate) use live::{LiveView, live};
-pub(crate) use orders::{comparison, orders};
 pub(crate) use preview::{
     coverage, isolation_notes, losing, policy_lint, policy_plan, power_on_only_warning,
 };
 pub(crate) use replay::{ReplayOutput, replay_report};
 pub(crate) use spares::{providers, spares};
 pub(crate) use status::{check, stale_notice, status};
-pub(crate) use users::users;
-pub(crate) use webhook::{webhook_tests, webhooks};
 
 use ha_api::base::time;
 use jiff::tz::TimeZone;
@@ -58,7 +52,7 @@ pub(crate) struct Screen {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tone {
+pub(crate) enum Tone {
     Good,
     Bad,
     Warning,
@@ -67,7 +61,7 @@ enum Tone {
 
 impl Screen {
     /// Wraps the text in colour codes (ECMA-48 SGR) if colours are on.
-    fn tint(&self, tone: Tone, text: &str) -> String {
+    pub(crate) fn tint(&self, tone: Tone, text: &str) -> String {
         let code = match tone {
             Tone::Good => "32",
             Tone::Bad => "31",
@@ -100,7 +94,7 @@ fn checked(checked: &CheckResult, screen: &Screen) -> String {
 }
 
 /// Returns `-` for a missing value, so that columns stay aligned for `awk`.
-fn or_dash(text: Option<String>) -> String {
+pub(crate) fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 

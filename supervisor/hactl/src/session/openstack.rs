@@ -1,13 +1,48 @@
 //! `hactl openstack import` and `drift`: import a cloud's nodes and instances, or compare them with the inventory.
 
-use crate::args::OpenstackVerb;
+use crate::args::Force;
 use crate::output::print_stdout;
 use crate::render;
 use crate::session::{CliError, CliResult, Session, segment};
+use clap::Subcommand;
 use ha_api::types::{ApplyRequest, ApplyResponse, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
 use policies::Documents;
 use reqwest::Method;
 use std::process::ExitCode;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum OpenstackVerb {
+    /// Preview an import of nodes and instances; --apply performs it.
+    #[command(
+        after_help = "Example:\n  hactl openstack import cloud --spares trait=CUSTOM_SPARE\n  hactl openstack import cloud --spares available --document > cloud.toml\n  hactl openstack import cloud --spares trait=CUSTOM_SPARE --apply\n  hactl openstack import cloud --apply --change node/n1 --change instance/web"
+    )]
+    Import {
+        /// Name of a provider of kind `openstack`.
+        provider: String,
+        /// Which of its free nodes become spares: none, available, resource-class=CLASS or trait=TRAIT.
+        #[arg(long, value_name = "RULE", default_value = "none")]
+        spares: String,
+        /// Print new objects as a document for `hactl apply -f`.
+        #[arg(long, conflicts_with = "apply")]
+        document: bool,
+        /// Add new objects; existing ones stay unchanged.
+        #[arg(long)]
+        apply: bool,
+        /// With --apply: also update this object from the cloud, e.g. node/n1.
+        #[arg(long, value_name = "OBJECT", requires = "apply")]
+        change: Vec<String>,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// List objects that differ from the cloud; exits with 1 if any do.
+    #[command(
+        after_help = "Example:\n  hactl openstack drift cloud\n  hactl openstack drift cloud || page-somebody"
+    )]
+    Drift {
+        /// Name of a provider of kind `openstack`.
+        provider: String,
+    },
+}
 
 impl Session {
     pub(crate) async fn openstack(&self, verb: OpenstackVerb) -> CliResult {
@@ -87,3 +122,18 @@ fn document(inventory: &ProviderInventory) -> Result<String, CliError> {
 fn single_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
+
+/// What each verb prints with `-o json`.
+#[cfg(test)]
+pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
+    use crate::args::schema::*;
+    &[
+        ("openstack drift", Api("get", "/v1/providers/{name}/inventory")),
+        (
+            "openstack import",
+            Own(
+                "`ProviderInventory`; with `--apply`, `Described`; with `--document`, TOML for `hactl apply`",
+            ),
+        ),
+    ]
+};

@@ -4,10 +4,11 @@
 
 pub(crate) mod replay;
 
-use crate::args::PolicyVerb;
+use crate::args::{Force, Watch, parse_duration};
 use crate::output::print_stdout;
 use crate::render::{self, Screen};
 use crate::session::{CliError, CliResult, Session, read_input, segment};
+use clap::Subcommand;
 use ha_api::base::document;
 use ha_api::client::ClientError;
 use ha_api::types::{
@@ -19,11 +20,157 @@ use policies::{LintFinding, LogIndex, Millis, Policy, Preview};
 use replay::ReplayArgs;
 use reqwest::Method;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 /// The editor used if neither VISUAL nor EDITOR is set, as in POSIX.
 const EDITOR: &str = "vi";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PolicyVerb {
+    /// List policies.
+    #[command(after_help = "Example:\n  hactl policy list")]
+    List(Watch),
+    /// Print a policy in the format that `policy set -f` reads.
+    #[command(
+        after_help = "Example:\n  hactl policy get quick > quick.toml\n  hactl policy get quick --watch"
+    )]
+    Get {
+        /// Policy name.
+        name: String,
+        #[command(flatten)]
+        watch: Watch,
+    },
+    /// Show which policy applies to an instance, and why.
+    #[command(after_help = "Example:\n  hactl policy effective web")]
+    Effective {
+        /// Instance name.
+        instance: String,
+    },
+    /// Check a policy file, or the active policies.
+    ///
+    /// A file is checked offline for unknown keys, bad values and contradictions. Without a file, lists what the active
+    /// policies need and providers cannot do, and exits with 1 if there is anything.
+    #[command(after_help = "Example:\n  hactl policy lint mine.toml\n  hactl policy lint")]
+    Lint {
+        /// The file; `-` is standard input.
+        file: Option<PathBuf>,
+    },
+    /// Open a policy in $VISUAL or $EDITOR and apply your changes.
+    ///
+    /// Refused if someone else changed the policy in the meantime.
+    #[command(after_help = "Example:\n  hactl policy edit quick --reason 'the new switches settle faster'")]
+    Edit {
+        /// Policy name.
+        name: String,
+        /// Reason, recorded in the policy's history.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Show who changed a policy, when and why.
+    ///
+    /// Newest first. Also works for deleted policies.
+    #[command(
+        after_help = "Example:\n  hactl policy history quick\n  hactl policy history quick -o json | jq '.[0].changes'"
+    )]
+    History {
+        /// Policy name.
+        name: String,
+        #[command(flatten)]
+        watch: Watch,
+    },
+    /// Restore an earlier version of a policy.
+    #[command(
+        after_help = "Example:\n  hactl policy rollback quick --reason 'two false alarms since'\n  hactl policy rollback quick --to i4711 --reason 'as it was in May'"
+    )]
+    Rollback {
+        /// Policy name; may be a deleted one.
+        name: String,
+        /// Version from `policy history` (default: the previous one).
+        #[arg(long, value_name = "VERSION")]
+        to: Option<policies::LogIndex>,
+        /// Reason, recorded in the policy's history.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Delete an unused policy; `policy rollback` restores it.
+    #[command(after_help = "Example:\n  hactl policy delete mine --reason 'nobody uses it'")]
+    Delete {
+        /// Policy name.
+        name: String,
+        /// Reason, recorded in the policy's history.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        force: Force,
+        /// Only if it is still at this version (`policy list` shows it).
+        #[arg(long, value_name = "VERSION")]
+        check: Option<policies::LogIndex>,
+    },
+    /// Preview a policy change without applying it.
+    ///
+    /// Exits with 0 if nothing would change, 1 if something would, and 255 on error.
+    #[command(
+        after_help = "Example:\n  hactl policy plan quick detection.members_min=2 spares.differs_in=rack\n  hactl policy plan mine -f mine.toml"
+    )]
+    Plan {
+        /// Policy name.
+        name: String,
+        /// section.key=value
+        #[arg(required_unless_present = "file", conflicts_with = "file")]
+        changes: Vec<String>,
+        /// Read the whole policy from a file.
+        #[arg(short, long)]
+        file: Option<PathBuf>,
+    },
+    /// Test a policy against recorded history.
+    ///
+    /// Replays what the members observed, with the active policies and with the candidate. Exits with 0 if both act alike, 1
+    /// if they differ, and 255 on error.
+    #[command(
+        after_help = "Example:\n  hactl policy replay mine.toml --since 30d\n  hactl policy replay mine.toml --name quick --since 7d -o json"
+    )]
+    Replay {
+        /// Candidate policy file; `-` is standard input.
+        file: PathBuf,
+        /// The policy that it would replace (default: the one that `policy get` named in the file, else cautious).
+        #[arg(long)]
+        name: Option<policies::PolicyId>,
+        /// How far back to start, e.g. 12h, 30d.
+        #[arg(long, value_parser = parse_duration, default_value = "30d")]
+        since: Duration,
+        /// Assumed failover duration, e.g. 90s (default: this cluster's median).
+        #[arg(long, value_parser = parse_duration)]
+        failover_takes: Option<Duration>,
+    },
+    /// Create a policy, change its keys, or replace it from a file.
+    #[command(
+        after_help = "Example:\n  hactl policy set quick detection.suspect_after=1s brakes.fences_in_flight_max=1 --reason 'INC-4711'\n  hactl policy set mine -f mine.toml --reason 'for the database'"
+    )]
+    Set {
+        /// Policy name.
+        name: String,
+        /// section.key=value
+        #[arg(required_unless_present = "file", conflicts_with = "file")]
+        changes: Vec<String>,
+        /// Read the whole policy from a file.
+        #[arg(short, long)]
+        file: Option<PathBuf>,
+        /// Only if it is still at this version (`policy list` shows it).
+        #[arg(long, value_name = "VERSION")]
+        check: Option<policies::LogIndex>,
+        /// Reason, recorded in the policy's history.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        force: Force,
+    },
+}
 
 /// Validates a policy file offline.
 pub(crate) fn lint(file: &Path) -> CliResult {
@@ -272,3 +419,37 @@ fn split(changes: &[String]) -> Result<Vec<(String, String)>, CliError> {
     };
     changes.iter().map(split).collect()
 }
+
+/// What each verb prints with `-o json`.
+#[cfg(test)]
+pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
+    use crate::args::schema::*;
+    &[
+        ("policy delete", Api("delete", "/v1/policies/{name}")),
+        ("policy edit", Api("put", "/v1/policies/{name}")),
+        ("policy effective", Api("get", "/v1/instances/{name}/policy")),
+        ("policy get", Api("get", "/v1/policies/{name}")),
+        ("policy history", Api("get", "/v1/policies/{name}/history")),
+        (
+            "policy lint",
+            Own(
+                "`Unable`, a list: `policy`, `instance`, `check` (the feature and its provider), `why`; with a file, one line of text",
+            ),
+        ),
+        ("policy list", Api("get", "/v1/policies")),
+        (
+            "policy plan",
+            Own(
+                "`Preview`: `version`, `new`, `changes` (`key`, `old`, `new`), `instances`, and `before` and `after` of what would change in `protected`, `verdicts`, `fences`, `covers`, `losses`; `unable` (features that the storage lacks, if any)",
+            ),
+        ),
+        (
+            "policy replay",
+            Own(
+                "`Replayed`: `candidate`, `missing`, `failover_takes`, and `replay` with `members`, `in_force`, `candidate`, `differences`, `downtime_ms`, `notes`",
+            ),
+        ),
+        ("policy rollback", Api("put", "/v1/policies/{name}")),
+        ("policy set", Api("put", "/v1/policies/{name}")),
+    ]
+};

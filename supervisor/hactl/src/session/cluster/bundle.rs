@@ -3,11 +3,11 @@
 //! Bundles are made when something is broken, so unavailable parts are listed and skipped. The command never uploads anything and never
 //! overwrites a file without `--force`.
 
-use crate::args::BundleArgs;
 use crate::local::archive::Bundle;
 use crate::local::context::ContextDetail;
 use crate::render;
 use crate::session::{CliError, CliResult, Session, segment};
+use clap::{Args, Subcommand};
 use ha_api::base::files::{self, Access};
 use ha_api::base::time;
 use ha_api::client::{Client, ClientError};
@@ -22,6 +22,28 @@ use std::time::Duration;
 const DETAILS_MAX: usize = 100;
 /// Timeout for requests to a single member, so that a dead member does not delay the bundle.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DebugVerb {
+    /// Save status, events and metrics to a local archive, without secrets.
+    #[command(
+        after_help = "Example:\n  hactl debug bundle\n  hactl debug bundle INC-4711.tar.gz --events 5000"
+    )]
+    Bundle(BundleArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BundleArgs {
+    /// Archive to write (default: named after the cluster and the time).
+    #[arg(value_name = "FILE.tar.gz")]
+    pub(crate) file: Option<PathBuf>,
+    /// Maximum number of events; the newest are saved.
+    #[arg(long, value_name = "COUNT", default_value_t = 1000)]
+    pub(crate) events: usize,
+    /// Overwrite the archive.
+    #[arg(long)]
+    pub(crate) force: bool,
+}
 
 impl Session {
     pub(crate) async fn bundle(&self, context: &ContextDetail, bundling: BundleArgs) -> CliResult {
@@ -181,3 +203,13 @@ fn exists(file: &std::path::Path) -> CliError {
     let message = "already exists; choose another name, or use --force";
     CliError::Usage(format!("{} {message}", file.display()))
 }
+
+/// What each verb prints with `-o json`.
+#[cfg(test)]
+pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
+    use crate::args::schema::*;
+    &[(
+        "debug bundle",
+        Own("`BundleContents`: `file`, `bytes`, `parts` (`name`, `bytes`), `missing` (`name`, `why`)"),
+    )]
+};

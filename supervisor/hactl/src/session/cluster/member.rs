@@ -2,12 +2,14 @@
 //!
 //! Each step can be interrupted and repeated. Until the last one the quorum is untouched.
 
-use crate::render;
+use crate::args::{Wait, Watch};
+use crate::render::{self, Screen};
 use crate::session::follow::wait::{ProgressLog, is_refused_as};
-use crate::session::{CliError, CliResult, Session};
+use crate::session::{CliError, CliResult, Session, inventory};
+use clap::{Args, Subcommand};
 use ha_api::base::address::host_port;
 use ha_api::client::ClientError;
-use ha_api::types::{AddMemberRequest, Committed, MemberList};
+use ha_api::types::{AddMemberRequest, Committed, MemberList, TransferLeaderRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::MemberId;
 use reqwest::Method;
@@ -16,7 +18,106 @@ use std::time::{Duration, Instant};
 /// Pause between attempts while the new member starts or catches up.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum MemberVerb {
+    /// List members and open invitations; works without a quorum.
+    #[command(after_help = "Example:\n  hactl member list --watch")]
+    List(Watch),
+    /// Add a running member; it votes once it has caught up.
+    ///
+    /// Nothing is changed unless it answers at both addresses within --timeout (or --wait).
+    #[command(
+        after_help = "Example:\n  hactl member add 2 --member-addr 10.0.0.2:7101 --api-addr 10.0.0.2:7201"
+    )]
+    Add {
+        /// Member id, as given to `ha-supervisord invite`.
+        id: u64,
+        #[command(flatten)]
+        addrs: Box<MemberAddrs>,
+        /// Add it without a vote; its addresses are not checked.
+        #[arg(long)]
+        learner: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Remove a member, or withdraw its invitation or an unfinished `member add`.
+    ///
+    /// Refused if the remaining voters would have no quorum. Give a replacement a new id.
+    #[command(after_help = "Example:\n  hactl member remove 2 --wait=30s")]
+    Remove {
+        /// Member id.
+        id: u64,
+        #[command(flatten)]
+        wait: Wait,
+        /// Proceed even if most remaining voters receive no heartbeats from a node, or the invitation is not listed.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Transfer leadership to another voter.
+    #[command(after_help = "Example:\n  hactl member transfer 2 --wait=30s")]
+    Transfer {
+        /// Member id.
+        id: u64,
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MemberAddrs {
+    /// Its HOST:PORT for traffic between members.
+    #[arg(long)]
+    pub(crate) member_addr: String,
+    /// Its HOST:PORT for the API.
+    #[arg(long)]
+    pub(crate) api_addr: String,
+}
+
 impl Session {
+    pub(crate) async fn member(&self, verb: MemberVerb) -> CliResult {
+        match verb {
+            MemberVerb::List(watch) => {
+                let screen = render::members as fn(&MemberList, &Screen) -> String;
+                self.show_or_watch(watch, "/v1/members", screen).await
+            }
+            MemberVerb::Add { id, addrs, learner, wait } => {
+                let (member_addr, api_addr) = (addrs.member_addr, addrs.api_addr);
+                let new = AddMemberRequest { id: MemberId(id), member_addr, api_addr };
+                self.add_member(&new, learner, wait.wait).await
+            }
+            MemberVerb::Remove { id, wait, force } => {
+                let path = format!("/v1/members/{id}{}", if force { "?force=true" } else { "" });
+                let committed: Committed = self.client.order(Method::DELETE, &path, &()).await?;
+                self.print(&committed, render::committed)?;
+                if id == 1 {
+                    inventory::print_stderr(
+                        "note: the first member also has ca.key and the credentials `admin`, which stay valid; see `hactl user revoke --help`\n",
+                    )?;
+                }
+                self.wait_for_removal(wait.wait, MemberId(id)).await
+            }
+            MemberVerb::Transfer { id, wait } => {
+                let transfer = TransferLeaderRequest { to: MemberId(id) };
+                self.transfer(&transfer).await?;
+                self.wait_for_transfer(wait.wait, transfer.to).await?;
+                self.print(&transfer, |transfer| format!("member {} leads\n", transfer.to.0))
+            }
+        }
+    }
+
+    /// The target has a head start of only one Raft heartbeat, so it can lose the election on a busy host. The request is then repeated
+    /// at the new leader.
+    async fn transfer(&self, transfer: &TransferLeaderRequest) -> Result<(), ClientError> {
+        const ELECTIONS_MAX: usize = 3;
+        for _ in 1..ELECTIONS_MAX {
+            match self.client.order_no_content(Method::POST, "/v1/leader", transfer).await {
+                Err(error) if is_refused_as(&error, ErrorCode::Rejected) => {}
+                result => return result,
+            }
+        }
+        self.client.order_no_content(Method::POST, "/v1/leader", transfer).await
+    }
+
     pub(crate) async fn add_member(
         &self,
         new: &AddMemberRequest,
@@ -127,6 +228,18 @@ async fn retry(
         }
     }
 }
+
+/// What each verb prints with `-o json`.
+#[cfg(test)]
+pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
+    use crate::args::schema::*;
+    &[
+        ("member add", Api("post", "/v1/members")),
+        ("member list", Api("get", "/v1/members")),
+        ("member remove", Api("delete", "/v1/members/{id}")),
+        ("member transfer", Own("`Transfer`, as in the request")),
+    ]
+};
 
 #[cfg(test)]
 mod tests {

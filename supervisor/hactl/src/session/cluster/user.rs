@@ -1,12 +1,14 @@
 //! `hactl user`. A user's private key is generated locally and never sent.
 
-use crate::args::{UserAdd, UserVerb};
+use crate::args::Yes;
 use crate::output::print_stdout;
-use crate::render;
+use crate::render::{self, Screen, or_dash};
 use crate::session::follow::wait::ProgressLog;
 use crate::session::inventory::with_upgrade_hint;
 use crate::session::{CliError, CliResult, Session, segment};
+use clap::{Args, Subcommand, ValueEnum};
 use ha_api::base::files::{self, Access};
+use ha_api::base::time;
 use ha_api::client::ClientError;
 use ha_api::client::context::{Context, context_text};
 use ha_api::security::certificate::{self, IssuedCert};
@@ -14,17 +16,105 @@ use ha_api::types::{
     AddUserRequest, AddUserResponse, Committed, MemberList, RevokeRequest, SetUserRequest, UserLine,
 };
 use ha_api::{ErrorCode, Problem};
-use policies::causes;
+use policies::model::access::Role;
+use policies::{TenantId, UserId, Wall, causes};
 use reqwest::Method;
 use serde::Serialize;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum UserVerb {
+    /// List users, other known credentials and revoked names.
+    #[command(after_help = "Example:\n  hactl user list")]
+    List,
+    /// Add a user, and write its certificate and hactl.toml into a new directory.
+    #[command(
+        after_help = "Example:\n  hactl user add anna --role operator\n  hactl user add prometheus --role reader --token > ha-token\n  hactl user add ben --role operator --project shop --token --until 90d"
+    )]
+    Add(UserAdd),
+    /// Change a user's role or expiry.
+    #[command(
+        group(clap::ArgGroup::new("change").required(true).multiple(true)),
+        after_help = "Example:\n  hactl user set anna --role reader\n  hactl user set ben --until 90d"
+    )]
+    Set {
+        /// User name.
+        name: UserId,
+        /// Permissions.
+        #[arg(long, value_enum, group = "change")]
+        role: Option<RoleName>,
+        /// When its access ends: 90d, 06:00 or 2027-03-01T06:00.
+        #[arg(long, value_name = "TIME", value_parser = crate::args::until::from_now, group = "change")]
+        until: Option<Wall>,
+        /// Its access does not end.
+        #[arg(long, conflicts_with = "until", group = "change")]
+        no_expiry: bool,
+    },
+    /// Remove a user. Its certificate or token stops working on every member.
+    #[command(after_help = "Example:\n  hactl user remove anna")]
+    Remove {
+        /// User name.
+        name: String,
+    },
+    /// Revoke a certificate from the CA, or a token in the members' tokens.toml. This cannot be undone.
+    #[command(
+        after_help = "Example:\n  hactl user revoke operator-eve\n  hactl user revoke token/ci --yes token/ci"
+    )]
+    Revoke {
+        /// As in the event log: admin, operator-NAME or token/NAME.
+        name: String,
+        #[command(flatten)]
+        yes: Yes,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UserAdd {
+    /// Name shown in the event log.
+    pub(crate) name: UserId,
+    /// Permissions.
+    #[arg(long, value_enum)]
+    pub(crate) role: RoleName,
+    /// Limit the user to the instances whose `tenant` is this project.
+    #[arg(long)]
+    pub(crate) project: Option<TenantId>,
+    /// When its access ends: 90d, 06:00 or 2027-03-01T06:00 (default: never).
+    #[arg(long, value_name = "TIME", value_parser = crate::args::until::from_now)]
+    pub(crate) until: Option<Wall>,
+    /// Print a token instead, for the web console, Prometheus or a script.
+    #[arg(long)]
+    pub(crate) token: bool,
+    /// The directory to create (default: the user's name).
+    #[arg(long, value_name = "DIR", conflicts_with = "token")]
+    pub(crate) out: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum RoleName {
+    /// Read everything but secrets.
+    Reader,
+    /// Also change everything but users and the webhook.
+    Operator,
+    /// Also manage users and the webhook.
+    Admin,
+}
+
+impl From<RoleName> for Role {
+    fn from(name: RoleName) -> Role {
+        match name {
+            RoleName::Reader => Role::Reader,
+            RoleName::Operator => Role::Operator,
+            RoleName::Admin => Role::Admin,
+        }
+    }
+}
 
 impl Session {
     pub(crate) async fn user(&self, verb: UserVerb) -> CliResult {
         match verb {
             UserVerb::List => {
-                self.print(&self.users().await?, |list| render::users(list, &self.printer.screen()))
+                self.print(&self.users().await?, |list| render_users(list, &self.printer.screen()))
             }
             UserVerb::Add(add) => self.add_user(add).await,
             UserVerb::Set { name, role, until, no_expiry } => {
@@ -111,3 +201,40 @@ impl Session {
             .map_err(failed)
     }
 }
+
+fn render_users(users: &[UserLine], screen: &Screen) -> String {
+    let row = |UserLine { name, role, project, credential, until, by }: &UserLine| {
+        let credential = match credential.as_str() {
+            "ca" => "certificate from the CA",
+            "file" => "token in tokens.toml",
+            own => own,
+        };
+        let expiry = until.map(|until| match until > screen.now {
+            true => time::local(until, &screen.zone),
+            false => "expired".to_owned(),
+        });
+        vec![
+            name.clone(),
+            role.map_or_else(|| "revoked".to_owned(), |role| role.to_string()),
+            or_dash(project.as_ref().map(ToString::to_string)),
+            credential.to_owned(),
+            or_dash(expiry),
+            or_dash(by.clone()),
+        ]
+    };
+    let headers = ["NAME", "ROLE", "PROJECT", "CREDENTIAL", "EXPIRES", "BY"];
+    screen.table(&headers, users.iter().map(row).collect(), "No users.")
+}
+
+/// What each verb prints with `-o json`.
+#[cfg(test)]
+pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
+    use crate::args::schema::*;
+    &[
+        ("user add", Api("post", "/v1/users")),
+        ("user list", Api("get", "/v1/users")),
+        ("user remove", COMMITTED),
+        ("user revoke", COMMITTED),
+        ("user set", COMMITTED),
+    ]
+};

@@ -1,17 +1,19 @@
 //! `hactl webhook`.
 
-use crate::args::WebhookVerb;
-use crate::render;
+use crate::render::{self, Screen};
 use crate::session::inventory::{read_secret, with_upgrade_hint};
 use crate::session::{CliError, CliResult, Session};
+use clap::{Subcommand, ValueEnum};
 use futures::future::join_all;
 use ha_api::ErrorCode;
+use ha_api::base::time;
 use ha_api::client::ClientError;
 use ha_api::types::{
     Committed, MemberLine, MemberList, SetWebhookRequest, TestWebhookRequest, TestWebhookResponse,
-    WebhookList,
+    WebhookLine, WebhookList,
 };
 use policies::causes;
+use policies::model::webhook::WebhookFormat;
 use reqwest::Method;
 use serde::Serialize;
 use std::process::ExitCode;
@@ -20,6 +22,57 @@ use std::time::Duration;
 const ROUTE: &str = "/v1/webhook";
 /// Longer than a member waits for the receiver by default.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub(crate) enum WebhookVerb {
+    /// Set or replace the webhook. Asks for the URL, or reads it from standard input, because it is a secret.
+    #[command(
+        after_help = "Example:\n  hactl webhook set\n  hactl webhook set --format alertmanager --token"
+    )]
+    Set {
+        /// What the receiver expects (default: detected from the URL, otherwise json).
+        #[arg(long, value_enum)]
+        format: Option<FormatName>,
+        /// Also read a bearer token, after the URL.
+        #[arg(long)]
+        token: bool,
+    },
+    /// Show the format and who set it, and which members have a webhook of their own. Never shows a URL.
+    #[command(after_help = "Example:\n  hactl webhook show")]
+    Show,
+    /// Send a test notice from every member. Exits with 1 if one is not accepted.
+    #[command(after_help = "Example:\n  hactl webhook test")]
+    Test,
+    /// Remove the webhook. Members keep their own.
+    #[command(after_help = "Example:\n  hactl webhook remove")]
+    Remove,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum FormatName {
+    /// For programs, and for chats that display the key `text`, such as Mattermost.
+    Json,
+    /// A Slack incoming webhook.
+    Slack,
+    /// A Microsoft Teams workflow.
+    Teams,
+    /// A Google Chat space.
+    GoogleChat,
+    /// Prometheus Alertmanager, API v2.
+    Alertmanager,
+}
+
+impl From<FormatName> for WebhookFormat {
+    fn from(name: FormatName) -> WebhookFormat {
+        match name {
+            FormatName::Json => WebhookFormat::Json,
+            FormatName::Slack => WebhookFormat::Slack,
+            FormatName::Teams => WebhookFormat::Teams,
+            FormatName::GoogleChat => WebhookFormat::GoogleChat,
+            FormatName::Alertmanager => WebhookFormat::Alertmanager,
+        }
+    }
+}
 
 impl Session {
     pub(crate) async fn webhook(&self, verb: WebhookVerb) -> CliResult {
@@ -32,7 +85,7 @@ impl Session {
             }
             WebhookVerb::Remove => self.change_webhook(Method::DELETE, &(), "").await,
             WebhookVerb::Show => {
-                self.print(&self.webhooks().await?, |it| render::webhooks(it, &self.printer.screen()))
+                self.print(&self.webhooks().await?, |it| render_webhooks(it, &self.printer.screen()))
             }
             WebhookVerb::Test => self.test_webhook().await,
         }
@@ -59,7 +112,7 @@ impl Session {
         let test = TestWebhookRequest { index: Some(index) };
         let tested = join_all(members.iter().map(|member| self.test_from(member, test))).await;
         let tested = tested.into_iter().collect::<Result<Vec<_>, _>>()?;
-        self.print(&tested, |it| render::webhook_tests(it, webhook.format))?;
+        self.print(&tested, |it| render_tests(it, webhook.format))?;
         Ok(if tested.iter().all(|it| it.error.is_none()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
@@ -81,3 +134,38 @@ impl Session {
         }
     }
 }
+
+fn render_webhooks(webhooks: &WebhookList, screen: &Screen) -> String {
+    let cluster = match &webhooks.cluster {
+        None => "The cluster has no webhook; set one with `hactl webhook set`.\n".to_owned(),
+        Some(WebhookLine { format, has_token, by, at }) => {
+            let (token, at) =
+                (if *has_token { "(secret)" } else { "none" }, time::at(*at, screen.now, &screen.zone));
+            format!("Format:  {format}\nURL:     (secret)\nToken:   {token}\nSet:     {at} by {by}\n")
+        }
+    };
+    match Vec::from_iter(webhooks.members.iter().map(ToString::to_string)).join(", ") {
+        members if members.is_empty() => cluster,
+        members => format!("{cluster}Members with a webhook of their own: {members}\n"),
+    }
+}
+
+fn render_tests(tests: &[TestWebhookResponse], format: WebhookFormat) -> String {
+    let line = |it: &TestWebhookResponse| {
+        format!("{}: {}\n", it.member, it.error.as_deref().unwrap_or("the webhook accepted a test notice"))
+    };
+    let note = "Look at the channel: a Teams workflow accepts a request before it runs.\n";
+    tests.iter().map(line).chain((format == WebhookFormat::Teams).then(|| note.to_owned())).collect()
+}
+
+/// What each verb prints with `-o json`.
+#[cfg(test)]
+pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
+    use crate::args::schema::*;
+    &[
+        ("webhook remove", COMMITTED),
+        ("webhook set", COMMITTED),
+        ("webhook show", Api("get", "/v1/webhook")),
+        ("webhook test", Own("`WebhookTested`, a list")),
+    ]
+};

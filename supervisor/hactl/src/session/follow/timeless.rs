@@ -5,9 +5,8 @@
 
 use crate::session::follow::progress::BEHIND_MAX;
 use ha_api::types::{
-    ClusterStatus, Explanation, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, MemberLine,
-    MemberList, NodeDetail, NodeLine, OperationLine, OrderLine, PolicyDetail, PolicyVersion, ProviderLine,
-    SpareLine,
+    ClusterStatus, Explanation, FailoverDetail, InstanceDetail, MemberLine, MemberList, NodeDetail,
+    PolicyDetail,
 };
 use policies::{MemberId, Millis, Observation, Wall};
 
@@ -15,7 +14,9 @@ use policies::{MemberId, Millis, Observation, Wall};
 pub(crate) trait Timeless: Clone + PartialEq {
     /// Returns the response without ages and timestamps.
     #[must_use]
-    fn without_times(self) -> Self;
+    fn without_times(self) -> Self {
+        self
+    }
 }
 
 impl Timeless for ClusterStatus {
@@ -82,27 +83,7 @@ impl Timeless for Explanation {
 }
 
 /// Lists contain no ages.
-macro_rules! already_timeless {
-    ($($line:ty),*) => {
-        $(impl Timeless for Vec<$line> {
-            fn without_times(self) -> Self {
-                self
-            }
-        })*
-    };
-}
-
-already_timeless!(
-    OperationLine,
-    OrderLine,
-    NodeLine,
-    InstanceLine,
-    FailoverLine,
-    PolicyDetail,
-    PolicyVersion,
-    SpareLine,
-    ProviderLine
-);
+impl<T: Clone + PartialEq> Timeless for Vec<T> {}
 
 #[cfg(test)]
 mod tests {

@@ -3,11 +3,12 @@
 //! Every step is an ordinary order. An instance that waits for its turn is recorded as starting and does not fail over. That state ends
 //! when the node is up or its deadline passes, even if `hactl` is interrupted. Repeating the command resumes where it stopped.
 
-use crate::args::ColdStart;
+use crate::args::parse_duration;
 use crate::output::print_stdout;
 use crate::session::follow::wait::ProgressLog;
 use crate::session::inventory::with_upgrade_hint;
 use crate::session::{CliError, CliResult, Session};
+use clap::Args;
 use ha_api::base::time;
 use ha_api::client::ClientError;
 use ha_api::types::{
@@ -47,6 +48,31 @@ fn rank(instance: &Instance) -> Result<i64, CliError> {
             instance.name
         ))
     })
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ColdStart {
+    /// Instance names.
+    #[arg(required_unless_present = "all", conflicts_with = "all")]
+    pub(crate) name: Vec<String>,
+    /// Every instance whose node is off.
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Also start instances that were stopped with `instance shutdown`.
+    #[arg(long)]
+    pub(crate) stopped: bool,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    /// Pause between two nodes, to spare the power supply and the boot service.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "2s")]
+    pub(crate) pause: Duration,
+    /// How long a group may take to come up; later groups are then not started.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10m")]
+    pub(crate) boot_time: Duration,
+    /// Print the order and change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 impl Session {

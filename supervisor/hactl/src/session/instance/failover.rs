@@ -1,13 +1,78 @@
 //! `hactl failover`.
 
-use crate::args::FailoverVerb;
+use crate::args::{Wait, Watch, Yes};
 use crate::render::{self, Screen};
 use crate::session::{CliError, CliResult, Session, segment};
+use clap::Subcommand;
 use ha_api::client::ClientError;
 use ha_api::types::{ConfirmStepRequest, FailingStep, FailoverDetail, FailoverLine, ReasonRequest};
 use policies::LogIndex;
 
 const ABORT_RISK: &str = "Nothing is undone: its instance stays down, and its node is quarantined. If that still runs, its power is cut";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum FailoverVerb {
+    /// List failovers, newest first.
+    #[command(after_help = "Example:\n  hactl failover list --watch -o json")]
+    List(Watch),
+    /// Show a failover's phases, steps and proof of fencing.
+    #[command(after_help = "Example:\n  hactl failover show f1234 --watch")]
+    Show {
+        /// Failover id, e.g. f1234.
+        id: String,
+        #[command(flatten)]
+        watch: Watch,
+    },
+    /// Approve a pending failover (acting.mode = approval).
+    #[command(after_help = "Example:\n  hactl failover approve web --reason 'confirmed on site' --wait")]
+    Approve {
+        /// Instance to move; a failover has no id until it starts.
+        instance: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Cancel a failover that has not taken any action yet.
+    #[command(after_help = "Example:\n  hactl failover cancel f1234 --reason 'it is only rebooting'")]
+    Cancel {
+        /// Failover id, e.g. f1234.
+        id: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+    },
+    /// Let a stuck failover go on after you have done its failing step by hand.
+    ///
+    /// The cluster cannot verify this. After a confirmed revoke or port closure, the old node must be off and stay off.
+    #[command(after_help = "Example:\n  hactl failover confirm f1234 --reason 'attached it on the array'")]
+    Confirm {
+        /// Failover id, e.g. f1234.
+        id: String,
+        /// The step, as `hactl failover show` lists it (default: the only failing one).
+        step: Option<policies::LogIndex>,
+        /// How you know; recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        yes: Yes,
+    },
+    /// End a failover that cannot finish.
+    ///
+    /// Nothing is undone. The node that has the instance is quarantined and powered off, and the instance is stopped.
+    /// `hactl instance start` then begins a new failover.
+    #[command(after_help = "Example:\n  hactl failover abort f1234 --reason 'the array is gone' --yes f1234")]
+    Abort {
+        /// Failover id, e.g. f1234.
+        id: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        yes: Yes,
+    },
+}
 
 impl Session {
     pub(crate) async fn failover(&self, verb: FailoverVerb) -> CliResult {
@@ -81,3 +146,17 @@ fn failover_id(text: &str) -> Result<policies::PlanId, CliError> {
         CliError::Usage(format!("{text:?} is not a failover id (e.g. f123); see `hactl failover list`"))
     })
 }
+
+/// What each verb prints with `-o json`.
+#[cfg(test)]
+pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
+    use crate::args::schema::*;
+    &[
+        ("failover abort", Api("post", "/v1/failovers/{id}/abort")),
+        ("failover approve", Api("post", "/v1/instances/{name}/approve")),
+        ("failover cancel", Api("post", "/v1/failovers/{id}/cancel")),
+        ("failover confirm", Api("post", "/v1/failovers/{id}/confirm")),
+        ("failover list", Api("get", "/v1/failovers")),
+        ("failover show", Api("get", "/v1/failovers/{id}")),
+    ]
+};

@@ -1,6 +1,280 @@
-//! Commands about instances and their failovers.
+//! `hactl instance`.
 
 pub(crate) mod cold_start;
 pub(crate) mod failover;
 pub(crate) mod moves;
 pub(crate) mod power;
+
+use crate::args::{Force, Wait, Watch, Yes};
+use crate::render::{self, Screen};
+use crate::session::instance::cold_start::ColdStart;
+use crate::session::instance::moves::InstanceMove;
+use crate::session::inventory::instance::{InstanceAdd, InstanceSet};
+use crate::session::node::console::{self, NodeConsole};
+use crate::session::node::power::{PowerOn, PowerOrder};
+use crate::session::{CliResult, Session, segment};
+use clap::Subcommand;
+use ha_api::types::{
+    AdoptRequest, Committed, InstanceDetail, InstanceLine, ReasonRequest, RestoreRequest, VerifyDiskRequest,
+};
+use reqwest::Method;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum InstanceVerb {
+    /// List instances and where they run.
+    #[command(after_help = "Example:\n  hactl instance list -o wide")]
+    List(Watch),
+    /// Show an instance's details.
+    #[command(after_help = "Example:\n  hactl instance show web --watch")]
+    Show {
+        /// Instance name.
+        name: String,
+        #[command(flatten)]
+        watch: Watch,
+    },
+    /// Describe a service; its node starts it.
+    ///
+    /// The node mounts the volumes, adds the addresses and starts the units. After a failure, a spare does. Both must have joined
+    /// with --allow-unit and --allow-path for them.
+    #[command(
+        after_help = "Example:\n  hactl instance add web --node node-1 --address 192.0.2.50/24 --unit nginx.service\n  hactl instance add orders --node node-2 --volume nas/orders --mount orders:/srv/orders --unit postgresql@15-main.service --check postgresql:5432"
+    )]
+    Add(Box<InstanceAdd>),
+    /// Change single keys of an instance.
+    #[command(
+        after_help = "Example:\n  hactl instance set web units=php-fpm.service,nginx.service check=tcp:443\n  hactl instance set web addresses.1.gateway=192.0.2.1 labels.old- --dry-run"
+    )]
+    Set(InstanceSet),
+    /// Stop an instance cleanly and start it on a spare.
+    ///
+    /// An instance with addresses, mounts or units is stopped, and its node becomes a spare; the node is fenced only if that
+    /// fails. With any other instance the node is shut down and fenced, which you must confirm.
+    #[command(
+        after_help = "Example:\n  hactl instance move orders --reason 'kernel update' --wait\n  hactl instance move orders --to node-2 --reason rehearsal"
+    )]
+    Move(InstanceMove),
+    /// Fence an instance's node, even if healthy, and move to a spare.
+    #[command(
+        after_help = "Example:\n  hactl instance evacuate web --reason 'fan failing in node-3'\n  hactl instance evacuate web --reason drill --yes web --wait=5m || page-somebody"
+    )]
+    Evacuate {
+        /// Instance name.
+        name: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        yes: Yes,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Power on the nodes of instances that are off, e.g. after a power cut.
+    ///
+    /// Instances start in the order of their label `start-order` (a number; default 0), and each group waits for the one before.
+    /// None is failed over while it waits for its turn. Instances that were shut down on purpose stay off without --stopped.
+    #[command(
+        after_help = "Example:\n  hactl instance cold-start --all --reason 'mains are back'\n  hactl instance cold-start db web --reason 'PDU replaced' --dry-run"
+    )]
+    ColdStart(ColdStart),
+    /// After a restore or recovery, record that an instance runs on another node.
+    ///
+    /// Touches no server. The node on record becomes a cordoned spare.
+    #[command(
+        after_help = "Example:\n  hactl instance adopt web --node node-4 --reason 'logged in and saw it'"
+    )]
+    Adopt {
+        /// Instance name.
+        name: String,
+        /// The node that runs it.
+        #[arg(long)]
+        node: String,
+        /// How you know; recorded in the event log.
+        #[arg(long)]
+        reason: String,
+    },
+    /// Snapshot an instance's volumes while it runs.
+    ///
+    /// Each snapshot (`ha-bN`) is crash-consistent, but volumes are not captured at the same instant. The policy key
+    /// backups.kept sets how many are kept.
+    #[command(
+        after_help = "Example:\n  hactl instance backup web --reason 'before the upgrade' --wait\n  hactl instance backup web --reason nightly --wait=10m || page-somebody"
+    )]
+    Backup {
+        /// Instance name.
+        name: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Compare an instance's local disk with its copy, while it runs.
+    ///
+    /// With --wait, exits with 1 if they differ.
+    #[command(
+        after_help = "Example:\n  hactl instance verify-disk web --reason 'after a rescue' --wait=4h\n  hactl instance verify-disk web --repair --reason 'they differed'"
+    )]
+    VerifyDisk {
+        /// Instance name.
+        name: String,
+        /// First overwrite the copy where it differs from the local disk.
+        #[arg(long)]
+        repair: bool,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Start an instance from a backup. Later writes are lost.
+    ///
+    /// Fences the instance's node and puts all its volumes, and the copy of its local disk, back to the backup. It starts on a
+    /// spare; the old node's own disk stays as it is while the node is quarantined.
+    #[command(
+        after_help = "Example:\n  hactl instance restore web b12 --reason 'the upgrade failed' --wait\n  hactl instance restore web b12 --in-place --reason 'no spare left'"
+    )]
+    Restore {
+        /// Instance name.
+        name: String,
+        /// One of the backups in `hactl instance show`.
+        backup: String,
+        /// Start it on the same node instead of a spare. This overwrites a protected local disk.
+        #[arg(long)]
+        in_place: bool,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        yes: Yes,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Stop an instance. It stays stopped and does not fail over.
+    ///
+    /// An instance with addresses, mounts or units is stopped, and its node stays on. With any other, the node is shut down.
+    #[command(after_help = "Example:\n  hactl instance shutdown web --reason 'not needed this week' --wait")]
+    Shutdown(PowerOrder),
+    /// Start an instance that was shut down.
+    ///
+    /// It is protected again once it is up. It fails over if that takes longer than the policy's takeover.start_deadline.
+    #[command(after_help = "Example:\n  hactl instance start web --reason 'needed again' --wait")]
+    Start(PowerOn),
+    /// Shut an instance down, wait until it is off, and start it.
+    ///
+    /// If this command is interrupted, the instance stays off until `instance start`.
+    #[command(after_help = "Example:\n  hactl instance reboot web --reason 'new kernel' --yes web")]
+    Reboot(PowerOrder),
+    /// Send an NMI to crash an instance's kernel and get a dump.
+    #[command(after_help = "Example:\n  hactl instance nmi web --reason 'hangs, need a dump'")]
+    Nmi(PowerOrder),
+    /// Show an instance's serial console, or attach to it.
+    #[command(after_help = "Example:\n  hactl instance console web --once\n  hactl instance console web -i")]
+    Console(NodeConsole),
+    /// Delete an instance; a service that the cluster started is stopped.
+    ///
+    /// An instance without addresses, mounts or units keeps running with its volumes and ports; to stop it too, first cordon its
+    /// spares and fence its node. The node stays cordoned until `node uncordon`.
+    #[command(
+        after_help = "Example:\n  hactl instance delete web --reason 'moved to the cloud'\n  hactl instance delete web --reason 'moved to the cloud' --yes web"
+    )]
+    Delete {
+        /// Instance name.
+        name: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        yes: Yes,
+        #[command(flatten)]
+        force: Force,
+    },
+}
+
+impl Session {
+    pub(crate) async fn instance(&self, verb: InstanceVerb) -> CliResult {
+        match verb {
+            InstanceVerb::List(watch) => {
+                let screen = |list: &Vec<InstanceLine>, screen: &Screen| render::instances(list, screen);
+                self.show_or_watch(watch, "/v1/instances", screen).await
+            }
+            InstanceVerb::Show { name, watch } => {
+                let path = format!("/v1/instances/{}", segment(&name));
+                let screen = render::instance as fn(&InstanceDetail, &Screen) -> String;
+                self.show_or_watch(watch, &path, screen).await
+            }
+            InstanceVerb::Evacuate { name, reason, yes, wait } => {
+                self.confirm_node_of(&name, yes, "Its node will be fenced first").await?;
+                let path = format!("/v1/instances/{}/evacuate", segment(&name));
+                let order = self.commit(&path, &ReasonRequest { reason }).await?;
+                self.wait_for_evacuation(wait.wait, order, &name).await
+            }
+            InstanceVerb::Add(add) => self.add_instance(*add).await,
+            InstanceVerb::Set(set) => self.set_instance(set).await,
+            InstanceVerb::Move(order) => self.move_instance(order).await,
+            InstanceVerb::ColdStart(start) => self.cold_start(start).await,
+            InstanceVerb::Adopt { name, node, reason } => {
+                self.order(&format!("/v1/instances/{}/adopt", segment(&name)), &AdoptRequest { node, reason })
+                    .await
+            }
+            InstanceVerb::Backup { name, reason, wait } => {
+                let path = format!("/v1/instances/{}/backup", segment(&name));
+                let order = self.commit(&path, &ReasonRequest { reason }).await?;
+                self.wait_for_backup(wait.wait, order, &name).await
+            }
+            InstanceVerb::VerifyDisk { name, repair, reason, wait } => {
+                let path = format!("/v1/instances/{}/verify-disk", segment(&name));
+                let order = self.commit(&path, &VerifyDiskRequest { repair, reason }).await?;
+                self.wait_for_verification(wait.wait, order, &name).await
+            }
+            InstanceVerb::Restore { name, backup, in_place, reason, yes, wait } => {
+                self.confirm_name(
+                    &name,
+                    yes,
+                    "Its node will be fenced, and all that was written after the backup is lost",
+                )?;
+                let path = format!("/v1/instances/{}/restore", segment(&name));
+                let order = self.commit(&path, &RestoreRequest { backup, in_place, reason }).await?;
+                self.wait_for_evacuation(wait.wait, order, &name).await
+            }
+            InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,
+            InstanceVerb::Start(PowerOn { name, reason, wait }) => {
+                self.power_instance(&name, "start", &reason, wait.wait).await
+            }
+            InstanceVerb::Reboot(order) => self.reboot_instance(order).await,
+            InstanceVerb::Nmi(order) => self.interrupt_instance(order).await,
+            InstanceVerb::Console(console) => console::attach(&self.client, "instances", &console).await,
+            InstanceVerb::Delete { name, reason, yes, force } => {
+                self.confirm_name(&name, yes, self.delete_warning(&name).await?)?;
+                let path = format!("/v1/instances/{}", segment(&name));
+                let committed: Committed =
+                    self.order_gated(Method::DELETE, &path, &ReasonRequest { reason }, force.force).await?;
+                self.print(&committed, render::committed)
+            }
+        }
+    }
+}
+
+/// What each verb prints with `-o json`.
+#[cfg(test)]
+pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
+    use crate::args::schema::*;
+    &[
+        ("instance add", DESCRIBED),
+        ("instance adopt", COMMITTED),
+        ("instance backup", Api("post", "/v1/instances/{name}/backup")),
+        ("instance cold-start", Text("its progress")),
+        ("instance console", Text("the raw console output")),
+        ("instance delete", Api("delete", "/v1/instances/{name}")),
+        ("instance evacuate", Api("post", "/v1/instances/{name}/evacuate")),
+        ("instance list", Api("get", "/v1/instances")),
+        ("instance move", Api("post", "/v1/instances/{name}/move")),
+        ("instance nmi", Api("post", "/v1/instances/{name}/nmi")),
+        ("instance reboot", Api("post", "/v1/instances/{name}/start")),
+        ("instance restore", Api("post", "/v1/instances/{name}/restore")),
+        ("instance set", DESCRIBED),
+        ("instance show", Api("get", "/v1/instances/{name}")),
+        ("instance shutdown", Api("post", "/v1/instances/{name}/shutdown")),
+        ("instance start", Api("post", "/v1/instances/{name}/start")),
+        ("instance verify-disk", Api("post", "/v1/instances/{name}/verify-disk")),
+    ]
+};

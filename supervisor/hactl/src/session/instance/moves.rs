@@ -1,11 +1,28 @@
 //! `hactl instance move`, and the instance lookups that other commands need for their confirmation prompts.
 
-use crate::args::InstanceMove;
+use crate::args::{Wait, Yes};
 use crate::session::follow::wait::is_refused_as;
 use crate::session::{CliError, CliResult, Session, segment};
+use clap::Args;
 use ha_api::ErrorCode;
 use ha_api::types::{Committed, InstanceDetail, MoveRequest, NodeDetail};
 use serde::de::DeserializeOwned;
+
+#[derive(Debug, Args)]
+pub(crate) struct InstanceMove {
+    /// Instance name.
+    pub(crate) name: String,
+    /// The spare (default: the one that a failover would take).
+    #[arg(long, value_name = "NODE")]
+    pub(crate) to: Option<policies::NodeId>,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) yes: Yes,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
 
 impl Session {
     pub(crate) async fn move_instance(

@@ -1,7 +1,7 @@
 //! `instance shutdown`, `start`, `reboot` and `nmi`.
 
-use crate::args::PowerOrder;
 use crate::session::follow::wait::POLL_INTERVAL;
+use crate::session::node::power::PowerOrder;
 use crate::session::{CliResult, Session, segment};
 use ha_api::progress::OrderProgress;
 use ha_api::types::{Committed, InstancePower, ReasonRequest};

@@ -2,12 +2,57 @@
 
 use super::edit::{self, KeyEdit};
 use super::{edits, formats, parts, print_stderr, usage};
-use crate::args::{InstanceAdd, InstanceSet};
+use crate::session::inventory::WriteOptions;
 use crate::session::node::add::pairs;
 use crate::session::{CliError, CliResult, Session};
+use clap::Args;
 use ha_api::types::AmendRequest;
 use policies::{Documents, Instance, InstanceId};
 use serde_json::json;
+
+#[derive(Debug, Args)]
+pub(crate) struct InstanceAdd {
+    /// Instance name.
+    pub(crate) name: policies::InstanceId,
+    /// The node that runs it first.
+    #[arg(long)]
+    pub(crate) node: policies::NodeId,
+    /// A volume; may be repeated.
+    #[arg(long, value_name = "PROVIDER/VOLUME")]
+    pub(crate) volume: Vec<String>,
+    /// Where a volume is mounted; may be repeated. Append ,type=TYPE ,partition=N or ,options=A,B if needed.
+    #[arg(long, value_name = "VOLUME:PATH")]
+    pub(crate) mount: Vec<String>,
+    /// An address that moves with it; may be repeated. Append ,link=NAME ,vlan=N or ,gateway=IP if needed.
+    #[arg(long, value_name = "CIDR")]
+    pub(crate) address: Vec<String>,
+    /// A systemd unit, with its suffix; may be repeated.
+    #[arg(long)]
+    pub(crate) unit: Vec<String>,
+    /// How to tell that it answers: tcp:PORT, postgresql:PORT, a URL, or a one-shot unit.
+    #[arg(long)]
+    pub(crate) check: Option<String>,
+    /// Its policy (default: the one that applies to it).
+    #[arg(long)]
+    pub(crate) policy: Option<String>,
+    /// A label; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) label: Vec<String>,
+    #[command(flatten)]
+    pub(crate) writing: WriteOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InstanceSet {
+    /// Instance name.
+    pub(crate) name: String,
+    /// KEY=VALUE sets a key of the instance's document, KEY- removes it. Lists count from 1. `volumes`, `mounts`, `addresses`,
+    /// `units` and `check` also take what `instance add` takes, with commas between items.
+    #[arg(required = true, value_name = "KEY=VALUE")]
+    pub(crate) changes: Vec<String>,
+    #[command(flatten)]
+    pub(crate) writing: WriteOptions,
+}
 
 impl Session {
     pub(crate) async fn add_instance(&self, add: InstanceAdd) -> CliResult {

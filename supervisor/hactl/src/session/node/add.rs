@@ -1,22 +1,24 @@
 //! `hactl node add` and `spare add`: build a new node's document from options, test its BMC, and apply it.
 
-use crate::args::{NewNode, NodeAdd};
 use crate::render;
 use crate::session::follow::wait::{ProgressLog, is_refused_as};
 use crate::session::inventory::probe::{self, BmcHosts};
 use crate::session::inventory::{read_secret, with_upgrade_hint};
 use crate::session::node::join_code::{JoinCommand, TTL};
 use crate::session::{CliError, CliResult, Session, read_input, segment};
+use clap::{ArgGroup, Args};
 use ha_api::ErrorCode;
 use ha_api::security::secrets::generate_key;
 use ha_api::types::{ApplyRequest, ApplyResponse, BmcCheckRequest, InstanceDetail, NodeDetail};
 use policies::{
-    DeviceCheck, Documents, FenceDevice, FenceFault, Identity, Node, Power, Probe, Sealed, SwitchPort,
+    BootDevice, DeviceCheck, Documents, FenceDevice, FenceFault, Identity, Mac, Node, Power, Probe, Sealed,
+    SwitchPort,
 };
 use reqwest::Method;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 
 /// Where IPMI over LAN listens (IPMI 2.0 §13.1.2).
 const RMCP_PORT: u16 = 623;
@@ -29,6 +31,74 @@ struct NodeAddOutput {
     described: ApplyResponse,
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<JoinCommand>,
+}
+
+// Without a probe, a crashed agent looks like a dead server.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("probe").args(["address", "probe_tcp"]).multiple(true).required(true))]
+pub(crate) struct NodeAdd {
+    #[command(flatten)]
+    pub(crate) node: NewNode,
+    /// Name of the workload that runs on it (default: none, the node is a spare).
+    #[arg(long, value_name = "NAME")]
+    pub(crate) instance: Option<policies::InstanceId>,
+    /// Monitor the node by probes only.
+    #[arg(long)]
+    pub(crate) no_agent: bool,
+    /// Do not test the BMC or read its GUID.
+    #[arg(long)]
+    pub(crate) no_check: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NewNode {
+    /// Node name; a deleted node's name can be reused.
+    pub(crate) name: String,
+    /// BMC address (default port: 623).
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(crate) bmc: String,
+    /// BMC user name.
+    #[arg(long)]
+    pub(crate) user: String,
+    /// File with the BMC password on its first line; `-` is standard input (default: prompt).
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// IPMI cipher suite: 17, or 3 for old BMCs.
+    #[arg(long, value_name = "NUMBER", default_value_t = 17)]
+    pub(crate) cipher_suite: u8,
+    /// Failure domain, e.g. rack=r2; may be repeated.
+    #[arg(long, value_name = "KIND=NAME")]
+    pub(crate) domain: Vec<String>,
+    /// A label; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) label: Vec<String>,
+    /// Switch port, in the order of an instance's networks; may be repeated.
+    #[arg(long, value_name = "PROVIDER/PORT")]
+    pub(crate) port: Vec<String>,
+    /// iSCSI initiator name.
+    #[arg(long, value_name = "IQN")]
+    pub(crate) initiator: Option<String>,
+    /// MAC address for network boot; may be repeated.
+    #[arg(long, value_name = "MAC")]
+    pub(crate) boot_mac: Vec<Mac>,
+    /// Boot device to set at each power-on: pxe, pxe-uefi, disk, disk-uefi.
+    #[arg(long, value_name = "DEVICE")]
+    pub(crate) boot_device: Option<BootDevice>,
+    /// The server's own address, probed by ping and on TCP port 22.
+    #[arg(long, value_name = "IP")]
+    pub(crate) address: Option<std::net::IpAddr>,
+    /// TCP address to probe, e.g. its SSH port.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) probe_tcp: Option<String>,
+    /// Chassis serial number; you must then type it to fence or remove the node.
+    #[arg(long)]
+    pub(crate) serial: Option<String>,
+    /// The GUID that its BMC must report before any power-off.
+    #[arg(long)]
+    pub(crate) guid: Option<String>,
+    /// The member that runs on this server.
+    #[arg(long, value_name = "ID")]
+    pub(crate) member: Option<u64>,
 }
 
 impl Session {

@@ -3,8 +3,8 @@
 //! A server that does not boot is repaired at its console. This module always restores the terminal from raw mode, never alters the
 //! node's output and never sends input of its own.
 
-use crate::args::NodeConsole;
 use crate::session::{CliError, CliResult, segment};
+use clap::Args;
 use ha_api::client::Client;
 use ha_api::types::{CONSOLE_STATUS, ConsoleInputRequest};
 use nix::sys::termios::{self, SetArg, Termios};
@@ -17,6 +17,22 @@ use tokio::sync::mpsc;
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of bytes read from standard input at once and sent in one request.
 const INPUT_CHUNK_BYTES_MAX: usize = 512;
+
+/// A node's console. It needs `console = true` in the node's first fencing device.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  hactl node console node-3\n  hactl node console node-3 --once | tail -40\n  hactl node console node-3 -i"
+)]
+pub(crate) struct NodeConsole {
+    /// Node or instance name.
+    pub name: String,
+    /// Print the buffered output and exit.
+    #[arg(long)]
+    pub once: bool,
+    /// Attach: what you type goes to the node. `~.` at the beginning of a line detaches
+    #[arg(long, short, conflicts_with = "once")]
+    pub interactive: bool,
+}
 
 /// Prints the console output and, in interactive mode, forwards input. `list` is `nodes` or `instances`.
 pub(crate) async fn attach(client: &Client, list: &str, args: &NodeConsole) -> CliResult {

@@ -22,9 +22,9 @@ mod warnings;
 
 use super::formats::InputText;
 use super::{ApplyMode, LISTED_MAX, edit, edits, print_stderr, printable, read_secret, usage};
-use crate::args::ImportArgs;
 use crate::render::{self, Screen};
 use crate::session::confirm::prompt_line;
+use crate::session::inventory::ImportArgs;
 use crate::session::{CliError, CliResult, Session};
 use columns::{ColumnMapping, ColumnOverrides};
 use ha_api::client::ClientError;

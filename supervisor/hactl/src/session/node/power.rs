@@ -1,0 +1,89 @@
+//! `hactl node power`.
+
+use crate::args::{Wait, Yes};
+use crate::render;
+use crate::session::{CliResult, Session, segment};
+use clap::{Args, Subcommand};
+use ha_api::types::{NodePower, PowerRequest, ReasonRequest};
+use std::process::ExitCode;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PowerVerb {
+    /// Read the power state from each fence device.
+    #[command(after_help = "Example:\n  hactl node power status node-3")]
+    Status {
+        /// Node name.
+        name: String,
+    },
+    /// Power on a free spare or a node in maintenance.
+    ///
+    /// A quarantined node must be released first.
+    #[command(after_help = "Example:\n  hactl node power on node-3 --reason 'new DIMMs are in' --wait")]
+    On(PowerOn),
+    /// Shut down the operating system of a free spare or a node in maintenance.
+    ///
+    /// Fails if the node is still on after the policy's takeover.shutdown_deadline. It never cuts the power.
+    #[command(after_help = "Example:\n  hactl node power shutdown node-3 --reason 'new DIMMs' --wait")]
+    Shutdown(PowerOrder),
+    /// Power off a node immediately, without a shutdown.
+    ///
+    /// For free spares, quarantined nodes and nodes in maintenance. Use `node drain` for a node in service.
+    #[command(
+        after_help = "Example:\n  hactl node power off node-3 --reason 'new DIMMs' --wait\n  hactl node power off node-3 --reason 'new DIMMs' --yes node-3"
+    )]
+    Off(PowerOrder),
+}
+
+// `PowerOn` and `PowerOrder` are also used for instances.
+#[derive(Debug, Args)]
+pub(crate) struct PowerOn {
+    /// Node or instance name.
+    pub(crate) name: String,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PowerOrder {
+    /// Node or instance name.
+    pub(crate) name: String,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) yes: Yes,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+impl Session {
+    pub(crate) async fn power(&self, verb: PowerVerb) -> CliResult {
+        let path = |name: &str| format!("/v1/nodes/{}/power", segment(name));
+        let (name, request, wait) = match verb {
+            PowerVerb::Status { name } => {
+                let power: NodePower = self.client.get(&path(&name)).await?;
+                self.print(&power, |power| render::power(power, &self.printer.screen()))?;
+                let is_read = power.levels.iter().any(|level| level.power.is_some());
+                return Ok(if is_read { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+            }
+            PowerVerb::On(PowerOn { name, reason, wait }) => (name, PowerRequest { on: true, reason }, wait),
+            PowerVerb::Shutdown(PowerOrder { name, reason, yes, wait }) => {
+                self.confirm_node(&name, yes, "Its operating system will shut down").await?;
+                let order = self
+                    .commit(&format!("/v1/nodes/{}/shutdown", segment(&name)), &ReasonRequest { reason })
+                    .await?;
+                return self.wait_for_node_operation(wait.wait, order, &name).await;
+            }
+            PowerVerb::Off(PowerOrder { name, reason, yes, wait }) => {
+                self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
+                    .await?;
+                (name, PowerRequest { on: false, reason }, wait)
+            }
+        };
+        let order = self.commit(&path(&name), &request).await?;
+        self.wait_for_node_operation(wait.wait, order, &name).await
+    }
+}
