@@ -479,6 +479,20 @@ pub enum NodeState {
     },
 }
 
+impl NodeState {
+    /// Returns the name of the state, as used in `--output json` and in metrics.
+    pub fn name(&self) -> &'static str {
+        match self {
+            NodeState::Spare => "spare",
+            NodeState::Reserved { .. } => "reserved",
+            NodeState::Active { .. } => "active",
+            NodeState::Fencing { .. } => "fencing",
+            NodeState::Quarantined { .. } => "quarantined",
+            NodeState::Cleaning { .. } => "cleaning",
+        }
+    }
+}
+
 impl fmt::Display for NodeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

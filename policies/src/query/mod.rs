@@ -3,9 +3,15 @@
 pub mod coverage;
 pub mod coverage_loss;
 pub(crate) mod drift;
+pub mod instance_power;
 pub mod order_status;
 pub mod preview;
 pub mod problems;
+pub mod record_check;
 pub mod replay;
 pub mod spares;
+pub mod unheard_nodes;
 pub mod wait_end;
+
+#[cfg(test)]
+mod tests;

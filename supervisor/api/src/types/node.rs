@@ -107,18 +107,6 @@ pub struct LevelPower {
     pub trouble: Option<String>,
 }
 
-/// Returns the name of a node state, as used in `--output json` and in metrics.
-pub fn state_word(state: &NodeState) -> &'static str {
-    match state {
-        NodeState::Spare => "spare",
-        NodeState::Reserved { .. } => "reserved",
-        NodeState::Active { .. } => "active",
-        NodeState::Fencing { .. } => "fencing",
-        NodeState::Quarantined { .. } => "quarantined",
-        NodeState::Cleaning { .. } => "cleaning",
-    }
-}
-
 /// A spare in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpareLine {

@@ -4,7 +4,7 @@ use super::{Screen, Tone, or_dash};
 use crate::local::context::ContextDetail;
 use ha_api::base::time;
 use ha_api::types::{
-    FailoverLine, InstanceLine, MemberLine, MemberList, NodeLine, OperationLine, PolicyDetail, state_word,
+    FailoverLine, InstanceLine, MemberLine, MemberList, NodeLine, OperationLine, PolicyDetail,
 };
 use policies::{
     After, Millis, NodeState, OWNERS_ORDER, Outcome, Phase, ServiceCondition, ServiceHealth, Verdict,
@@ -21,7 +21,7 @@ pub(super) fn columns<T>(screen: &Screen, first: Vec<T>, wide: Vec<T>, last: Vec
 /// `hactl node list`.
 pub(crate) fn nodes(nodes: &[NodeLine], screen: &Screen) -> String {
     let row = |node: &NodeLine| {
-        let mut state = state_word(&node.state).to_owned();
+        let mut state = node.state.name().to_owned();
         if node.cordoned {
             state.push_str(",cordoned");
         }

@@ -4,7 +4,7 @@
 
 use super::{Screen, Tone, status, table};
 use ha_api::base::time;
-use ha_api::types::{ClusterStatus, FailoverLine, InstancePlacement, NodeLine, state_word};
+use ha_api::types::{ClusterStatus, FailoverLine, InstancePlacement, NodeLine};
 use policies::{Event, Verdict, Wall};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -132,7 +132,7 @@ fn nodes(live: &LiveView, screen: &Screen, width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![heading(&format!("Nodes {}", live.nodes.len()), screen)];
     for word in ["active", "fencing", "quarantined", "cleaning", "reserved", "spare"] {
         let mut in_state: Vec<&NodeLine> =
-            live.nodes.iter().filter(|node| state_word(&node.state) == word).collect();
+            live.nodes.iter().filter(|node| node.state.name() == word).collect();
         if in_state.is_empty() {
             continue;
         }

@@ -5,7 +5,7 @@
 use crate::security::seal;
 use ha_api::types::{
     FailingStep, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
-    PolicyDetail, state_word,
+    PolicyDetail,
 };
 use policies::*;
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ impl Facts<'_> {
         let line = |(name, record): (&NodeId, &NodeRecord)| NodeLine {
             name: name.clone(),
             state: record.state.clone(),
-            state_name: state_word(&record.state).to_owned(),
+            state_name: record.state.name().to_owned(),
             verdict: record.verdict.clone(),
             power: self.power_of(name),
             instance: instance_by_node.get(name).map(|instance| (*instance).clone()),
@@ -85,7 +85,7 @@ impl Facts<'_> {
         seal::hide_node(Arc::make_mut(&mut record.node));
         let node = Arc::clone(&record.node);
         Some(NodeDetail {
-            state_name: state_word(&record.state).to_owned(),
+            state_name: record.state.name().to_owned(),
             record,
             view: self.view.nodes.get(name).cloned().unwrap_or_default(),
             instance: self.state.instance_on(name).map(|record| record.instance.name.clone()),
@@ -229,7 +229,7 @@ impl Facts<'_> {
         let mut counts: BTreeMap<String, u64> =
             state_names.into_iter().map(|word| (word.to_owned(), 0)).collect();
         for record in self.state.nodes.values() {
-            *counts.entry(state_word(&record.state).to_owned()).or_default() += 1;
+            *counts.entry(record.state.name().to_owned()).or_default() += 1;
         }
         counts
     }

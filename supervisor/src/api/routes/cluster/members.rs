@@ -10,7 +10,6 @@ use crate::api::http::problem;
 use crate::api::http::request::{JsonBody, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::api::views::facts::Facts;
 use crate::security::auth::{Caller, member_named};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
@@ -18,11 +17,11 @@ use ha_api::base::address::host_port;
 use ha_api::types::{AddMemberRequest, Committed, MemberLine, MemberList, TransferLeaderRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::model::access::AccessChange;
-use policies::query::problems::{self, MemberFault, expected_agents};
-use policies::{ClusterState, Command, MemberId, NodeId, Observation, View, first_of};
+use policies::query::problems::{self, MemberFault};
+use policies::query::unheard_nodes::{unseen_nodes, would_appear_dead};
+use policies::{ClusterState, Command, MemberId, NodeId, View, first_of};
 use raft_store::Member;
 use serde::Deserialize;
-use std::collections::BTreeMap;
 use utoipa::IntoParams;
 
 pub(super) fn register(table: &mut RouteTable) {
@@ -67,23 +66,6 @@ pub(crate) fn lines(state: &ApiState) -> Vec<MemberLine> {
     state.store.members().into_iter().map(line).collect()
 }
 
-/// Returns, for each member, the instances' nodes from which it has never received a heartbeat although another member does.
-fn unseen_nodes<'a>(state: &'a ClusterState, view: &View) -> BTreeMap<MemberId, Vec<&'a NodeId>> {
-    let mut unseen: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for node in expected_agents(state) {
-        if let Some(seen) = view.nodes.get(node).filter(|it| it.heartbeat_epoch().is_some()) {
-            for (member, _) in seen
-                .observations
-                .iter()
-                .filter(|(_, observation)| matches!(observation, Observation::Silent { never: true, .. }))
-            {
-                unseen.entry(*member).or_default().push(node);
-            }
-        }
-    }
-    unseen
-}
-
 const UPDATE_AGENTS_HINT: &str =
     "add the new members' heartbeat addresses to `members` in each agent.toml and restart the agents";
 
@@ -118,20 +100,6 @@ pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) ->
         .chain(never_seen.map(fault(problems::ProblemCode::MemberFault)))
         .chain(expiring)
         .chain(unannounced)
-        .collect()
-}
-
-/// Returns the live nodes from which no majority of `voters` has ever received a heartbeat.
-fn would_appear_dead<'a>(facts: Facts<'a>, voters: &[MemberId]) -> Vec<&'a NodeId> {
-    let mut never_seen: BTreeMap<&NodeId, usize> = BTreeMap::new();
-    for (_, nodes) in unseen_nodes(facts.state, facts.view).into_iter().filter(|(id, _)| voters.contains(id))
-    {
-        nodes.into_iter().for_each(|node| *never_seen.entry(node).or_default() += 1);
-    }
-    never_seen
-        .into_iter()
-        .filter(|(_, never_seen)| never_seen * 2 >= voters.len())
-        .map(|(node, _)| node)
         .collect()
 }
 
@@ -220,7 +188,9 @@ async fn remove(
     let mut voters = state.store.voters();
     if voters.remove(&id) && !force {
         let voters = Vec::from_iter(voters);
-        let nodes = facts(&state, &caller, |facts| format_nodes(&would_appear_dead(facts, &voters)));
+        let nodes = facts(&state, &caller, |facts| {
+            format_nodes(&would_appear_dead(facts.state, facts.view, &voters))
+        });
         if !nodes.is_empty() {
             let error =
                 format!("refused: no majority of the remaining voters receives heartbeats from {nodes}");
@@ -267,24 +237,4 @@ fn existing_member(state: &ApiState, text: &str) -> Result<MemberId, Problem> {
 /// Raft's membership entries name no user, so a note records who requested the change.
 async fn note(state: &ApiState, caller: &Caller, text: String) -> Result<Json<Committed>, Problem> {
     propose(state, caller, Command::Note { text }).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fixture::{healthy, name};
-    use policies::{Epoch, Millis, ProbeResult, View, Wall};
-
-    #[test]
-    fn the_last_members_that_hear_a_node_are_needed() {
-        let (fixture, mut view, n1) = (healthy(), View::default(), name::<NodeId>("n1"));
-        let alive = Observation::Alive { epoch: Epoch(1), write_stale: None, few_paths: None };
-        let never = Observation::Silent { lasting: Millis(9000), never: true, probe: ProbeResult::Replied };
-        let observations = [(1, &alive), (2, &alive), (4, &never), (5, &never)];
-        view.nodes.entry(n1.clone()).or_default().observations =
-            observations.map(|(id, it)| (MemberId(id), it.clone())).into();
-        let facts = Facts { state: &fixture.state, view: &view, now: Wall(0) };
-        assert!(would_appear_dead(facts, &[1, 2, 4].map(MemberId)).is_empty());
-        assert_eq!(would_appear_dead(facts, &[1, 4, 5].map(MemberId)), [&n1]);
-    }
 }

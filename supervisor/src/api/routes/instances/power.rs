@@ -1,7 +1,6 @@
 //! Lets an owner or operator shut down an instance, start it, or send it an NMI.
 //!
-//! From cluster level 3, a stop or start is one command that the state machine validates. Below that it takes two log entries: a power
-//! command and a maintenance of the node. If only the first is committed, the instance runs in maintenance until a start ends that.
+//! `policies::query::instance_power` decides which commands that takes.
 
 use crate::api::ApiState;
 use crate::api::http::commit::commit;
@@ -15,28 +14,14 @@ use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use ha_api::types::{Committed, InstancePower, InstancePowerOrder, ReasonRequest};
 use ha_api::{ErrorCode, Problem};
-use policies::{
-    Action, ClusterState, Command, InstanceId, LogIndex, Millis, NodeId, NodeOperation, Pause, PowerAction,
-    Verdict, Wall,
-};
+use policies::query::instance_power::{self, InstanceAction, PowerOrder};
+use policies::{Action, ClusterState, Command, InstanceId, LogIndex, NodeId, NodeOperation, Wall};
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(power_orders), Reader, Own, Leader);
     table.add(routes!(shut_down_instance), Operator, Own, Leader);
     table.add(routes!(start_instance), Operator, Own, Leader);
     table.add(routes!(interrupt_instance), Operator, Own, Leader);
-}
-
-/// Maximum number of an owner's orders for one instance within [`ORDERS_WITHIN`], enough for three restarts. Each uses a BMC session,
-/// which a fence needs too.
-const ORDERS_MAX: usize = 6;
-const ORDERS_WITHIN: Millis = Millis(600_000);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum InstanceAction {
-    ShutDown,
-    Start,
-    Interrupt,
 }
 
 /// Returns the instance's node and the commands that perform `action`, or the reason for refusing it.
@@ -50,76 +35,14 @@ fn commands(
     let node = &instance.node;
     let record =
         state.nodes.get(node).ok_or_else(|| Problem::not_found(&format!("node {node}"), "node list"))?;
-    let refuse = |what: &str, hint: &str| {
-        Err(Problem::new(ErrorCode::Rejected, format!("{name} {what}; nothing was changed"), hint))
-    };
-    let pause = state.pause_on(node);
-    let recent = record.operations.iter().filter(|it| now.since(it.order.at) < ORDERS_WITHIN).count();
-    let is_limited =
-        caller.scope != Scope::Cluster && (action, pause) != (InstanceAction::Start, Some(Pause::ShutDown));
-    if is_limited && recent >= ORDERS_MAX {
-        return refuse(&format!("has had {ORDERS_MAX} power commands in {ORDERS_WITHIN}"), "try again later");
-    }
-    let single = match action {
-        InstanceAction::ShutDown => Some(Command::Stop { instance: name.clone(), reason: reason.to_owned() }),
-        InstanceAction::Start => Some(Command::Start { instance: name.clone(), reason: reason.to_owned() }),
-        InstanceAction::Interrupt => None,
-    };
-    if let Some(command) = single.filter(|command| command.required_level() <= state.level) {
-        return Ok((node.clone(), vec![command]));
-    }
-    // While the state is unverified, the recorded node may be running another instance.
-    if state.unverified().is_some() {
-        return refuse("may run on another node than recorded", "ask an operator to run `hactl verify`");
-    }
-    if instance.evacuate.is_some() || record.fence_order.is_some() || state.plan_of_node(node).is_some() {
-        return refuse("is being moved", "try again when it runs on its new node");
-    }
-    if record.maintenance().is_some() {
-        return refuse(
-            "runs on a node that an operator has put into maintenance",
-            "try again when that has ended",
-        );
-    }
-    if record.node.fencing.is_empty() {
-        return refuse("runs on a node without a fence device", "ask an operator to add one");
-    }
-    if record.operations.iter().any(|operation| operation.intent.end.is_none()) {
-        return refuse("has a power command in progress", "wait for it to finish");
-    }
-    let manual_power = |power_action| Command::ManualPower {
-        node: node.clone(),
-        action: power_action,
-        reason: reason.to_owned(),
-    };
-    let paused =
-        |pause, until| Command::Pause { node: node.clone(), pause, reason: reason.to_owned(), until };
-    let deadline = state.policies.get(&instance.policy).map_or(0, |it| it.policy.takeover.start_deadline.0);
-    let commands = match (action, pause) {
-        (InstanceAction::Start, None) => {
-            return refuse("is not shut down", "if it hangs, move it to other hardware");
-        }
-        (InstanceAction::Interrupt, Some(Pause::ShutDown)) => {
-            return refuse("is shut down", "start it first");
-        }
-        (_, None) if matches!(record.verdict, Verdict::Failed(_)) => {
-            return refuse("is down", "move it to other hardware, or wait for its failover");
-        }
-        (InstanceAction::ShutDown, _) => {
-            vec![paused(Pause::ShutDown, None), manual_power(PowerAction::ShutDown)]
-        }
-        (InstanceAction::Start, Some(_)) => {
-            let until = Wall(now.0.saturating_add(deadline));
-            vec![manual_power(PowerAction::PowerOn), paused(Pause::Starting, Some(until))]
-        }
-        (InstanceAction::Interrupt, _) => vec![manual_power(PowerAction::Interrupt)],
-    };
-    if commands.iter().any(|command| command.required_level() > state.level) {
-        return refuse(
-            "cannot be shut down before all members are upgraded",
-            "ask an operator to finish the upgrade",
-        );
-    }
+    let order = PowerOrder { action, reason, by_owner: caller.scope != Scope::Cluster };
+    let commands = instance_power::commands(state, instance, record, order, now).map_err(|refusal| {
+        Problem::new(
+            ErrorCode::Rejected,
+            format!("{name} {refusal}; nothing was changed"),
+            refusal.next_step(),
+        )
+    })?;
     Ok((node.clone(), commands))
 }
 
@@ -253,9 +176,9 @@ async fn power_orders(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{BEGIN, ClusterFixture, healthy, mid_failover, name};
+    use crate::fixture::{BEGIN, ClusterFixture, healthy, name};
     use crate::security::auth::Role;
-    use policies::{Confirmation, Level, Outcome, Step};
+    use policies::{Confirmation, Level, Millis, Outcome, Pause, Step};
     use std::sync::Arc;
 
     fn owner(tenant: &str) -> Caller {
@@ -286,9 +209,6 @@ mod tests {
             let is_power = matches!(command, Command::ManualPower { .. });
             let token = fixture.apply(10, "tenant/shop/ann", command);
             if is_power {
-                assert!(
-                    request(fixture, "shop", InstanceAction::Start, 10).unwrap_err().contains("in progress")
-                );
                 let off = Confirmation::OffTwice { already: false, took: Millis(1) };
                 let outcome =
                     Outcome::Done(if action == InstanceAction::Start { Confirmation::On } else { off });
@@ -298,23 +218,15 @@ mod tests {
     }
 
     #[test]
-    fn a_shutdown_lasts_and_a_start_ends_it_when_the_node_is_up_or_its_time_is_over() {
+    fn an_owner_moves_an_instance_that_was_shut_down_only_once_it_is_up_again() {
         let mut fixture = of_shop(healthy());
-        let until = |fixture: &ClusterFixture| {
-            fixture.state.nodes[&name::<NodeId>("n1")].maintenance.as_ref().unwrap().until
-        };
-        assert!(
-            request(&fixture, "shop", InstanceAction::Start, 10).unwrap_err().contains("is not shut down")
-        );
         commit_action(&mut fixture, InstanceAction::ShutDown);
-        assert_eq!(until(&fixture), None);
         let evacuate = Command::Evacuate { instance: name("web"), reason: "why".into() };
         assert_eq!(
             tenant::may_order(&fixture.state, &owner("shop"), &evacuate).unwrap_err().code,
             ErrorCode::Rejected
         );
         commit_action(&mut fixture, InstanceAction::Start);
-        assert_eq!(until(&fixture), Some(Wall(BEGIN + 130_000)));
         fixture.apply_step(20, Step::Started { node: name("n1") });
         assert!(tenant::may_order(&fixture.state, &owner("shop"), &evacuate).is_ok());
     }
@@ -337,39 +249,6 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_crosses_no_operator_no_failover_and_no_other_owner() {
-        let mut in_maintenance = of_shop(healthy());
-        in_maintenance.apply(
-            5,
-            "admin",
-            Command::Maintain {
-                node: name("n1"),
-                reason: Some("instance shut down: DIMMs".into()),
-                until: None,
-            },
-        );
-        for action in [InstanceAction::ShutDown, InstanceAction::Start, InstanceAction::Interrupt] {
-            assert!(
-                request(&in_maintenance, "shop", action, 10).unwrap_err().contains("an operator has put")
-            );
-            assert!(
-                request(&of_shop(mid_failover()), "shop", action, 99).unwrap_err().contains("is being moved")
-            );
-            assert_eq!(request(&in_maintenance, "bank", action, 10).unwrap_err(), "there is no instance web");
-        }
-        let mut restored = of_shop(healthy());
-        restored.apply(5, "restore", Command::MarkUnverified { reason: "restored".into() });
-        assert!(
-            request(&restored, "shop", InstanceAction::ShutDown, 10)
-                .unwrap_err()
-                .contains("another node than recorded")
-        );
-        let mut old = of_shop(healthy());
-        old.state.level = Level::FIRST;
-        assert!(request(&old, "shop", InstanceAction::ShutDown, 10).unwrap_err().contains("upgraded"));
-    }
-
-    #[test]
     fn an_owner_s_orders_are_limited_and_not_shown_to_the_next_owner() {
         let mut fixture = of_shop(healthy());
         [InstanceAction::ShutDown, InstanceAction::Start]
@@ -381,7 +260,6 @@ mod tests {
                 .unwrap_err()
                 .contains("6 power commands")
         );
-        assert!(request(&fixture, "shop", InstanceAction::ShutDown, 610).is_ok());
         let operations = |fixture: &ClusterFixture, tenant| {
             tenant::part(&fixture.state, &fixture.view, &name(tenant)).0.nodes[&name::<NodeId>("n1")]
                 .operations
