@@ -23,6 +23,7 @@ use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 use raft_store::{FlightStats, LogProgress};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -62,6 +63,18 @@ pub struct Metrics {
     drift: IntGaugeVec,
     api_requests: IntCounterVec,
     api_seconds: HistogramVec,
+}
+
+/// The label `result` of `ha_failover_total`.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum FailoverResult {
+    Done,
+    Replaced,
+    Cancelled,
+    Aborted,
+    Failed,
+    Stuck,
 }
 
 /// RFC 9110 §9 and RFC 5789.
@@ -213,45 +226,9 @@ impl Metrics {
         }
         match proposal.command.unforced() {
             Command::Lead { step, .. } => self.applied_step(step, state),
-            Command::Cancel { plan, .. } => self.ended(state, *plan, "cancelled"),
-            Command::Abort { plan, .. } => self.ended(state, *plan, "aborted"),
-            Command::Note { .. }
-            | Command::Stop { .. }
-            | Command::Start { .. }
-            | Command::Rename { .. }
-            | Command::ConfirmStep { .. }
-            | Command::ApplyInventory(_)
-            | Command::Chunk { .. }
-            | Command::SetPolicy { .. }
-            | Command::DeletePolicy { .. }
-            | Command::Delete { .. }
-            | Command::Forced { .. }
-            | Command::Arm { .. }
-            | Command::Disarm { .. }
-            | Command::Cordon { .. }
-            | Command::Maintain { .. }
-            | Command::Pause { .. }
-            | Command::Evacuate { .. }
-            | Command::Move { .. }
-            | Command::Drain { .. }
-            | Command::Fence { .. }
-            | Command::ConfirmOff { .. }
-            | Command::Approve { .. }
-            | Command::Release { .. }
-            | Command::ManualPower { .. }
-            | Command::Drill { .. }
-            | Command::Withdraw { .. }
-            | Command::MarkUnverified { .. }
-            | Command::Adopt { .. }
-            | Command::Access(_)
-            | Command::Retire { .. }
-            | Command::Backup { .. }
-            | Command::Restore { .. }
-            | Command::OfferDisk { .. }
-            | Command::VerifyDisk { .. }
-            | Command::Disk { .. }
-            | Command::Webhook(_)
-            | Command::TookOver { .. } => {}
+            Command::Cancel { plan, .. } => self.ended(state, *plan, FailoverResult::Cancelled),
+            Command::Abort { plan, .. } => self.ended(state, *plan, FailoverResult::Aborted),
+            _ => {}
         }
     }
 
@@ -269,42 +246,25 @@ impl Metrics {
             }
             Step::Replace { plan, .. } => {
                 self.decisions.with_label_values(&["replacement"]).inc();
-                self.ended(state, *plan, "replaced");
+                self.ended(state, *plan, FailoverResult::Replaced);
             }
-            Step::Fail { plan, .. } => self.ended(state, *plan, "failed"),
-            Step::Finish { plan, .. } => self.ended(state, *plan, "done"),
+            Step::Fail { plan, .. } => self.ended(state, *plan, FailoverResult::Failed),
+            Step::Finish { plan, .. } => self.ended(state, *plan, FailoverResult::Done),
             Step::Operate { owner: OperationOwner::Node(node), action: Action::PowerOff { .. } }
             | Step::CutAgain { node } => self.cut_again.with_label_values(&[node.as_str()]).inc(),
             Step::MarkStuck { plan, why: Some(_) } => {
                 let mut stuck = self.stuck.lock();
                 stuck.retain(|id| state.plans.get(id).is_some_and(|it| !it.phase.is_over()));
-                self.failovers.with_label_values(&["stuck"]).inc_by(stuck.insert(*plan).into());
+                self.failovers
+                    .with_label_values(&[variant_name(&FailoverResult::Stuck)])
+                    .inc_by(stuck.insert(*plan).into());
             }
-            Step::MarkStuck { why: None, .. }
-            | Step::Raise { .. }
-            | Step::Operate { .. }
-            | Step::Intend { .. }
-            | Step::Resolve { .. }
-            | Step::Place { .. }
-            | Step::Started { .. }
-            | Step::Expire { .. }
-            | Step::ExpireOrder { .. }
-            | Step::Finalize { .. }
-            | Step::Claim { .. }
-            | Step::Drill { .. }
-            | Step::Clean { .. }
-            | Step::Cleaned { .. }
-            | Step::Keep { .. }
-            | Step::Wired { .. }
-            | Step::Holder { .. }
-            | Step::HolderSilent { .. }
-            | Step::HttpProbed { .. }
-            | Step::Discover { .. } => {}
+            _ => {}
         }
     }
 
-    fn ended(&self, state: &ClusterState, plan: PlanId, result: &str) {
-        self.failovers.with_label_values(&[result]).inc();
+    fn ended(&self, state: &ClusterState, plan: PlanId, result: FailoverResult) {
+        self.failovers.with_label_values(&[variant_name(&result)]).inc();
         let entered = state.plans.get(&plan).map_or(&[][..], |plan| &plan.entered);
         for pair in entered.windows(2) {
             if let [(phase, from), (_, until)] = pair {

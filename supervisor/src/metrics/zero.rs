@@ -2,7 +2,7 @@
 //!
 //! A series that first appears with the value 1 has no `increase()` or `rate()` (prometheus/prometheus issue 1673).
 
-use super::Metrics;
+use super::{FailoverResult, Metrics};
 use policies::{Action, ClusterState, Verdict, Waiting};
 use serde::de::value::{MapDeserializer, StrDeserializer};
 use serde::de::{Deserialize, Error};
@@ -14,7 +14,7 @@ impl Metrics {
             (&self.detections, variants(Verdict::deserialize(StrDeserializer::new("")))),
             (&self.guard_blocks, variants(Waiting::deserialize(StrDeserializer::new("")))),
             (&self.decisions, &["failover", "fence", "replacement", "withheld"]),
-            (&self.failovers, &["done", "replaced", "cancelled", "failed", "stuck"]),
+            (&self.failovers, variants(FailoverResult::deserialize(StrDeserializer::new("")))),
         ] {
             for label in labels {
                 counter.with_label_values(&[label]);
@@ -67,6 +67,16 @@ mod tests {
     use super::super::tests::{everything, text};
     use super::*;
     use policies::{Command, LogIndex, MemberId, Proposal, Wall};
+
+    #[test]
+    fn the_first_aborted_failover_raises_a_series_that_exists() {
+        let (metrics, state) = (Metrics::new("demo", MemberId(1)).unwrap(), ClusterState::default());
+        let series = "ha_failover_total{result=\"aborted\"}";
+        assert!(text(&metrics, &state).contains(&format!("{series} 0\n")));
+        let command = Command::Abort { plan: policies::PlanId(1), reason: "test".into() };
+        metrics.applied(&Proposal { at: Wall(0), by: "test".into(), command }, &state);
+        assert!(text(&metrics, &state).contains(&format!("{series} 1\n")));
+    }
 
     #[test]
     fn counters_of_events_exist_at_zero_before_the_first_one() {

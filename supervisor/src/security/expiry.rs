@@ -58,17 +58,29 @@ impl Validity {
 
     /// Returns a warning, with the next step, if the certificate is not valid now or expires soon.
     pub fn warning(&self, now: Wall) -> Option<String> {
+        self.fault(now).map(|(what, next)| format!("{what}; {next}"))
+    }
+
+    /// The two parts of [`Validity::warning`]: what is wrong, and the next step.
+    pub(crate) fn fault(&self, now: Wall) -> Option<(String, String)> {
         let (name, until) = (&self.name, utc(self.until));
         let renew = match name.as_str() {
             CONSOLE => "replace it and console.key, which needs no restart",
             _ => "copy ca.key into this member's directory and run `ha-supervisord renew`",
         };
         if now < self.from {
-            Some(format!("{name}.pem is not valid before {}; check this machine's clock", utc(self.from)))
+            Some((
+                format!("{name}.pem is not valid before {}", utc(self.from)),
+                "check this machine's clock".to_owned(),
+            ))
         } else if self.has_expired(now) {
-            Some(format!("{name}.pem expired on {until}; if this machine's clock is right, {renew}"))
+            Some((
+                format!("{name}.pem expired on {until}"),
+                format!("if this machine's clock is right, {renew}"),
+            ))
         } else {
-            (self.until.since(now) < WARN_BEFORE).then(|| format!("{name}.pem expires on {until}; {renew}"))
+            (self.until.since(now) < WARN_BEFORE)
+                .then(|| (format!("{name}.pem expires on {until}"), renew.to_owned()))
         }
     }
 }

@@ -134,7 +134,7 @@ fn headline<'a>(
     overview: &Overview,
     problems: &'a [ProblemLine],
 ) -> (Tone, String, Option<&'a str>) {
-    let (tone, protection, next) = protection(status, overview, problems);
+    let (tone, label, text, next) = protection(status, overview, problems);
     let (unknown, starting) =
         (variant_name(&ProblemCode::ServiceUnknown), variant_name(&ProblemCode::ServiceStarting));
     let kind = |it: &ProblemLine| match it.impact {
@@ -154,24 +154,46 @@ fn headline<'a>(
         }
     }
     if outages.is_empty() {
-        return (tone, protection, next);
+        return (tone, format!("{}{text}", label.prefix()), next);
     }
     let outages = outages.iter().map(|((_, label), names)| {
         format!("{label}: {}; ", first_of(names.iter().map(ToString::to_string), NAMED_MAX).join(", "))
     });
-    let rest = match protection.split_once(": ") {
-        Some((label, count)) if label.starts_with("PROTECTED") => count,
-        _ => &protection,
-    };
-    (if is_unplanned { Tone::Bad } else { Tone::Warning }, String::from_iter(outages) + rest, next)
+    // "PROTECTED" would contradict the outages before it.
+    let prefix =
+        if matches!(label, Protection::Full | Protection::WithWarnings) { "" } else { label.prefix() };
+    (if is_unplanned { Tone::Bad } else { Tone::Warning }, String::from_iter(outages) + prefix + &text, next)
+}
+
+#[derive(Clone, Copy)]
+enum Protection {
+    Full,
+    WithWarnings,
+    Partial,
+    Missing,
+    AllStopped,
+    NoInstances,
+}
+
+impl Protection {
+    fn prefix(self) -> &'static str {
+        match self {
+            Protection::Full => "PROTECTED: ",
+            Protection::WithWarnings => "PROTECTED, with warnings: ",
+            Protection::Partial => "PARTLY PROTECTED: ",
+            Protection::Missing => "NOT PROTECTED: ",
+            Protection::AllStopped => "STOPPED: ",
+            Protection::NoInstances => "",
+        }
+    }
 }
 
 fn protection<'a>(
     status: &ClusterStatus,
     overview: &Overview,
     problems: &'a [ProblemLine],
-) -> (Tone, String, Option<&'a str>) {
-    let not_protected = |reason: &str, next| (Tone::Bad, format!("NOT PROTECTED: {reason}"), next);
+) -> (Tone, Protection, String, Option<&'a str>) {
+    let not_protected = |reason: &str, next| (Tone::Bad, Protection::Missing, reason.to_owned(), next);
     let next = |code| {
         let code = variant_name(&code);
         problems.iter().find(|it| it.code == code)?.line.next.as_deref()
@@ -189,7 +211,12 @@ fn protection<'a>(
     } else if let Some(reason) = &status.not_judging {
         not_protected(&format!("failure detection is suspended: {reason}"), next(ProblemCode::NotJudging))
     } else if status.instances == 0 {
-        (Tone::Strong, "No instances to protect yet".to_owned(), Some("hactl apply -f FILE"))
+        (
+            Tone::Strong,
+            Protection::NoInstances,
+            "No instances to protect yet".to_owned(),
+            Some("hactl apply -f FILE"),
+        )
     } else if !status.armed.armed {
         not_protected(
             "the cluster is disarmed",
@@ -198,15 +225,15 @@ fn protection<'a>(
     } else if status.coverage.is_none() {
         not_protected("the leader has not checked the spares yet", Some("hactl status --watch"))
     } else if all == 0 {
-        (Tone::Strong, "STOPPED: every instance is stopped".to_owned(), None)
+        (Tone::Strong, Protection::AllStopped, "every instance is stopped".to_owned(), None)
     } else if unprotected >= all {
         not_protected(&ready, None)
     } else if unprotected > 0 {
-        (Tone::Bad, format!("PARTLY PROTECTED: {ready}"), None)
+        (Tone::Bad, Protection::Partial, ready, None)
     } else if problems.iter().all(|it| it.severity == Severity::Info) {
-        (Tone::Good, format!("PROTECTED: {ready}"), None)
+        (Tone::Good, Protection::Full, ready, None)
     } else {
-        (Tone::Warning, format!("PROTECTED, with warnings: {ready}"), None)
+        (Tone::Warning, Protection::WithWarnings, ready, None)
     }
 }
 

@@ -10,9 +10,9 @@ use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
 use axum::Json;
 use axum::extract::{FromRequest, Request};
-use ha_api::Problem;
 use ha_api::types::{Committed, ReasonRequest};
-use policies::{Command, Object, Proposal};
+use ha_api::{ErrorCode, Problem};
+use policies::{Command, Object, Proposal, Rejected};
 use std::time::Instant;
 
 /// Checks a tenant's rights, proposes `command` in the caller's name, and returns what was committed.
@@ -37,6 +37,7 @@ pub(crate) async fn commit(
     caller: &Caller,
     command: Command,
 ) -> Result<Json<Committed>, Problem> {
+    let is_withdrawal = matches!(command, Command::Withdraw { .. });
     let proposal = Proposal { at: clock::wall(), by: caller.name.clone(), command };
     let began = Instant::now();
     let outcome = state.store.propose(proposal).await;
@@ -48,6 +49,10 @@ pub(crate) async fn commit(
     state.metrics.proposed(result, began.elapsed());
     match outcome {
         Ok((index, Ok(applied))) => Ok(Json(Committed { index, events: applied.events })),
+        Ok((_, Err(rejection @ Rejected::NotThere { .. }))) if is_withdrawal => {
+            let hint = "it may have begun or finished; see `hactl order list` and `hactl failover list`";
+            Err(Problem::new(ErrorCode::Rejected, rejection.to_string(), hint))
+        }
         Ok((_, Err(rejection))) => Err(Problem::rejected(&rejection)),
         Err(error) => Err(problem::of_propose(&error)),
     }

@@ -9,8 +9,8 @@ use crate::api::views::facts::Facts;
 use crate::security::auth::{Caller, Scope};
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use ha_api::Problem;
 use ha_api::types::{Committed, OrderLine, ReasonRequest};
-use ha_api::{ErrorCode, Problem};
 use policies::{Command, Request};
 
 pub(super) fn register(table: &mut RouteTable) {
@@ -68,11 +68,5 @@ async fn cancel(
             return Err(Problem::bad_request(error, "use evacuate, move, drain, fence or release"));
         }
     };
-    order.propose(|reason| Command::Withdraw { request, reason }).await.map_err(|mut problem| {
-        if problem.code == ErrorCode::Rejected && problem.error.starts_with("there is no") {
-            "it may have begun or finished; see `hactl order list` and `hactl failover list`"
-                .clone_into(&mut problem.hint);
-        }
-        problem
-    })
+    order.propose(|reason| Command::Withdraw { request, reason }).await
 }

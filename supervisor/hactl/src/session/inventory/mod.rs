@@ -214,6 +214,7 @@ fn listed(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<Str
     (!names.is_empty()).then(|| names.join(", "))
 }
 
+/// Older members have no code of its own for an unknown route, so only the text distinguishes it from an unknown object.
 pub(crate) fn with_upgrade_hint(mut error: ClientError) -> CliError {
     if let ClientError::Refused(problem) = &mut error
         && problem.code == ErrorCode::NotThere

@@ -89,9 +89,8 @@ async fn issue_for_console(
 pub(crate) fn expiry_warnings(state: &ApiState) -> impl Iterator<Item = (MemberId, (String, String))> {
     state.store.members().into_iter().filter_map(|member| {
         let all = state.certificates.of(member.id);
-        let warnings = all.iter().filter_map(|it| Some((it.until, it.warning(time::system_now())?)));
+        let warnings = all.iter().filter_map(|it| Some((it.until, it.fault(time::system_now())?)));
         let (_, warning) = warnings.min_by_key(|(until, _)| *until)?;
-        let (what, next) = warning.split_once("; ")?;
-        Some((member.id, (what.to_owned(), next.to_owned())))
+        Some((member.id, warning))
     })
 }
