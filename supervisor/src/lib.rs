@@ -17,3 +17,4 @@ pub mod runtime;
 pub mod security;
 pub mod setup;
 pub mod tasks;
+pub mod webhook;

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 use supervisor::base::config::{Config, ConfigError};
 use supervisor::parse;
-use supervisor::tasks::notices::endpoint::Endpoint;
+use supervisor::webhook::endpoint::Endpoint;
 use zeroize::Zeroizing;
 
 /// Begins the secrets of the seeds: no error may show it.

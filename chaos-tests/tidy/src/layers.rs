@@ -28,8 +28,8 @@ pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
     (
         "supervisor/src",
         &[
-            "base", "security", "setup", "detect", "execute", "metrics", "runtime", "api", "tasks", "daemon",
-            "parse",
+            "base", "security", "webhook", "setup", "detect", "execute", "metrics", "runtime", "api",
+            "tasks", "daemon", "parse",
         ],
     ),
     (

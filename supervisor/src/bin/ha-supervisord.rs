@@ -14,7 +14,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use supervisor::base::config::{Config, Home};
 use supervisor::base::{clock, telemetry};
-use supervisor::daemon;
 use supervisor::security::auth::{Role, Tokens, create_token};
 use supervisor::security::expiry::Validity;
 use supervisor::security::seal::Seal;
@@ -22,8 +21,9 @@ use supervisor::security::tls;
 use supervisor::setup::init::{self, Addresses};
 use supervisor::setup::service::{self, SERVICE_DIR, SERVICE_USER};
 use supervisor::setup::{inspect, invitation, ownership, recovery};
-use supervisor::tasks::notices::webhook;
 use supervisor::tasks::renewal;
+use supervisor::webhook::endpoint::URL_BYTES_MAX;
+use supervisor::{daemon, webhook};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
@@ -437,7 +437,7 @@ fn manage_webhook(home: &Home, verb: WebhookVerb) -> Result<()> {
             if std::io::stdin().is_terminal() {
                 print("Paste the webhook's URL and press Enter:\n")?;
             }
-            let (mut url, mut input) = (String::new(), std::io::stdin().lock().take(webhook::URL_BYTES_MAX));
+            let (mut url, mut input) = (String::new(), std::io::stdin().lock().take(URL_BYTES_MAX));
             input.read_line(&mut url).context("cannot read the URL from standard input")?;
             webhook::set(home, &url)?;
             print(

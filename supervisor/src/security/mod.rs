@@ -1,8 +1,10 @@
 //! Certificates, sealed secrets, and the authentication of callers.
 
 pub mod auth;
+pub mod certificates;
 pub mod clouds;
 pub mod expiry;
+pub(crate) mod invitation_terms;
 pub mod pki;
 pub mod seal;
 pub mod tenants;

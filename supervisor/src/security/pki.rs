@@ -4,7 +4,7 @@
 //! CA's key is never cached in memory or sent anywhere.
 
 use crate::base::config::Home;
-use crate::setup::invitation::InvitationTerms;
+use crate::security::invitation_terms::InvitationTerms;
 use ha_api::base::address::host_port;
 use ha_api::base::files::{self, FileError};
 use ha_api::security::certificate::{IssuedCert, PkiError, failed, params};

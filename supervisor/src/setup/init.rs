@@ -4,9 +4,10 @@
 //! overwritten, and the CA's key never leaves its directory.
 
 use crate::base::config::{Cluster, Config, ConfigError, Home, Member};
+use crate::security::invitation_terms::InvitationTerms;
 use crate::security::pki;
-use crate::security::seal::{Seal, SealError};
-use crate::setup::invitation::{self, InvitationTerms};
+use crate::security::seal::SealError;
+use crate::setup::invitation;
 use ha_api::base::address::host_port;
 use ha_api::base::document::{self, DocumentError};
 use ha_api::base::files::{self, Access, FileError};

@@ -1,4 +1,4 @@
-//! Invitations on the inviting member: encodes their terms in the new member's certificate, and records them in the cluster's log.
+//! Records invitations in the cluster's log, from the inviting member.
 //!
 //! If the cluster cannot record one at once, it is queued as a file in the member's directory. That file contains no key.
 
@@ -9,44 +9,16 @@ use ha_api::client::context::Context;
 use ha_api::client::{Client, ClientError};
 use ha_api::types::{Committed, NewInvitation};
 use ha_api::{ErrorCode, Problem};
-use policies::{MemberId, Millis, Wall};
+use policies::Millis;
 use reqwest::Method;
-use rustls::pki_types::CertificateDer;
 use std::path::PathBuf;
 use std::time::Duration;
-use x509_parser::prelude::GeneralName;
 
 /// Long enough to copy a bundle to its machine manually.
 pub const TTL_DEFAULT: Millis = Millis::secs(24 * 3600);
 /// Outlasts an election. `invite` takes this long while the cluster is down.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 const FILE_PREFIX: &str = "invitation-";
-const URI_PREFIX: &str = "urn:ha-supervisor:invitation:";
-
-/// Who invited a member, and until when it may add itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct InvitationTerms {
-    pub(crate) by: MemberId,
-    pub(crate) until: Wall,
-}
-
-impl InvitationTerms {
-    /// Encodes the terms as a subject alternative name. Earlier releases ignore it, and a renewal drops it.
-    pub(crate) fn uri(self) -> String {
-        format!("{URI_PREFIX}{}:{}", self.by.0, self.until.0)
-    }
-
-    /// Reads the terms from a certificate that the CA has signed.
-    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<InvitationTerms> {
-        let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
-        certificate.subject_alternative_name().ok()??.value.general_names.iter().find_map(|name| {
-            let GeneralName::URI(uri) = name else { return None };
-            let (by, until) = uri.strip_prefix(URI_PREFIX)?.split_once(':')?;
-            Some(InvitationTerms { by: MemberId(by.parse().ok()?), until: Wall(until.parse().ok()?) })
-        })
-    }
-}
-
 #[derive(Debug, thiserror::Error)]
 pub enum InvitationError {
     #[error("{}; {}", .0.error, .0.hint)]

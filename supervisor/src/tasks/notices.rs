@@ -4,29 +4,26 @@
 //! never text from a device, which chat services would interpret.
 
 mod alertmanager;
-pub mod endpoint;
-mod formats;
+mod delivery;
 mod members;
 mod phases;
 mod problems;
 mod record;
-pub mod webhook;
 
 use crate::api::{ApiState, listed_members};
 use crate::base::clock;
 use crate::base::config::Home;
+use crate::webhook::{Notice, NoticeStatus};
+use delivery::WebhookTarget;
 use ha_api::base::time;
 use phases::ReportedPhases;
 use policies::model::webhook::SealedEndpoint;
-use policies::query::problems::Severity;
-use policies::{Coverage, LeaderEpoch, MemberId, Wall};
+use policies::{Coverage, LeaderEpoch};
 use problems::AlertTracker;
-use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use webhook::WebhookTarget;
 
 /// Bounds the delay of a notice. No phase is missed, because a plan records every phase that it entered.
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -36,41 +33,6 @@ const COVERAGE_EVERY: Duration = Duration::from_secs(60);
 const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
 /// Maximum number of notices queued for a webhook. Further ones are only logged.
 const QUEUE_MAX: usize = 1024;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Notice {
-    /// For a problem, the name of the same alert in docs/alerts.yml.
-    pub name: &'static str,
-    pub status: NoticeStatus,
-    /// `node/db-1`, `failover/f12`, `member/m2`, `cluster`.
-    pub about: String,
-    pub at: Wall,
-    pub text: String,
-    #[serde(skip)]
-    pub severity: Severity,
-}
-
-impl Notice {
-    pub(crate) fn test(me: MemberId) -> Notice {
-        let (about, text) = (format!("member/{me}"), format!("test notice from member {me}"));
-        Notice {
-            name: "HaTest",
-            status: NoticeStatus::Event,
-            about,
-            at: clock::wall(),
-            text,
-            severity: Severity::Info,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NoticeStatus {
-    Event,
-    Firing,
-    Resolved,
-}
 
 /// The problems that this member reports as firing, or has recently resolved.
 #[derive(Default, PartialEq)]

@@ -7,24 +7,19 @@ mod console;
 
 use crate::api::ApiState;
 use crate::base::config::{Config, Home};
+use crate::security::certificates::{Certificates, RenewalError, sign};
 use crate::security::expiry::Validity;
 use crate::security::pki;
-use crate::security::tls::Credentials;
-use ha_api::base::files::{self, Access, FileError};
+use ha_api::base::files::{self, Access};
 use ha_api::base::time;
 use ha_api::client::context::Context;
 use ha_api::client::{Client, ClientError};
-use ha_api::security::certificate::{IssuedCert, PkiError};
-use ha_api::security::client_tls::{self, TlsError};
-use ha_api::types::{MemberList, RenewedCertificates};
-use jiff::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
-use policies::{MemberId, Millis, causes};
+use ha_api::security::client_tls;
+use ha_api::types::MemberList;
+use policies::{Millis, causes};
 use reqwest::Method;
-use rustls::pki_types::CertificateDer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -35,62 +30,6 @@ const CHECK_EVERY_S: u32 = 60;
 /// Time limit for a request to another member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const ROUTE: &str = "/v1/certificates";
-
-#[derive(Debug, thiserror::Error)]
-pub enum RenewalError {
-    #[error("no member could renew the certificates; copy ca.key into this member's directory ({})", .0.join("; "))]
-    NoSigner(Vec<String>),
-    #[error("cannot ask this member for the others; start it, or copy ca.key into its directory")]
-    Members(#[source] Box<ClientError>),
-    #[error(transparent)]
-    Pki(#[from] PkiError),
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-}
-
-/// A running member's certificates, and the last known dates of the other members'.
-pub struct Certificates {
-    home: Home,
-    credentials: Credentials,
-    dates: Mutex<BTreeMap<MemberId, Vec<Validity>>>,
-}
-
-impl Certificates {
-    pub fn new(home: &Home, me: MemberId, credentials: Credentials) -> Result<Self, TlsError> {
-        let dates = Mutex::new([(me, Validity::watched(home)?)].into());
-        Ok(Certificates { home: home.clone(), credentials, dates })
-    }
-
-    pub(crate) fn of(&self, member: MemberId) -> Vec<Validity> {
-        self.dates().get(&member).cloned().unwrap_or_default()
-    }
-
-    /// Renews another member's certificate; `None` without the CA's key.
-    pub(crate) fn sign(&self, old: &CertificateDer<'_>) -> Result<Option<RenewedCertificates>, RenewalError> {
-        pki::ca_in(&self.home)?.map(|ca| sign(&self.home, &ca, old)).transpose()
-    }
-
-    /// Issues a certificate for another member's web console; `None` without the CA's key.
-    pub(crate) fn sign_console(
-        &self,
-        member: &CertificateDer<'_>,
-        host: &str,
-    ) -> Result<Option<String>, RenewalError> {
-        let issue = |ca| pki::make_console(&ca, member, host, Timestamp::now());
-        Ok(pki::ca_in(&self.home)?.map(issue).transpose()?)
-    }
-
-    fn dates(&self) -> MutexGuard<'_, BTreeMap<MemberId, Vec<Validity>>> {
-        self.dates.lock()
-    }
-}
-
-fn sign(home: &Home, ca: &IssuedCert, old: &CertificateDer<'_>) -> Result<RenewedCertificates, RenewalError> {
-    let renew = |old: &CertificateDer<'_>| pki::renew(ca, old, Timestamp::now());
-    Ok(RenewedCertificates { certificate: renew(old)?, ca: renew(&client_tls::read_cert(&home.ca_cert())?)? })
-}
 
 /// Runs until it is dropped.
 pub(crate) async fn run(member: ApiState) {

@@ -19,12 +19,12 @@ use supervisor::execute::executor::Executor;
 use supervisor::metrics::Metrics;
 use supervisor::runtime::RuntimeQuery;
 use supervisor::security::auth::Tokens;
+use supervisor::security::certificates::Certificates;
 use supervisor::security::clouds::Clouds;
 use supervisor::security::seal::Seal;
 use supervisor::security::tenants::Tenants;
 use supervisor::security::tls;
 use supervisor::setup::init::{self, Addresses};
-use supervisor::tasks::renewal::Certificates;
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
 

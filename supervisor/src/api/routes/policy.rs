@@ -9,7 +9,6 @@ use crate::api::http::force::{ForceQuery, propose_gated};
 use crate::api::http::request::{JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::api::views::facts::Facts;
 use crate::base::clock;
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
@@ -17,13 +16,9 @@ use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use ha_api::Problem;
 use ha_api::types::{
-    Committed, DeletePolicyRequest, EffectivePolicy, OtherPolicy, PolicyDetail, PolicyVersion,
-    SetPolicyRequest, VersionStatus,
+    Committed, DeletePolicyRequest, EffectivePolicy, PolicyDetail, PolicyVersion, SetPolicyRequest,
 };
-use policies::{
-    ClusterState, Command, Cover, InstanceId, LintFinding, LogIndex, Policy, PolicyId, PolicyRecord, Preview,
-    Selection,
-};
+use policies::{ClusterState, Command, Cover, InstanceId, LintFinding, LogIndex, Policy, PolicyId, Preview};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -72,40 +67,6 @@ async fn history(
     match versions.is_empty() {
         true => Err(Problem::not_found(&format!("policy {id}"), "policy list")),
         false => Ok(Json(versions)),
-    }
-}
-
-impl Facts<'_> {
-    /// `policy effective`.
-    pub fn effective_policy(&self, instance: &InstanceId) -> Option<EffectivePolicy> {
-        let Selection { policy, reason: because, others } = self.state.selection(instance)?;
-        let detail = self.policy(&policy)?;
-        let others = others.into_iter().map(|(name, applies)| OtherPolicy { name, applies }).collect();
-        Some(EffectivePolicy { detail, instance: instance.clone(), because, others })
-    }
-
-    /// `policy history`: newest first.
-    pub fn policy_versions(&self, name: &PolicyId) -> Vec<PolicyVersion> {
-        let past = self.state.policies_past.get(name).into_iter().flatten();
-        let now = self.state.policies.get(name);
-        let mut versions: Vec<PolicyVersion> = vec![];
-        let mut before: Option<&PolicyRecord> = None;
-        let records: Vec<&PolicyRecord> = past.chain(now).collect();
-        for (position, record) in records.iter().enumerate() {
-            let changes =
-                before.map(|before| record.policy.changes_since(&before.policy)).unwrap_or_default();
-            let is_last = position + 1 == records.len();
-            let became = match (is_last, now.is_some()) {
-                (true, true) => VersionStatus::InForce,
-                (true, false) => VersionStatus::Deleted,
-                (false, _) => VersionStatus::Replaced,
-            };
-            let PolicyRecord { policy, version, order } = (*record).clone();
-            versions.push(PolicyVersion { version, order, became, changes, policy });
-            before = Some(record);
-        }
-        versions.reverse();
-        versions
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //! Each response is built in one place for all callers. Responses never include secrets, sealed or not.
 
+mod inventory;
+mod overview;
+mod policy;
+
 use crate::security::seal;
 use ha_api::types::{
     FailingStep, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,

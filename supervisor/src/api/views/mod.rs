@@ -4,4 +4,4 @@ pub mod compare;
 pub(crate) mod diff;
 pub mod explain;
 pub mod facts;
-pub mod overview;
+pub(crate) mod member_issues;

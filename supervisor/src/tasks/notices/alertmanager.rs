@@ -3,9 +3,10 @@
 //! Alertmanager loses its alerts on a restart, and resolves one that is not resent (its docs/alerts_api.md, "Expectations from
 //! clients").
 
-use super::webhook::{self, WebhookError};
-use super::{Alerts, formats};
+use super::Alerts;
 use crate::api::ApiState;
+use crate::webhook::endpoint::WebhookError;
+use crate::webhook::{self, formats};
 use policies::model::webhook::WebhookFormat;
 use serde_json::Value;
 use std::time::Duration;
@@ -62,7 +63,7 @@ fn render(member: &ApiState, alerts: &Alerts) -> Vec<Value> {
 
 async fn send(member: &ApiState, alerts: &[Value]) -> Result<(), WebhookError> {
     let bodies = Vec::from_iter(alerts.chunks(BATCH_MAX).map(Value::from));
-    match webhook::of_cluster(member) {
+    match webhook::of_cluster(&member.store, &member.seal) {
         Ok(endpoint) if endpoint.format == WebhookFormat::Alertmanager && !bodies.is_empty() => {
             endpoint.post(&bodies).await
         }

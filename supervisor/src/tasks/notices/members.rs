@@ -1,9 +1,9 @@
 //! Finds out which members have a webhook of their own, so that one without is noticed before it leads.
 
-use super::webhook;
 use crate::api::ApiState;
 use crate::base::config::Home;
 use crate::tasks::renewal::client;
+use crate::webhook;
 use futures::future::join_all;
 use ha_api::types::OwnWebhook;
 use raft_store::Member;

@@ -1,6 +1,6 @@
 //! One sentence for each phase that a failover enters.
 
-use super::{Notice, NoticeStatus};
+use crate::webhook::{Notice, NoticeStatus};
 use ha_api::base::time::length;
 use policies::query::problems::Severity;
 use policies::{ClusterState, Milestone, Phase, Plan, PlanId, Wall};

@@ -1,7 +1,7 @@
 //! Renders the list of problems as the alerts of docs/alerts.yml, for sites without Prometheus.
 
-use super::{Notice, NoticeStatus};
 use crate::security::expiry::Validity;
+use crate::webhook::{Notice, NoticeStatus};
 use ha_api::base::variant::variant_name;
 use policies::model::webhook::Alert;
 use policies::query::problems::{Impact, MemberFault, Problem, ProblemCode, Severity};

@@ -1,7 +1,8 @@
 //! Records the leader's firing alerts in the log, for the next leader. Writes nothing if the cluster has no webhook.
 
-use super::{Alerts, Notice, NoticeStatus};
+use super::Alerts;
 use crate::base::clock;
+use crate::webhook::{Notice, NoticeStatus};
 use policies::model::webhook::Alert;
 use policies::{Command, Proposal};
 use raft_store::Store;

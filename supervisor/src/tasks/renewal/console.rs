@@ -3,8 +3,9 @@
 //! Safari refuses a member's own certificate, which lasts ten years so that `ca.key` can stay offline. This one is for the same
 //! key and lasts less than Apple's limit. Only browsers depend on it.
 
-use super::{RENEW_BEFORE, RenewalError, request_from_signer};
+use super::{RENEW_BEFORE, request_from_signer};
 use crate::base::config::{Config, Home};
+use crate::security::certificates::RenewalError;
 use crate::security::expiry::{self, Validity};
 use crate::security::{pki, tls};
 use ha_api::base::files::{self, Access};

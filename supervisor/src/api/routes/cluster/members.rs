@@ -10,6 +10,7 @@ use crate::api::http::problem;
 use crate::api::http::request::{JsonBody, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
+use crate::api::views::member_issues;
 use crate::security::auth::{Caller, member_named};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
@@ -81,9 +82,11 @@ pub(crate) fn listed(state: &ApiState, committed: &ClusterState, view: &View) ->
 /// Returns the faults in the members' data, clocks, agents and certificates.
 pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) -> Vec<MemberFault> {
     let fault = |code| move |(id, (text, next))| MemberFault { id, code, text, next };
-    let concerns = state.store.issues().into_iter().map(|(id, it)| {
-        fault(crate::tasks::member_issues::code(&it))((id, crate::tasks::member_issues::describe(id, &it)))
-    });
+    let concerns = state
+        .store
+        .issues()
+        .into_iter()
+        .map(|(id, it)| fault(member_issues::code(&it))((id, member_issues::describe(id, &it))));
     let never_seen = unseen_nodes(committed, view).into_iter().map(|(id, nodes)| {
         (
             id,

@@ -5,8 +5,8 @@ use crate::api::http::commit::propose;
 use crate::api::http::request::JsonBody;
 use crate::api::http::table::prelude::*;
 use crate::security::auth::Caller;
-use crate::tasks::notices::endpoint::Endpoint;
-use crate::tasks::notices::{Notice, webhook};
+use crate::webhook::endpoint::Endpoint;
+use crate::webhook::{self, Notice};
 use axum::extract::State;
 use axum::{Extension, Json};
 use ha_api::types::{
@@ -77,8 +77,14 @@ async fn test(
     }
     must_be_set(&state)?;
     let member = state.config.me();
-    let sent =
-        async { webhook::send(&webhook::of_cluster(&state)?, &state.config, &[Notice::test(member)]).await };
+    let sent = async {
+        webhook::send(
+            &webhook::of_cluster(&state.store, &state.seal)?,
+            &state.config,
+            &[Notice::test(member)],
+        )
+        .await
+    };
     // A receiver that hangs is reported before the request itself times out.
     let limit = Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
     let error = match tokio::time::timeout(limit, sent).await {

@@ -203,7 +203,8 @@ fn unverified_records_and_members_concerns_are_problems() {
     let mut fixture = healthy();
     fixture.state.level = Level::PROOFS;
     fixture.apply(5, "restore", Command::MarkUnverified { reason: "restored".into() });
-    let (text, next) = crate::tasks::member_issues::describe(MemberId(2), &raft_store::MemberIssue::OldCopy);
+    let (text, next) =
+        crate::api::views::member_issues::describe(MemberId(2), &raft_store::MemberIssue::OldCopy);
     let old_copy = MemberFault { id: MemberId(2), code: ProblemCode::MemberFault, text, next };
     let problems =
         serde_json::to_value(dashboard(&fixture).summary(vec![], vec![old_copy])).unwrap()["problems"].take();

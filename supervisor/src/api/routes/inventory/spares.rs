@@ -6,14 +6,11 @@
 use crate::api::ApiState;
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::api::views::facts::Facts;
 use crate::security::auth::Caller;
 use axum::extract::State;
 use axum::{Extension, Json};
 use ha_api::Problem;
-use ha_api::types::{HolderState, SpareLine};
-use policies::{NodeId, NodeRecord, NodeState, NodeView, SpareUse};
-use std::collections::BTreeMap;
+use ha_api::types::SpareLine;
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(list), Reader, Closed, Leader);
@@ -31,40 +28,4 @@ async fn list(
     let uses =
         uses.map_err(|error| Problem::internal(format!("cannot match spares to instances: {error}")))?;
     Ok(Json(facts(&state, &caller, |facts| facts.spares(&uses))))
-}
-
-impl Facts<'_> {
-    /// `spare list`.
-    pub fn spares(&self, uses: &BTreeMap<NodeId, SpareUse>) -> Vec<SpareLine> {
-        let spares = self.state.nodes.iter().filter(|(_, record)| record.state == NodeState::Spare);
-        let line = |(name, record): (&NodeId, &NodeRecord)| {
-            let SpareUse { covers, fits, misses } = uses.get(name).cloned().unwrap_or_default();
-            let capabilities = record.capabilities();
-            let is_alive = self.view.nodes.get(name).is_some_and(|node| node.heartbeat_epoch().is_some());
-            let holder = record.holder.as_ref().map(|holder| match (holder.is_silent, is_alive) {
-                (true, _) => HolderState::Silent,
-                (false, true) => HolderState::Warm,
-                (false, false) => HolderState::Cold,
-            });
-            SpareLine {
-                holder,
-                name: name.clone(),
-                power: self.power_of(name),
-                waits_hot: self.view.nodes.get(name).is_some_and(NodeView::is_hot_standby),
-                takeover: record.takeover,
-                cordoned: record.cordoned,
-                maintenance: record.maintenance.is_some(),
-                serial: record.node.identity.serial.clone(),
-                cpus: capabilities.cpus,
-                memory: capabilities.memory,
-                hardware: capabilities.lines(),
-                strikes: record.strikes.clone(),
-                domains: record.node.domains.clone(),
-                covers,
-                fits,
-                misses,
-            }
-        };
-        spares.map(line).collect()
-    }
 }

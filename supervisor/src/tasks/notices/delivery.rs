@@ -1,61 +1,16 @@
 //! Posts notices in order: to the cluster's webhook, and to the URL in the member's own `webhook.url`.
 
-use super::endpoint::Endpoint;
-use super::formats::{BATCH_MAX, body};
-use super::{Notice, NoticeStatus};
 use crate::api::ApiState;
-use crate::base::config::{Config, Home};
-use ha_api::base::files::{self, Access, FileError};
+use crate::base::config::Home;
+use crate::webhook::endpoint::WebhookError;
+use crate::webhook::formats::BATCH_MAX;
+use crate::webhook::{Notice, NoticeStatus, of_cluster, own, send};
 use policies::model::webhook::WebhookFormat;
-use reqwest::Url;
-use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-pub use super::endpoint::{URL_BYTES_MAX, WebhookError};
-
 /// Seconds between attempts. They total 15 minutes, because the receiver may run on the server that is failing over.
 const PAUSES: [u64; 10] = [1, 4, 10, 15, 30, 60, 120, 120, 240, 300];
-
-/// Sets the member's own webhook.
-pub fn set(home: &Home, text: &str) -> Result<(), WebhookError> {
-    let line = format!("{}\n", Endpoint::new(text, Some(WebhookFormat::Json), None)?.url);
-    files::replace(&home.webhook(), line.as_bytes(), Access::Member).map_err(WebhookError::File)
-}
-
-/// Returns the URL of the member's own webhook.
-pub fn url(home: &Home) -> Result<Url, WebhookError> {
-    read(home).map(|endpoint| endpoint.url)
-}
-
-fn read(home: &Home) -> Result<Endpoint, WebhookError> {
-    match files::read_text_of(&home.webhook(), URL_BYTES_MAX) {
-        Ok(text) => Endpoint::new(&text, Some(WebhookFormat::Json), None),
-        Err(FileError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
-            Err(WebhookError::NotSet)
-        }
-        Err(error) => Err(WebhookError::File(error)),
-    }
-}
-
-pub(super) async fn own(home: &Home) -> Result<Endpoint, WebhookError> {
-    let home = home.clone();
-    tokio::task::spawn_blocking(move || read(&home)).await.map_err(WebhookError::Task)?
-}
-
-pub(crate) fn of_cluster(member: &ApiState) -> Result<Endpoint, WebhookError> {
-    let webhook = member.store.read(|state| state.webhook.clone()).ok_or(WebhookError::NotSet)?;
-    Endpoint::open(&webhook.endpoint, &member.seal)
-}
-
-/// Sends a test notice to the member's own webhook, without retries.
-pub async fn test_own(home: &Home, config: &Config) -> Result<(), WebhookError> {
-    send(&own(home).await?, config, &[Notice::test(config.me())]).await
-}
-
-pub(crate) async fn send(to: &Endpoint, config: &Config, notices: &[Notice]) -> Result<(), WebhookError> {
-    to.post(&[body(to.format, &config.cluster.name, config.me(), notices)]).await
-}
 
 /// A webhook to deliver to. Each has its own queue, so that one that is down does not delay the other.
 #[derive(Clone, Copy)]
@@ -114,10 +69,10 @@ impl WebhookTarget<'_> {
     /// Reads the setting on each attempt, so a change needs no restart.
     async fn attempt(self, member: &ApiState, batch: &mut Vec<Notice>) -> Result<(), WebhookError> {
         let endpoint = match self {
-            WebhookTarget::Cluster => of_cluster(member)?,
+            WebhookTarget::Cluster => of_cluster(&member.store, &member.seal)?,
             WebhookTarget::Own(home) => {
                 let own = own(home).await?;
-                if of_cluster(member).is_ok_and(|cluster| cluster.url == own.url) {
+                if of_cluster(&member.store, &member.seal).is_ok_and(|cluster| cluster.url == own.url) {
                     return Err(WebhookError::NotSet);
                 }
                 own

@@ -1,6 +1,6 @@
 //! Builds the cluster status: the problem list, which instances are protected, and where they run.
 
-use super::facts::Facts;
+use super::Facts;
 use ha_api::types::{
     AttentionItem, ClusterStatus, CoverageSummary, InstancePlacement, MemberLine, Overview, ProblemLine,
 };

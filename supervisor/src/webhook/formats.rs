@@ -1,6 +1,6 @@
 //! The body of a request, for each kind of receiver.
 
-use super::{Notice, NoticeStatus};
+use crate::webhook::{Notice, NoticeStatus};
 use ha_api::base::time::timestamp;
 use policies::MemberId;
 use policies::model::webhook::WebhookFormat;
@@ -8,11 +8,11 @@ use policies::util::text::shortened;
 use serde_json::{Value, json};
 
 /// Maximum number of notices in one chat message: about a screenful.
-pub(super) const BATCH_MAX: usize = 20;
+pub(crate) const BATCH_MAX: usize = 20;
 /// A batch of such lines is smaller than Google Chat's limit of 32,000 bytes.
 const LINE_BYTES_MAX: usize = 1000;
 
-pub(super) fn body(format: WebhookFormat, cluster: &str, member: MemberId, notices: &[Notice]) -> Value {
+pub(crate) fn body(format: WebhookFormat, cluster: &str, member: MemberId, notices: &[Notice]) -> Value {
     let line = |it: &Notice| shortened(&format!("{cluster}: {}", it.text), LINE_BYTES_MAX).into_owned();
     let lines = Vec::from_iter(notices.iter().map(line));
     let text = lines.join("\n");
@@ -51,7 +51,7 @@ fn adaptive_card(lines: &[String]) -> Value {
 ///
 /// A firing alert has no `endsAt`, and lasts for `resolve_timeout` (Alertmanager's docs/alerts_api.md). An explicit end would outlive
 /// the resolution if our clock is ahead of Alertmanager's (its `Alert.Merge`).
-pub(super) fn alert(cluster: &str, member: Option<MemberId>, notice: &Notice) -> Value {
+pub(crate) fn alert(cluster: &str, member: Option<MemberId>, notice: &Notice) -> Value {
     let mut labels = vec![
         ("alertname", json!(notice.name)),
         ("cluster", json!(cluster)),

@@ -43,7 +43,7 @@ pub enum WebhookError {
 }
 
 impl WebhookError {
-    pub(super) fn is_temporary(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Send(_) => true,
             Self::Status(status) => status.is_server_error() || matches!(status.as_u16(), 408 | 429),
@@ -59,8 +59,8 @@ impl WebhookError {
 }
 
 pub struct Endpoint {
-    pub(super) format: WebhookFormat,
-    pub(super) url: Url,
+    pub(crate) format: WebhookFormat,
+    pub(crate) url: Url,
     token: Option<Zeroizing<String>>,
 }
 
@@ -109,7 +109,7 @@ impl Endpoint {
     }
 
     /// Sends one request per body, and stops at the first failure.
-    pub(super) async fn post(&self, bodies: &[Value]) -> Result<(), WebhookError> {
+    pub(crate) async fn post(&self, bodies: &[Value]) -> Result<(), WebhookError> {
         let is_plain = self.url.scheme() == "http";
         let client =
             tokio::task::spawn_blocking(move || client(is_plain)).await.map_err(WebhookError::Task)??;

@@ -1,0 +1,66 @@
+//! Describes the member issues that the store detects.
+
+use ha_api::base::time;
+use policies::query::problems::ProblemCode;
+use policies::{MemberId, Millis, first_of};
+use raft_store::MemberIssue;
+
+/// Returns what is wrong with the member, and what to do next.
+pub(crate) fn describe(id: MemberId, issue: &MemberIssue) -> (String, String) {
+    let replace = format!("hactl member remove {}, then join it again under a new id", id.0);
+    match issue {
+        MemberIssue::OldCopy => (
+            "its data was rolled back to an older copy, so it does not vote".to_owned(),
+            "start every other voter; it then catches up by itself. If one is lost for good, see docs/recovery.md".to_owned(),
+        ),
+        MemberIssue::FoundLate => (
+            "the other members did not notice its rollback in time, so confirmed changes may be lost".to_owned(),
+            "repeat the orders that `hactl events` lacks, then run `hactl verify`".to_owned(),
+        ),
+        MemberIssue::Diverged => (
+            "holds confirmed changes that the cluster has lost in a rollback of other members".to_owned(),
+            format!("compare `hactl events` on {id} with the leader's and repeat what is missing; then {replace}"),
+        ),
+        MemberIssue::Clone { from } => (
+            format!("a clone of it runs at {from} and is refused"),
+            format!("stop ha-supervisord at {from} and delete its directory"),
+        ),
+        MemberIssue::Removed => (
+            "was removed from the cluster".to_owned(),
+            "stop ha-supervisord there and delete its directory".to_owned(),
+        ),
+        MemberIssue::DiskHangs => (
+            "its disk hangs: a write has not ended for 5 s, so it is part of no quorum".to_owned(),
+            format!("check the disk and file system of the store on {id} (dmesg); restart no other member meanwhile"),
+        ),
+        MemberIssue::NoIncoming { from, reason: why } => (
+            format!("connects to {}, but takes no connections from there: {why}", first_of(from.iter().map(ToString::to_string), 6).join(", ")),
+            format!("open its member port in the firewalls on the way to {id}; `hactl member list` shows the address"),
+        ),
+        MemberIssue::NoOutgoing { reason: why } => (
+            format!("takes connections, but cannot connect to any other member: {why}"),
+            format!("check the outgoing firewall rules, routes and name resolution on {id}"),
+        ),
+        MemberIssue::Clock { ahead_ms } => (
+            format!(
+                "its clock is {} {} the cluster's time, which it does not change",
+                time::length(Millis(ahead_ms.unsigned_abs().saturating_add(500) / 1000 * 1000)),
+                if *ahead_ms > 0 { "ahead of" } else { "behind" }
+            ),
+            "correct that clock (timedatectl). If it is the right one, restart the members one at a time".to_owned(),
+        ),
+    }
+}
+
+pub(crate) fn code(issue: &MemberIssue) -> ProblemCode {
+    match issue {
+        MemberIssue::NoIncoming { .. } | MemberIssue::NoOutgoing { .. } => ProblemCode::MemberCutOff,
+        MemberIssue::OldCopy
+        | MemberIssue::FoundLate
+        | MemberIssue::Diverged
+        | MemberIssue::Clone { .. }
+        | MemberIssue::Removed
+        | MemberIssue::Clock { .. }
+        | MemberIssue::DiskHangs => ProblemCode::MemberFault,
+    }
+}
