@@ -5,6 +5,7 @@
 
 pub mod api;
 pub mod base;
+pub mod cli;
 pub mod daemon;
 pub mod detect;
 pub mod execute;

@@ -29,7 +29,7 @@ pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
         "supervisor/src",
         &[
             "base", "security", "webhook", "setup", "detect", "execute", "metrics", "runtime", "api",
-            "tasks", "daemon", "parse",
+            "tasks", "daemon", "cli", "parse",
         ],
     ),
     (
