@@ -17,6 +17,7 @@ use crate::local::context::{ContextDetail, ContextFile};
 use crate::output::{PipeState, Printer};
 use crate::render::{self, Screen};
 use crate::session::cluster::bundle::DebugVerb;
+use crate::session::follow::wait::OrderKind;
 use ::openstack::CallError;
 use follow::feed::EventFeed;
 use ha_api::ErrorCode;
@@ -213,7 +214,7 @@ impl Session {
                 self.confirm_node(&node, yes, "This cuts it off from power, storage and network").await?;
                 let path = format!("/v1/nodes/{}/fence", segment(&node));
                 let order = self.commit(&path, &ReasonRequest { reason }).await?;
-                self.wait_for_fence(wait.wait, order, &node).await
+                self.wait_for_order(wait.wait, order, OrderKind::Fence, &node).await
             }
             Verb::ConfirmOff { node, reason, yes } => {
                 let warning = "If it is not off, two machines will write to one volume";

@@ -11,7 +11,7 @@ use ha_api::client::ClientError;
 use ha_api::progress::{self, OrderProgress};
 use ha_api::types::{ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, NodeDetail, OrderState};
 use openstack::CallError;
-use policies::{LogIndex, MemberId, NodeId, PlanId};
+use policies::{LogIndex, MemberId, PlanId};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
@@ -24,6 +24,17 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the leader may take to begin an order or report why it waits. It needs a few milliseconds.
 const DECISION_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy)]
+pub(crate) enum OrderKind {
+    Move,
+    Approval,
+    Fence,
+    Release,
+    Power,
+    Backup,
+    Drill,
+}
 
 /// Prints messages to standard error, each distinct line only once.
 #[derive(Default)]
@@ -91,18 +102,80 @@ impl Session {
         self.client.get(&format!("/v1/orders/{}", order.0)).await
     }
 
-    /// `by_state` is the fallback for a leader that lacks the order's events or runs release f055d52.
-    async fn wait_for_order(
+    /// Follows the order that was committed at `order`, for the instance or node `name`.
+    pub(crate) async fn wait_for_order(
         &self,
         limit: Option<Duration>,
         order: LogIndex,
-        by_state: impl AsyncFn() -> Result<OrderProgress, ClientError>,
+        kind: OrderKind,
+        name: &str,
     ) -> CliResult {
+        if limit.is_none() && matches!(kind, OrderKind::Move | OrderKind::Fence) {
+            self.report_if_waiting(order).await?;
+        }
         let poll = async || match self.order_state(order).await {
-            Err(error) if is_refused_as(&error, ErrorCode::NotThere) => by_state().await,
+            Err(error) if is_refused_as(&error, ErrorCode::NotThere) => {
+                self.progress_by_state(order, kind, name).await
+            }
             state => state.map(OrderProgress::from),
         };
         self.wait(limit, POLL_INTERVAL, poll).await
+    }
+
+    /// The fallback for a leader that lacks the order's events or runs release f055d52.
+    async fn progress_by_state(
+        &self,
+        order: LogIndex,
+        kind: OrderKind,
+        name: &str,
+    ) -> Result<OrderProgress, ClientError> {
+        let node =
+            async |name: &str| self.client.get::<NodeDetail>(&format!("/v1/nodes/{}", segment(name))).await;
+        let instance =
+            async || self.client.get::<InstanceDetail>(&format!("/v1/instances/{}", segment(name))).await;
+        Ok(match kind {
+            OrderKind::Move => {
+                let detail = instance().await?;
+                progress::evacuation(order, &detail, &self.plans(order, &detail.failovers, |_| true).await?)
+            }
+            OrderKind::Approval => {
+                let node = match node(instance().await?.record.node.as_str()).await {
+                    // Tenants cannot see nodes.
+                    Err(error) if is_refused_as(&error, ErrorCode::NotAllowed) => None,
+                    node => Some(node?),
+                };
+                let detail = instance().await?;
+                let plans = self.plans(order, &detail.failovers, |_| true).await?;
+                progress::approval(order, node.as_ref(), &detail, &plans)
+            }
+            OrderKind::Fence => {
+                // Read the node first: if its order is already gone, the next request is sure to see the failover.
+                let detail = node(name).await?;
+                let all: Vec<FailoverLine> = self.client.get("/v1/failovers").await?;
+                let plans = self.plans(order, &all, |line| line.from == detail.record.node.name).await?;
+                progress::fence(order, &detail, &plans)
+            }
+            OrderKind::Release => progress::release(&node(name).await?),
+            OrderKind::Power => progress::manual_power(order, &node(name).await?),
+            OrderKind::Backup => progress::backup(order, &instance().await?),
+            OrderKind::Drill => progress::drill(order, &node(name).await?),
+        })
+    }
+
+    /// Returns the details of the matching failovers that began after the order, oldest first.
+    async fn plans(
+        &self,
+        order: LogIndex,
+        newest_first: &[FailoverLine],
+        is_match: impl Fn(&FailoverLine) -> bool,
+    ) -> Result<Vec<FailoverDetail>, ClientError> {
+        let after = newest_first.iter().rev().filter(|line| line.id.0 > order.0 && is_match(line));
+        let ids: Vec<PlanId> = after.map(|line| line.id).collect();
+        let mut plans = vec![];
+        for id in ids {
+            plans.push(self.client.get(&format!("/v1/failovers/{id}")).await?);
+        }
+        Ok(plans)
     }
 
     /// Without `--wait`, reports immediately if the order cannot begin.
@@ -124,101 +197,6 @@ impl Session {
             }
             tokio::time::sleep(DECISION_MAX / 20).await;
         }
-    }
-
-    pub(crate) async fn wait_for_evacuation(
-        &self,
-        limit: Option<Duration>,
-        order: LogIndex,
-        name: &str,
-    ) -> CliResult {
-        let path = format!("/v1/instances/{}", segment(name));
-        let poll = async || {
-            let detail: InstanceDetail = self.client.get(&path).await?;
-            let plans = self.plans(order, &detail.failovers, |_| true).await?;
-            Ok(progress::evacuation(order, &detail, &plans))
-        };
-        if limit.is_none() {
-            self.report_if_waiting(order).await?;
-        }
-        self.wait_for_order(limit, order, poll).await
-    }
-
-    pub(crate) async fn wait_for_approval(
-        &self,
-        limit: Option<Duration>,
-        order: LogIndex,
-        name: &str,
-    ) -> CliResult {
-        let path = format!("/v1/instances/{}", segment(name));
-        let poll = async || {
-            let before: InstanceDetail = self.client.get(&path).await?;
-            let node = format!("/v1/nodes/{}", before.record.node);
-            let node = match self.client.get::<NodeDetail>(&node).await {
-                Ok(node) => Some(node),
-                // Tenants cannot see nodes.
-                Err(error) if is_refused_as(&error, ErrorCode::NotAllowed) => None,
-                Err(error) => return Err(error),
-            };
-            let detail: InstanceDetail = self.client.get(&path).await?;
-            let plans = self.plans(order, &detail.failovers, |_| true).await?;
-            Ok(progress::approval(order, node.as_ref(), &detail, &plans))
-        };
-        self.wait_for_order(limit, order, poll).await
-    }
-
-    pub(crate) async fn wait_for_fence(
-        &self,
-        limit: Option<Duration>,
-        order: LogIndex,
-        name: &str,
-    ) -> CliResult {
-        let path = format!("/v1/nodes/{}", segment(name));
-        let poll = async || {
-            // Read the node first: if its order is already gone, the next request is sure to see the failover.
-            let detail: NodeDetail = self.client.get(&path).await?;
-            let all: Vec<FailoverLine> = self.client.get("/v1/failovers").await?;
-            let node: &NodeId = &detail.record.node.name;
-            let plans = self.plans(order, &all, |line| line.from == *node).await?;
-            Ok(progress::fence(order, &detail, &plans))
-        };
-        if limit.is_none() {
-            self.report_if_waiting(order).await?;
-        }
-        self.wait_for_order(limit, order, poll).await
-    }
-
-    pub(crate) async fn wait_for_release(
-        &self,
-        limit: Option<Duration>,
-        order: LogIndex,
-        name: &str,
-    ) -> CliResult {
-        let path = format!("/v1/nodes/{}", segment(name));
-        let poll = async || Ok(progress::release(&self.client.get::<NodeDetail>(&path).await?));
-        self.wait_for_order(limit, order, poll).await
-    }
-
-    pub(crate) async fn wait_for_node_operation(
-        &self,
-        limit: Option<Duration>,
-        order: LogIndex,
-        name: &str,
-    ) -> CliResult {
-        let path = format!("/v1/nodes/{}", segment(name));
-        let poll = async || Ok(progress::manual_power(order, &self.client.get::<NodeDetail>(&path).await?));
-        self.wait(limit, POLL_INTERVAL, poll).await
-    }
-
-    pub(crate) async fn wait_for_backup(
-        &self,
-        limit: Option<Duration>,
-        order: LogIndex,
-        name: &str,
-    ) -> CliResult {
-        let path = format!("/v1/instances/{}", segment(name));
-        let poll = async || Ok(progress::backup(order, &self.client.get::<InstanceDetail>(&path).await?));
-        self.wait(limit, POLL_INTERVAL, poll).await
     }
 
     pub(crate) async fn wait_for_verification(
@@ -257,22 +235,6 @@ impl Session {
 
     async fn leaders_status(&self) -> Result<ClusterStatus, ClientError> {
         self.client.get("/v1/status").await
-    }
-
-    /// Returns the details of the matching failovers that began after the order, oldest first.
-    async fn plans(
-        &self,
-        order: LogIndex,
-        newest_first: &[FailoverLine],
-        is_match: impl Fn(&FailoverLine) -> bool,
-    ) -> Result<Vec<FailoverDetail>, ClientError> {
-        let after = newest_first.iter().rev().filter(|line| line.id.0 > order.0 && is_match(line));
-        let ids: Vec<PlanId> = after.map(|line| line.id).collect();
-        let mut plans = vec![];
-        for id in ids {
-            plans.push(self.client.get(&format!("/v1/failovers/{id}")).await?);
-        }
-        Ok(plans)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::args::{Wait, Watch, Yes};
 use crate::render::{self, Screen};
+use crate::session::follow::wait::OrderKind;
 use crate::session::{CliError, CliResult, Session, segment};
 use clap::Subcommand;
 use ha_api::client::ClientError;
@@ -95,7 +96,7 @@ impl Session {
                     problem.hint =
                         "approve takes an instance, not a failover id; see `hactl status`".to_owned();
                 }
-                self.wait_for_approval(wait.wait, order?, &instance).await
+                self.wait_for_order(wait.wait, order?, OrderKind::Approval, &instance).await
             }
             FailoverVerb::Cancel { id, reason } => {
                 self.order(&format!("/v1/failovers/{}/cancel", failover_id(&id)?), &ReasonRequest { reason })

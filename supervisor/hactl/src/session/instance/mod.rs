@@ -7,6 +7,7 @@ pub(crate) mod power;
 
 use crate::args::{Force, Wait, Watch, Yes};
 use crate::render::{self, Screen};
+use crate::session::follow::wait::OrderKind;
 use crate::session::instance::cold_start::ColdStart;
 use crate::session::instance::moves::InstanceMove;
 use crate::session::inventory::instance::{InstanceAdd, InstanceSet};
@@ -206,7 +207,7 @@ impl Session {
                 self.confirm_node_of(&name, yes, "Its node will be fenced first").await?;
                 let path = format!("/v1/instances/{}/evacuate", segment(&name));
                 let order = self.commit(&path, &ReasonRequest { reason }).await?;
-                self.wait_for_evacuation(wait.wait, order, &name).await
+                self.wait_for_order(wait.wait, order, OrderKind::Move, &name).await
             }
             InstanceVerb::Add(add) => self.add_instance(*add).await,
             InstanceVerb::Set(set) => self.set_instance(set).await,
@@ -219,7 +220,7 @@ impl Session {
             InstanceVerb::Backup { name, reason, wait } => {
                 let path = format!("/v1/instances/{}/backup", segment(&name));
                 let order = self.commit(&path, &ReasonRequest { reason }).await?;
-                self.wait_for_backup(wait.wait, order, &name).await
+                self.wait_for_order(wait.wait, order, OrderKind::Backup, &name).await
             }
             InstanceVerb::VerifyDisk { name, repair, reason, wait } => {
                 let path = format!("/v1/instances/{}/verify-disk", segment(&name));
@@ -234,7 +235,7 @@ impl Session {
                 )?;
                 let path = format!("/v1/instances/{}/restore", segment(&name));
                 let order = self.commit(&path, &RestoreRequest { backup, in_place, reason }).await?;
-                self.wait_for_evacuation(wait.wait, order, &name).await
+                self.wait_for_order(wait.wait, order, OrderKind::Move, &name).await
             }
             InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,
             InstanceVerb::Start(PowerOn { name, reason, wait }) => {

@@ -1,7 +1,7 @@
 //! `hactl instance move`, and the instance lookups that other commands need for their confirmation prompts.
 
 use crate::args::{Wait, Yes};
-use crate::session::follow::wait::is_refused_as;
+use crate::session::follow::wait::{OrderKind, is_refused_as};
 use crate::session::{CliError, CliResult, Session, segment};
 use clap::Args;
 use ha_api::ErrorCode;
@@ -37,7 +37,7 @@ impl Session {
         let committed = self.client.order(reqwest::Method::POST, &path, &MoveRequest { reason, to }).await;
         let committed: Committed = committed.map_err(crate::session::inventory::with_upgrade_hint)?;
         self.print(&committed, crate::render::committed)?;
-        self.wait_for_evacuation(wait.wait, committed.index, &name).await
+        self.wait_for_order(wait.wait, committed.index, OrderKind::Move, &name).await
     }
 
     pub(crate) async fn drain_warning(&self, node: &str) -> Result<&'static str, CliError> {

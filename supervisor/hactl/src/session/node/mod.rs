@@ -10,6 +10,7 @@ pub(crate) mod spare;
 
 use crate::args::{Force, Wait, Watch, Yes, until};
 use crate::render::{self, Screen};
+use crate::session::follow::wait::OrderKind;
 use crate::session::inventory::NodeSet;
 use crate::session::node::add::NodeAdd;
 use crate::session::node::console::NodeConsole;
@@ -252,7 +253,8 @@ impl Session {
                 self.print(&committed, render::committed)?;
                 match node.record.state {
                     NodeState::Active { instance } => {
-                        self.wait_for_evacuation(wait.wait, committed.index, instance.as_str()).await
+                        self.wait_for_order(wait.wait, committed.index, OrderKind::Move, instance.as_str())
+                            .await
                     }
                     // The node runs no instance that could move.
                     NodeState::Spare
@@ -275,13 +277,13 @@ impl Session {
             NodeVerb::Power(verb) => self.power(verb).await,
             NodeVerb::OfferDisk(NodeOfferDisk { name, to, reason, wait }) => {
                 let order = self.commit(&path(&name, "offer-disk"), &OfferDiskRequest { to, reason }).await?;
-                self.wait_for_node_operation(wait.wait, order, &name).await
+                self.wait_for_order(wait.wait, order, OrderKind::Power, &name).await
             }
             NodeVerb::Nmi(PowerOrder { name, reason, yes, wait }) => {
                 let warning = "Its kernel will crash, and its instance will fail over";
                 self.confirm_node(&name, yes, warning).await?;
                 let order = self.commit(&path(&name, "nmi"), &ReasonRequest { reason }).await?;
-                self.wait_for_node_operation(wait.wait, order, &name).await
+                self.wait_for_order(wait.wait, order, OrderKind::Power, &name).await
             }
         }
     }
@@ -294,7 +296,7 @@ impl Session {
     pub(crate) async fn release(&self, NodeRelease { name, reason, wait }: NodeRelease) -> CliResult {
         let order =
             self.commit(&format!("/v1/nodes/{}/release", segment(&name)), &ReasonRequest { reason }).await?;
-        self.wait_for_release(wait.wait, order, &name).await
+        self.wait_for_order(wait.wait, order, OrderKind::Release, &name).await
     }
 
     pub(crate) async fn delete_node(&self, delete: NodeDelete) -> CliResult {

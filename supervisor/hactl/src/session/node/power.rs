@@ -2,6 +2,7 @@
 
 use crate::args::{Wait, Yes};
 use crate::render;
+use crate::session::follow::wait::OrderKind;
 use crate::session::{CliResult, Session, segment};
 use clap::{Args, Subcommand};
 use ha_api::types::{NodePower, PowerRequest, ReasonRequest};
@@ -75,7 +76,7 @@ impl Session {
                 let order = self
                     .commit(&format!("/v1/nodes/{}/shutdown", segment(&name)), &ReasonRequest { reason })
                     .await?;
-                return self.wait_for_node_operation(wait.wait, order, &name).await;
+                return self.wait_for_order(wait.wait, order, OrderKind::Power, &name).await;
             }
             PowerVerb::Off(PowerOrder { name, reason, yes, wait }) => {
                 self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
@@ -84,6 +85,6 @@ impl Session {
             }
         };
         let order = self.commit(&path(&name), &request).await?;
-        self.wait_for_node_operation(wait.wait, order, &name).await
+        self.wait_for_order(wait.wait, order, OrderKind::Power, &name).await
     }
 }
