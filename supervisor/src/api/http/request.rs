@@ -3,9 +3,11 @@
 use crate::api::ApiState;
 use crate::base::clock;
 use crate::base::json::read_json;
+use crate::security::auth::Caller;
 use axum::body::Bytes;
-use axum::extract::{FromRequest, MatchedPath, Request};
+use axum::extract::{FromRequest, FromRequestParts, MatchedPath, Request};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use ha_api::{ErrorCode, Problem};
 use policies::Wall;
 use serde::de::DeserializeOwned;
@@ -16,6 +18,18 @@ const DOCUMENT_ROUTES: [&str; 3] = ["/v1/apply", "/v1/apply/dry-run", "/v1/amend
 
 /// Maximum body size on all other routes, which also bounds each string in it. Large enough for a BMC with a CA bundle.
 const ORDER_BYTES_MAX: usize = 512 << 10;
+
+/// Extracts what most handlers need: the member's state and the authenticated caller.
+pub(crate) struct Call(pub(crate) ApiState, pub(crate) Caller);
+
+impl FromRequestParts<ApiState> for Call {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, Problem> {
+        let caller = parts.extensions.get::<Caller>().map(|caller| Call(state.clone(), caller.clone()));
+        caller.ok_or_else(|| Problem::internal("internal error: the request has no authenticated caller"))
+    }
+}
 
 /// Extracts a JSON body; parse errors name the offending key.
 pub(crate) struct JsonBody<T>(pub(crate) T);

@@ -3,14 +3,15 @@
 //! Each member serves it from its own copy, so it stays readable without a leader.
 
 use crate::api::ApiState;
+use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
 use crate::security::auth::{Caller, Scope};
+use axum::Json;
 use axum::body::Body;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
 use ha_api::Problem;
 use ha_api::types::EventList;
@@ -117,8 +118,7 @@ fn is_visible_to(state: &ApiState, caller: &Caller, event: &Event) -> bool {
 /// Lists the latest events, oldest first.
 #[utoipa::path(get, path = "/v1/events", params(("since" = Option<u64>, Query), ("until" = Option<u64>, Query), ("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query), ("q" = Option<String>, Query)), responses((status = 200, body = EventList)))]
 async fn list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     query: Result<Query<EventsQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Json<EventList>, Problem> {
     let filter = parse_query(query)?;
@@ -133,8 +133,7 @@ async fn list(
 /// `Last-Event-ID` then means `after`.
 #[utoipa::path(get, path = "/v1/events/follow", params(("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query)), responses((status = 200, content_type = "application/x-ndjson", body = String)))]
 async fn follow(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     headers: HeaderMap,
     query: Result<Query<EventsQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Problem> {

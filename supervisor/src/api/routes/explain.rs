@@ -1,12 +1,11 @@
 //! The route of `hactl explain`.
 
-use crate::api::ApiState;
+use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use crate::api::views::explain::explain;
-use crate::security::auth::Caller;
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Path;
 use ha_api::types::Explanation;
 use ha_api::{ErrorCode, Problem};
 
@@ -17,8 +16,7 @@ pub(super) fn register(table: &mut RouteTable) {
 /// Explains why the cluster acted on a node, instance or failover, or what it is waiting for.
 #[utoipa::path(get, path = "/v1/explain/{target}", params(("target" = String, Path)), responses((status = 200, body = Explanation), (status = 404, body = Problem)))]
 async fn explanation(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(target): Path<String>,
 ) -> Result<Json<Explanation>, Problem> {
     let found = facts(&state, &caller, |facts| explain(facts, &target));

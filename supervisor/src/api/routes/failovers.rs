@@ -1,13 +1,11 @@
 //! Lists, shows, cancels, continues and aborts failovers.
 
-use crate::api::ApiState;
 use crate::api::http::commit::{OrderContext, propose};
-use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::security::auth::Caller;
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Path;
 use ha_api::Problem;
 use ha_api::types::{Committed, ConfirmStepRequest, FailoverDetail, FailoverLine, ReasonRequest};
 use policies::{Command, PlanId};
@@ -22,18 +20,14 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists failovers, newest first.
 #[utoipa::path(get, path = "/v1/failovers", responses((status = 200, body = Vec<FailoverLine>)))]
-async fn failovers(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<FailoverLine>> {
+async fn failovers(Call(state, caller): Call) -> Json<Vec<FailoverLine>> {
     Json(facts(&state, &caller, |facts| facts.failovers()))
 }
 
 /// Returns a failover.
 #[utoipa::path(get, path = "/v1/failovers/{id}", params(("id" = String, Path)), responses((status = 200, body = FailoverDetail), (status = 404, body = Problem)))]
 async fn failover(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(id): Path<String>,
 ) -> Result<Json<FailoverDetail>, Problem> {
     let id: PlanId = parse(&id)?;
@@ -51,8 +45,7 @@ async fn cancel(Path(id): Path<String>, order: OrderContext) -> Result<Json<Comm
 /// Continues a failover as if a failing step had succeeded. If it has not, the instance may start without its data or network.
 #[utoipa::path(post, path = "/v1/failovers/{id}/confirm", params(("id" = String, Path)), request_body = ConfirmStepRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn confirm_step(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(id): Path<String>,
     JsonBody(ConfirmStepRequest { step, reason }): JsonBody<ConfirmStepRequest>,
 ) -> Result<Json<Committed>, Problem> {

@@ -1,11 +1,10 @@
 //! Lists the ledger for operators: past and running actions on devices, with their purpose and who ordered them.
 
-use crate::api::ApiState;
+use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::security::auth::Caller;
-use axum::extract::{Query, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Query;
 use ha_api::types::OperationLine;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -24,8 +23,7 @@ pub(crate) struct OperationsQuery {
 /// Lists operations, newest first.
 #[utoipa::path(get, path = "/v1/operations", params(OperationsQuery), responses((status = 200, body = Vec<OperationLine>)))]
 async fn operations(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Query(OperationsQuery { limit }): Query<OperationsQuery>,
 ) -> Json<Vec<OperationLine>> {
     Json(facts(&state, &caller, |facts| OperationLine::newest(facts.state, limit.unwrap_or(100))))

@@ -2,13 +2,13 @@
 //! it.
 
 use crate::api::ApiState;
-use crate::api::http::request::parse;
+use crate::api::http::request::{Call, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
 use crate::security::auth::{Caller, Scope};
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Path;
 use ha_api::base::time;
 use ha_api::progress::{self, OrderProgress};
 use ha_api::types::{OrderStage, OrderState};
@@ -117,11 +117,7 @@ async fn events_of(state: &ApiState, index: LogIndex) -> Result<Vec<Event>, Prob
 
 /// Returns the progress of an order, identified by the `index` in its response. A tenant sees the orders of its project.
 #[utoipa::path(get, path = "/v1/orders/{index}", operation_id = "order", params(("index" = u64, Path)), responses((status = 200, body = OrderState), (status = 404, body = Problem)))]
-async fn read(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Path(index): Path<String>,
-) -> Result<Json<OrderState>, Problem> {
+async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Json<OrderState>, Problem> {
     let index = LogIndex(parse(&index)?);
     let events = events_of(&state, index).await?;
     let hint = "use the `index` in the answer to an order; `hactl events` shows what the history still has";

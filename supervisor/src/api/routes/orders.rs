@@ -1,14 +1,13 @@
 //! Lists and cancels orders that have not begun.
 
-use crate::api::ApiState;
 use crate::api::http::commit::OrderContext;
-use crate::api::http::request::parse;
+use crate::api::http::request::{Call, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
-use crate::security::auth::{Caller, Scope};
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use crate::security::auth::Scope;
+use axum::Json;
+use axum::extract::Path;
 use ha_api::Problem;
 use ha_api::types::{Committed, OrderLine, ReasonRequest};
 use policies::{Command, Request};
@@ -45,7 +44,7 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
 
 /// Lists the orders that have not begun, oldest first. A tenant sees those that move its instances.
 #[utoipa::path(get, path = "/v1/orders", operation_id = "orders", responses((status = 200, body = Vec<OrderLine>)))]
-async fn list(State(state): State<ApiState>, Extension(caller): Extension<Caller>) -> Json<Vec<OrderLine>> {
+async fn list(Call(state, caller): Call) -> Json<Vec<OrderLine>> {
     let mut lines = facts(&state, &caller, lines);
     lines.retain(|line| line.instance.is_some() || caller.scope == Scope::Cluster);
     Json(lines)

@@ -6,14 +6,13 @@
 use super::dashboard::CodedReason;
 use crate::api::ApiState;
 use crate::api::http::force::{ForceQuery, propose_gated};
-use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use crate::base::clock;
 use crate::runtime::RuntimeQuery;
-use crate::security::auth::Caller;
+use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::{Extension, Json};
 use ha_api::Problem;
 use ha_api::types::{
     Committed, DeletePolicyRequest, EffectivePolicy, PolicyDetail, PolicyVersion, SetPolicyRequest,
@@ -36,20 +35,13 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists policies.
 #[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Vec<PolicyDetail>)))]
-async fn list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<PolicyDetail>> {
+async fn list(Call(state, caller): Call) -> Json<Vec<PolicyDetail>> {
     Json(facts(&state, &caller, |facts| facts.policies()))
 }
 
 /// Returns a policy.
 #[utoipa::path(get, path = "/v1/policies/{name}", params(("name" = String, Path)), responses((status = 200, body = PolicyDetail), (status = 404, body = Problem)))]
-async fn get(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> Result<Json<PolicyDetail>, Problem> {
+async fn get(Call(state, caller): Call, Path(name): Path<String>) -> Result<Json<PolicyDetail>, Problem> {
     let id: PolicyId = parse(&name)?;
     let found = facts(&state, &caller, |facts| facts.policy(&id));
     found.map(Json).ok_or_else(|| Problem::not_found(&format!("policy {id}"), "policy list"))
@@ -58,8 +50,7 @@ async fn get(
 /// Lists the stored versions of a policy, newest first. Also works for deleted policies.
 #[utoipa::path(get, path = "/v1/policies/{name}/history", params(("name" = String, Path)), responses((status = 200, body = Vec<PolicyVersion>), (status = 404, body = Problem)))]
 async fn history(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<PolicyVersion>>, Problem> {
     let id: PolicyId = parse(&name)?;
@@ -73,8 +64,7 @@ async fn history(
 /// Returns the policy that protects an instance, and why.
 #[utoipa::path(get, path = "/v1/instances/{name}/policy", params(("name" = String, Path)), responses((status = 200, body = EffectivePolicy), (status = 404, body = Problem)))]
 async fn effective(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
 ) -> Result<Json<EffectivePolicy>, Problem> {
     let id: InstanceId = parse(&name)?;
@@ -84,7 +74,7 @@ async fn effective(
 
 /// Lists snapshots and backups that policies require but the storage does not support.
 #[utoipa::path(get, path = "/v1/lint", responses((status = 200, body = Vec<Object>)))]
-async fn lint(State(state): State<ApiState>, Extension(caller): Extension<Caller>) -> Json<Vec<LintFinding>> {
+async fn lint(Call(state, caller): Call) -> Json<Vec<LintFinding>> {
     Json(facts(&state, &caller, |facts| LintFinding::all(facts.state, &facts.view.checks)))
 }
 
@@ -146,8 +136,7 @@ async fn plan(
 /// Changes a policy.
 #[utoipa::path(put, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = SetPolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn set(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     Query(force): Query<ForceQuery>,
     JsonBody(request): JsonBody<SetPolicyRequest>,
@@ -188,8 +177,7 @@ fn new_policy(
 /// Deletes an unused policy.
 #[utoipa::path(delete, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = DeletePolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn delete(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     Query(force): Query<ForceQuery>,
     JsonBody(DeletePolicyRequest { check, reason }): JsonBody<DeletePolicyRequest>,

@@ -5,7 +5,7 @@
 use super::session::{self, WebSession};
 use super::sign_in_tracker::{AttemptSource, CODE_TTL};
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
-use crate::api::http::request::JsonBody;
+use crate::api::http::request::{Call, JsonBody};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
 use crate::api::{ApiPeer, ApiState};
@@ -84,15 +84,14 @@ impl CallerIdentity {
 
 /// Returns the caller's name, role and project.
 #[utoipa::path(get, path = "/v1/me", responses((status = 200, body = CallerIdentity)))]
-async fn me(State(state): State<ApiState>, Extension(caller): Extension<Caller>) -> Json<CallerIdentity> {
+async fn me(Call(state, caller): Call) -> Json<CallerIdentity> {
     Json(CallerIdentity::of(&state, caller))
 }
 
 /// Creates a one-time link that signs the caller in to this member's web console.
 #[utoipa::path(post, path = "/v1/console-link", responses((status = 200, body = ConsoleLink), (status = 404, body = Problem)))]
 async fn link(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Extension(presented): Extension<PresentedCredential>,
 ) -> Result<Json<ConsoleLink>, Problem> {
     // Otherwise a session could extend itself forever.

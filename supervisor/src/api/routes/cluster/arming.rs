@@ -3,12 +3,12 @@
 use crate::api::ApiState;
 use crate::api::http::commit::{OrderContext, propose};
 use crate::api::http::force::ForceQuery;
-use crate::api::http::request::{JsonBody, parse, require_future, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, require_future, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use crate::security::auth::Caller;
-use axum::extract::{Path, Query, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::{Path, Query};
 use ha_api::types::{AdoptRequest, AttentionItem, Committed, ExpiringRequest, ReasonRequest, VerifyResponse};
 use ha_api::{ErrorCode, Problem};
 use policies::query::record_check::{RecordDifference, differences, reported_epoch};
@@ -52,10 +52,7 @@ async fn before_arming(
 
 /// Compares the cluster's records with the servers.
 #[utoipa::path(get, path = "/v1/verify", operation_id = "verify", responses((status = 200, body = VerifyResponse)))]
-async fn compare(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<VerifyResponse> {
+async fn compare(Call(state, caller): Call) -> Json<VerifyResponse> {
     let item = |RecordDifference { about, what, next }| AttentionItem { about, what, next: Some(next) };
     Json(facts(&state, &caller, |facts| VerifyResponse {
         unverified: facts.state.unverified().map(|order| order.reason.clone()),
@@ -66,8 +63,7 @@ async fn compare(
 /// Records that an instance runs on another node, after a restore or recovery. Touches no server.
 #[utoipa::path(post, path = "/v1/instances/{name}/adopt", params(("name" = String, Path)), request_body = AdoptRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn adopt(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(AdoptRequest { node, reason }): JsonBody<AdoptRequest>,
 ) -> Result<Json<Committed>, Problem> {
@@ -91,8 +87,7 @@ async fn arm(Query(force): Query<ForceQuery>, order: OrderContext) -> Result<Jso
 /// Turns automatic failover off; monitoring continues.
 #[utoipa::path(post, path = "/v1/disarm", request_body = ExpiringRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn disarm(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     JsonBody(ExpiringRequest { reason, until }): JsonBody<ExpiringRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let (reason, until) = (validate_reason(&reason)?, until.map(require_future).transpose()?);

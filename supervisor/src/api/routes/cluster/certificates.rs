@@ -1,10 +1,10 @@
 //! Lists the validity of this member's certificates, and renews callers' certificates.
 
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
-use crate::api::http::request::JsonBody;
+use crate::api::http::request::{Call, JsonBody};
 use crate::api::http::table::prelude::*;
 use crate::api::{ApiPeer, ApiState};
-use crate::security::auth::{Caller, member_named};
+use crate::security::auth::member_named;
 use crate::security::expiry::Validity;
 use crate::security::tls;
 use axum::extract::State;
@@ -30,8 +30,7 @@ async fn list(State(state): State<ApiState>) -> Json<Vec<Validity>> {
 /// Renews the caller's certificate from the CA. Only a member that has ca.key can; the others answer 404.
 #[utoipa::path(post, path = "/v1/certificates", responses((status = 200, body = RenewedCertificates), (status = 404, body = Problem)))]
 async fn renew(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Extension(presented): Extension<PresentedCredential>,
     Extension(peer): Extension<ApiPeer>,
 ) -> Result<Json<RenewedCertificates>, Problem> {
@@ -55,8 +54,7 @@ fn no_ca_key() -> Problem {
 /// Issues a certificate for the calling member's web console. Only a member that has ca.key can; the others answer 404.
 #[utoipa::path(post, path = "/v1/certificates/console", request_body = ConsoleCertificateRequest, responses((status = 200, body = ConsoleCertificate), (status = 404, body = Problem)))]
 async fn issue_for_console(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Extension(peer): Extension<ApiPeer>,
     JsonBody(ConsoleCertificateRequest { host }): JsonBody<ConsoleCertificateRequest>,
 ) -> Result<Json<ConsoleCertificate>, Problem> {

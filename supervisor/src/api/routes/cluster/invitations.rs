@@ -4,7 +4,7 @@
 
 use crate::api::http::commit::propose;
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
-use crate::api::http::request::JsonBody;
+use crate::api::http::request::{Call, JsonBody};
 use crate::api::http::table::prelude::*;
 use crate::api::{ApiPeer, ApiState, to_leader};
 use crate::base::clock;
@@ -12,10 +12,10 @@ use crate::base::config::Home;
 use crate::security::auth::{self, Caller, Role, Scope};
 use crate::security::invitation_terms::InvitationTerms;
 use crate::setup::invitation;
-use axum::extract::{Request, State};
+use axum::Json;
+use axum::extract::Request;
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use ha_api::base::address::host_port;
 use ha_api::base::time;
 use ha_api::types::{Committed, InvitationLine, MemberList, NewInvitation};
@@ -131,8 +131,7 @@ pub(crate) fn is_listed(state: &ApiState, id: MemberId) -> bool {
 /// Records an invitation. `ha-supervisord invite` does this; the bundle is not sent.
 #[utoipa::path(post, path = "/v1/invitations", request_body = NewInvitation, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn record(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     JsonBody(NewInvitation { id, member_addr, until }): JsonBody<NewInvitation>,
 ) -> Result<Json<Committed>, Problem> {
     if host_port(&member_addr).is_none() {

@@ -7,13 +7,13 @@ use crate::api::ApiState;
 use crate::api::http::commit::propose;
 use crate::api::http::force::ForceQuery;
 use crate::api::http::problem;
-use crate::api::http::request::{JsonBody, parse};
+use crate::api::http::request::{Call, JsonBody, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use crate::api::views::member_issues;
 use crate::security::auth::{Caller, member_named};
+use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::{Extension, Json};
 use ha_api::base::address::host_port;
 use ha_api::types::{AddMemberRequest, Committed, MemberLine, MemberList, TransferLeaderRequest};
 use ha_api::{ErrorCode, Problem};
@@ -119,8 +119,7 @@ async fn list(State(state): State<ApiState>) -> Json<MemberList> {
 /// Adds a member that does not vote yet.
 #[utoipa::path(post, path = "/v1/members", params(AddMemberQuery), request_body = AddMemberRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn add(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Query(AddMemberQuery { verify }): Query<AddMemberQuery>,
     JsonBody(new): JsonBody<AddMemberRequest>,
 ) -> Result<Json<Committed>, Problem> {
@@ -151,11 +150,7 @@ async fn add(
 
 /// Promotes a learner to a voter if it responds and has caught up.
 #[utoipa::path(post, path = "/v1/members/{id}/promote", params(("id" = u64, Path)), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-async fn promote(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Path(id): Path<String>,
-) -> Result<Json<Committed>, Problem> {
+async fn promote(Call(state, caller): Call, Path(id): Path<String>) -> Result<Json<Committed>, Problem> {
     let id = existing_member(&state, &id)?;
     state.store.promote(id).await.map_err(|error| problem::of_member(&error))?;
     note(&state, &caller, format!("{id} is now a voter")).await
@@ -167,8 +162,7 @@ async fn promote(
 /// For an invited member that has not joined, it withdraws the invitation. One that is not listed needs `force`.
 #[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path), ForceQuery), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn remove(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(id): Path<String>,
     Query(ForceQuery { force }): Query<ForceQuery>,
 ) -> Result<Json<Committed>, Problem> {
@@ -221,8 +215,7 @@ async fn remove(
 /// Transfers leadership to another voter.
 #[utoipa::path(post, path = "/v1/leader", request_body = TransferLeaderRequest, responses((status = 204), (status = 409, body = Problem)))]
 async fn transfer(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     JsonBody(TransferLeaderRequest { to }): JsonBody<TransferLeaderRequest>,
 ) -> Result<axum::http::StatusCode, Problem> {
     let to = existing_member(&state, &to.0.to_string())?;

@@ -1,11 +1,11 @@
 //! The health of a member, its metrics, and the status and coverage of the cluster.
 
+use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use crate::api::routes::cluster::members;
 use crate::api::{ApiState, LocalRead};
 use crate::metrics::ScrapeContext;
-use crate::security::auth::Caller;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -52,8 +52,7 @@ async fn metrics(State(state): State<ApiState>) -> Result<Response, Problem> {
 /// Returns the cluster status.
 #[utoipa::path(get, path = "/v1/status", params(("local" = Option<bool>, Query)), responses((status = 200, body = ClusterStatus)))]
 async fn status(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Extension(LocalRead(local)): Extension<LocalRead>,
 ) -> Result<Json<ClusterStatus>, Problem> {
     let members = members::lines(&state);

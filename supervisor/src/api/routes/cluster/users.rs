@@ -3,12 +3,11 @@
 use super::invitations;
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
-use crate::api::http::request::{JsonBody, parse, require_future};
+use crate::api::http::request::{Call, JsonBody, parse, require_future};
 use crate::api::http::table::prelude::*;
-use crate::security::auth::{self, Caller};
-use crate::security::pki;
+use crate::security::{auth, pki};
+use axum::Json;
 use axum::extract::{Path, State};
-use axum::{Extension, Json};
 use ha_api::types::{AddUserRequest, AddUserResponse, Committed, RevokeRequest, SetUserRequest, UserLine};
 use ha_api::{ErrorCode, Problem};
 use policies::model::access::{AccessChange, Credential};
@@ -56,8 +55,7 @@ async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserLine>>, Prob
 /// Adds a user.
 #[utoipa::path(post, path = "/v1/users", operation_id = "add_user", request_body = AddUserRequest, responses((status = 200, body = AddUserResponse), (status = 409, body = Problem)))]
 async fn add(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     JsonBody(AddUserRequest { name, role, project, until, certificate }): JsonBody<AddUserRequest>,
 ) -> Result<Json<AddUserResponse>, Problem> {
     if auth::caller_named(name.as_str()).is_some() {
@@ -94,8 +92,7 @@ fn fingerprint(pem: &str) -> Result<String, Problem> {
 /// Sets a user's role and expiry.
 #[utoipa::path(put, path = "/v1/users/{name}", operation_id = "set_user", params(("name" = String, Path)), request_body = SetUserRequest, responses((status = 200, body = Committed), (status = 404, body = Problem)))]
 async fn set(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(SetUserRequest { role, until }): JsonBody<SetUserRequest>,
 ) -> Result<Json<Committed>, Problem> {
@@ -105,11 +102,7 @@ async fn set(
 
 /// Removes a user. Its credentials, sessions, streams and join codes stop working.
 #[utoipa::path(delete, path = "/v1/users/{name}", operation_id = "remove_user", params(("name" = String, Path)), responses((status = 200, body = Committed), (status = 404, body = Problem)))]
-async fn remove(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> Result<Json<Committed>, Problem> {
+async fn remove(Call(state, caller): Call, Path(name): Path<String>) -> Result<Json<Committed>, Problem> {
     let name = existing_user(&state, &name)?;
     propose(&state, &caller, Command::Access(AccessChange::Remove { name })).await
 }
@@ -136,8 +129,7 @@ fn is_revocable(name: &str) -> bool {
 /// Permanently revokes all certificates from the CA, or all tokens in the members' files, that have the given name.
 #[utoipa::path(post, path = "/v1/revocations", request_body = RevokeRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn revoke(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     JsonBody(RevokeRequest { name }): JsonBody<RevokeRequest>,
 ) -> Result<Json<Committed>, Problem> {
     if let Some(invited) = auth::member_named(&name).filter(|id| !invitations::is_known(&state, *id)) {

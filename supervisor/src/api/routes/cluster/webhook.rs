@@ -2,13 +2,12 @@
 
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
-use crate::api::http::request::JsonBody;
+use crate::api::http::request::{Call, JsonBody};
 use crate::api::http::table::prelude::*;
-use crate::security::auth::Caller;
 use crate::webhook::endpoint::Endpoint;
 use crate::webhook::{self, Notice};
+use axum::Json;
 use axum::extract::State;
-use axum::{Extension, Json};
 use ha_api::types::{
     Committed, OwnWebhook, SetWebhookRequest, TestWebhookRequest, TestWebhookResponse, WebhookLine,
     WebhookList,
@@ -45,8 +44,7 @@ async fn show(State(state): State<ApiState>) -> Json<WebhookList> {
 /// Sets or replaces the cluster's webhook. Requires the role admin.
 #[utoipa::path(put, path = "/v1/webhook", operation_id = "set_webhook", request_body = SetWebhookRequest, responses((status = 200, body = Committed), (status = 400, body = Problem)))]
 async fn set(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     JsonBody(SetWebhookRequest { url, format, token }): JsonBody<SetWebhookRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let endpoint = Endpoint::new(&url, format, token.as_deref());
@@ -58,10 +56,7 @@ async fn set(
 
 /// Removes the cluster's webhook; members keep their own. Requires the role admin.
 #[utoipa::path(delete, path = "/v1/webhook", operation_id = "remove_webhook", responses((status = 200, body = Committed), (status = 404, body = Problem)))]
-async fn remove(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Result<Json<Committed>, Problem> {
+async fn remove(Call(state, caller): Call) -> Result<Json<Committed>, Problem> {
     must_be_set(&state)?;
     propose(&state, &caller, Command::Webhook(WebhookChange::Remove)).await
 }

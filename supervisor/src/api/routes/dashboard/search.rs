@@ -3,12 +3,13 @@
 use super::rows::{FailoverRow, InstanceRow, NodeRow, RowCondition, failover_row};
 use super::{AGE_FOR_SEARCH_MAX, Dashboard, SearchEntry, natural_sort_key};
 use crate::api::ApiState;
+use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use crate::security::auth::Caller;
+use axum::Json;
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::{Extension, Json};
 use ha_api::Problem;
 use policies::{LogIndex, NodeId, Plan};
 use serde::{Deserialize, Serialize};
@@ -182,11 +183,7 @@ impl Dashboard {
 
 /// Searches nodes; unhealthy ones come first.
 #[utoipa::path(get, operation_id = "search_nodes", path = "/v1/search/nodes", params(SearchQuery), responses((status = 200, body = Page<NodeRow>)))]
-async fn nodes(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    query: QueryResult,
-) -> Result<Json<Page<NodeRow>>, Problem> {
+async fn nodes(Call(state, caller): Call, query: QueryResult) -> Result<Json<Page<NodeRow>>, Problem> {
     let search = parse_query(query)?;
     let dashboard = search.dashboard(&state, &caller).await?;
     Ok(Json(dashboard.page(&dashboard.nodes, &search, Dashboard::node_row)))
@@ -195,8 +192,7 @@ async fn nodes(
 /// Searches instances; unhealthy ones come first.
 #[utoipa::path(get, operation_id = "search_instances", path = "/v1/search/instances", params(SearchQuery), responses((status = 200, body = Page<InstanceRow>)))]
 async fn instances(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     query: QueryResult,
 ) -> Result<Json<Page<InstanceRow>>, Problem> {
     let search = parse_query(query)?;
@@ -209,11 +205,7 @@ async fn instances(
 
 /// Searches nodes and groups them by rack: at most 200 racks, with 150 nodes expanded. There is only one page.
 #[utoipa::path(get, operation_id = "search_racks", path = "/v1/search/racks", params(SearchQuery), responses((status = 200, body = Page<RackRow>)))]
-async fn racks(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    query: QueryResult,
-) -> Result<Json<Page<RackRow>>, Problem> {
+async fn racks(Call(state, caller): Call, query: QueryResult) -> Result<Json<Page<RackRow>>, Problem> {
     let search = parse_query(query)?;
     let dashboard = search.dashboard(&state, &caller).await?;
     Ok(Json(dashboard.racks(&search)))
@@ -222,8 +214,7 @@ async fn racks(
 /// Searches failovers, newest first.
 #[utoipa::path(get, operation_id = "search_failovers", path = "/v1/search/failovers", params(SearchQuery), responses((status = 200, body = Page<FailoverRow>)))]
 async fn failovers(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     query: QueryResult,
 ) -> Result<Json<Page<FailoverRow>>, Problem> {
     let search = parse_query(query)?;

@@ -4,12 +4,10 @@ use super::problems::Issue;
 use super::rows::{FailoverRow, RowCondition, failover_row};
 use super::search::counts;
 use super::{Dashboard, natural_sort_key};
-use crate::api::ApiState;
+use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
 use crate::api::routes::cluster::members;
-use crate::security::auth::Caller;
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use ha_api::Problem;
 use ha_api::types::MemberLine;
 use policies::query::problems::{MemberFault, problems};
@@ -72,10 +70,7 @@ struct LossRow {
 
 /// Returns health, problems, coverage and recent failovers, all at the same log index.
 #[utoipa::path(get, path = "/v1/overview", params(("local" = Option<bool>, Query)), responses((status = 200, body = OverviewResponse)))]
-async fn overview(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Result<Json<OverviewResponse>, Problem> {
+async fn overview(Call(state, caller): Call) -> Result<Json<OverviewResponse>, Problem> {
     let dashboard = Dashboard::of(&state, &caller, Duration::ZERO).await?;
     let summary = move || {
         dashboard.summary(members::lines(&state), members::faults(&state, &dashboard.state, &dashboard.view))

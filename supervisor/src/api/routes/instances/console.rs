@@ -3,16 +3,15 @@
 //! Output from an earlier instance or owner of the node is never shown.
 
 use crate::api::ApiState;
-use crate::api::http::request::{JsonBody, parse};
+use crate::api::http::request::{Call, JsonBody, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
 use crate::api::routes::nodes::console::{LEADER_CHECK_INTERVAL, find, may_read, send_input};
 use crate::execute::consoles::occupant;
 use crate::security::auth::Caller;
-use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use fencing::Console;
@@ -88,8 +87,7 @@ impl InstanceConsoleReader {
 /// Returns an instance's console output on its current node since this member became the leader, up to 64 KiB.
 #[utoipa::path(get, operation_id = "read_instance_console", path = "/v1/instances/{name}/console", params(("name" = String, Path), InstanceConsoleQuery), responses((status = 200, content_type = "application/octet-stream", body = String), (status = 404, body = Problem)))]
 async fn read(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     query: Result<Query<InstanceConsoleQuery>, QueryRejection>,
 ) -> Result<Response, Problem> {
@@ -111,8 +109,7 @@ async fn read(
 /// Sends input to an instance's console. Delivery is not confirmed; read the console to see the result.
 #[utoipa::path(post, operation_id = "type_at_instance", path = "/v1/instances/{name}/console", params(("name" = String, Path)), request_body = ConsoleInputRequest, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
 async fn type_in(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(input): JsonBody<ConsoleInputRequest>,
 ) -> Result<StatusCode, Problem> {

@@ -5,15 +5,13 @@ pub(crate) mod moves;
 pub(crate) mod power;
 pub(crate) mod restore;
 
-use crate::api::ApiState;
 use crate::api::http::commit::{OrderContext, propose};
 use crate::api::http::force::ForceQuery;
-use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::security::auth::Caller;
-use axum::extract::{Path, Query, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::{Path, Query};
 use ha_api::Problem;
 use ha_api::types::{Committed, InstanceDetail, InstanceLine, ReasonRequest, VerifyDiskRequest};
 use policies::{Command, InstanceId, Object};
@@ -34,18 +32,14 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists instances.
 #[utoipa::path(get, path = "/v1/instances", responses((status = 200, body = Vec<InstanceLine>)))]
-async fn instances(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<InstanceLine>> {
+async fn instances(Call(state, caller): Call) -> Json<Vec<InstanceLine>> {
     Json(facts(&state, &caller, |facts| facts.instances()))
 }
 
 /// Returns an instance.
 #[utoipa::path(get, path = "/v1/instances/{name}", params(("name" = String, Path)), responses((status = 200, body = InstanceDetail), (status = 404, body = Problem)))]
 async fn instance(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
 ) -> Result<Json<InstanceDetail>, Problem> {
     let id: InstanceId = parse(&name)?;
@@ -81,8 +75,7 @@ async fn backup(Path(name): Path<String>, order: OrderContext) -> Result<Json<Co
 /// Compares an instance's local disk with its copy, while the instance runs.
 #[utoipa::path(post, path = "/v1/instances/{name}/verify-disk", params(("name" = String, Path)), request_body = VerifyDiskRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn verify_disk(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(VerifyDiskRequest { repair, reason }): JsonBody<VerifyDiskRequest>,
 ) -> Result<Json<Committed>, Problem> {

@@ -1,13 +1,11 @@
 //! The planned move of one instance.
 
-use crate::api::ApiState;
 use crate::api::http::commit::propose;
-use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::routes::inventory::documents::rejection;
-use crate::security::auth::Caller;
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Path;
 use ha_api::types::{Committed, MoveRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::{ClusterState, Command, Coverage, InstanceId, NodeId, View};
@@ -19,8 +17,7 @@ pub(super) fn register(table: &mut RouteTable) {
 /// Stops an instance cleanly and starts it on a spare. Refused if no spare fits.
 #[utoipa::path(post, path = "/v1/instances/{name}/move", params(("name" = String, Path)), request_body = MoveRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn move_instance(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(MoveRequest { reason, to }): JsonBody<MoveRequest>,
 ) -> Result<Json<Committed>, Problem> {

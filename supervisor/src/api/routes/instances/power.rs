@@ -4,14 +4,14 @@
 
 use crate::api::ApiState;
 use crate::api::http::commit::commit;
-use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::{self, facts};
 use crate::api::routes::nodes::fence_check::require_own_bmc;
 use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Path;
 use ha_api::types::{Committed, InstancePower, InstancePowerOrder, ReasonRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::query::instance_power::{self, InstanceAction, PowerOrder};
@@ -106,8 +106,7 @@ async fn execute(
 /// Shuts an instance's operating system down (ACPI), or has its holder stop its service. It stays stopped and does not fail over until it is started.
 #[utoipa::path(post, path = "/v1/instances/{name}/shutdown", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn shut_down_instance(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(ReasonRequest { reason }): JsonBody<ReasonRequest>,
 ) -> CommitResult {
@@ -117,8 +116,7 @@ async fn shut_down_instance(
 /// Starts an instance that was shut down. It is protected again once it is up, or after its policy's `takeover.start_deadline`.
 #[utoipa::path(post, path = "/v1/instances/{name}/start", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn start_instance(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(ReasonRequest { reason }): JsonBody<ReasonRequest>,
 ) -> CommitResult {
@@ -128,8 +126,7 @@ async fn start_instance(
 /// Sends an NMI to crash an instance's kernel and get a dump.
 #[utoipa::path(post, path = "/v1/instances/{name}/nmi", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn interrupt_instance(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(ReasonRequest { reason }): JsonBody<ReasonRequest>,
 ) -> CommitResult {
@@ -157,8 +154,7 @@ fn power_order(NodeOperation { order, intent }: &NodeOperation) -> Option<Instan
 /// Lists the power commands for an instance and how they ended.
 #[utoipa::path(get, path = "/v1/instances/{name}/power", params(("name" = String, Path)), responses((status = 200, body = InstancePower), (status = 404, body = Problem)))]
 async fn power_orders(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
 ) -> Result<Json<InstancePower>, Problem> {
     let name = parse(&name)?;

@@ -2,13 +2,12 @@
 
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
-use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
 use crate::runtime::RuntimeQuery;
-use crate::security::auth::Caller;
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Path;
 use ha_api::types::{Committed, RestoreRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::{BackupId, Command, Volume};
@@ -21,8 +20,7 @@ pub(super) fn register(table: &mut RouteTable) {
 /// Fences an instance's node, restores its volumes from a backup and starts it on a spare, or in place. Later writes are lost.
 #[utoipa::path(post, path = "/v1/instances/{name}/restore", params(("name" = String, Path)), request_body = RestoreRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn restore(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(RestoreRequest { backup, in_place, reason }): JsonBody<RestoreRequest>,
 ) -> Result<Json<Committed>, Problem> {

@@ -6,7 +6,7 @@
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
 use crate::api::http::force::{ForceQuery, gated};
-use crate::api::http::request::JsonBody;
+use crate::api::http::request::{Call, JsonBody};
 use crate::api::http::table::prelude::*;
 use crate::api::views::compare::{compare, duplicate};
 use crate::api::views::diff;
@@ -68,8 +68,7 @@ pub(crate) struct DryRunQuery {
 /// Exports the inventory in the format of `apply`. Requires the role operator, because it includes provider settings.
 #[utoipa::path(get, path = "/v1/export", params(ExportQuery), responses((status = 200, body = ApplyRequest), (status = 404, body = Problem)))]
 async fn export(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Query(ExportQuery { only, sealed }): Query<ExportQuery>,
 ) -> Result<Json<ApplyRequest>, Problem> {
     if caller.role < Role::Operator {
@@ -100,8 +99,7 @@ async fn export(
 /// Creates or updates providers, nodes, instances and policies atomically. A node without `agent_key` keeps its stored one.
 #[utoipa::path(post, path = "/v1/apply", params(ForceQuery), request_body = ApplyRequest, responses((status = 200, body = ApplyResponse), (status = 400, body = Problem), (status = 409, body = Problem)))]
 async fn apply(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Extension(lock): Extension<WriteLock>,
     Query(force): Query<ForceQuery>,
     JsonBody(ApplyRequest { mut documents }): JsonBody<ApplyRequest>,
@@ -125,8 +123,7 @@ async fn progress(State(state): State<ApiState>) -> Json<usize> {
 /// Applies documents if their objects have not changed since the caller read them.
 #[utoipa::path(post, path = "/v1/amend", params(ForceQuery), request_body = AmendRequest, responses((status = 200, body = ApplyResponse), (status = 400, body = Problem), (status = 409, body = Problem)))]
 async fn amend(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Extension(lock): Extension<WriteLock>,
     Query(force): Query<ForceQuery>,
     JsonBody(AmendRequest { before, documents }): JsonBody<AmendRequest>,
@@ -153,8 +150,7 @@ async fn amend(
 /// Previews `apply` without changing anything.
 #[utoipa::path(post, path = "/v1/apply/dry-run", params(ForceQuery, DryRunQuery), request_body = ApplyRequest, responses((status = 200, body = DryRunResponse), (status = 400, body = Problem)))]
 async fn dry_run(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Query(force): Query<ForceQuery>,
     Query(DryRunQuery { amend }): Query<DryRunQuery>,
     JsonBody(ApplyRequest { mut documents }): JsonBody<ApplyRequest>,

@@ -2,14 +2,12 @@
 //!
 //! A provider can be deleted only when it is unused, which this list shows. Tokens are never included, sealed or not.
 
-use crate::api::ApiState;
 use crate::api::http::commit::OrderContext;
-use crate::api::http::request::parse;
+use crate::api::http::request::{Call, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::security::auth::Caller;
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Path;
 use ha_api::Problem;
 use ha_api::types::{Committed, ProviderLine, ReasonRequest};
 use policies::{Command, Object};
@@ -21,10 +19,7 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists providers.
 #[utoipa::path(get, path = "/v1/providers", responses((status = 200, body = Vec<ProviderLine>)))]
-async fn list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<ProviderLine>> {
+async fn list(Call(state, caller): Call) -> Json<Vec<ProviderLine>> {
     Json(facts(&state, &caller, |facts| facts.providers()))
 }
 

@@ -3,12 +3,10 @@
 //! Operators manage spares as a pool and need more detail than `node list` shows. This module neither selects nor changes spares; they
 //! are added and removed like any other node.
 
-use crate::api::ApiState;
+use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::security::auth::Caller;
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use ha_api::Problem;
 use ha_api::types::SpareLine;
 
@@ -18,10 +16,7 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists spares.
 #[utoipa::path(get, path = "/v1/spares", responses((status = 200, body = Vec<SpareLine>)))]
-async fn list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Result<Json<Vec<SpareLine>>, Problem> {
+async fn list(Call(state, caller): Call) -> Result<Json<Vec<SpareLine>>, Problem> {
     let view = state.view.borrow().clone();
     let committed = state.store.read(Clone::clone);
     let uses = tokio::task::spawn_blocking(move || policies::spare_uses(&committed, &view)).await;

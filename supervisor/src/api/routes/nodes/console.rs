@@ -4,13 +4,12 @@
 //! may contain secrets. Input is never logged.
 
 use crate::api::ApiState;
-use crate::api::http::request::{JsonBody, parse};
+use crate::api::http::request::{Call, JsonBody, parse};
 use crate::api::http::table::prelude::*;
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
-use axum::Extension;
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use fencing::{Console, ConsoleInputError};
@@ -48,8 +47,7 @@ pub(crate) struct ConsoleQuery {
 /// Returns a node's raw console output since this member became the leader, up to 64 KiB.
 #[utoipa::path(get, path = "/v1/nodes/{name}/console", params(("name" = String, Path), ConsoleQuery), responses((status = 200, content_type = "application/octet-stream", body = String), (status = 404, body = Problem)))]
 async fn read(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     query: Result<Query<ConsoleQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Problem> {
@@ -95,8 +93,7 @@ pub(crate) fn send_input(
 /// Sends input to a node's console. Delivery is not confirmed; read the console to see the result.
 #[utoipa::path(post, path = "/v1/nodes/{name}/console", params(("name" = String, Path)), request_body = ConsoleInputRequest, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
 async fn type_in(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(input): JsonBody<ConsoleInputRequest>,
 ) -> Result<StatusCode, Problem> {

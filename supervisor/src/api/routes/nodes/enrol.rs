@@ -2,12 +2,11 @@
 
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
-use crate::api::http::request::{JsonBody, parse};
+use crate::api::http::request::{Call, JsonBody, parse};
 use crate::api::http::table::prelude::*;
 use crate::base::clock;
-use crate::security::auth::Caller;
+use axum::Json;
 use axum::extract::{Path, State};
-use axum::{Extension, Json};
 use fencing::{Bmc, check, ipmi};
 use ha_agent::join::{Code, Ticket};
 use ha_api::Problem;
@@ -49,8 +48,7 @@ async fn heartbeat_address(State(state): State<ApiState>) -> Json<HeartbeatAddre
 /// Creates a code for `ha-agent join`. The node's current key stays valid until the code is used.
 #[utoipa::path(post, path = "/v1/nodes/{name}/join-code", params(("name" = String, Path)), request_body = JoinCodeRequest, responses((status = 200, body = JoinCodeResponse), (status = 404, body = Problem)))]
 async fn join_code(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(JoinCodeRequest { ttl }): JsonBody<JoinCodeRequest>,
 ) -> Result<Json<JoinCodeResponse>, Problem> {

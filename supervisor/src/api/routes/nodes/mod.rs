@@ -6,15 +6,13 @@ pub(crate) mod fence_check;
 pub(crate) mod power;
 pub(crate) mod rename;
 
-use crate::api::ApiState;
 use crate::api::http::commit::{OrderContext, propose};
 use crate::api::http::force::{ForceQuery, propose_gated};
-use crate::api::http::request::{JsonBody, parse, require_future, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, require_future, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
-use crate::security::auth::Caller;
-use axum::extract::{Path, Query, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::{Path, Query};
 use ha_api::Problem;
 use ha_api::types::{
     Committed, DrainRequest, ExpiringRequest, NodeDetail, NodeLine, ReasonRequest, ToggleRequest,
@@ -41,17 +39,13 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists nodes.
 #[utoipa::path(get, path = "/v1/nodes", responses((status = 200, body = Vec<NodeLine>)))]
-async fn nodes(State(state): State<ApiState>, Extension(caller): Extension<Caller>) -> Json<Vec<NodeLine>> {
+async fn nodes(Call(state, caller): Call) -> Json<Vec<NodeLine>> {
     Json(facts(&state, &caller, |facts| facts.nodes()))
 }
 
 /// Returns a node.
 #[utoipa::path(get, path = "/v1/nodes/{name}", params(("name" = String, Path)), responses((status = 200, body = NodeDetail), (status = 404, body = Problem)))]
-async fn node(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> Result<Json<NodeDetail>, Problem> {
+async fn node(Call(state, caller): Call, Path(name): Path<String>) -> Result<Json<NodeDetail>, Problem> {
     let id: NodeId = parse(&name)?;
     facts(&state, &caller, |facts| facts.node(&id))
         .map(Json)
@@ -72,8 +66,7 @@ async fn delete_node(
 /// Cordons or uncordons a node.
 #[utoipa::path(post, path = "/v1/nodes/{name}/cordon", params(("name" = String, Path), ForceQuery), request_body = ToggleRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn cordon(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     Query(force): Query<ForceQuery>,
     JsonBody(ToggleRequest { on, .. }): JsonBody<ToggleRequest>,
@@ -90,8 +83,7 @@ async fn cordon(
 /// Starts or ends maintenance of a node.
 #[utoipa::path(post, path = "/v1/nodes/{name}/maintenance", params(("name" = String, Path), ForceQuery), request_body = ToggleRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn maintenance(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     Query(force): Query<ForceQuery>,
     JsonBody(ToggleRequest { on, reason, until }): JsonBody<ToggleRequest>,
@@ -109,8 +101,7 @@ async fn maintenance(
 /// Records that the instance of a node is starting: it does not fail over until the node is up. Powers nothing on.
 #[utoipa::path(post, path = "/v1/nodes/{name}/starting", params(("name" = String, Path)), request_body = ExpiringRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn starting(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(ExpiringRequest { reason, until }): JsonBody<ExpiringRequest>,
 ) -> Result<Json<Committed>, Problem> {
@@ -129,8 +120,7 @@ async fn fence(Path(name): Path<String>, order: OrderContext) -> Result<Json<Com
 /// Cordons a node and moves its instance. The node is shut down, unless its holder can stop the instance.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", params(("name" = String, Path), ForceQuery), request_body = DrainRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn drain(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     Query(force): Query<ForceQuery>,
     JsonBody(DrainRequest { reason, shutdown }): JsonBody<DrainRequest>,

@@ -6,12 +6,11 @@
 use super::fence_check::require_own_bmc;
 use crate::api::ApiState;
 use crate::api::http::commit::{OrderContext, propose};
-use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::runtime::RuntimeQuery;
-use crate::security::auth::Caller;
+use axum::Json;
 use axum::extract::{Path, State};
-use axum::{Extension, Json};
 use fencing::{Confidence, PowerStatus};
 use ha_api::Problem;
 use ha_api::types::{Committed, LevelPower, NodePower, OfferDiskRequest, PowerRequest, ReasonRequest};
@@ -67,8 +66,7 @@ fn level(expected: &Identity, device: String, reading: Result<PowerStatus, Refus
 /// Powers a free spare or a node in maintenance on or off.
 #[utoipa::path(post, path = "/v1/nodes/{name}/power", params(("name" = String, Path)), request_body = PowerRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn switch(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(PowerRequest { on, reason }): JsonBody<PowerRequest>,
 ) -> Result<Json<Committed>, Problem> {
@@ -105,8 +103,7 @@ async fn interrupt(
 /// Powers a quarantined node on to serve its old disk read-only over NBD, until it is powered off or released.
 #[utoipa::path(post, path = "/v1/nodes/{name}/offer-disk", params(("name" = String, Path)), request_body = OfferDiskRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn offer_disk(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(OfferDiskRequest { to, reason }): JsonBody<OfferDiskRequest>,
 ) -> Result<Json<Committed>, Problem> {

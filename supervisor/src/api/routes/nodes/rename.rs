@@ -1,12 +1,10 @@
 //! Renames a node. Its sealed secrets are bound to its name, so they are sealed again here; the state machine has no key.
 
-use crate::api::ApiState;
 use crate::api::http::commit::propose;
-use crate::api::http::request::{JsonBody, parse, validate_reason};
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::routes::inventory::documents::WriteLock;
-use crate::security::auth::Caller;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::{Extension, Json};
 use ha_api::Problem;
 use ha_api::types::{Committed, RenameRequest};
@@ -19,8 +17,7 @@ pub(super) fn register(table: &mut RouteTable) {
 /// Renames a node. Its instance keeps running, and its agent needs no change.
 #[utoipa::path(post, path = "/v1/nodes/{name}/rename", params(("name" = String, Path)), request_body = RenameRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn rename(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+    Call(state, caller): Call,
     Extension(lock): Extension<WriteLock>,
     Path(name): Path<String>,
     JsonBody(RenameRequest { to, reason }): JsonBody<RenameRequest>,
