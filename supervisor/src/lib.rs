@@ -5,6 +5,7 @@
 
 pub mod api;
 pub mod base;
+pub mod cli;
 pub mod daemon;
 pub mod detect;
 pub mod execute;
@@ -17,3 +18,4 @@ pub mod runtime;
 pub mod security;
 pub mod setup;
 pub mod tasks;
+pub mod webhook;

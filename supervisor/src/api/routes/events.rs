@@ -3,13 +3,15 @@
 //! Each member serves it from its own copy, so it stays readable without a leader.
 
 use crate::api::ApiState;
+use crate::api::http::request::Call;
+use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
 use crate::security::auth::{Caller, Scope};
+use axum::Json;
 use axum::body::Body;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
 use ha_api::Problem;
 use ha_api::types::EventList;
@@ -19,6 +21,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::Interval;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Own, AnyMember);
+    table.add(routes!(follow), Reader, Own, AnyMember);
+}
 
 /// Interval of the keep-alive events sent to browsers.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -110,9 +117,8 @@ fn is_visible_to(state: &ApiState, caller: &Caller, event: &Event) -> bool {
 
 /// Lists the latest events, oldest first.
 #[utoipa::path(get, path = "/v1/events", params(("since" = Option<u64>, Query), ("until" = Option<u64>, Query), ("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query), ("q" = Option<String>, Query)), responses((status = 200, body = EventList)))]
-pub(crate) async fn list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn list(
+    Call(state, caller): Call,
     query: Result<Query<EventsQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Json<EventList>, Problem> {
     let filter = parse_query(query)?;
@@ -126,9 +132,8 @@ pub(crate) async fn list(
 /// With `Accept: text/event-stream` they come as server-sent events whose id is the log index, with an event `alive` every 5 s.
 /// `Last-Event-ID` then means `after`.
 #[utoipa::path(get, path = "/v1/events/follow", params(("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query)), responses((status = 200, content_type = "application/x-ndjson", body = String)))]
-pub(crate) async fn follow(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn follow(
+    Call(state, caller): Call,
     headers: HeaderMap,
     query: Result<Query<EventsQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Problem> {

@@ -1,13 +1,17 @@
 //! Lists the ledger for operators: past and running actions on devices, with their purpose and who ordered them.
 
-use super::read::facts;
-use crate::api::ApiState;
-use crate::security::auth::Caller;
-use axum::extract::{Query, State};
-use axum::{Extension, Json};
+use crate::api::http::request::Call;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
+use axum::Json;
+use axum::extract::Query;
 use ha_api::types::OperationLine;
 use serde::Deserialize;
 use utoipa::IntoParams;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(operations), Reader, Closed, Leader);
+}
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -18,9 +22,8 @@ pub(crate) struct OperationsQuery {
 
 /// Lists operations, newest first.
 #[utoipa::path(get, path = "/v1/operations", params(OperationsQuery), responses((status = 200, body = Vec<OperationLine>)))]
-pub(crate) async fn operations(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn operations(
+    Call(state, caller): Call,
     Query(OperationsQuery { limit }): Query<OperationsQuery>,
 ) -> Json<Vec<OperationLine>> {
     Json(facts(&state, &caller, |facts| OperationLine::newest(facts.state, limit.unwrap_or(100))))

@@ -1,15 +1,21 @@
 //! Lists and cancels orders that have not begun.
 
-use super::change::OrderContext;
-use super::read::{facts, parse};
-use crate::api::ApiState;
+use crate::api::http::commit::OrderContext;
+use crate::api::http::request::{Call, parse};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::api::views::facts::Facts;
-use crate::security::auth::{Caller, Scope};
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use crate::security::auth::Scope;
+use axum::Json;
+use axum::extract::Path;
+use ha_api::Problem;
 use ha_api::types::{Committed, OrderLine, ReasonRequest};
-use ha_api::{ErrorCode, Problem};
 use policies::{Command, Request};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Own, Leader);
+    table.add(routes!(cancel), Operator, Own, Leader);
+}
 
 fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
     let line = |(request, order): (Request, &policies::Order)| {
@@ -38,10 +44,7 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
 
 /// Lists the orders that have not begun, oldest first. A tenant sees those that move its instances.
 #[utoipa::path(get, path = "/v1/orders", operation_id = "orders", responses((status = 200, body = Vec<OrderLine>)))]
-pub(crate) async fn list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<OrderLine>> {
+async fn list(Call(state, caller): Call) -> Json<Vec<OrderLine>> {
     let mut lines = facts(&state, &caller, lines);
     lines.retain(|line| line.instance.is_some() || caller.scope == Scope::Cluster);
     Json(lines)
@@ -49,7 +52,7 @@ pub(crate) async fn list(
 
 /// Cancels an order that has not begun. A tenant cannot cancel an operator's.
 #[utoipa::path(post, path = "/v1/orders/{kind}/{name}/cancel", operation_id = "cancel_order", params(("kind" = String, Path), ("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn cancel(
+async fn cancel(
     Path((kind, name)): Path<(String, String)>,
     order: OrderContext,
 ) -> Result<Json<Committed>, Problem> {
@@ -64,11 +67,5 @@ pub(crate) async fn cancel(
             return Err(Problem::bad_request(error, "use evacuate, move, drain, fence or release"));
         }
     };
-    order.propose(|reason| Command::Withdraw { request, reason }).await.map_err(|mut problem| {
-        if problem.code == ErrorCode::Rejected && problem.error.starts_with("there is no") {
-            "it may have begun or finished; see `hactl order list` and `hactl failover list`"
-                .clone_into(&mut problem.hint);
-        }
-        problem
-    })
+    order.propose(|reason| Command::Withdraw { request, reason }).await
 }

@@ -3,46 +3,45 @@
 //! A policy determines which nodes may be powered off, so each version has an author and a reason, and can be previewed before it takes
 //! effect. Values are validated by `Policy`, not here.
 
-use super::change::{JsonBody, validate_reason};
 use super::dashboard::CodedReason;
-use super::read::{facts, parse};
 use crate::api::ApiState;
 use crate::api::http::force::{ForceQuery, propose_gated};
-use crate::api::views::facts::Facts;
+use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::base::clock;
 use crate::runtime::RuntimeQuery;
-use crate::security::auth::Caller;
+use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::{Extension, Json};
 use ha_api::Problem;
 use ha_api::types::{
-    Committed, DeletePolicyRequest, EffectivePolicy, OtherPolicy, PolicyDetail, PolicyVersion,
-    SetPolicyRequest, VersionStatus,
+    Committed, DeletePolicyRequest, EffectivePolicy, PolicyDetail, PolicyVersion, SetPolicyRequest,
 };
-use policies::{
-    ClusterState, Command, Cover, InstanceId, LintFinding, LogIndex, Policy, PolicyId, PolicyRecord, Preview,
-    Selection,
-};
+use policies::{ClusterState, Command, Cover, InstanceId, LintFinding, LogIndex, Policy, PolicyId, Preview};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(effective), Reader, Own, Leader);
+    table.add(routes!(list), Reader, Closed, Leader);
+    table.add(routes!(get), Reader, Closed, Leader);
+    table.add(routes!(set), Operator, Closed, Leader);
+    table.add(routes!(delete), Operator, Closed, Leader);
+    table.add(routes!(history), Reader, Closed, Leader);
+    table.add(routes!(plan), Operator, Closed, Leader);
+    table.add(routes!(lint), Reader, Closed, Leader);
+}
+
 /// Lists policies.
 #[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Vec<PolicyDetail>)))]
-pub(crate) async fn list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<PolicyDetail>> {
+async fn list(Call(state, caller): Call) -> Json<Vec<PolicyDetail>> {
     Json(facts(&state, &caller, |facts| facts.policies()))
 }
 
 /// Returns a policy.
 #[utoipa::path(get, path = "/v1/policies/{name}", params(("name" = String, Path)), responses((status = 200, body = PolicyDetail), (status = 404, body = Problem)))]
-pub(crate) async fn get(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> Result<Json<PolicyDetail>, Problem> {
+async fn get(Call(state, caller): Call, Path(name): Path<String>) -> Result<Json<PolicyDetail>, Problem> {
     let id: PolicyId = parse(&name)?;
     let found = facts(&state, &caller, |facts| facts.policy(&id));
     found.map(Json).ok_or_else(|| Problem::not_found(&format!("policy {id}"), "policy list"))
@@ -50,9 +49,8 @@ pub(crate) async fn get(
 
 /// Lists the stored versions of a policy, newest first. Also works for deleted policies.
 #[utoipa::path(get, path = "/v1/policies/{name}/history", params(("name" = String, Path)), responses((status = 200, body = Vec<PolicyVersion>), (status = 404, body = Problem)))]
-pub(crate) async fn history(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn history(
+    Call(state, caller): Call,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<PolicyVersion>>, Problem> {
     let id: PolicyId = parse(&name)?;
@@ -63,45 +61,10 @@ pub(crate) async fn history(
     }
 }
 
-impl Facts<'_> {
-    /// `policy effective`.
-    pub fn effective_policy(&self, instance: &InstanceId) -> Option<EffectivePolicy> {
-        let Selection { policy, reason: because, others } = self.state.selection(instance)?;
-        let detail = self.policy(&policy)?;
-        let others = others.into_iter().map(|(name, applies)| OtherPolicy { name, applies }).collect();
-        Some(EffectivePolicy { detail, instance: instance.clone(), because, others })
-    }
-
-    /// `policy history`: newest first.
-    pub fn policy_versions(&self, name: &PolicyId) -> Vec<PolicyVersion> {
-        let past = self.state.policies_past.get(name).into_iter().flatten();
-        let now = self.state.policies.get(name);
-        let mut versions: Vec<PolicyVersion> = vec![];
-        let mut before: Option<&PolicyRecord> = None;
-        let records: Vec<&PolicyRecord> = past.chain(now).collect();
-        for (position, record) in records.iter().enumerate() {
-            let changes =
-                before.map(|before| record.policy.changes_since(&before.policy)).unwrap_or_default();
-            let is_last = position + 1 == records.len();
-            let became = match (is_last, now.is_some()) {
-                (true, true) => VersionStatus::InForce,
-                (true, false) => VersionStatus::Deleted,
-                (false, _) => VersionStatus::Replaced,
-            };
-            let PolicyRecord { policy, version, order } = (*record).clone();
-            versions.push(PolicyVersion { version, order, became, changes, policy });
-            before = Some(record);
-        }
-        versions.reverse();
-        versions
-    }
-}
-
 /// Returns the policy that protects an instance, and why.
 #[utoipa::path(get, path = "/v1/instances/{name}/policy", params(("name" = String, Path)), responses((status = 200, body = EffectivePolicy), (status = 404, body = Problem)))]
-pub(crate) async fn effective(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn effective(
+    Call(state, caller): Call,
     Path(name): Path<String>,
 ) -> Result<Json<EffectivePolicy>, Problem> {
     let id: InstanceId = parse(&name)?;
@@ -111,10 +74,7 @@ pub(crate) async fn effective(
 
 /// Lists snapshots and backups that policies require but the storage does not support.
 #[utoipa::path(get, path = "/v1/lint", responses((status = 200, body = Vec<Object>)))]
-pub(crate) async fn lint(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-) -> Json<Vec<LintFinding>> {
+async fn lint(Call(state, caller): Call) -> Json<Vec<LintFinding>> {
     Json(facts(&state, &caller, |facts| LintFinding::all(facts.state, &facts.view.checks)))
 }
 
@@ -155,7 +115,7 @@ impl PolicyPlan {
 
 /// Previews a policy change without applying it.
 #[utoipa::path(post, path = "/v1/policies/{name}/plan", params(("name" = String, Path)), request_body = SetPolicyRequest, responses((status = 200, body = PolicyPlan), (status = 409, body = Problem)))]
-pub(crate) async fn plan(
+async fn plan(
     State(state): State<ApiState>,
     Path(name): Path<String>,
     JsonBody(request): JsonBody<SetPolicyRequest>,
@@ -175,9 +135,8 @@ pub(crate) async fn plan(
 
 /// Changes a policy.
 #[utoipa::path(put, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = SetPolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn set(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn set(
+    Call(state, caller): Call,
     Path(name): Path<String>,
     Query(force): Query<ForceQuery>,
     JsonBody(request): JsonBody<SetPolicyRequest>,
@@ -217,9 +176,8 @@ fn new_policy(
 
 /// Deletes an unused policy.
 #[utoipa::path(delete, path = "/v1/policies/{name}", params(("name" = String, Path), ForceQuery), request_body = DeletePolicyRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn delete(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn delete(
+    Call(state, caller): Call,
     Path(name): Path<String>,
     Query(force): Query<ForceQuery>,
     JsonBody(DeletePolicyRequest { check, reason }): JsonBody<DeletePolicyRequest>,

@@ -1,9 +1,10 @@
 //! Lists the validity of this member's certificates, and renews callers' certificates.
 
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
-use crate::api::routes::change::JsonBody;
+use crate::api::http::request::{Call, JsonBody};
+use crate::api::http::table::prelude::*;
 use crate::api::{ApiPeer, ApiState};
-use crate::security::auth::{Caller, member_named};
+use crate::security::auth::member_named;
 use crate::security::expiry::Validity;
 use crate::security::tls;
 use axum::extract::State;
@@ -14,17 +15,22 @@ use ha_api::types::{ConsoleCertificate, ConsoleCertificateRequest, RenewedCertif
 use ha_api::{ErrorCode, Problem};
 use policies::MemberId;
 
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, AnyMember);
+    table.add(routes!(renew), Operator, Closed, AnyMember);
+    table.add(routes!(issue_for_console), Operator, Closed, AnyMember);
+}
+
 /// Lists the dates of the certificates that the responding member uses.
 #[utoipa::path(get, path = "/v1/certificates", operation_id = "certificates", responses((status = 200, body = Vec<Validity>)))]
-pub(crate) async fn list(State(state): State<ApiState>) -> Json<Vec<Validity>> {
+async fn list(State(state): State<ApiState>) -> Json<Vec<Validity>> {
     Json(state.certificates.of(state.config.me()))
 }
 
 /// Renews the caller's certificate from the CA. Only a member that has ca.key can; the others answer 404.
 #[utoipa::path(post, path = "/v1/certificates", responses((status = 200, body = RenewedCertificates), (status = 404, body = Problem)))]
-pub(crate) async fn renew(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn renew(
+    Call(state, caller): Call,
     Extension(presented): Extension<PresentedCredential>,
     Extension(peer): Extension<ApiPeer>,
 ) -> Result<Json<RenewedCertificates>, Problem> {
@@ -47,9 +53,8 @@ fn no_ca_key() -> Problem {
 
 /// Issues a certificate for the calling member's web console. Only a member that has ca.key can; the others answer 404.
 #[utoipa::path(post, path = "/v1/certificates/console", request_body = ConsoleCertificateRequest, responses((status = 200, body = ConsoleCertificate), (status = 404, body = Problem)))]
-pub(crate) async fn issue_for_console(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn issue_for_console(
+    Call(state, caller): Call,
     Extension(peer): Extension<ApiPeer>,
     JsonBody(ConsoleCertificateRequest { host }): JsonBody<ConsoleCertificateRequest>,
 ) -> Result<Json<ConsoleCertificate>, Problem> {
@@ -82,9 +87,8 @@ pub(crate) async fn issue_for_console(
 pub(crate) fn expiry_warnings(state: &ApiState) -> impl Iterator<Item = (MemberId, (String, String))> {
     state.store.members().into_iter().filter_map(|member| {
         let all = state.certificates.of(member.id);
-        let warnings = all.iter().filter_map(|it| Some((it.until, it.warning(time::system_now())?)));
+        let warnings = all.iter().filter_map(|it| Some((it.until, it.fault(time::system_now())?)));
         let (_, warning) = warnings.min_by_key(|(until, _)| *until)?;
-        let (what, next) = warning.split_once("; ")?;
-        Some((member.id, (what.to_owned(), next.to_owned())))
+        Some((member.id, warning))
     })
 }

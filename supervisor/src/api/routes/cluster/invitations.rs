@@ -2,17 +2,20 @@
 //!
 //! `invite` works without a running member, so the invitee's certificate itself names the inviter and the expiry time.
 
+use crate::api::http::commit::propose;
 use crate::api::http::credential::{ClientCredential, PresentedCredential};
-use crate::api::routes::change::{JsonBody, propose};
+use crate::api::http::request::{Call, JsonBody};
+use crate::api::http::table::prelude::*;
 use crate::api::{ApiPeer, ApiState, to_leader};
 use crate::base::clock;
 use crate::base::config::Home;
 use crate::security::auth::{self, Caller, Role, Scope};
-use crate::setup::invitation::{self, InvitationTerms};
-use axum::extract::{Request, State};
+use crate::security::invitation_terms::InvitationTerms;
+use crate::setup::invitation;
+use axum::Json;
+use axum::extract::Request;
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use ha_api::base::address::host_port;
 use ha_api::base::time;
 use ha_api::types::{Committed, InvitationLine, MemberList, NewInvitation};
@@ -20,6 +23,10 @@ use ha_api::{ErrorCode, Problem};
 use policies::model::access::AccessChange;
 use policies::{Command, Level, MemberId, Order, Wall, causes};
 use std::time::Duration;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(record), Admin, Closed, Leader);
+}
 
 pub(crate) const WITHDRAWAL_REASON: &str = "its bundle no longer works";
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -123,9 +130,8 @@ pub(crate) fn is_listed(state: &ApiState, id: MemberId) -> bool {
 
 /// Records an invitation. `ha-supervisord invite` does this; the bundle is not sent.
 #[utoipa::path(post, path = "/v1/invitations", request_body = NewInvitation, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn record(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn record(
+    Call(state, caller): Call,
     JsonBody(NewInvitation { id, member_addr, until }): JsonBody<NewInvitation>,
 ) -> Result<Json<Committed>, Problem> {
     if host_port(&member_addr).is_none() {

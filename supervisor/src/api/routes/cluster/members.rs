@@ -4,24 +4,34 @@
 
 use super::invitations;
 use crate::api::ApiState;
+use crate::api::http::commit::propose;
 use crate::api::http::force::ForceQuery;
 use crate::api::http::problem;
-use crate::api::routes::change::{JsonBody, propose};
-use crate::api::routes::read::{facts, parse};
-use crate::api::views::facts::Facts;
+use crate::api::http::request::{Call, JsonBody, parse};
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
+use crate::api::views::member_issues;
 use crate::security::auth::{Caller, member_named};
+use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::{Extension, Json};
 use ha_api::base::address::host_port;
 use ha_api::types::{AddMemberRequest, Committed, MemberLine, MemberList, TransferLeaderRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::model::access::AccessChange;
-use policies::query::problems::{self, MemberFault, expected_agents};
-use policies::{ClusterState, Command, MemberId, NodeId, Observation, View, first_of};
+use policies::query::problems::{self, MemberFault};
+use policies::query::unheard_nodes::{unseen_nodes, would_appear_dead};
+use policies::{ClusterState, Command, MemberId, NodeId, View, first_of};
 use raft_store::Member;
 use serde::Deserialize;
-use std::collections::BTreeMap;
 use utoipa::IntoParams;
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, AnyMember);
+    table.add(routes!(add), Operator, Closed, Leader);
+    table.add(routes!(remove), Operator, Closed, Leader);
+    table.add(routes!(promote), Operator, Closed, Leader);
+    table.add(routes!(transfer), Operator, Closed, Leader);
+}
 
 #[derive(Clone, Copy, Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -57,23 +67,6 @@ pub(crate) fn lines(state: &ApiState) -> Vec<MemberLine> {
     state.store.members().into_iter().map(line).collect()
 }
 
-/// Returns, for each member, the instances' nodes from which it has never received a heartbeat although another member does.
-fn unseen_nodes<'a>(state: &'a ClusterState, view: &View) -> BTreeMap<MemberId, Vec<&'a NodeId>> {
-    let mut unseen: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for node in expected_agents(state) {
-        if let Some(seen) = view.nodes.get(node).filter(|it| it.heartbeat_epoch().is_some()) {
-            for (member, _) in seen
-                .observations
-                .iter()
-                .filter(|(_, observation)| matches!(observation, Observation::Silent { never: true, .. }))
-            {
-                unseen.entry(*member).or_default().push(node);
-            }
-        }
-    }
-    unseen
-}
-
 const UPDATE_AGENTS_HINT: &str =
     "add the new members' heartbeat addresses to `members` in each agent.toml and restart the agents";
 
@@ -89,9 +82,11 @@ pub(crate) fn listed(state: &ApiState, committed: &ClusterState, view: &View) ->
 /// Returns the faults in the members' data, clocks, agents and certificates.
 pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) -> Vec<MemberFault> {
     let fault = |code| move |(id, (text, next))| MemberFault { id, code, text, next };
-    let concerns = state.store.issues().into_iter().map(|(id, it)| {
-        fault(crate::tasks::member_issues::code(&it))((id, crate::tasks::member_issues::describe(id, &it)))
-    });
+    let concerns = state
+        .store
+        .issues()
+        .into_iter()
+        .map(|(id, it)| fault(member_issues::code(&it))((id, member_issues::describe(id, &it))));
     let never_seen = unseen_nodes(committed, view).into_iter().map(|(id, nodes)| {
         (
             id,
@@ -111,23 +106,9 @@ pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) ->
         .collect()
 }
 
-/// Returns the live nodes from which no majority of `voters` has ever received a heartbeat.
-fn would_appear_dead<'a>(facts: Facts<'a>, voters: &[MemberId]) -> Vec<&'a NodeId> {
-    let mut never_seen: BTreeMap<&NodeId, usize> = BTreeMap::new();
-    for (_, nodes) in unseen_nodes(facts.state, facts.view).into_iter().filter(|(id, _)| voters.contains(id))
-    {
-        nodes.into_iter().for_each(|node| *never_seen.entry(node).or_default() += 1);
-    }
-    never_seen
-        .into_iter()
-        .filter(|(_, never_seen)| never_seen * 2 >= voters.len())
-        .map(|(node, _)| node)
-        .collect()
-}
-
 /// Lists the members and the open invitations, as seen by the responding member.
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = MemberList)))]
-pub(crate) async fn list(State(state): State<ApiState>) -> Json<MemberList> {
+async fn list(State(state): State<ApiState>) -> Json<MemberList> {
     Json(MemberList {
         answered_by: state.config.me(),
         members: lines(&state),
@@ -137,9 +118,8 @@ pub(crate) async fn list(State(state): State<ApiState>) -> Json<MemberList> {
 
 /// Adds a member that does not vote yet.
 #[utoipa::path(post, path = "/v1/members", params(AddMemberQuery), request_body = AddMemberRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn add(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn add(
+    Call(state, caller): Call,
     Query(AddMemberQuery { verify }): Query<AddMemberQuery>,
     JsonBody(new): JsonBody<AddMemberRequest>,
 ) -> Result<Json<Committed>, Problem> {
@@ -170,11 +150,7 @@ pub(crate) async fn add(
 
 /// Promotes a learner to a voter if it responds and has caught up.
 #[utoipa::path(post, path = "/v1/members/{id}/promote", params(("id" = u64, Path)), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn promote(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Path(id): Path<String>,
-) -> Result<Json<Committed>, Problem> {
+async fn promote(Call(state, caller): Call, Path(id): Path<String>) -> Result<Json<Committed>, Problem> {
     let id = existing_member(&state, &id)?;
     state.store.promote(id).await.map_err(|error| problem::of_member(&error))?;
     note(&state, &caller, format!("{id} is now a voter")).await
@@ -185,9 +161,8 @@ pub(crate) async fn promote(
 ///
 /// For an invited member that has not joined, it withdraws the invitation. One that is not listed needs `force`.
 #[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path), ForceQuery), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn remove(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn remove(
+    Call(state, caller): Call,
     Path(id): Path<String>,
     Query(ForceQuery { force }): Query<ForceQuery>,
 ) -> Result<Json<Committed>, Problem> {
@@ -210,7 +185,9 @@ pub(crate) async fn remove(
     let mut voters = state.store.voters();
     if voters.remove(&id) && !force {
         let voters = Vec::from_iter(voters);
-        let nodes = facts(&state, &caller, |facts| format_nodes(&would_appear_dead(facts, &voters)));
+        let nodes = facts(&state, &caller, |facts| {
+            format_nodes(&would_appear_dead(facts.state, facts.view, &voters))
+        });
         if !nodes.is_empty() {
             let error =
                 format!("refused: no majority of the remaining voters receives heartbeats from {nodes}");
@@ -237,9 +214,8 @@ pub(crate) async fn remove(
 
 /// Transfers leadership to another voter.
 #[utoipa::path(post, path = "/v1/leader", request_body = TransferLeaderRequest, responses((status = 204), (status = 409, body = Problem)))]
-pub(crate) async fn transfer(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn transfer(
+    Call(state, caller): Call,
     JsonBody(TransferLeaderRequest { to }): JsonBody<TransferLeaderRequest>,
 ) -> Result<axum::http::StatusCode, Problem> {
     let to = existing_member(&state, &to.0.to_string())?;
@@ -257,24 +233,4 @@ fn existing_member(state: &ApiState, text: &str) -> Result<MemberId, Problem> {
 /// Raft's membership entries name no user, so a note records who requested the change.
 async fn note(state: &ApiState, caller: &Caller, text: String) -> Result<Json<Committed>, Problem> {
     propose(state, caller, Command::Note { text }).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fixture::{healthy, name};
-    use policies::{Epoch, Millis, ProbeResult, View, Wall};
-
-    #[test]
-    fn the_last_members_that_hear_a_node_are_needed() {
-        let (fixture, mut view, n1) = (healthy(), View::default(), name::<NodeId>("n1"));
-        let alive = Observation::Alive { epoch: Epoch(1), write_stale: None, few_paths: None };
-        let never = Observation::Silent { lasting: Millis(9000), never: true, probe: ProbeResult::Replied };
-        let observations = [(1, &alive), (2, &alive), (4, &never), (5, &never)];
-        view.nodes.entry(n1.clone()).or_default().observations =
-            observations.map(|(id, it)| (MemberId(id), it.clone())).into();
-        let facts = Facts { state: &fixture.state, view: &view, now: Wall(0) };
-        assert!(would_appear_dead(facts, &[1, 2, 4].map(MemberId)).is_empty());
-        assert_eq!(would_appear_dead(facts, &[1, 4, 5].map(MemberId)), [&n1]);
-    }
 }

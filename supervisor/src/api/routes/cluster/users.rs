@@ -2,23 +2,31 @@
 
 use super::invitations;
 use crate::api::ApiState;
-use crate::api::routes::change::{JsonBody, propose, require_future};
-use crate::api::routes::read::parse;
-use crate::security::auth::{self, Caller};
-use crate::security::pki;
+use crate::api::http::commit::propose;
+use crate::api::http::request::{Call, JsonBody, parse, require_future};
+use crate::api::http::table::prelude::*;
+use crate::security::{auth, pki};
+use axum::Json;
 use axum::extract::{Path, State};
-use axum::{Extension, Json};
 use ha_api::types::{AddUserRequest, AddUserResponse, Committed, RevokeRequest, SetUserRequest, UserLine};
 use ha_api::{ErrorCode, Problem};
 use policies::model::access::{AccessChange, Credential};
 use policies::{Command, UserId, causes};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(list), Reader, Closed, Leader);
+    table.add(routes!(add), Admin, Closed, Leader);
+    table.add(routes!(remove), Admin, Closed, Leader);
+    table.add(routes!(set), Admin, Closed, Leader);
+    table.add(routes!(revoke), Admin, Closed, Leader);
+}
 
 /// The maximum length of a certificate's common name (RFC 5280, ub-common-name), plus room for `token/`.
 const NAME_BYTES_MAX: usize = 70;
 
 /// Lists the users, the other credentials that the leader knows of, and the revoked names.
 #[utoipa::path(get, path = "/v1/users", operation_id = "users", responses((status = 200, body = Vec<UserLine>)))]
-pub(crate) async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserLine>>, Problem> {
+async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserLine>>, Problem> {
     let access = state.store.read(|committed| committed.access.clone());
     let users = access.users.iter().map(|(name, user)| {
         let credential = match user.credential {
@@ -46,9 +54,8 @@ pub(crate) async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserL
 
 /// Adds a user.
 #[utoipa::path(post, path = "/v1/users", operation_id = "add_user", request_body = AddUserRequest, responses((status = 200, body = AddUserResponse), (status = 409, body = Problem)))]
-pub(crate) async fn add(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn add(
+    Call(state, caller): Call,
     JsonBody(AddUserRequest { name, role, project, until, certificate }): JsonBody<AddUserRequest>,
 ) -> Result<Json<AddUserResponse>, Problem> {
     if auth::caller_named(name.as_str()).is_some() {
@@ -84,9 +91,8 @@ fn fingerprint(pem: &str) -> Result<String, Problem> {
 
 /// Sets a user's role and expiry.
 #[utoipa::path(put, path = "/v1/users/{name}", operation_id = "set_user", params(("name" = String, Path)), request_body = SetUserRequest, responses((status = 200, body = Committed), (status = 404, body = Problem)))]
-pub(crate) async fn set(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn set(
+    Call(state, caller): Call,
     Path(name): Path<String>,
     JsonBody(SetUserRequest { role, until }): JsonBody<SetUserRequest>,
 ) -> Result<Json<Committed>, Problem> {
@@ -96,11 +102,7 @@ pub(crate) async fn set(
 
 /// Removes a user. Its credentials, sessions, streams and join codes stop working.
 #[utoipa::path(delete, path = "/v1/users/{name}", operation_id = "remove_user", params(("name" = String, Path)), responses((status = 200, body = Committed), (status = 404, body = Problem)))]
-pub(crate) async fn remove(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> Result<Json<Committed>, Problem> {
+async fn remove(Call(state, caller): Call, Path(name): Path<String>) -> Result<Json<Committed>, Problem> {
     let name = existing_user(&state, &name)?;
     propose(&state, &caller, Command::Access(AccessChange::Remove { name })).await
 }
@@ -126,9 +128,8 @@ fn is_revocable(name: &str) -> bool {
 
 /// Permanently revokes all certificates from the CA, or all tokens in the members' files, that have the given name.
 #[utoipa::path(post, path = "/v1/revocations", request_body = RevokeRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(crate) async fn revoke(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn revoke(
+    Call(state, caller): Call,
     JsonBody(RevokeRequest { name }): JsonBody<RevokeRequest>,
 ) -> Result<Json<Committed>, Problem> {
     if let Some(invited) = auth::member_named(&name).filter(|id| !invitations::is_known(&state, *id)) {

@@ -3,11 +3,13 @@
 use super::rows::{FailoverRow, InstanceRow, NodeRow, RowCondition, failover_row};
 use super::{AGE_FOR_SEARCH_MAX, Dashboard, SearchEntry, natural_sort_key};
 use crate::api::ApiState;
-use crate::api::routes::read::facts;
+use crate::api::http::request::Call;
+use crate::api::http::table::prelude::*;
+use crate::api::http::tenant::facts;
 use crate::security::auth::Caller;
+use axum::Json;
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::{Extension, Json};
 use ha_api::Problem;
 use policies::{LogIndex, NodeId, Plan};
 use serde::{Deserialize, Serialize};
@@ -15,6 +17,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
+
+pub(super) fn register(table: &mut RouteTable) {
+    table.add(routes!(nodes), Reader, Closed, Leader);
+    table.add(routes!(racks), Reader, Closed, Leader);
+    table.add(routes!(instances), Reader, Own, Leader);
+    table.add(routes!(failovers), Reader, Own, Leader);
+}
 
 const ROWS_DEFAULT: usize = 50;
 const ROWS_MAX: usize = 500;
@@ -174,11 +183,7 @@ impl Dashboard {
 
 /// Searches nodes; unhealthy ones come first.
 #[utoipa::path(get, operation_id = "search_nodes", path = "/v1/search/nodes", params(SearchQuery), responses((status = 200, body = Page<NodeRow>)))]
-pub(in crate::api) async fn nodes(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    query: QueryResult,
-) -> Result<Json<Page<NodeRow>>, Problem> {
+async fn nodes(Call(state, caller): Call, query: QueryResult) -> Result<Json<Page<NodeRow>>, Problem> {
     let search = parse_query(query)?;
     let dashboard = search.dashboard(&state, &caller).await?;
     Ok(Json(dashboard.page(&dashboard.nodes, &search, Dashboard::node_row)))
@@ -186,9 +191,8 @@ pub(in crate::api) async fn nodes(
 
 /// Searches instances; unhealthy ones come first.
 #[utoipa::path(get, operation_id = "search_instances", path = "/v1/search/instances", params(SearchQuery), responses((status = 200, body = Page<InstanceRow>)))]
-pub(in crate::api) async fn instances(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn instances(
+    Call(state, caller): Call,
     query: QueryResult,
 ) -> Result<Json<Page<InstanceRow>>, Problem> {
     let search = parse_query(query)?;
@@ -201,11 +205,7 @@ pub(in crate::api) async fn instances(
 
 /// Searches nodes and groups them by rack: at most 200 racks, with 150 nodes expanded. There is only one page.
 #[utoipa::path(get, operation_id = "search_racks", path = "/v1/search/racks", params(SearchQuery), responses((status = 200, body = Page<RackRow>)))]
-pub(in crate::api) async fn racks(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    query: QueryResult,
-) -> Result<Json<Page<RackRow>>, Problem> {
+async fn racks(Call(state, caller): Call, query: QueryResult) -> Result<Json<Page<RackRow>>, Problem> {
     let search = parse_query(query)?;
     let dashboard = search.dashboard(&state, &caller).await?;
     Ok(Json(dashboard.racks(&search)))
@@ -213,14 +213,13 @@ pub(in crate::api) async fn racks(
 
 /// Searches failovers, newest first.
 #[utoipa::path(get, operation_id = "search_failovers", path = "/v1/search/failovers", params(SearchQuery), responses((status = 200, body = Page<FailoverRow>)))]
-pub(in crate::api) async fn failovers(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn failovers(
+    Call(state, caller): Call,
     query: QueryResult,
 ) -> Result<Json<Page<FailoverRow>>, Problem> {
     let search = parse_query(query)?;
     let after =
-        search.after.as_deref().map(crate::api::routes::read::parse::<policies::PlanId>).transpose()?;
+        search.after.as_deref().map(crate::api::http::request::parse::<policies::PlanId>).transpose()?;
     let matches = |plan: &&Plan| {
         let mut names = vec![plan.id.to_string()];
         names.extend(

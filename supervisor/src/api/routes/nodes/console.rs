@@ -4,13 +4,12 @@
 //! may contain secrets. Input is never logged.
 
 use crate::api::ApiState;
-use crate::api::routes::change;
-use crate::api::routes::read::parse;
+use crate::api::http::request::{Call, JsonBody, parse};
+use crate::api::http::table::prelude::*;
 use crate::runtime::RuntimeQuery;
 use crate::security::auth::Caller;
-use axum::Extension;
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use fencing::{Console, ConsoleInputError};
@@ -25,6 +24,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use utoipa::IntoParams;
+
+pub(super) fn register(table: &mut RouteTable) {
+    // The handler requires the role operator itself, to say why.
+    table.add(routes!(read), Reader, Closed, Leader);
+    table.add(routes!(type_in), Operator, Closed, Leader);
+}
 
 /// How often an idle console stream checks that this member is still the leader. Only the leader captures consoles.
 pub(crate) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,9 +46,8 @@ pub(crate) struct ConsoleQuery {
 
 /// Returns a node's raw console output since this member became the leader, up to 64 KiB.
 #[utoipa::path(get, path = "/v1/nodes/{name}/console", params(("name" = String, Path), ConsoleQuery), responses((status = 200, content_type = "application/octet-stream", body = String), (status = 404, body = Problem)))]
-pub(crate) async fn read(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn read(
+    Call(state, caller): Call,
     Path(name): Path<String>,
     query: Result<Query<ConsoleQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Problem> {
@@ -88,11 +92,10 @@ pub(crate) fn send_input(
 
 /// Sends input to a node's console. Delivery is not confirmed; read the console to see the result.
 #[utoipa::path(post, path = "/v1/nodes/{name}/console", params(("name" = String, Path)), request_body = ConsoleInputRequest, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
-pub(crate) async fn type_in(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
+async fn type_in(
+    Call(state, caller): Call,
     Path(name): Path<String>,
-    change::JsonBody(input): change::JsonBody<ConsoleInputRequest>,
+    JsonBody(input): JsonBody<ConsoleInputRequest>,
 ) -> Result<StatusCode, Problem> {
     let name = parse(&name)?;
     send_input(&input, &*find(&state, &name).await?, &name, &caller)
