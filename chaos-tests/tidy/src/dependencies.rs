@@ -4,7 +4,7 @@ use crate::manifest::{self, Value};
 use std::collections::BTreeSet;
 
 /// Which of our crates each of them may use, in its library and in its tests.
-const ALLOWED: [(&str, &[&str]); 18] = [
+const ALLOWED: [(&str, &[&str]); 19] = [
     ("tidy", &[]),
     ("vocabulary", &[]),
     ("policies", &["vocabulary"]),
@@ -61,10 +61,16 @@ const ALLOWED: [(&str, &[&str]); 18] = [
             "supervisor",
         ],
     ),
+    (TEST_SUPPORT, &["vocabulary", "openstack"]),
     ("operator", &["policies"]),
     ("small-worlds", &["policies"]),
     ("chaos-tests-fuzz", &["vocabulary", "chaos-tests"]),
 ];
+
+/// Allowed only as a dev-dependency, and only for [`TEST_SUPPORT_USERS`].
+const TEST_SUPPORT: &str = "test-support";
+const TEST_SUPPORT_USERS: [&str; 6] =
+    ["openstack", "fencing", "provisioning", "supervisor", "hactl", "chaos-tests"];
 
 /// Only `raft-store` may use these.
 const ENGINES: [&str; 3] = ["openraft", "redb", "sled"];
@@ -87,7 +93,12 @@ fn not_allowed(path: &str, values: &[Value]) -> Vec<String> {
     let wrong = |used: &&str| {
         is_ours(used) && !allowed.contains(used) || ENGINES.contains(used) && name != "raft-store"
     };
-    let used: BTreeSet<&str> = values.iter().flat_map(dependency).filter(wrong).collect();
+    let is_test_support = |value: &Value| {
+        TEST_SUPPORT_USERS.contains(&name)
+            && matches!(&value.keys[..], [kind, used, key] if kind == "dev-dependencies" && used == TEST_SUPPORT && key != "package")
+    };
+    let used: BTreeSet<&str> =
+        values.iter().filter(|value| !is_test_support(value)).flat_map(dependency).filter(wrong).collect();
     used.iter().map(|used| format!("{path}: {name} must not depend on {used}")).collect()
 }
 

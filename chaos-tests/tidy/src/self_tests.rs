@@ -25,6 +25,9 @@ fn on_a_crate_that_knows_too_much() {
         ("supervisor", "[dependencies]\nlog = { package = \"openraft\", version = \"1\" }"),
         ("supervisor", "[dev-dependencies]\nchaos-tests = { workspace = true }"),
         ("ha-agent", "[target.'cfg(unix)'.dependencies]\nsled = \"1\""),
+        ("fencing", "[dependencies]\ntest-support = { workspace = true }"),
+        ("fencing", "[build-dependencies]\ntest-support = { workspace = true }"),
+        ("policies", "[dev-dependencies]\ntest-support = { workspace = true }"),
         ("stranger", ""),
         ("policies", "[workspace.dependencies]\nlog = { package = \"sled\", version = \"1\" }"),
         ("policies", "dependencies"),
@@ -33,6 +36,8 @@ fn on_a_crate_that_knows_too_much() {
         assert_eq!(forbidden("x", &manifest(name, dependencies)).len(), 1, "{name}: {dependencies}");
     }
     let good = manifest("raft-store", "[dependencies]\nopenraft = \"1\"\npolicies = \"1\"");
+    assert_eq!(forbidden("x", &good), Vec::<String>::new());
+    let good = manifest("fencing", "[dev-dependencies]\ntest-support = { workspace = true }");
     assert_eq!(forbidden("x", &good), Vec::<String>::new());
     assert_eq!(forbidden("x", "[workspace.dependencies]\nsled = \"1\"\n"), Vec::<String>::new());
 }

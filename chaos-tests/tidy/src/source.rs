@@ -2,7 +2,7 @@
 
 /// True if nothing but tests is in such a file.
 pub(crate) fn is_test_file(path: &str) -> bool {
-    path.contains("/tests/") || path.ends_with("tests.rs")
+    path.contains("/tests/") || path.ends_with("tests.rs") || path.starts_with("chaos-tests/support/")
 }
 
 /// True for the source of what is shipped.

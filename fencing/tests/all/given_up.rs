@@ -1,10 +1,10 @@
 //! A power-off that was given up never arrives later (R5). For fence agents, `real/agents.rs` tests that.
 
-use crate::lossy::{OutagePermit, rows};
 use crate::{PATIENCE, ipmi, ironic, redfish_bmc, within};
 use fencing::contract::{CountingPermit, DeviceBehavior, Firmware, Rig};
 use fencing::ipmi::crypto::Suite;
 use fencing::{PowerCommand, PowerDriver};
+use test_support::outage::{OutagePermit, rows};
 
 fn check(rig: &impl Rig) {
     rows(async |member| {

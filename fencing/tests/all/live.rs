@@ -1,6 +1,6 @@
 //! The Ironic driver against the real Ironic, which `make test-openstack` starts with BMCs by `ipmi_sim`.
 
-use crate::{testbed, within};
+use crate::within;
 use fencing::contract::CountingPermit;
 use fencing::ipmi::Port;
 use fencing::ironic::Ironic;
@@ -8,6 +8,7 @@ use fencing::{Bmc, Confidence, PowerDriver, fence, power_on};
 use openstack::{Cloud, Node, NodeFilter, NodeUuid, PowerState, Settings};
 use std::sync::Arc;
 use std::time::Duration;
+use test_support::cloud::testbed;
 use tokio::time::Instant;
 use vocabulary::{Confirmation, FenceDevice, Identity, Outcome, Power, Refusal, Sealed};
 

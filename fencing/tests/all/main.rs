@@ -35,15 +35,6 @@ mod real {
     mod virsh;
 }
 
-#[path = "../support/lossy.rs"]
-mod lossy;
-#[path = "../../../openstack/tests/support/own_address.rs"]
-mod own_address;
-#[path = "../support/snmpd.rs"]
-mod snmpd;
-#[path = "../../../openstack/tests/support/testbed.rs"]
-mod testbed;
-
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,11 +1,11 @@
 //! The lists of a whole cloud, read at the same time.
 
-use crate::support::shelf::{FakeCollections, NODE, VIF, uuid};
-use crate::support::{at, within};
 use openstack::{Cloud, Settings, UnparsedEntry};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
+use test_support::cloud::fake_lists::{FakeCollections, NODE, VIF, uuid};
+use test_support::cloud::{at, within};
 
 fn cloud(address: SocketAddr) -> Cloud {
     Cloud::new(Settings { keystone: format!("http://{address}/keystone/v3"), ..at(address) }).unwrap()

@@ -3,13 +3,14 @@
 //! Why it exists: the recorded transcripts say what the services said once; this says what they say now. With `UPDATE_EXPECT=1`
 //! it records them anew.
 
-use crate::support::recorder::Recorder;
-use crate::support::testbed::{self, bmc};
-use crate::support::{AlwaysPermit, PEER, connector, peer, plain_client, within};
 use openstack::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use test_support::cloud::recorder::Recorder;
+use test_support::cloud::testbed::{self, bmc};
+use test_support::cloud::{PEER, connector, peer, within};
+use test_support::{AlwaysPermit, plain_client};
 use vocabulary::{Permit, Refusal};
 use zeroize::Zeroizing;
 
@@ -31,7 +32,12 @@ impl LiveFixture {
     async fn new() -> LiveFixture {
         let recorder = Recorder::new(&services()).await;
         let cloud = Cloud::new(settings(&recorder, password("secret"))).unwrap();
-        let mut bed = LiveFixture { recorder, cloud, http: plain_client(), token: String::new() };
+        let mut bed = LiveFixture {
+            recorder,
+            cloud,
+            http: plain_client(Duration::from_secs(600)),
+            token: String::new(),
+        };
         bed.token = bed.raw_token().await;
         // Entering is recorded once, in a test of its own.
         for service in [Service::Baremetal, Service::BlockStorage] {

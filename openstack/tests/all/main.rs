@@ -8,7 +8,3 @@ mod lists;
 mod live;
 mod rules;
 mod transcripts;
-
-// Beside this folder, for the tests of other crates take parts of it.
-#[path = "../support/mod.rs"]
-mod support;

@@ -2,8 +2,6 @@
 //!
 //! Answers are recorded ones, changed where a service would not say on demand what is to be shown.
 
-use crate::support::player::Player;
-use crate::support::{AlwaysPermit, Exchange, RecordedResponse, Transcript, at, within};
 use axum::Router;
 use axum::http::StatusCode;
 use openstack::*;
@@ -12,6 +10,9 @@ use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use test_support::AlwaysPermit;
+use test_support::cloud::player::Player;
+use test_support::cloud::{Exchange, RecordedResponse, Transcript, at, within};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 use vocabulary::{Permit, Refusal};

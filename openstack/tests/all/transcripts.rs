@@ -3,12 +3,13 @@
 //! Why it exists: it needs no services, so it runs with every `cargo test`. Each request must be the recorded one, byte for byte in
 //! its path and value for value in its body.
 
-use crate::support::player::{Player, pass};
-use crate::support::{AlwaysPermit, Exchange, RecordedResponse, Transcript, connector, peer, within};
 use openstack::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use test_support::AlwaysPermit;
+use test_support::cloud::player::{Player, pass};
+use test_support::cloud::{Exchange, RecordedResponse, Transcript, connector, peer, within};
 use vocabulary::Refusal;
 use zeroize::Zeroizing;
 

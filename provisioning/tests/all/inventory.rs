@@ -1,6 +1,5 @@
 //! What a cloud has, in our words, and against what is described: from recorded entries to differences.
 
-use crate::shelf::{FakeCollections, GROUP, NODE, PORT, VIF, VOLUME, recorded, uuid};
 use policies::*;
 use provisioning::inventory::{CloudInventory, SpareRule, survey};
 use provisioning::{Backend, ClusterContext, Provider as _};
@@ -8,6 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
+use test_support::cloud::fake_lists::{FakeCollections, GROUP, NODE, PORT, VIF, VOLUME, recorded, uuid};
 use tokio::time::Instant;
 
 const IMAGE: &str = "http://images/web.qcow2";

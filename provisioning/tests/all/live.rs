@@ -4,7 +4,6 @@ mod disk_copy;
 mod habits;
 mod lvm;
 
-use crate::testbed::{self, address};
 use crate::{AlwaysPermit, is_done};
 use openstack::{
     Cloud, Node, NodeFilter, NodeUuid, PortId, PortUuid, PowerState, PowerTarget, ProvisionState,
@@ -14,6 +13,7 @@ use provisioning::{Backend, ClusterContext, carry_out, check};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use test_support::cloud::testbed::{self, address};
 use tokio::time::Instant;
 use vocabulary::{
     Action, BackupId, Check, CloudNode, CloudTrust, Confirmation, Deployment, Effect, Epoch, Finding,
@@ -49,7 +49,7 @@ impl LiveFixture {
         let kind =
             ProviderKind::Openstack { cloud: access, secret: Sealed(String::new()), deployments, trust };
         let provider = backend(&kind, "nobody");
-        let http = provisioning::rack::plain_client(PATIENCE).unwrap();
+        let http = test_support::plain_client(PATIENCE);
         let mut bed = LiveFixture { cloud, kind, provider, http, token: String::new() };
         let body = json!({ "auth": {
             "identity": { "methods": ["password"], "password": { "user": {

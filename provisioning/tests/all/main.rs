@@ -24,35 +24,12 @@ mod real {
     mod tgt;
 }
 
-#[path = "../../../fencing/tests/support/lossy.rs"]
-mod lossy;
-#[path = "../../../openstack/tests/support/own_address.rs"]
-mod own_address;
-#[path = "../../../fencing/tests/support/snmpd.rs"]
-mod snmpd;
-#[allow(dead_code, reason = "these tests use a part")]
-#[path = "../../../openstack/tests/support/mod.rs"]
-mod support;
-
 use std::time::Duration;
-use support::{shelf, testbed};
-use vocabulary::{Confirmation, LogIndex, Outcome, Permit, Refusal};
+use test_support::AlwaysPermit;
+use vocabulary::{Confirmation, Outcome};
 
 /// For what takes a moment; generous, for machines are shared.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Permits every request.
-struct AlwaysPermit;
-
-impl Permit for AlwaysPermit {
-    fn check(&self) -> Result<(), Refusal> {
-        Ok(())
-    }
-
-    fn token(&self) -> LogIndex {
-        LogIndex(7)
-    }
-}
 
 fn is_done(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Done(Confirmation::ReadBack(_)))

@@ -38,7 +38,7 @@ pub(crate) async fn apply(daemon: &Daemon, documents: Documents) {
 }
 
 async fn ask(daemon: &Daemon, path: &str) -> (u16, String) {
-    let http = provisioning::rack::plain_client(PATIENCE).unwrap();
+    let http = test_support::plain_client(PATIENCE);
     let answer = http.get(format!("http://{}{path}", daemon.boot)).send().await.unwrap();
     (answer.status().as_u16(), answer.text().await.unwrap())
 }
@@ -105,7 +105,7 @@ async fn who_knows_its_role_is_told_when_it_changes() {
     let (_dir, daemon) = one_member().await;
     let own = format!("\"http://{}\"", daemon.boot);
     apply(&daemon, documents(&own, LINUX)).await;
-    let http = provisioning::rack::plain_client(PATIENCE).unwrap();
+    let http = test_support::plain_client(PATIENCE);
     let ask = |mark: &str, wait: &str| {
         let question = http.get(format!("http://{}/boot/node/n1", daemon.boot));
         question.header("If-None-Match", mark).header("Prefer", wait).send()

@@ -23,8 +23,3 @@ mod real {
     mod rights;
     mod webhook;
 }
-
-#[path = "../../../openstack/tests/support/own_address.rs"]
-mod own_address;
-#[path = "../../../fencing/tests/support/snmpd.rs"]
-mod snmpd;

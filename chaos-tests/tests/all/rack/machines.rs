@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 /// A client of the rack's interface for array, switch and boot service, as raw as it gets.
 async fn put(rack: &Rack, path: &str, body: &impl serde::Serialize) -> reqwest::StatusCode {
-    let http = provisioning::rack::plain_client(PATIENCE).unwrap();
+    let http = test_support::plain_client(PATIENCE);
     let url = format!("http://{}/v1/{path}", rack.description().api);
     let request = http.put(url).bearer_auth(&rack.description().token.0).json(body);
     request.send().await.unwrap().status()
@@ -195,7 +195,7 @@ async fn a_cut_way_to_the_storage_stalls_writes_and_loses_none() {
 async fn nobody_gets_in_without_the_token_and_garbage_changes_nothing() {
     let (rack, _dir) = start(&spec(1, 0)).await;
     let api = rack.description().api;
-    let http = provisioning::rack::plain_client(PATIENCE).unwrap();
+    let http = test_support::plain_client(PATIENCE);
     for path in ["status", "report", "volumes/vol-1", "ports/x", "nothing"] {
         let url = format!("http://{api}/v1/{path}");
         assert_eq!(http.get(&url).send().await.unwrap().status(), 401, "{path}");

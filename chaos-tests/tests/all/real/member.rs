@@ -6,9 +6,7 @@ use chaos_tests::rack::{Rack, RackSpec};
 use policies::Documents;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
-
-#[path = "../../../../openstack/tests/support/own_address.rs"]
-mod own_address;
+use test_support::own_address;
 
 pub(super) struct Member {
     process: Child,
@@ -18,7 +16,7 @@ pub(super) struct Member {
 impl Member {
     /// web-1 runs on node-1; node-2 is the spare.
     pub(super) async fn with_rack() -> (Member, Rack) {
-        let [raft, api, beats] = [(); 3].map(|()| own_address::own_address().to_string());
+        let [raft, api, beats] = [(); 3].map(|()| own_address().to_string());
         let spec = RackSpec::new("cautious".parse().unwrap(), vec![beats.clone()]);
         let (rack, dir) = start_with(&RackSpec { machines: 2, spares: 1, ..spec }, with_agent()).await;
         let daemon = |verb| {

@@ -1,7 +1,6 @@
 //! The driver `agent` with Debian's fence agents. `fence_ipmilan` is tested in `ipmi_sim.rs`.
 
 use crate::agent::{agent, scripted};
-use crate::snmpd::{OUTLET, READ_ONLY, READ_WRITE, Snmpd};
 use crate::{PATIENCE, within};
 use fence_agents::InstalledAgents;
 use fencing::agent::Outlets;
@@ -9,6 +8,7 @@ use fencing::contract::CountingPermit;
 use fencing::{PowerCommand, PowerDriver, fence, power_on};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use test_support::snmpd::{OUTLET, READ_ONLY, READ_WRITE, Snmpd};
 use vocabulary::{Confirmation, Identity, LogIndex, Outcome, Permit, Power, Refusal, SwitchTarget};
 
 fn outlets(pdu: &Snmpd, plugs: &[u8], community: &str) -> Outlets {
@@ -132,7 +132,7 @@ fn its_tools_die_too_in_a_member_that_was_started_with_nohup() {
 
 #[test]
 fn an_agents_errors_do_not_reach_syslog() {
-    crate::lossy::in_namespaces(|| {
+    test_support::outage::in_namespaces(|| {
         let no_snmp = "mount -t tmpfs none /dev; mount -t tmpfs none /run; touch /dev/null /run/none; \
                        mount --bind /run/none /usr/bin/snmpget; mount --bind /run/none /usr/bin/snmpwalk";
         assert!(std::process::Command::new("sh").args(["-ec", no_snmp]).status().unwrap().success());
@@ -152,7 +152,7 @@ fn an_agents_errors_do_not_reach_syslog() {
         let ours =
             agent(&InstalledAgents::default(), "fence_apc_snmp", parameters, "community = 's3cret'").unwrap();
         let message =
-            crate::lossy::runtime().block_on(ours.status(within(PATIENCE))).unwrap_err().to_string();
+            test_support::outage::runtime().block_on(ours.status(within(PATIENCE))).unwrap_err().to_string();
         assert!(message.contains("install the tool") && !message.contains("s3cret"), "{message}");
         assert_eq!(logged(), "");
 

@@ -1,6 +1,5 @@
 //! The IPMI driver against a BMC that we did not write: OpenIPMI's `ipmi_sim`, cipher suite 3 (it lacks 17).
 
-use crate::own_address::own_address;
 use fencing::contract::CountingPermit;
 use fencing::ipmi::commands::{
     BootSelector, ChassisControl, GetBootDevice, GetChassisStatus, ReadSensor, SetBootDevice,
@@ -16,6 +15,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
+use test_support::own_address;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout_at};

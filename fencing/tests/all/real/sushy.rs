@@ -1,6 +1,5 @@
 //! The Redfish driver against a BMC that we did not write: `sushy-emulator` (sushy-tools).
 
-use crate::own_address::own_address;
 use crate::redfish_bmc::{PASSWORD, USER};
 use crate::{PATIENCE, within};
 use fencing::contract::{CountingPermit, GUID};
@@ -9,6 +8,7 @@ use fencing::{DriverError, PowerDriver};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
+use test_support::own_address;
 use tokio::time::Instant;
 use vocabulary::{BootDevice, Confirmation, Identity, Outcome, Refusal};
 

@@ -2,7 +2,7 @@
 //! agents are tested in `fencing`.
 
 use super::*;
-use crate::lossy::{OutagePermit, rows};
+use test_support::outage::{OutagePermit, rows};
 
 fn check_lost(face: DeviceKind) {
     let (_, action) = cases().into_iter().find(|(of, _)| *of == face).unwrap();

@@ -2,13 +2,13 @@
 //! `chaos-tests/openstack/older-ironic` records the real service; every test run plays the recording.
 
 use crate::live::LiveFixture;
-use crate::support::player::Player;
-use crate::support::recorder::Recorder;
-use crate::support::within;
-use crate::testbed::{self, address};
 use crate::{AlwaysPermit, done};
 use openstack::ProvisionState;
 use provisioning::{Backend, ClusterContext, DesiredState, Provider, carry_out};
+use test_support::cloud::player::Player;
+use test_support::cloud::recorder::Recorder;
+use test_support::cloud::testbed::{self, address};
+use test_support::cloud::within;
 use vocabulary::{
     Action, CloudAccess, CloudTrust, Deployment, Effect, Epoch, LogIndex, ProviderKind, Sealed,
 };

@@ -1,9 +1,9 @@
 //! The provider `agent` with Debian's `fence_ifmib` against `snmpd`.
 
-use crate::snmpd::{PORT, READ_WRITE, Snmpd};
 use crate::{AlwaysPermit, PATIENCE, done};
 use fence_agents::InstalledAgents;
 use provisioning::agent::AgentPorts;
+use test_support::snmpd::{PORT, READ_WRITE, Snmpd};
 use tokio::time::Instant;
 use vocabulary::*;
 

@@ -1,6 +1,5 @@
 //! The `ovsdb` provider against the real Open vSwitch: `ovsdb-server` and `ovs-vswitchd` (userspace datapath), over TCP and TLS.
 
-use crate::own_address::own_address;
 use crate::{AlwaysPermit, PATIENCE, done};
 use provisioning::{Backend, ClusterContext, carry_out, check};
 use std::collections::BTreeSet;
@@ -10,6 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
+use test_support::own_address;
 use tokio::time::Instant;
 use vocabulary::{
     Action, Check, Confirmation, Effect, Finding, LogIndex, Outcome, OvsdbTls, PlanId, ProviderKind, Refusal,

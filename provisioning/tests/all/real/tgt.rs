@@ -4,7 +4,6 @@ mod exec_example;
 mod made;
 mod proofs;
 
-use crate::own_address::own_address;
 use crate::{AlwaysPermit, PATIENCE, done};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -19,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant as Clock};
 use tempfile::TempDir;
+use test_support::own_address;
 use tokio::time::Instant;
 use vocabulary::{
     Action, BackupId, Check, Effect, Finding, LogIndex, Outcome, PlanId, ProviderKind, Refusal, Sealed,

@@ -10,8 +10,6 @@
 #[path = "../../../tests/all/daemon.rs"]
 mod daemon;
 mod program;
-#[path = "../../../../openstack/tests/support/shelf.rs"]
-mod shelf;
 mod real {
     mod completion;
     mod inventory;

@@ -1,7 +1,6 @@
 //! A whole member with Debian's `fence_apc_snmp` against `snmpd`: from the document to the proof.
 
 use crate::daemon::{PATIENCE, addresses};
-use crate::snmpd::{OUTLET, READ_WRITE, Snmpd};
 use axum::http::StatusCode;
 use policies::MemberId;
 use reqwest::Method;
@@ -11,6 +10,7 @@ use std::time::{Duration, Instant};
 use supervisor::api::ApplyRequest;
 use supervisor::base::config::{Config, Home};
 use supervisor::client::Client;
+use test_support::snmpd::{OUTLET, READ_WRITE, Snmpd};
 
 async fn shows(client: &Client, path: &str, words: &str) -> String {
     let deadline = Instant::now() + 3 * PATIENCE;

@@ -2,9 +2,9 @@
 
 use crate::daemon::*;
 use crate::program::*;
-use crate::shelf::{FakeCollections, VOLUME, uuid};
 use policies::*;
 use serde_json::{Value, json};
+use test_support::cloud::fake_lists::{FakeCollections, VOLUME, uuid};
 
 const IMAGE: &str = "http://images/web.qcow2";
 

@@ -3,7 +3,6 @@
 
 use crate::daemon::*;
 use crate::program::{self, apply, ended, hactl};
-use crate::shelf::exchanges;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
@@ -14,6 +13,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use supervisor::base::clock;
+use test_support::cloud::fake_lists::exchanges;
 use tokio::net::TcpListener;
 
 /// The body of a recorded answer of Keystone.

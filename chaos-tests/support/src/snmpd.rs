@@ -1,18 +1,17 @@
 //! Net-SNMP's `snmpd` as an APC rack PDU with outlets 1 and 2, and as a switch with ports `eth1` and `eth2`. All begin on.
 //! The OIDs are those that `fence_apc_snmp` and `fence_ifmib` use.
-#![allow(dead_code, reason = "each crate's tests use their own part")]
 
-use crate::own_address::own_address;
+use crate::own_address;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-pub(crate) const READ_WRITE: &str = "rw-s3cret";
-pub(crate) const READ_ONLY: &str = "ro-s3cret";
-pub(crate) const OUTLET: &str = ".1.3.6.1.4.1.318.1.1.12.3.5.1.1.4";
-pub(crate) const PORT: &str = ".1.3.6.1.2.1.2.2.1.7";
+pub const READ_WRITE: &str = "rw-s3cret";
+pub const READ_ONLY: &str = "ro-s3cret";
+pub const OUTLET: &str = ".1.3.6.1.4.1.318.1.1.12.3.5.1.1.4";
+pub const PORT: &str = ".1.3.6.1.2.1.2.2.1.7";
 const OUTLET_CONTROL: &str = ".1.3.6.1.4.1.318.1.1.12.3.3.1.1.4";
 const PORT_NAME: &str = ".1.3.6.1.2.1.2.2.1.2";
 
@@ -25,14 +24,14 @@ esac
 if [ -e "$oid" ]; then echo "$oid"; cat "$oid"; fi
 "#;
 
-pub(crate) struct Snmpd {
+pub struct Snmpd {
     child: Child,
     directory: TempDir,
     address: SocketAddr,
 }
 
 impl Snmpd {
-    pub(crate) fn start() -> Snmpd {
+    pub fn start() -> Snmpd {
         let (directory, address) = (TempDir::new().unwrap(), own_address());
         let (path, at) = (directory.path(), directory.path().display());
         let config = format!(
@@ -71,16 +70,16 @@ impl Snmpd {
         self.directory.path().join(format!("{table}.{number}"))
     }
 
-    pub(crate) fn set(&self, table: &str, number: u8, on: bool) {
+    pub fn set(&self, table: &str, number: u8, on: bool) {
         std::fs::write(self.file(table, number), if on { "integer\n1\n" } else { "integer\n2\n" }).unwrap();
     }
 
-    pub(crate) fn are_on(&self, table: &str) -> [bool; 2] {
+    pub fn are_on(&self, table: &str) -> [bool; 2] {
         [1, 2].map(|number| std::fs::read_to_string(self.file(table, number)).unwrap() != "integer\n2\n")
     }
 
     /// The parameters that reach it, as the inside of a TOML table.
-    pub(crate) fn parameters(&self) -> String {
+    pub fn parameters(&self) -> String {
         format!("ip = '{}', ipport = '{}', snmp_version = '2c'", self.address.ip(), self.address.port())
     }
 }

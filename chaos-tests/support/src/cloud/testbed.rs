@@ -1,25 +1,23 @@
 //! Where the testbed of `chaos-tests/openstack` is: for the live tests of all crates.
-#![allow(dead_code, reason = "each test binary uses a part")]
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::PathBuf;
 use std::process::Command;
 use vocabulary::{CloudAccess, CloudInterface, CloudUser};
 
 /// Keystone's port; those of the others are in `common.sh`.
-pub(crate) const KEYSTONE: u16 = 500;
+pub const KEYSTONE: u16 = 500;
 
 /// Every port is the base and a constant.
-pub(crate) fn port(offset: u16) -> u16 {
+pub fn port(offset: u16) -> u16 {
     std::env::var("OPENSTACK_PORT_BASE").map_or(17000, |text| text.parse::<u16>().unwrap()) + offset
 }
 
-pub(crate) fn address(offset: u16) -> String {
+pub fn address(offset: u16) -> String {
     format!("127.0.0.1:{}", port(offset))
 }
 
 /// The user `failover`, whose password is [`PASSWORD`].
-pub(crate) fn access() -> CloudAccess {
+pub fn access() -> CloudAccess {
     let user = CloudUser::Password {
         name: "failover".to_owned(),
         domain: "default".to_owned(),
@@ -30,18 +28,18 @@ pub(crate) fn access() -> CloudAccess {
     CloudAccess { keystone, ca: None, region: None, interface: CloudInterface::Public, user }
 }
 
-pub(crate) const PASSWORD: &str = "secret";
+pub const PASSWORD: &str = "secret";
 
 /// Does something at a BMC, behind Ironic's back, and returns what that says: `bmc ipmi 1 freeze`.
-pub(crate) fn bmc(words: &[&str]) -> String {
-    let program = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../chaos-tests/openstack/bmc");
+pub fn bmc(words: &[&str]) -> String {
+    let program = crate::in_repository("chaos-tests/openstack/bmc");
     let output = Command::new(program).args(words).output().unwrap();
     assert!(output.status.success(), "bmc {words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
 /// Its data and logs.
-pub(crate) fn work() -> PathBuf {
-    let default = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../target/openstack");
+pub fn work() -> PathBuf {
+    let default = || crate::in_repository("target/openstack");
     std::env::var_os("OPENSTACK_WORK").map_or_else(default, PathBuf::from)
 }

@@ -16,7 +16,7 @@ const DROP_DATA: &str =
     "table ip t { chain c { type filter hook input priority 0; ip length > 80 counter drop; }; }";
 
 /// Starts the calling test again, as root of user, network and mount namespaces of its own.
-pub(crate) fn in_namespaces(test: impl FnOnce()) {
+pub fn in_namespaces(test: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         return test();
     }
@@ -31,12 +31,12 @@ pub(crate) fn in_namespaces(test: impl FnOnce()) {
     assert!(said.contains("ok. 1 passed"), "{said}");
 }
 
-pub(crate) fn runtime() -> tokio::runtime::Runtime {
+pub fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum MemberBehavior {
+pub enum MemberBehavior {
     /// It drops the call, as at a deadline, and that closes the socket.
     GivesUp,
     /// It stands still with the socket open.
@@ -44,7 +44,7 @@ pub(crate) enum MemberBehavior {
 }
 
 /// Runs the row for each kind of [`MemberBehavior`].
-pub(crate) fn rows(row: impl AsyncFn(MemberBehavior)) {
+pub fn rows(row: impl AsyncFn(MemberBehavior)) {
     in_namespaces(|| {
         run("ip", &["link", "set", "lo", "up"]);
         for member in [MemberBehavior::GivesUp, MemberBehavior::Freezes] {
@@ -55,7 +55,7 @@ pub(crate) fn rows(row: impl AsyncFn(MemberBehavior)) {
 
 /// A permit whose first check makes the network fail.
 #[derive(Default)]
-pub(crate) struct OutagePermit(AtomicBool);
+pub struct OutagePermit(AtomicBool);
 
 impl Permit for OutagePermit {
     fn check(&self) -> Result<(), Refusal> {
@@ -72,7 +72,7 @@ impl Permit for OutagePermit {
 
 impl OutagePermit {
     /// Runs the command until it is lost, gives it up, and restores the network. At the end nothing is left to retransmit.
-    pub(crate) async fn lose(&self, member: MemberBehavior, command: impl Future<Output: std::fmt::Debug>) {
+    pub async fn lose(&self, member: MemberBehavior, command: impl Future<Output: std::fmt::Debug>) {
         let mut command = Box::pin(command);
         let is_lost =
             || self.0.load(Ordering::SeqCst) && !run("nft", &["list ruleset"]).contains("packets 0 ");

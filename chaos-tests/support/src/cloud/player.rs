@@ -28,19 +28,19 @@ struct PlayerState {
     delay: Option<Duration>,
 }
 
-pub(crate) struct Player {
+pub struct Player {
     address: SocketAddr,
     play: Arc<Mutex<PlayerState>>,
     ids: BTreeMap<String, String>,
 }
 
 impl Player {
-    pub(crate) async fn of(name: &str) -> Player {
+    pub async fn of(name: &str) -> Player {
         Player::with(Transcript::read(name)).await
     }
 
     /// Plays what a test has made of one.
-    pub(crate) async fn with(transcript: Transcript) -> Player {
+    pub async fn with(transcript: Transcript) -> Player {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let entering = Transcript::read("enter").exchanges;
@@ -51,7 +51,7 @@ impl Player {
         Player { address, play, ids: transcript.ids }
     }
 
-    pub(crate) fn settings(&self) -> Settings {
+    pub fn settings(&self) -> Settings {
         let named =
             |name: &str| Reference::Name { name: name.to_owned(), domain: Domain::Id("default".to_owned()) };
         let (user, scope) = (named("failover"), TokenScope::Project(named("service")));
@@ -65,26 +65,26 @@ impl Player {
         }
     }
 
-    pub(crate) fn cloud(&self) -> Cloud {
+    pub fn cloud(&self) -> Cloud {
         Cloud::new(self.settings()).unwrap()
     }
 
     /// From now on each answer takes that long: the clock is moved, nobody waits.
-    pub(crate) fn slow(&self, delay: Duration) {
+    pub fn slow(&self, delay: Duration) {
         self.play.lock().unwrap().delay = Some(delay);
     }
 
     /// An id that was noted.
-    pub(crate) fn id<T: std::str::FromStr<Err: std::fmt::Debug>>(&self, name: &str) -> T {
+    pub fn id<T: std::str::FromStr<Err: std::fmt::Debug>>(&self, name: &str) -> T {
         self.ids[name].parse().unwrap()
     }
 
-    pub(crate) fn tokens(&self) -> u32 {
+    pub fn tokens(&self) -> u32 {
         self.play.lock().unwrap().tokens
     }
 
     /// Everything was asked that was recorded, and nothing else.
-    pub(crate) fn done(self) {
+    pub fn done(self) {
         let play = self.play.lock().unwrap();
         assert_eq!(play.wrong, Vec::<String>::new());
         assert!(play.next.is_empty(), "not asked: {:?}", play.next.front());
@@ -140,7 +140,7 @@ async fn answer(
     (StatusCode::from_u16(answer.status).unwrap(), headers, Bytes::from(text)).into_response()
 }
 
-pub(crate) async fn pass(time: Duration) {
+pub async fn pass(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
     tokio::time::resume();

@@ -3,7 +3,8 @@
 //! Why it exists: what a test plays is what a service has said, not what we believe that it says. Secrets and tokens are not
 //! written down.
 
-use super::{Exchange, RecordedRequest, RecordedResponse, Transcript, plain_client};
+use super::{Exchange, RecordedRequest, RecordedResponse, Transcript};
+use crate::plain_client;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
@@ -13,7 +14,11 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::net::TcpListener;
+
+/// Far above the deadline of any call that is recorded, so that the client under test times out first.
+const REQUEST_MAX: Duration = Duration::from_secs(600);
 
 /// The services by name, with their real addresses (`127.0.0.1:17385`) and those at which we stand in for them.
 #[derive(Clone)]
@@ -32,7 +37,7 @@ struct RecorderState {
 }
 
 #[derive(Clone)]
-pub(crate) struct Recorder {
+pub struct Recorder {
     places: Arc<Vec<ProxiedService>>,
     said: Arc<Mutex<RecorderState>>,
     http: reqwest::Client,
@@ -40,14 +45,15 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     /// In front of these services.
-    pub(crate) async fn new(services: &[(&'static str, String)]) -> Recorder {
+    pub async fn new(services: &[(&'static str, String)]) -> Recorder {
         let (mut places, mut listeners) = (vec![], vec![]);
         for (service, real) in services {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             places.push(ProxiedService { service, real: real.clone(), ours: listener.local_addr().unwrap() });
             listeners.push(listener);
         }
-        let recorder = Recorder { places: Arc::new(places), said: Arc::default(), http: plain_client() };
+        let recorder =
+            Recorder { places: Arc::new(places), said: Arc::default(), http: plain_client(REQUEST_MAX) };
         for (place, listener) in recorder.places.iter().cloned().zip(listeners) {
             let app = Router::new().fallback(pass).with_state((recorder.clone(), place));
             tokio::spawn(async move { axum::serve(listener, app).await });
@@ -56,17 +62,17 @@ impl Recorder {
     }
 
     /// Where we stand in for a service.
-    pub(crate) fn address(&self, service: &str) -> SocketAddr {
+    pub fn address(&self, service: &str) -> SocketAddr {
         self.places.iter().find(|place| place.service == service).unwrap().ours
     }
 
     /// The token that Keystone gave last.
-    pub(crate) fn token(&self) -> String {
+    pub fn token(&self) -> String {
         self.said.lock().unwrap().token.clone()
     }
 
     /// Does one thing and, if `UPDATE_EXPECT` is set, keeps what was said as `testdata/NAME.json`.
-    pub(crate) async fn record<T>(
+    pub async fn record<T>(
         &self,
         name: &str,
         about: &str,

@@ -2,8 +2,6 @@
 //!
 //! Why it exists: the lists of a whole cloud are read at the same time, which a transcript played in its order cannot show; and no
 //! testbed has a thousand nodes. What it never does: say anything in another form than the recorded one.
-#![allow(dead_code, reason = "each test binary uses a part")]
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use axum::Router;
 use axum::extract::{Query, Request};
@@ -11,48 +9,44 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::TcpListener;
 
 /// The first entry of a recorded list.
-pub(crate) fn recorded(transcript: &str, list: &str) -> Value {
+pub fn recorded(transcript: &str, list: &str) -> Value {
     exchanges(transcript)[0]["answer"]["body"][list][0].clone()
 }
 
-pub(crate) fn exchanges(transcript: &str) -> Vec<Value> {
-    // Packages at several depths share this file.
-    let mut above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-    let workspace = above.find(|folder| folder.join("Cargo.lock").exists()).unwrap();
-    let path = workspace.join(format!("openstack/testdata/{transcript}.json"));
+pub fn exchanges(transcript: &str) -> Vec<Value> {
+    let path = super::testdata().join(format!("{transcript}.json"));
     let transcript: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     transcript["exchanges"].as_array().unwrap().clone()
 }
 
 /// The entries of each list, by list name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FakeCollections(pub(crate) BTreeMap<&'static str, Vec<Value>>);
+pub struct FakeCollections(pub BTreeMap<&'static str, Vec<Value>>);
 
 /// An id by its kind (1 to 9) and number.
-pub(crate) fn uuid(kind: u32, number: usize) -> String {
+pub fn uuid(kind: u32, number: usize) -> String {
     format!("{kind:08}-0000-4000-8000-{number:012}")
 }
 
 /// Kinds of ids.
-pub(crate) const NODE: u32 = 1;
-pub(crate) const PORT: u32 = 2;
-pub(crate) const GROUP: u32 = 3;
-pub(crate) const VIF: u32 = 4;
-pub(crate) const VOLUME: u32 = 5;
+pub const NODE: u32 = 1;
+pub const PORT: u32 = 2;
+pub const GROUP: u32 = 3;
+pub const VIF: u32 = 4;
+pub const VOLUME: u32 = 5;
 
 impl FakeCollections {
-    pub(crate) fn put(&mut self, list: &'static str, entry: Value) {
+    pub fn put(&mut self, list: &'static str, entry: Value) {
         self.0.entry(list).or_default().push(entry);
     }
 
     /// A node with two NICs and an initiator. Active ones were deployed from `image`, with a VIF and a volume.
-    pub(crate) fn node(&mut self, number: usize, image: Option<&str>) {
+    pub fn node(&mut self, number: usize, image: Option<&str>) {
         let mut node = recorded("nodes", "nodes");
         node["uuid"] = json!(uuid(NODE, number));
         node["name"] = json!(format!("bm-{number}"));
@@ -93,20 +87,20 @@ impl FakeCollections {
     }
 
     /// The entry of a node, to change it.
-    pub(crate) fn of(&mut self, list: &'static str, number: usize) -> &mut Value {
+    pub fn of(&mut self, list: &'static str, number: usize) -> &mut Value {
         let key = if list == "nodes" { "uuid" } else { "node_uuid" };
         let entries = self.0.get_mut(list).unwrap();
         entries.iter_mut().find(|entry| entry[key] == json!(uuid(NODE, number))).unwrap()
     }
 
     /// Serves it in pages, and counts the calls for pages.
-    pub(crate) async fn serve(self, page_max: usize) -> (SocketAddr, Arc<AtomicUsize>) {
+    pub async fn serve(self, page_max: usize) -> (SocketAddr, Arc<AtomicUsize>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let calls = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&calls);
         let enter = Arc::new(entering(address));
-        let shelf = Arc::new(self);
+        let lists = Arc::new(self);
         let app =
             Router::new().fallback(async move |query: Query<BTreeMap<String, String>>, request: Request| {
                 let token = [("x-subject-token", "t")];
@@ -115,7 +109,7 @@ impl FakeCollections {
                     return (StatusCode::CREATED, token, body.clone());
                 }
                 count.fetch_add(1, Ordering::Relaxed);
-                match path.rsplit('/').next().and_then(|list| shelf.page(list, &query, page_max)) {
+                match path.rsplit('/').next().and_then(|list| lists.page(list, &query, page_max)) {
                     Some(page) => (StatusCode::OK, token, page.to_string()),
                     None => {
                         let words =
