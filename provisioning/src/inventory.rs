@@ -4,7 +4,7 @@
 //! What it never does: guess. An instance with a part that we cannot represent is left out with a reason, because a failover would
 //! start it without that part.
 
-use crate::openstack::Claimant;
+use crate::providers::openstack::Claimant;
 use ::openstack::{
     BaremetalInventory, InstanceInfo, NodePort, PortGroup, ProvisionState, Trunk, VolumeTarget,
 };
@@ -454,7 +454,7 @@ impl NodeConverter<'_> {
 
     /// The name from our mark, else Nova's display name, else the node's name.
     fn instance_name(&self) -> Option<&str> {
-        let ours = self.node.extra.get(crate::openstack::MARK).and_then(Value::as_str);
+        let ours = self.node.extra.get(crate::providers::openstack::MARK).and_then(Value::as_str);
         let ours = ours.and_then(|mark| mark.split_whitespace().next());
         let novas = || self.node.instance_info.as_ref()?.display_name.as_deref();
         ours.or_else(novas).or(Some(self.name.as_str()))
@@ -463,7 +463,7 @@ impl NodeConverter<'_> {
     fn tenant(&self, about: &str, notes: &mut Notes) -> Option<TenantId> {
         // A failover may use a spare of another project; that does not transfer the instance to it.
         let is_novas = self.node.instance_info.as_ref().is_some_and(|info| info.display_name.is_some());
-        if self.node.extra.contains_key(crate::openstack::MARK) && !is_novas {
+        if self.node.extra.contains_key(crate::providers::openstack::MARK) && !is_novas {
             return None;
         }
         let project = self.node.lessee.as_ref().or(self.node.owner.as_ref())?;

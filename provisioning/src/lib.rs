@@ -6,27 +6,23 @@
 //! state was read back, as refused only when it certainly did not happen, and otherwise as unknown.
 //! What it never does: decide, retry a change on its own, or undo one.
 
-pub mod agent;
-pub mod boot;
 mod carry_out;
 mod check;
 mod desired_state;
-pub mod exec;
+mod http;
 pub mod inventory;
 pub mod ipxe;
-pub mod iscsi;
-pub mod openstack;
-pub mod ovsdb;
-pub mod rack;
-mod shared;
+mod providers;
 pub mod storage;
 
 pub use carry_out::carry_out;
 pub use check::{check, check_against};
 pub use desired_state::DesiredState;
+pub use providers::{agent, rack};
 pub use vocabulary::Initiators;
 
 use ::openstack::{Cloud, Settings};
+use providers::{boot, exec, iscsi, openstack, ovsdb, shared};
 use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
@@ -67,7 +63,7 @@ pub enum Backend {
     /// A site's own program.
     Exec(exec::Exec),
     /// A storage host with tgt.
-    Iscsi(iscsi::Iscsi),
+    Iscsi(storage::StorageClient),
     /// Volumes that every node can reach.
     Shared,
     Openstack(openstack::Openstack),
@@ -281,7 +277,7 @@ impl Backend {
                 Ok(Backend::Exec(exec::Exec::new(program, settings, secret, context.programs)?))
             }
             ProviderKind::Iscsi { url, ca, token: _ } => {
-                Ok(Backend::Iscsi(iscsi::Iscsi::new(url, ca.as_deref(), secret)?))
+                Ok(Backend::Iscsi(iscsi::client(url, ca.as_deref(), secret)?))
             }
             ProviderKind::Openstack { cloud, secret: _, deployments, trust } => {
                 let cloud = Settings::new(cloud, secret).and_then(Cloud::new)?;
@@ -313,7 +309,7 @@ impl Provider for Backend {
             Backend::Ovsdb(ovsdb) => ovsdb.look(desired, deadline).await,
             Backend::Boot(boot) => boot.look(desired, deadline).await,
             Backend::Exec(exec) => exec.look(desired, deadline).await,
-            Backend::Iscsi(iscsi) => iscsi.look(desired, deadline).await,
+            Backend::Iscsi(client) => client.look(desired, deadline).await,
             Backend::Openstack(cloud) => cloud.look(desired, deadline).await,
         }
     }
@@ -335,7 +331,7 @@ impl Provider for Backend {
             Backend::Ovsdb(ovsdb) => ovsdb.check(check, deadline).await,
             Backend::Boot(boot) => boot.check(check, deadline).await,
             Backend::Exec(exec) => exec.check(check, configured, deadline).await,
-            Backend::Iscsi(iscsi) => iscsi.check(check, configured, deadline).await,
+            Backend::Iscsi(client) => iscsi::check(client, check, configured, deadline).await,
             Backend::Openstack(cloud) => cloud.check(check, configured, deadline).await,
         }
     }
@@ -347,7 +343,7 @@ impl Provider for Backend {
         deadline: Instant,
     ) -> Result<VolumeLogin, ProviderError> {
         match self {
-            Backend::Iscsi(iscsi) => iscsi.login(volume, deadline).await,
+            Backend::Iscsi(client) => client.login(volume, deadline).await,
             Backend::Openstack(cloud) => cloud.login(volume.as_str(), holder, deadline).await,
             Backend::Rack(_)
             | Backend::Ovsdb(_)
@@ -398,7 +394,7 @@ impl Provider for Backend {
             Backend::Ovsdb(ovsdb) => ovsdb.act(desired, token, permit, deadline).await,
             Backend::Boot(boot) => boot.act(desired),
             Backend::Exec(exec) => exec.act(desired, token, permit, deadline).await,
-            Backend::Iscsi(iscsi) => iscsi.act(desired, token, permit, deadline).await,
+            Backend::Iscsi(client) => client.act(desired, token, permit, deadline).await,
             Backend::Openstack(cloud) => cloud.act(desired, token, permit, deadline).await,
         }
     }

@@ -20,6 +20,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
+use transport::http;
 
 /// Pause between two questions to a service: they all share this computer.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -58,7 +59,7 @@ pub(super) struct Testbed {
     scripts: PathBuf,
     /// Its data and logs.
     work: PathBuf,
-    http: reqwest::Client,
+    http: http::Client,
     pub(super) cloud: Cloud,
 }
 
@@ -78,7 +79,7 @@ impl Testbed {
         let work = std::env::var_os("OPENSTACK_WORK").map(PathBuf::from);
         let work = work.unwrap_or_else(|| scripts.join("../../target/openstack"));
         let failed = |error: &dyn std::error::Error| unexpected(causes(error));
-        let http = provisioning::rack::plain_client(PATIENCE).map_err(|error| failed(&*error))?;
+        let http = http::Client::plain(usize::MAX).map_err(|error| failed(&error))?;
         let settings = Settings::new(&access(base), PASSWORD.as_bytes()).map_err(|error| failed(&error))?;
         let cloud = Cloud::new(settings).map_err(|error| failed(&error))?;
         let bed = Testbed { base, scripts, work, http, cloud };
@@ -235,10 +236,12 @@ impl Testbed {
     }
 
     pub(super) async fn fetch(&self, url: &str) -> Result<Vec<u8>, HarnessError> {
-        let failed =
-            |error: reqwest::Error| unexpected(format!("fetch {url}: {}", causes(&error.without_url())));
-        let answer = self.http.get(url).send().await.map_err(failed)?;
-        Ok(answer.error_for_status().map_err(failed)?.bytes().await.map_err(failed)?.to_vec())
+        let request = http::request(reqwest::Method::GET, url).body(vec![].into());
+        match self.http.send(request, None, Instant::now() + PATIENCE).await {
+            Ok(http::Response { status, body: Some(body), .. }) if status.is_success() => Ok(body),
+            Ok(response) => Err(unexpected(format!("fetch {url}: {}", response.status))),
+            Err(error) => Err(unexpected(format!("fetch {url}: {}", causes(&error)))),
+        }
     }
 
     /// Whether this initiator can reach the volume: a login and an INQUIRY by libiscsi.

@@ -13,7 +13,8 @@ use super::facts::ScenarioFacts;
 use crate::rack::JournalEvent;
 use checkers::{ClientRequest, ClientResponse, DeviceCommand, Fact};
 use policies::{Command, LogIndex, MemberId, NodeId, Proposal, Step, VolumeId, Wall};
-use provisioning::rack::{PortChange, PortSetting, VolumeChange};
+use provisioning::rack::{PortChange, PortSetting};
+use provisioning::storage::protocol::VolumeChange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

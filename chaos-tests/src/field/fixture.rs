@@ -9,9 +9,8 @@ use crate::rack::array::WriteRun;
 use crate::rack::world::World;
 use crate::rack::{Description, Journal, JournalEntry, JournalEvent, RackSpec};
 use policies::*;
-use provisioning::rack::{
-    BootChange, PortChange, PortSetting, RackBootAssignment, SnapshotChange, VolumeChange,
-};
+use provisioning::rack::{BootChange, PortChange, PortSetting, RackBootAssignment};
+use provisioning::storage::protocol::{SnapshotChange, VolumeChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -50,7 +50,8 @@ mod tests {
         Cause, ClusterState, Command, Evidence, LogIndex, MemberId, Millis, NodeId, PlanId, Proposal,
         SnapshotName, Step, Verdict, Wall,
     };
-    use provisioning::rack::{PortChange, PortSetting, SnapshotChange, VolumeChange};
+    use provisioning::rack::{PortChange, PortSetting};
+    use provisioning::storage::protocol::{SnapshotChange, VolumeChange};
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Arc;
 

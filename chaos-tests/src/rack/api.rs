@@ -18,9 +18,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use policies::{NodeId, Power, VolumeId};
-use provisioning::rack::{
-    BootChange, BootState, ImageState, NotFoundResponse, PortChange, PortSetting, PortState, SnapshotChange,
-    SnapshotState, VolumeChange, VolumeState,
+use provisioning::rack::{BootChange, BootState, ImageState, PortChange, PortSetting, PortState};
+use provisioning::storage::protocol::{
+    NotFoundResponse, SnapshotChange, SnapshotState, VolumeChange, VolumeState,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

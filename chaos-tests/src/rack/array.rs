@@ -9,7 +9,7 @@ pub mod server;
 
 use super::device_error::{DeviceError, newest_first};
 use policies::{LogIndex, SnapshotName, VolumeId};
-use provisioning::rack::{Conflict, SnapshotChange, SnapshotState, VolumeChange, VolumeState};
+use provisioning::storage::protocol::{Conflict, SnapshotChange, SnapshotState, VolumeChange, VolumeState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,18 +9,21 @@ use super::fault::{DeviceFaultMode, Fault};
 use super::journal::Journal;
 use super::world::{Report, Status};
 use policies::{NodeId, Power};
-use reqwest::{Client as Http, Method, RequestBuilder};
+use reqwest::{Method, header};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use tokio::time::Instant;
+use transport::http;
 
 /// Longest time for one request. Everything is on loopback; a fault that waits for processes takes some milliseconds.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No answer.
+    /// No valid response.
     #[error("{doing}")]
-    Http { doing: String, source: reqwest::Error },
+    Http { doing: String, source: provisioning::Cause },
     #[error("{doing}: {why}")]
     Refused { doing: String, why: String },
     #[error("prepare a client: {0}")]
@@ -32,68 +35,85 @@ pub enum ClientError {
 pub struct Client {
     base: String,
     token: policies::Sealed,
-    http: Http,
+    http: http::Client,
 }
 
 impl Client {
     pub fn new(description: &Description) -> Result<Self, ClientError> {
-        let http = provisioning::rack::plain_client(REQUEST_MAX)
-            .map_err(|error| ClientError::Client(error.to_string()))?;
         let base = format!("http://{}/v1", description.api);
-        Ok(Client { base, token: description.token.clone(), http })
+        Ok(Client { base, token: description.token.clone(), http: http_client()? })
     }
 
     pub async fn fault(&self, node: &NodeId, fault: Fault) -> Result<(), ClientError> {
         let request = FaultRequest { node: node.clone(), fault };
-        self.send(Method::POST, "faults", |builder| builder.json(&request)).await
+        self.change(Method::POST, "faults", &request).await
     }
 
     /// Changes how array, switch and boot service answer.
     pub async fn set_device_fault_mode(&self, fault_mode: DeviceFaultMode) -> Result<(), ClientError> {
-        self.send(Method::PUT, "device-mood", |builder| builder.json(&fault_mode)).await
+        self.change(Method::PUT, "device-mood", &fault_mode).await
     }
 
     pub async fn status(&self) -> Result<Status, ClientError> {
-        self.send(Method::GET, "status", |builder| builder).await
+        self.get("status").await
     }
 
     /// What the array has seen.
     pub async fn report(&self) -> Result<Report, ClientError> {
-        self.send(Method::GET, "report", |builder| builder).await
+        self.get("report").await
     }
 
     /// What a judge needs to know of all that happened.
     pub async fn journal(&self) -> Result<Journal, ClientError> {
-        self.send(Method::GET, "journal", |builder| builder).await
+        self.get("journal").await
     }
 
     /// Reads power as a BMC would.
     pub async fn power(&self, node: &NodeId) -> Result<Power, ClientError> {
-        let reading: ChassisReading =
-            self.send(Method::GET, &format!("chassis/{node}"), |builder| builder).await?;
+        let reading: ChassisReading = self.get(&format!("chassis/{node}")).await?;
         Ok(reading.power)
     }
 
     /// Gives a chassis command as a BMC would.
     pub async fn chassis(&self, node: &NodeId, command: ChassisCommand) -> Result<(), ClientError> {
-        self.send(Method::PUT, &format!("chassis/{node}"), |builder| builder.json(&command)).await
+        self.change(Method::PUT, &format!("chassis/{node}"), &command).await
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        self.send(&self.http, Method::GET, path, vec![]).await
+    }
+
+    /// Uses a new client, because a request on a pooled connection may be sent twice.
+    async fn change(&self, method: Method, path: &str, body: &impl Serialize) -> Result<(), ClientError> {
+        let body = serde_json::to_vec(body).map_err(|error| ClientError::Client(error.to_string()))?;
+        self.send(&http_client()?, method, path, body).await
     }
 
     async fn send<T: DeserializeOwned>(
         &self,
+        client: &http::Client,
         method: Method,
         path: &str,
-        with: impl FnOnce(RequestBuilder) -> RequestBuilder,
+        body: Vec<u8>,
     ) -> Result<T, ClientError> {
-        let doing = format!("{method} {}/{path}", self.base);
+        let url = format!("{}/{path}", self.base);
+        let doing = format!("{method} {url}");
+        let request = http::request(method, &url)
+            .header(header::AUTHORIZATION, format!("Bearer {}", self.token.0))
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(body.into());
+        let response = client.send(request, None, Instant::now() + REQUEST_MAX).await;
         let failed = |source| ClientError::Http { doing: doing.clone(), source };
-        let request = self.http.request(method, format!("{}/{path}", self.base)).bearer_auth(&self.token.0);
-        let response = with(request).send().await.map_err(failed)?;
-        if response.status().is_success() {
-            return response.json().await.map_err(failed);
+        let http::Response { status, body, .. } = response.map_err(|error| failed(error.into()))?;
+        let body = body.unwrap_or_default();
+        if status.is_success() {
+            return serde_json::from_slice(&body).map_err(|error| failed(error.into()));
         }
-        let status = response.status();
-        let text = response.text().await.map_err(failed)?;
-        Err(ClientError::Refused { doing: doing.clone(), why: format!("{status}: {text}") })
+        Err(ClientError::Refused { doing, why: format!("{status}: {}", String::from_utf8_lossy(&body)) })
     }
+}
+
+/// Responses have no size limit: the journal grows with the run.
+fn http_client() -> Result<http::Client, ClientError> {
+    http::Client::plain(usize::MAX).map_err(|error| ClientError::Client(error.to_string()))
 }

@@ -5,7 +5,7 @@
 //! What it never does: it changes nothing.
 
 use policies::LogIndex;
-use provisioning::rack::Conflict;
+use provisioning::storage::protocol::Conflict;
 
 /// Why nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

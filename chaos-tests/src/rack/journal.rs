@@ -6,7 +6,8 @@
 //! is not in it: only our own BMC says so exactly.
 
 use policies::{NodeId, VolumeId};
-use provisioning::rack::{BootChange, PortChange, SnapshotChange, VolumeChange};
+use provisioning::rack::{BootChange, PortChange};
+use provisioning::storage::protocol::{SnapshotChange, VolumeChange};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 

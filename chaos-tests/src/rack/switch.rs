@@ -52,7 +52,7 @@ impl Switch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use provisioning::rack::Conflict;
+    use provisioning::storage::protocol::Conflict;
 
     #[test]
     fn a_port_opens_and_closes_and_refuses_older_tokens() {

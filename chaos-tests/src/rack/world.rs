@@ -13,9 +13,8 @@ use super::machine::MachineState;
 use super::switch::Switch;
 use parking_lot::Mutex;
 use policies::{InstanceId, LogIndex, Network, NodeId, Power, Vlans, VolumeId, Wall};
-use provisioning::rack::{
-    PortChange, PortLinkState, PortSetting, PortState, RackBootAssignment, VolumeState,
-};
+use provisioning::rack::{PortChange, PortLinkState, PortSetting, PortState, RackBootAssignment};
+use provisioning::storage::protocol::VolumeState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

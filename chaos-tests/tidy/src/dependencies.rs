@@ -39,6 +39,7 @@ const ALLOWED: [(&str, &[&str]); 19] = [
             "vocabulary",
             "policies",
             "raft-store",
+            "transport",
             "openstack",
             "fencing",
             "provisioning",

@@ -87,6 +87,14 @@ impl Client {
         Ok(Client { tls: Arc::new(tls).into(), body_max, idle: Arc::default() })
     }
 
+    /// Creates a client for `http://` only: it trusts no CA.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn plain(body_max: usize) -> Result<Client, rustls::Error> {
+        Client::new(RootCertStore::empty(), body_max)
+    }
+
     /// Sends a request and reads the response. A request with a permit is a change: it is sent once, on a new connection, because a
     /// pooled one may be dead. A request without a permit must be safe to retry.
     ///
@@ -271,7 +279,7 @@ mod tests {
 
     #[tokio::test]
     async fn readings_share_connections_and_outlast_their_end_and_a_change_gets_a_new_one() {
-        let (client, url) = (Client::new(RootCertStore::empty(), 1).unwrap(), serve().await);
+        let (client, url) = (Client::plain(1).unwrap(), serve().await);
         for connection in ["1", "1", "2"] {
             assert_eq!(fetch(&client, &url, None).await.unwrap().unwrap(), connection);
         }
@@ -282,7 +290,7 @@ mod tests {
     async fn the_permit_is_checked_after_connecting_and_before_writing() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
-        let client = Client::new(RootCertStore::empty(), 1).unwrap();
+        let client = Client::plain(1).unwrap();
         let refused = fetch(&client, &url, Some(&Lease(Err(Refusal::LeaseEnded)))).await;
         assert!(matches!(refused, Err(Error::NotPermitted(Refusal::LeaseEnded))), "{refused:?}");
         let (mut stream, _) = timeout(Duration::from_secs(60), listener.accept()).await.unwrap().unwrap();
@@ -291,7 +299,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_answer_is_not_kept() {
-        let client = Client::new(RootCertStore::empty(), 0).unwrap();
+        let client = Client::plain(0).unwrap();
         assert_eq!(fetch(&client, &serve().await, None).await.unwrap(), None);
     }
 }

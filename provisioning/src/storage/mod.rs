@@ -2,12 +2,15 @@
 //!
 //! What this is: the library of `ha-storage`. [`Config`] lists the volumes, [`Reconciler`] stores the desired state, reconciles tgt and
 //! runs the snapshot program, and [`serve`] handles the members' requests (`docs/drivers/iscsi.md`, ADR 0016).
+//! [`protocol`] defines those requests, and [`StorageClient`] sends them.
 //! Why it exists: tgt can only be configured on its own host, loses its configuration on restart, and has no tokens (R8).
 //! What it never does: grant access before the desired state is on disk, or answer a query from a cache.
 
+mod client;
 mod config;
 mod disk;
 mod new_volumes;
+pub mod protocol;
 mod reconciler;
 mod record;
 mod serve;
@@ -15,6 +18,7 @@ pub mod show;
 mod snapshots;
 mod tgt;
 
+pub use client::StorageClient;
 pub use config::{Config, ConfigError, InitiatorConfig, VolumeConfig};
 pub use new_volumes::NewVolumes;
 pub use reconciler::{ChangeError, ReconcileError, Reconciler, check_exports};

@@ -11,14 +11,14 @@
 
 use super::config::{Config, ConfigError, InitiatorConfig, VolumeConfig};
 use super::disk::DiskResolver;
+use super::protocol::{
+    Conflict, NewVolume, NotFoundResponse, RestoreChange, RestoreState, SnapshotChange, SnapshotState,
+    VolumeChange, VolumeState,
+};
 use super::record::{Generation, RecordError, RecordStore, VolumeRecord};
 use super::show::TgtTarget;
 use super::snapshots::{SnapshotError, SnapshotProgram};
 use super::tgt::{LUN, Tgt, TgtError};
-use crate::rack::{
-    Conflict, NewVolume, NotFoundResponse, RestoreChange, RestoreState, SnapshotChange, SnapshotState,
-    VolumeChange, VolumeState,
-};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::Mutex;

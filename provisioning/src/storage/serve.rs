@@ -1,11 +1,11 @@
-//! The HTTPS API for members: the rack's protocol for volumes and snapshots, with a bearer token.
+//! The HTTPS API for members: the storage protocol (`protocol`), with a bearer token.
 //!
 //! Why it exists: to expose reading and changing volumes and their snapshots, and nothing else.
 //! What it never does: respond without a valid token, or report a volume's state when tgt does not (503).
 
 use super::config::{Config, ConfigError, read, read_private};
+use super::protocol::{SnapshotChange, VolumeChange};
 use super::reconciler::{ChangeError, Reconciler};
-use crate::rack::{SnapshotChange, VolumeChange};
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
 use axum::http::{StatusCode, header};

@@ -7,7 +7,7 @@ use policies::{
     Action, Confirmation, Effect, Epoch, LogIndex, Outcome, Permit, PlanId, Refusal, SnapshotName,
     UnknownReason,
 };
-use provisioning::rack::VolumeChange;
+use provisioning::storage::protocol::VolumeChange;
 use provisioning::{Backend, ClusterContext, carry_out};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -12,8 +12,10 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use provisioning::rack::{
-    BootChange, BootState, Conflict, ImageState, NotFoundResponse, PortChange, PortLinkState, PortSetting,
-    PortState, SnapshotChange, SnapshotState, VolumeChange, VolumeState,
+    BootChange, BootState, ImageState, PortChange, PortLinkState, PortSetting, PortState,
+};
+use provisioning::storage::protocol::{
+    Conflict, NotFoundResponse, SnapshotChange, SnapshotState, VolumeChange, VolumeState,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

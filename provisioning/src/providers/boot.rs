@@ -4,7 +4,7 @@
 //! Why it exists: before a spare is powered on, some member must be known to serve it the right image.
 //! What it never does: send a change. What a node boots follows from the committed state alone.
 
-use crate::rack::{client, parse, send, summarize_response};
+use crate::http::{client, parse, send, summarize_response};
 use crate::{DesiredState, ProviderError, ProviderReading};
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;

@@ -1,0 +1,62 @@
+//! A storage host with tgt as a provider of volumes: the client of the `ha-storage` that runs on it.
+//!
+//! What this is: a [`StorageClient`] over TLS with the provider's own CA.
+//! Why it exists: tgt can only be configured on its own host; `ha-storage` does that and reads the result back (`storage`).
+//! What it never does: open ports, boot nodes, or send its token to a server that its CA did not sign.
+
+use crate::storage::StorageClient;
+use crate::{Initiators, ProviderError};
+use reqwest::Url;
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::net::IpAddr;
+use tokio::time::Instant;
+use vocabulary::{Check, Finding};
+
+/// A client for the `ha-storage` at `url`. `ca` is the authority that signed its certificate, PEM; absent only for plain
+/// HTTP on loopback.
+///
+/// # Errors
+/// [`ProviderError::Configuration`] if one of them cannot be used.
+pub(crate) fn client(url: &str, ca: Option<&str>, token: &[u8]) -> Result<StorageClient, ProviderError> {
+    let unusable = |reason: String| ProviderError::Configuration(format!("storage host at {url}: {reason}"));
+    let base = Url::parse(url).map_err(|error| unusable(error.to_string()))?;
+    let host = base.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback = host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    let roots = match (base.scheme(), ca) {
+        ("https", Some(ca)) => roots(ca).map_err(|error| unusable(vocabulary::causes(error.as_ref())))?,
+        ("http", None) if is_loopback => RootCertStore::empty(),
+        _ => return Err(unusable("use https://host:port and set `ca`".to_owned())),
+    };
+    let http = crate::http::client(roots).map_err(unusable)?;
+    StorageClient::new(http, base, token).map_err(unusable)
+}
+
+/// The protocol's check. For a volume, the storage host must also know the initiators of the spares.
+pub(crate) async fn check(
+    client: &StorageClient,
+    check: &Check,
+    configured: &Initiators,
+    deadline: Instant,
+) -> Result<Finding, ProviderError> {
+    let found = client.check(check, configured, deadline).await?;
+    let is_usable_volume =
+        matches!((check, &found), (Check::Volume(_), Finding::Fine | Finding::Unprovable(_)));
+    if !is_usable_volume || configured.spares.is_empty() {
+        return Ok(found);
+    }
+    let known = client.initiators(deadline).await?;
+    Ok(known.and_then(|known| configured.unknown_spare(&known)).unwrap_or(found))
+}
+
+fn roots(ca: &str) -> Result<RootCertStore, crate::Cause> {
+    let mut roots = RootCertStore::empty();
+    for root in CertificateDer::pem_slice_iter(ca.as_bytes()) {
+        roots.add(root?)?;
+    }
+    match roots.is_empty() {
+        true => Err("`ca` contains no certificate in PEM format".into()),
+        false => Ok(roots),
+    }
+}
