@@ -414,6 +414,12 @@ fn storage_only(desired: impl std::fmt::Display) -> ProviderError {
     ProviderError::Configuration(format!("only a provider of kind `iscsi` or `openstack` can {desired}"))
 }
 
+/// The start of a program's standard error, for a message.
+fn stderr_excerpt(stderr: &str) -> String {
+    const CHARS_MAX: usize = 1000;
+    stderr.chars().take(CHARS_MAX).collect()
+}
+
 /// Milliseconds since `start`.
 fn waited(start: Instant) -> Millis {
     Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX))

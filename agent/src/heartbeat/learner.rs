@@ -4,10 +4,11 @@
 //! agent restart as a failure. A separate thread writes the file, so that a hung disk delays no heartbeat.
 
 use crate::config::Config;
+use crate::node::file::replace;
 use crate::protocol::key::Key;
 use crate::protocol::roster::{ROSTER_BYTES_MAX, Roster};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
@@ -67,7 +68,7 @@ impl MemberLearner {
                 (self.file.clone(), self.received.clone(), self.received.encode(&self.key));
             let thread = std::thread::Builder::new().name("members".into());
             Err(thread
-                .spawn(move || replace(&file, &bytes).map(|()| roster))
+                .spawn(move || replace(&file, &file.with_extension("new"), &bytes, None).map(|()| roster))
                 .map(|it| self.writing = Some(it))
                 .err()?)
         } else {
@@ -95,13 +96,4 @@ pub(crate) fn read_roster(file: &Path, key: &Key) -> Roster {
     let mut bytes = vec![];
     let read = File::open(file).and_then(|file| file.take(ROSTER_BYTES_MAX as u64).read_to_end(&mut bytes));
     read.ok().and_then(|_| Roster::verify(&bytes, key)).unwrap_or_default()
-}
-
-fn replace(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = file.with_extension("new");
-    let mut out = File::create(&new)?;
-    out.write_all(bytes)?;
-    out.sync_all()?;
-    std::fs::rename(&new, file)?;
-    File::open(file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -1,8 +1,9 @@
 //! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
 
 use super::record::HoldRecord;
+use crate::node::file::replace;
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use vocabulary::{BootId, Epoch};
@@ -128,17 +129,9 @@ pub(super) fn update(file: &Path, text: &str, mode: u32) -> Result<(), String> {
         return Ok(());
     }
     let dir = file.parent().unwrap_or(Path::new("/"));
-    let write = || {
-        fs::create_dir_all(dir)?;
-        let temporary = dir.join(".ha-agent.new");
-        let mut new = File::create(&temporary)?;
-        new.set_permissions(Permissions::from_mode(mode))?;
-        new.write_all(text.as_bytes())?;
-        new.sync_all()?;
-        fs::rename(&temporary, file)?;
-        File::open(dir)?.sync_all()
-    };
-    write().map_err(|error| cannot("write", file, &error))
+    fs::create_dir_all(dir)
+        .and_then(|()| replace(file, &dir.join(".ha-agent.new"), text.as_bytes(), Some(mode)))
+        .map_err(|error| cannot("write", file, &error))
 }
 
 pub(super) fn remove(file: &Path) -> Result<(), String> {

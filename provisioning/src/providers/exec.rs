@@ -22,8 +22,6 @@ use zeroize::Zeroizing;
 const VERSION: u32 = 1;
 /// Maximum response size (standard output), in bytes.
 const RESPONSE_MAX: usize = 64 * 1024;
-/// Characters of standard error that go into a message.
-const STDERR_MAX: usize = 1000;
 
 #[derive(Clone)]
 pub struct Exec {
@@ -292,7 +290,7 @@ impl Exec {
         })?;
         if !status.success() {
             // Redact before truncating, which could otherwise leave part of the secret.
-            let message = String::from_iter(self.redact(&stderr).chars().take(STDERR_MAX));
+            let message = crate::stderr_excerpt(&self.redact(&stderr));
             return Err(ProviderError::Garbled {
                 doing: doing.to_owned(),
                 reason: format!("{program} failed: {message}"),

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
-use std::io::{Error, ErrorKind, Read, Write};
+use std::io::{Error, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use vocabulary::{LogIndex, SnapshotName, VolumeId};
 
@@ -111,17 +111,10 @@ impl RecordStore {
         Ok(last)
     }
 
-    /// Writes the record so that it survives a power loss (rename(2), fsync(2) of file and directory).
+    /// Writes the record so that it survives a power loss.
     pub(super) fn write(&self, volume: &VolumeId, record: &VolumeRecord) -> Result<(), RecordError> {
         let path = self.path(volume);
-        let keep = || {
-            let new = path.with_extension("new");
-            let mut file = File::create(&new)?;
-            file.write_all(&serde_json::to_vec(record)?)?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(&self.directory)?.sync_all()
-        };
+        let keep = || transport::file::replace(&path, &serde_json::to_vec(record)?);
         keep().map_err(|source| RecordError { doing: "write", path: path.clone(), source })
     }
 

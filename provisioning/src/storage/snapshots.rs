@@ -19,8 +19,6 @@ use vocabulary::{SnapshotName, VolumeId};
 const RUN_MAX: Duration = Duration::from_secs(20);
 /// Longest standard output, in bytes.
 const STDOUT_MAX: usize = 64 * 1024;
-/// Characters of standard error that go into a message.
-const STDERR_MAX: usize = 1000;
 
 /// Runs the snapshot program.
 #[derive(Debug)]
@@ -119,8 +117,7 @@ impl SnapshotProgram {
         match program::run(command, &[], STDOUT_MAX, None, Instant::now() + RUN_MAX).await {
             Ok(ended) if ended.status.success() => Ok(ended.stdout),
             Ok(ended) => {
-                let stderr = ended.stderr.chars().take(STDERR_MAX).collect();
-                Err(SnapshotError::Failed { doing, program, stderr })
+                Err(SnapshotError::Failed { doing, program, stderr: crate::stderr_excerpt(&ended.stderr) })
             }
             Err(program::Error::TimedOut(_)) => Err(SnapshotError::TimedOut { doing, program }),
             Err(source) => Err(SnapshotError::Run { doing, program, source: source.into() }),

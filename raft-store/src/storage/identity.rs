@@ -10,14 +10,13 @@ use crate::storage::disk::{DiskError, RaftDisk};
 use policies::{MemberId, causes};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const STORE: &str = "raft.redb";
 const STORE_NEW: &str = "raft.redb.new";
 const MARKER: &str = "member";
-const MARKER_NEW: &str = "member.new";
 const LOCK: &str = "lock";
 
 /// Identifies a store and its owner.
@@ -149,7 +148,7 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<StoreD
     // The marker is written after the store and before the first vote, so it never refers to a store that did not exist.
     if !exists(&marker)? {
         let text = format!("member {} of cluster {:?}, store {:016x}\n", member, cluster, identity.store);
-        replace(dir, MARKER_NEW, MARKER, text.as_bytes()).map_err(files("write", &marker))?;
+        transport::file::replace(&marker, text.as_bytes()).map_err(files("write", &marker))?;
     }
     let fresh = disk.is_fresh().map_err(damaged)?;
     Ok(StoreDir { disk, identity, fresh, created_at: created_at(dir), lock: Some(lock) })
@@ -219,13 +218,4 @@ fn create(dir: &Path, identity: &StoreIdentity) -> Result<(), OpenError> {
     RaftDisk::create(&new, identity).map_err(failed)?;
     std::fs::rename(&new, dir.join(STORE)).map_err(files("rename"))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(files("sync the directory of"))
-}
-
-fn replace(dir: &Path, new: &str, name: &str, content: &[u8]) -> io::Result<()> {
-    let new = dir.join(new);
-    let mut file = File::create(&new)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    std::fs::rename(&new, dir.join(name))?;
-    File::open(dir)?.sync_all()
 }
