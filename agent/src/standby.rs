@@ -280,7 +280,7 @@ pub(crate) mod tests {
     pub(crate) const UNCHANGED: &str = "HTTP/1.1 304 Not Modified\r\nConnection: close\r\n\r\n";
 
     #[test]
-    fn it_asks_the_next_member_waits_for_news_and_says_what_it_is_told() {
+    fn it_tries_the_next_member_waits_for_changes_and_logs_its_role() {
         let (leader, requests) = member(vec![
             role_response(r#"{"role":"waits","why":"an election"}"#, "a"),
             UNCHANGED.to_owned(),

@@ -191,8 +191,8 @@ mod tests {
         let provider: ProviderId = "array".parse().unwrap();
         let volume: VolumeId = "v1".parse().unwrap();
         let revoke = Action::Revoke { node: node.clone(), provider, volume: volume.clone() };
-        let wish = DesiredState::new(&revoke, Some("iqn.n1")).unwrap();
-        assert_eq!(wish, DesiredState::Revoked { volume, holder: "iqn.n1".to_owned() });
+        let desired = DesiredState::new(&revoke, Some("iqn.n1")).unwrap();
+        assert_eq!(desired, DesiredState::Revoked { volume, holder: "iqn.n1".to_owned() });
         assert!(
             matches!(DesiredState::new(&revoke, None), Err(Refusal::NotConfigured(reason)) if reason.contains("n1"))
         );

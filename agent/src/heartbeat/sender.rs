@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_mark_is_handed_back_with_and_without_a_watchdog() {
+    fn an_earlier_watermark_is_echoed_with_and_without_a_watchdog() {
         for section in ["", "[watchdog]"] {
             let member = UdpSocket::bind("127.0.0.1:0").unwrap();
             let mut beacon = beacon(&member, section);

@@ -193,7 +193,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_node_cannot_make_a_mark_and_keeps_none_of_a_stranger(bit in 0..BEAT_BYTES * 8, other in any::<Vec<u8>>()) {
+        fn a_node_cannot_forge_a_watermark_and_stores_no_unauthenticated_one(bit in 0..BEAT_BYTES * 8, other in any::<Vec<u8>>()) {
             let ((members, node), watermark) = (keys(), MemberWatermark { member: MemberId(1), incarnation: 2, sequence: 3 });
             prop_assert_eq!(MemberWatermark::verify(&watermark.encode(&node, &node), &members), None);
             prop_assert_eq!(WatermarkStore::default().receive(&watermark.encode(&members, &members), &node), None);

@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_it_should_be_is_told_first_and_the_worst_limit_counts() {
+    fn abnormal_readings_are_listed_first_and_the_worst_limit_counts() {
         let scale = [0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
         let [hot]: [Sensor; 1] = parse_record(&full(1, 1, scale, &ascii("Cpu Temp"))).try_into().unwrap();
         let psus = parse_record(&compact(POWER_SUPPLY, 2, &ascii("Psu")));

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_to_be_acknowledged_only_tells_of_the_line() {
+    fn a_packet_that_needs_no_acknowledgement_carries_only_line_status() {
         let mut received = SolReceiver::default();
         let output = received.take(&SolPacket { status: DEACTIVATED | OVERRUN, ..packet(0, b"ignored") });
         assert_eq!(output, SolOutput { overrun: true, ended: true, ..SolOutput::default() });

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_message_of_an_error_is_told_in_one_line() {
+    fn the_first_message_of_an_error_is_reported_in_one_line() {
         let body = br#"{"error":{"message":"general","@Message.ExtendedInfo":[{"Message":"no\nway"}]}}"#;
         assert_eq!(message(body).as_deref(), Some("no way"));
         assert_eq!(message(br#"{"error":{"message":"general"}}"#).as_deref(), Some("general"));

@@ -124,7 +124,7 @@ async fn an_off_node_is_proved_off_in_two_looks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn doubt_names_the_last_reading_and_the_time() {
+async fn an_unknown_outcome_names_the_last_reading_and_the_time() {
     let deadline = Instant::now() + Duration::from_secs(30);
     let outcome = fence(
         &ScriptedDevice::new(DeviceBehavior::Ignores),
@@ -201,7 +201,7 @@ async fn another_machine_that_is_off_proves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_may_take_minutes_and_one_that_never_ends_is_doubt() {
+async fn a_shutdown_may_take_minutes_and_one_that_never_ends_is_unknown() {
     let ten_minutes = Instant::now() + Duration::from_secs(600);
     let device = ScriptedDevice::new(DeviceBehavior::Ignores);
     let outcome = shut_down(&device, &Identity::default(), &CountingPermit::endless(), ten_minutes).await;

@@ -33,7 +33,7 @@ fn describe(raw: [u8; 16]) -> String {
 }
 
 #[test]
-fn events_are_told_in_words_and_what_has_none_in_digits() {
+fn known_events_are_shown_in_words_and_others_in_digits() {
     let cases = [
         (power_off(1), "2026-11-28T11:07:15Z: Power Unit sensor 0x01: Power Off / Power Down"),
         (
@@ -76,7 +76,7 @@ fn events_are_told_in_words_and_what_has_none_in_digits() {
 }
 
 #[test]
-fn the_chassis_tells_its_faults_and_the_last_power_event() {
+fn the_chassis_reports_its_faults_and_the_last_power_event() {
     let lines = |data| {
         let status = GetChassisStatus::parse_success_response(data).unwrap();
         (chassis_now(&status), chassis_before(&status))
@@ -108,7 +108,7 @@ fn reported_ids(lines: &[String]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn the_newest_records_are_told_first_over_gaps_and_steps() {
+async fn the_newest_records_are_reported_first_over_gaps_and_steps() {
     let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     bmc.state().chassis = [0x08, 0x08];
     let driver = driver(&bmc);
@@ -140,7 +140,7 @@ async fn the_newest_records_are_told_first_over_gaps_and_steps() {
 }
 
 #[tokio::test]
-async fn a_log_that_cannot_be_followed_is_told_as_far_as_it_goes() {
+async fn a_log_that_cannot_be_followed_is_reported_as_far_as_it_goes() {
     let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     let driver = driver(&bmc);
     bmc.state().log = vec![power_off(1), power_off(100)];
@@ -174,7 +174,7 @@ async fn a_diagnosis_that_is_cut_short_says_so_and_one_without_anything_is_an_er
 }
 
 #[tokio::test]
-async fn a_bmc_without_an_event_log_still_tells_of_its_chassis() {
+async fn a_bmc_without_an_event_log_still_reports_its_chassis() {
     let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     bmc.state().nonsense = Some((0xc1, vec![]));
     let lines = driver(&bmc).diagnose(within(5000)).await.unwrap();
@@ -197,7 +197,7 @@ fn sensor(number: u8, kind: u8, name: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn sensors_are_told_once_it_is_known_which_there_are() {
+async fn sensors_are_reported_once_it_is_known_which_there_are() {
     for in_pieces in [false, true] {
         let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
         let driver = driver(&bmc);

@@ -307,7 +307,7 @@ async fn a_locked_node_is_a_refusal_that_names_the_holder() {
 }
 
 #[tokio::test]
-async fn who_owns_the_power_is_told_that_a_node_which_is_off_stays_off() {
+async fn a_node_that_is_already_off_still_gets_maintenance_and_a_power_off() {
     let bmc = redfish_bmc::Bmc::new(DeviceBehavior::AlreadyOff);
     let (fake, driver) = ironic(Some(bmc)).await;
     let outcome = fenced(&driver, PATIENCE).await;
@@ -356,7 +356,7 @@ async fn a_shutdown_needs_no_maintenance_and_an_interrupt_a_bmc() {
 }
 
 #[tokio::test]
-async fn a_cloud_that_is_not_there_is_told_and_its_secret_is_not() {
+async fn an_unreachable_cloud_is_reported_without_its_secret() {
     let (_, driver) = ironic(None).await;
     assert!(!format!("{driver:?}").contains("sesame"));
     let nobody_listens = TcpSocket::new_v4().unwrap();

@@ -29,7 +29,7 @@ async fn the_boot_source_is_set_before_each_power_on_and_only_then() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_told_as_such_and_shown_nowhere() {
+async fn a_wrong_password_is_reported_as_such_and_shown_nowhere() {
     let at = serve(Bmc::new(DeviceBehavior::Obeys)).await;
     let wrong = Settings::new(&format!("http://{at}"), USER, b"wrong-secret", None, None).unwrap();
     let driver = Redfish::new(wrong).unwrap();

@@ -237,7 +237,7 @@ async fn a_cloud_is_entered_by_password_and_by_application_credential() {
 
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
-async fn a_wrong_password_is_told() {
+async fn a_wrong_password_is_reported() {
     let bed = LiveFixture::new().await;
     let cloud = Cloud::new(settings(&bed.recorder, password("wrong"))).unwrap();
     let about = "A wrong password.";
@@ -551,7 +551,7 @@ async fn settled(bed: &LiveFixture, name: &AllocationName) {
 
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
-async fn a_node_is_told_which_volumes_it_has() {
+async fn a_node_gets_its_volume_targets() {
     let bed = LiveFixture::new().await;
     let (baremetal, node) = (bed.cloud.baremetal(), bed.fresh("rf1").await.uuid);
     let volume = bed.new_volume("filetgt").await;

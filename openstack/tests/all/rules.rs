@@ -212,7 +212,7 @@ async fn what_was_sent_and_not_answered_may_have_happened() {
 }
 
 #[test]
-fn settings_that_cannot_work_are_told() {
+fn settings_that_cannot_work_are_reported() {
     let address = "127.0.0.1:1".parse().unwrap();
     let error = |keystone: &str, ca: Option<&str>| {
         let (keystone, ca) = (keystone.to_owned(), ca.map(str::to_owned));

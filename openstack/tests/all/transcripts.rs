@@ -57,7 +57,7 @@ async fn a_cloud_is_entered_with_an_application_credential() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_told_and_not_tried_again() {
+async fn a_wrong_password_is_reported_and_not_tried_again() {
     let end = plays!("enter_wrong_password", |player, cloud| cloud.grant(within(5)));
     let error = end.unwrap_err();
     assert!(!error.may_have_happened());
@@ -294,7 +294,7 @@ async fn a_node_is_deployed_and_undeployed() {
 }
 
 #[tokio::test]
-async fn a_lock_is_waited_for_and_told() {
+async fn a_lock_is_waited_for_and_reported() {
     let player = Player::of("locked_for_a_while").await;
     let (cloud, node) = (player.cloud(), player.id("node"));
     let reason = "ha-failover 7: token 4711";
@@ -361,7 +361,7 @@ async fn a_vif_is_attached_and_detached() {
 }
 
 #[tokio::test]
-async fn a_node_is_told_which_volumes_it_has() {
+async fn a_node_gets_its_volume_targets() {
     let player = Player::of("volume_target_create").await;
     let request = VolumeTargetSpec {
         node_uuid: player.id("node"),

@@ -261,7 +261,7 @@ async fn an_older_token_is_refused() {
 }
 
 #[tokio::test]
-async fn a_device_that_hangs_after_the_request_leaves_doubt() {
+async fn a_device_that_hangs_after_the_request_leaves_the_outcome_unknown() {
     for batch in batches() {
         let rows = begin(&batch, Script::HangOnChange).await;
         time_runs_out(|| rows.iter().all(|row| row.device.changes() == 1)).await;
@@ -295,7 +295,7 @@ async fn a_change_whose_answer_was_lost_is_found_by_looking() {
 }
 
 #[tokio::test]
-async fn a_deployment_that_a_cloud_has_lost_is_told_long_before_the_time_is_over() {
+async fn a_deployment_that_a_cloud_has_lost_is_reported_long_before_the_time_is_over() {
     let mut actions = cloud_actions().into_iter();
     let deploys = actions.find(|action| matches!(action, Action::SetBoot { .. })).unwrap();
     let device = Device::start(CLOUD, Script::Lose).await;
@@ -360,7 +360,7 @@ async fn a_change_that_takes_its_time_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_a_refusal_and_an_internal_error_is_doubt() {
+async fn a_refusal_is_a_refusal_and_an_internal_error_is_unknown() {
     for batch in batches() {
         for ContractRun { action, outcome, .. } in begin(&batch, Script::Answer(403)).await {
             let outcome = outcome.await.unwrap();
@@ -599,7 +599,7 @@ async fn a_port_without_a_link_does_not_work() {
 }
 
 #[tokio::test]
-async fn without_an_answer_that_says_yes_or_no_nobody_can_tell() {
+async fn a_check_without_a_clear_response_is_inconclusive() {
     for asked in checks() {
         for script in
             [Script::Garbage, Script::LookAnswers(404), Script::LookAnswers(401), Script::LookAnswers(500)]

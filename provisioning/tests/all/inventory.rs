@@ -22,27 +22,27 @@ fn provider(address: SocketAddr) -> Provider {
     toml::from_str(&text).unwrap()
 }
 
-async fn read(shelf: &FakeCollections) -> (Provider, CloudInventory) {
-    let (address, _) = shelf.clone().serve(500).await;
+async fn read(lists: &FakeCollections) -> (Provider, CloudInventory) {
+    let (address, _) = lists.clone().serve(500).await;
     let provider = provider(address);
     let backend = Backend::from_config(&provider.kind, b"s", ClusterContext::placeholder()).unwrap();
     let census = backend.inventory(Instant::now() + Duration::from_secs(20)).await.unwrap();
     (provider, census)
 }
 
-async fn surveyed(shelf: &FakeCollections, rule: &str) -> (Provider, CloudSurvey) {
-    let (provider, census) = read(shelf).await;
+async fn surveyed(lists: &FakeCollections, rule: &str) -> (Provider, CloudSurvey) {
+    let (provider, census) = read(lists).await;
     let survey = survey(&provider, &rule.parse().unwrap(), &census);
     (provider, survey)
 }
 
 /// Three nodes: 0 and 1 run something, 2 is free.
 fn three() -> FakeCollections {
-    let mut shelf = FakeCollections::default();
-    shelf.node(0, Some(IMAGE));
-    shelf.node(1, Some(IMAGE));
-    shelf.node(2, None);
-    shelf
+    let mut lists = FakeCollections::default();
+    lists.node(0, Some(IMAGE));
+    lists.node(1, Some(IMAGE));
+    lists.node(2, None);
+    lists
 }
 
 fn load<'a>(survey: &'a CloudSurvey, name: &str) -> &'a NodeUsage {
@@ -120,7 +120,7 @@ async fn a_deployed_node_is_described_with_all_that_a_failover_needs() {
 
 #[tokio::test]
 async fn spares_are_chosen_by_the_stated_rule_only() {
-    let shelf = three();
+    let lists = three();
     for (rule, is_spare) in [
         ("none", false),
         ("available", true),
@@ -129,7 +129,7 @@ async fn spares_are_chosen_by_the_stated_rule_only() {
         ("trait=CUSTOM_RACK_B", true),
         ("trait=CUSTOM_RACK_C", false),
     ] {
-        let (_, survey) = surveyed(&shelf, rule).await;
+        let (_, survey) = surveyed(&lists, rule).await;
         assert_eq!(*load(&survey, "bm-2") == NodeUsage::Spare, is_spare, "{rule}");
         assert_eq!(rule.parse::<SpareRule>().unwrap().to_string(), rule);
     }
@@ -144,9 +144,9 @@ async fn spares_are_chosen_by_the_stated_rule_only() {
         ("provision_state", json!("clean wait"), "its state is cleanwait"),
         ("provision_state", json!("rescue"), "its state is other(\"rescue\")"),
     ] {
-        let mut shelf = three();
-        shelf.of("nodes", 2)[key] = value;
-        let (_, survey) = surveyed(&shelf, "available").await;
+        let mut lists = three();
+        lists.of("nodes", 2)[key] = value;
+        let (_, survey) = surveyed(&lists, "available").await;
         assert!(unclear(&survey, "bm-2").starts_with(why), "{}", unclear(&survey, "bm-2"));
     }
 }
@@ -182,9 +182,9 @@ async fn an_instance_of_which_a_part_cannot_be_moved_is_left_out_with_the_reason
         ),
     ];
     for (spoil, why) in cases {
-        let mut shelf = three();
-        spoil(&mut shelf);
-        let (provider, survey) = surveyed(&shelf, "none").await;
+        let mut lists = three();
+        spoil(&mut lists);
+        let (provider, survey) = surveyed(&lists, "none").await;
         let text = format!("{:?}", (load(&survey, "bm-0"), load(&survey, "bm-1")));
         assert!(text.contains(why), "{why}: {text}");
         let found = Differences::between(&survey, &cluster(&provider, &Documents::default()));
@@ -226,12 +226,12 @@ async fn what_was_imported_is_no_difference_and_what_is_ours_is_kept() {
     assert_eq!(difference_lines(&Differences::between(&survey, &state)), Vec::<String>::new());
 
     // A change at the cloud is told with both sides, and taking it keeps what only we know.
-    let mut shelf = three();
-    shelf.of("nodes", 0)["properties"]["memory_mb"] = json!("131072");
-    shelf.of("nodes", 0)["traits"] = json!(["CUSTOM_RACK_C"]);
-    shelf.of("nodes", 0)["lessee"] = json!("p2");
-    shelf.of("targets", 0)["volume_id"] = json!(uuid(VOLUME, 7));
-    let (_, changed) = surveyed(&shelf, "none").await;
+    let mut lists = three();
+    lists.of("nodes", 0)["properties"]["memory_mb"] = json!("131072");
+    lists.of("nodes", 0)["traits"] = json!(["CUSTOM_RACK_C"]);
+    lists.of("nodes", 0)["lessee"] = json!("p2");
+    lists.of("targets", 0)["volume_id"] = json!(uuid(VOLUME, 7));
+    let (_, changed) = surveyed(&lists, "none").await;
     let found = Differences::between(&changed, &state);
     assert_eq!(
         difference_lines(&found),
@@ -260,26 +260,26 @@ async fn an_instance_on_a_spare_of_another_project_keeps_its_tenant() {
     let (provider, survey) = surveyed(&three(), "none").await;
     let found = Differences::between(&survey, &cluster(&provider, &Documents::default()));
     let state = cluster(&provider, &found.additions);
-    let mut shelf = three();
-    let node = shelf.of("nodes", 0);
+    let mut lists = three();
+    let node = lists.of("nodes", 0);
     (node["owner"], node["extra"]) = (json!("p2"), json!({ "ha_boots": "web-0 e2" }));
     node["instance_info"]["display_name"].take();
-    let (_, moved) = surveyed(&shelf, "none").await;
+    let (_, moved) = surveyed(&lists, "none").await;
     assert_eq!(difference_lines(&Differences::between(&moved, &state)), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn what_the_cloud_has_no_more_is_gone_but_what_it_cannot_tell_is_not() {
+async fn a_deleted_object_is_gone_but_an_unreadable_one_is_not() {
     let (provider, survey) = surveyed(&three(), "available").await;
     let state = cluster(
         &provider,
         &Differences::between(&survey, &cluster(&provider, &Documents::default())).additions,
     );
-    let mut shelf = three();
-    shelf.0.get_mut("nodes").unwrap().remove(0);
-    shelf.of("nodes", 1)["provision_state"] = json!("available");
-    shelf.of("nodes", 2)["provision_state"] = json!(5);
-    let (_, after) = surveyed(&shelf, "none").await;
+    let mut lists = three();
+    lists.0.get_mut("nodes").unwrap().remove(0);
+    lists.of("nodes", 1)["provision_state"] = json!("available");
+    lists.of("nodes", 2)["provision_state"] = json!(5);
+    let (_, after) = surveyed(&lists, "none").await;
     let found = Differences::between(&after, &state);
     assert_eq!(difference_lines(&found), ["node/bm-0 gone", "instance/web-0 gone", "instance/web-1 gone"]);
     assert!(found.notes.iter().any(|note| note.about == "node/bm-2"), "{:?}", found.notes);
@@ -287,17 +287,17 @@ async fn what_the_cloud_has_no_more_is_gone_but_what_it_cannot_tell_is_not() {
 }
 
 /// `web-0` is described on bm-0, and the cloud has it on bm-2, where our mark says that we have put it.
-fn moved(shelf: &mut FakeCollections) {
-    let mut target = shelf.of("targets", 0).clone();
+fn moved(lists: &mut FakeCollections) {
+    let mut target = lists.of("targets", 0).clone();
     target["uuid"] = json!(uuid(6, 2));
     target["node_uuid"] = json!(uuid(NODE, 2));
-    shelf.put("targets", target);
-    let ports = shelf.0.get_mut("ports").unwrap();
+    lists.put("targets", target);
+    let ports = lists.0.get_mut("ports").unwrap();
     let vif = std::mem::replace(&mut ports[1]["internal_info"], json!({}));
     ports[5]["internal_info"] = vif;
-    let old = shelf.of("nodes", 0);
+    let old = lists.of("nodes", 0);
     old["maintenance"] = json!(true);
-    let new = shelf.of("nodes", 2);
+    let new = lists.of("nodes", 2);
     new["provision_state"] = json!("active");
     new["instance_info"] = json!({ "image_source": IMAGE });
     new["extra"] = json!({ "ha_boots": "web-0 e8" });
@@ -310,9 +310,9 @@ async fn a_failover_is_no_drift_and_a_move_that_nobody_ordered_is() {
         &provider,
         &Differences::between(&survey, &cluster(&provider, &Documents::default())).additions,
     );
-    let mut shelf = three();
-    moved(&mut shelf);
-    let (_, after) = surveyed(&shelf, "available").await;
+    let mut lists = three();
+    moved(&mut lists);
+    let (_, after) = surveyed(&lists, "available").await;
     assert!(unclear(&after, "bm-0").contains("belong to another node"), "{after:#?}");
     assert_eq!(
         difference_lines(&Differences::between(&after, &state)),
@@ -328,20 +328,20 @@ async fn a_failover_is_no_drift_and_a_move_that_nobody_ordered_is() {
 }
 
 #[tokio::test]
-async fn groups_stand_for_their_nics_and_trunks_are_told() {
-    let mut shelf = three();
+async fn groups_stand_for_their_nics_and_trunks_are_reported() {
+    let mut lists = three();
     let mut group = recorded("node_port_groups", "portgroups");
     group["uuid"] = json!(uuid(GROUP, 0));
     group["node_uuid"] = json!(uuid(NODE, 2));
-    shelf.put("portgroups", group);
-    for port in &mut shelf.0.get_mut("ports").unwrap()[4..6] {
+    lists.put("portgroups", group);
+    for port in &mut lists.0.get_mut("ports").unwrap()[4..6] {
         port["portgroup_uuid"] = json!(uuid(GROUP, 0));
     }
-    shelf.0.get_mut("ports").unwrap()[4]["extra"] = json!({ "client-id": "ff:00", "ha_speed": "100Gbps" });
-    shelf.0.get_mut("ports").unwrap()[5]["extra"] = json!({ "client-id": "ff:01" });
+    lists.0.get_mut("ports").unwrap()[4]["extra"] = json!({ "client-id": "ff:00", "ha_speed": "100Gbps" });
+    lists.0.get_mut("ports").unwrap()[5]["extra"] = json!({ "client-id": "ff:01" });
     let sub_port = json!({ "port_id": uuid(VIF, 9), "segmentation_id": 20, "segmentation_type": "vlan" });
-    shelf.put("trunks", json!({ "id": uuid(8, 0), "port_id": uuid(VIF, 1), "sub_ports": [sub_port] }));
-    let (_, survey) = surveyed(&shelf, "available").await;
+    lists.put("trunks", json!({ "id": uuid(8, 0), "port_id": uuid(VIF, 1), "sub_ports": [sub_port] }));
+    let (_, survey) = surveyed(&lists, "available").await;
     let bundled = &survey.nodes[2].node;
     assert_eq!(bundled.ports.iter().map(|it| it.port.as_str()).collect::<Vec<_>>(), [uuid(GROUP, 0)]);
     assert_eq!(bundled.capabilities.lines()[3], "1 x InfiniBand NIC of 100Gbps");
@@ -353,7 +353,7 @@ async fn groups_stand_for_their_nics_and_trunks_are_told() {
 
 #[tokio::test]
 async fn names_become_names_of_ours_and_none_is_taken_twice() {
-    let mut shelf = FakeCollections::default();
+    let mut lists = FakeCollections::default();
     for (number, name) in [
         json!("web"),
         json!("Web"),
@@ -366,10 +366,10 @@ async fn names_become_names_of_ours_and_none_is_taken_twice() {
     .into_iter()
     .enumerate()
     {
-        shelf.node(number, None);
-        shelf.of("nodes", number)["name"] = name;
+        lists.node(number, None);
+        lists.of("nodes", number)["name"] = name;
     }
-    let (provider, survey) = surveyed(&shelf, "available").await;
+    let (provider, survey) = surveyed(&lists, "available").await;
     let names: BTreeSet<String> = survey.nodes.iter().map(|it| it.node.name.to_string()).collect();
     let ids = [1, 2, 3, 4].map(|number| uuid(NODE, number));
     let expected = ["web".to_owned(), "web-00000001".to_owned(), "x".repeat(63)];
@@ -386,30 +386,30 @@ async fn names_become_names_of_ours_and_none_is_taken_twice() {
 }
 
 #[tokio::test]
-async fn absurd_entries_are_told_and_nothing_of_them_is_believed() {
+async fn absurd_entries_are_reported_and_nothing_of_them_is_believed() {
     for properties in [
         json!({ "cpus": -1, "memory_mb": "lots", "local_gb": 1e99, "cpu_arch": 7, "capabilities": [] }),
         json!({ "cpus": u64::MAX, "memory_mb": u64::MAX, "local_gb": u64::MAX, "capabilities": "has_ssd:true" }),
         json!({ "cpu_arch": "x".repeat(100_000), "capabilities": "a:b:c,,:,boot_mode:warp,nic_capacity:fast" }),
         json!({ "cpus": 100_000 }),
     ] {
-        let mut shelf = three();
-        shelf.of("nodes", 2)["properties"] = properties;
-        shelf.of("nodes", 2)["traits"] = json!(["lower case"]);
-        shelf.of("nodes", 2)["resource_class"] = Value::Null;
-        let (_, survey) = surveyed(&shelf, "available").await;
+        let mut lists = three();
+        lists.of("nodes", 2)["properties"] = properties;
+        lists.of("nodes", 2)["traits"] = json!(["lower case"]);
+        lists.of("nodes", 2)["resource_class"] = Value::Null;
+        let (_, survey) = surveyed(&lists, "available").await;
         let found = &survey.nodes[2].node.capabilities;
         assert_eq!(*found, Capabilities::default());
     }
     // More NICs than a description may have.
-    let mut shelf = three();
-    let port = shelf.0["ports"][4].clone();
+    let mut lists = three();
+    let port = lists.0["ports"][4].clone();
     for number in 100..200 {
         let mut port = port.clone();
         port["uuid"] = json!(uuid(PORT, number));
-        shelf.put("ports", port);
+        lists.put("ports", port);
     }
-    let (provider, survey) = surveyed(&shelf, "available").await;
+    let (provider, survey) = surveyed(&lists, "available").await;
     let found = Differences::between(&survey, &cluster(&provider, &Documents::default()));
     assert!(found.left_out.iter().any(|it| it.text.contains("more than 64 items")), "{:?}", found.left_out);
     // No lists at all.
@@ -420,10 +420,10 @@ async fn absurd_entries_are_told_and_nothing_of_them_is_believed() {
 /// Prints how long it takes; built with `--release`, that is what ours costs beside the services' own time.
 #[tokio::test]
 async fn a_thousand_nodes_are_described_at_once() {
-    let mut shelf = FakeCollections::default();
-    (0..1000).for_each(|number| shelf.node(number, (number % 10 != 0).then_some(IMAGE)));
+    let mut lists = FakeCollections::default();
+    (0..1000).for_each(|number| lists.node(number, (number % 10 != 0).then_some(IMAGE)));
     let begun = Instant::now();
-    let (provider, survey) = surveyed(&shelf, "trait=CUSTOM_RACK_B").await;
+    let (provider, survey) = surveyed(&lists, "trait=CUSTOM_RACK_B").await;
     let mut state = cluster(&provider, &Documents::default());
     let found = Differences::between(&survey, &state);
     println!("1000 nodes read and compared in {:?}", begun.elapsed());

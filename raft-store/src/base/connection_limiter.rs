@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_oldest_stranger_makes_room_and_nobody_else() {
+    async fn only_the_oldest_unauthenticated_connection_is_evicted() {
         let mut limiter = ConnectionLimiter::new(3, Duration::ZERO);
         let mut seated = vec![];
         for is_known in [true, false, false] {

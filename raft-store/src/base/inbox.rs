@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_reader_is_told_once_and_gets_the_newest_of_each_member() {
+    fn a_late_reader_is_notified_once_and_gets_the_newest_of_each_member() {
         let (inbox, loud, quiet) = (Inbox::default(), MemberId(2), MemberId(3));
         assert!(inbox.put(quiet, vec![0]));
         assert_eq!((0..100).filter(|number| inbox.put(loud, vec![*number])).count(), 1);

@@ -622,24 +622,24 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn only_a_process_that_calls_after_its_refusal_is_told_as_a_clone() {
+    async fn only_a_process_that_calls_after_its_refusal_is_reported_as_a_clone() {
         let cluster = Cluster::new(1).await;
         let detector = cluster.node(1).store.detector();
         let status = |incarnation| PeerStatus { incarnation, ..PeerStatus::default() };
-        let mut told = vec![];
+        let mut reported = vec![];
         for _ in 0..3 {
             let is_refused = detector.on_hello(2, &status(7), "elsewhere:1").await.is_err();
-            told.push((
+            reported.push((
                 is_refused,
                 detector.issues().iter().any(|(_, it)| matches!(it, MemberIssue::Clone { .. })),
             ));
             detector.accept_welcome_status(2, &status(8)).await.unwrap();
         }
-        assert_eq!(told, [(false, false), (true, false), (true, true)]);
+        assert_eq!(reported, [(false, false), (true, false), (true, true)]);
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_jump_of_the_only_wall_clock_is_told_and_not_followed() {
+    async fn a_jump_of_the_only_wall_clock_is_reported_and_not_followed() {
         let cluster = Cluster::new(1).await;
         let store = &cluster.node(1).store;
         let before = store.time_offset() - 3_600_000;

@@ -151,7 +151,7 @@ async fn a_learner_is_removed_without_ever_voting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_handed_over_on_request() {
+async fn leadership_is_transferred_on_request() {
     let cluster = Cluster::new(3).await;
     cluster.propose("before").await;
     let old = cluster.leader().await;

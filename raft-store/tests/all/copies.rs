@@ -123,7 +123,7 @@ async fn a_loss_that_nobody_could_prevent_is_reported_by_the_member_that_knows()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_voter_goes_on_in_doubt_when_a_node_hands_back_a_lost_mark() {
+async fn the_only_voter_goes_on_but_suspects_loss_when_a_node_echoes_a_lost_watermark() {
     let mut cluster = Cluster::new(1).await;
     let store = cluster.node(1).store.clone();
     store.save_watermark().await;

@@ -116,7 +116,7 @@ async fn a_wiped_member_is_sent_nothing_even_if_the_cluster_must_stand_still() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_do_not_get_in() {
+async fn unknown_peers_are_rejected() {
     let cluster = Cluster::new(1).await;
     let address = cluster.node(1).config.listen;
     // Another authority made this certificate, and vouches for nobody here.

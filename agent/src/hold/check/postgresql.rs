@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_is_told_from_a_fault() {
+    fn a_recovery_is_distinguished_from_a_fault() {
         let recovery = message(b'E', b"SFATAL\0C57P03\0Min\x1brecovery\0\0");
         assert_eq!(ping_with(&recovery).0, Ok(Ping::NotYet("in recovery".into())));
         let fault = message(b'E', b"SFATAL\0C58030\0Mcannot read\0\0");

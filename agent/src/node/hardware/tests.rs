@@ -230,7 +230,7 @@ fn what_is_not_there_is_left_out() {
 }
 
 #[test]
-fn a_quality_is_told_only_if_a_file_says_so() {
+fn a_trait_is_reported_only_if_a_file_says_so() {
     let tree = Tree::new();
     let detected = |arch: &str| -> Vec<String> {
         Hardware::scan(tree.root(), arch).capabilities.traits.iter().map(ToString::to_string).collect()

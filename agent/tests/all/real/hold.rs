@@ -269,7 +269,7 @@ fn a_unit_on_the_empty_mount_point_is_stopped_only_for_an_order() {
 }
 
 #[test]
-fn a_service_that_was_set_up_by_hand_is_adopted_but_not_another_disk() {
+fn a_manually_set_up_service_is_adopted_but_not_another_disk() {
     let Some(rig) = Rig::new(2) else { return };
     let node = &rig.node;
     node.run(&format!(
@@ -388,7 +388,7 @@ fn what_the_node_does_not_allow_is_refused_until_its_file_does() {
 }
 
 #[test]
-fn a_node_does_not_claim_to_have_released_what_runs_by_hand() {
+fn a_node_does_not_claim_to_have_released_what_was_started_manually() {
     let Some(rig) = Rig::new(1) else { return };
     rig.configure("[hold]\n");
     rig.node.run("systemctl start db");

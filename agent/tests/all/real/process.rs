@@ -160,7 +160,7 @@ fn heartbeats_take_every_path_that_works_with_one_sequence() {
 }
 
 #[test]
-fn a_new_epoch_and_a_disk_write_are_told_without_a_restart() {
+fn a_new_epoch_and_a_disk_write_are_reported_without_a_restart() {
     let mut rig = Rig::new();
     rig.run();
     assert_eq!(rig.next(0).heartbeat.epoch, Epoch(0));
@@ -175,7 +175,7 @@ fn a_new_epoch_and_a_disk_write_are_told_without_a_restart() {
 }
 
 #[test]
-fn an_orderly_end_is_told_three_times_on_each_path() {
+fn a_clean_shutdown_is_reported_three_times_on_each_path() {
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         let mut rig = Rig::new();
         rig.run();
@@ -190,7 +190,7 @@ fn an_orderly_end_is_told_three_times_on_each_path() {
 }
 
 #[test]
-fn an_agent_that_is_only_restarted_says_no_farewell_and_its_sequence_goes_on() {
+fn a_restarted_agent_reports_no_shutdown_and_continues_its_sequence() {
     let mut rig = Rig::new();
     rig.run();
     rig.next(1);
@@ -205,7 +205,7 @@ fn an_agent_that_is_only_restarted_says_no_farewell_and_its_sequence_goes_on() {
 }
 
 #[test]
-fn a_crash_kernel_can_tell_of_the_panic() {
+fn a_crash_kernel_can_report_the_panic() {
     let rig = Rig::new();
     let output = Command::new(env!("CARGO_BIN_EXE_ha-agent"))
         .args(["gasp", "--panic", "--config"])
@@ -218,7 +218,7 @@ fn a_crash_kernel_can_tell_of_the_panic() {
 }
 
 #[test]
-fn the_hardware_is_told_after_a_heartbeat() {
+fn the_hardware_is_reported_after_a_heartbeat() {
     let mut rig = Rig::new();
     let file = rig.configure();
     fs::write(&file, fs::read_to_string(&file).unwrap().replace("inventory = false\n", "")).unwrap();

@@ -47,7 +47,7 @@ async fn a_node_with_two_power_supplies_is_off_only_when_both_are() {
 }
 
 #[tokio::test]
-async fn an_outlet_that_does_not_exist_reads_off_and_a_read_only_community_is_told() {
+async fn an_outlet_that_does_not_exist_reads_off_and_a_read_only_community_is_reported() {
     let pdu = Snmpd::start();
     let driver = outlets(&pdu, &[1, 7], READ_ONLY);
     assert_eq!(driver.outlets(within(PATIENCE)).await.unwrap(), [Power::On, Power::Off]);

@@ -315,7 +315,7 @@ endsdr
 ";
 
 #[tokio::test]
-async fn sensors_are_told_by_name_with_what_is_wrong() {
+async fn sensors_are_reported_by_name_with_what_is_wrong() {
     let sim = Sim::start().await;
     let bmc = sim.bmc();
     assert_eq!(bmc.learn_sensors(within(20)).await.unwrap(), 2);
@@ -360,7 +360,7 @@ async fn is_listened_to(console: &Console) {
 
 /// The machine's serial line is a TCP connection here.
 #[tokio::test]
-async fn what_the_console_says_is_kept_and_told() {
+async fn console_output_is_kept_and_reported() {
     let machine = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = machine.local_addr().unwrap().port();
     let sim = Sim::start_with(&format!("  sol \"tcp:127.0.0.1:{port}\" 115200\n")).await;
@@ -428,7 +428,7 @@ async fn refusal(settings: Settings) -> String {
 }
 
 #[tokio::test]
-async fn wrong_password_user_suite_and_privilege_are_told_apart() {
+async fn wrong_password_user_suite_and_privilege_are_distinguished() {
     let sim = Sim::start().await;
     let why = refusal(sim.settings(b"wrong")).await;
     assert!(why.contains("wrong password"), "{why}");

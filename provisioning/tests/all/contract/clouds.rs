@@ -78,7 +78,7 @@ async fn an_attachment_that_outlives_its_detach_is_deleted_only_where_that_prove
 
 /// At one cloud, so each step meets what the earlier ones left.
 #[tokio::test]
-async fn the_steps_of_a_failover_succeed_in_order_in_every_mood() {
+async fn the_steps_of_a_failover_succeed_in_order_in_every_cloud_variant() {
     let [_, close, attach, vif, snapshot, boot, _, clean, claim] = cloud_actions().try_into().unwrap();
     for variant in CloudVariant::ALL {
         let device = Device::start(DeviceKind::Cloud(variant), Script::Obey).await;

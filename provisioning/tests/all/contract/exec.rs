@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_program_is_told_all_it_needs_on_its_standard_input_only() {
+async fn a_program_gets_all_it_needs_on_its_standard_input_only() {
     let device = Device::start(DeviceKind::Exec, Script::Obey).await;
     let attach = actions().remove(2);
     assert!(is_done(&run(&device, &attach, 7, &AlwaysPermit, PATIENCE).await));
@@ -29,7 +29,7 @@ async fn a_program_that_is_not_there_is_a_refusal() {
 }
 
 #[tokio::test]
-async fn what_a_program_complains_of_is_told_without_the_secret() {
+async fn errors_of_a_program_are_reported_without_the_secret() {
     let device = Device::start(DeviceKind::Exec, Script::Complains).await;
     let finding = found(&device, &checks()[0], PATIENCE).await;
     let Finding::Inconclusive(why) = finding else { panic!("{finding:?}") };

@@ -12,7 +12,7 @@ fn isolations() -> impl Iterator<Item = (DeviceKind, Action)> {
 }
 
 #[tokio::test]
-async fn what_a_device_cannot_prove_is_told_beforehand_and_recorded_as_asked() {
+async fn what_a_device_cannot_prove_is_reported_beforehand_and_recorded_as_asked() {
     for (face, action) in isolations() {
         let [port, volume, ..] = checks();
         let object = match (face, &action) {
@@ -37,7 +37,7 @@ async fn what_a_device_cannot_prove_is_told_beforehand_and_recorded_as_asked() {
 }
 
 #[tokio::test]
-async fn a_volume_held_under_another_name_is_told_beforehand_and_never_reads_revoked() {
+async fn a_volume_held_under_another_name_is_reported_beforehand_and_never_reads_revoked() {
     for face in [DeviceKind::Rack, DeviceKind::Iscsi] {
         let device = Device::start(face, Script::Obey).await;
         let (backend, end) = (backend(&device), Instant::now() + PATIENCE);
@@ -79,7 +79,7 @@ async fn an_isolation_with_nothing_to_do_leaves_its_token() {
 }
 
 #[tokio::test]
-async fn a_lease_that_ends_between_parking_and_blocking_leaves_doubt() {
+async fn a_lease_that_ends_between_parking_and_blocking_leaves_the_outcome_unknown() {
     let (device, lease) = (Device::start(DeviceKind::Ovsdb, Script::Obey).await, Lease(AtomicUsize::new(2)));
     let close = actions().remove(1);
     let wait = time_runs_out(|| device.looks_since() > 1);

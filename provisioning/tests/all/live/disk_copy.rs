@@ -112,7 +112,7 @@ async fn volume_for_a_disk_is_made_once_restored_and_moved() {
 /// Cinder's default target helper draws a CHAP secret for each volume.
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
-async fn volume_for_a_disk_that_was_left_half_attached_is_finished_and_its_secret_told() {
+async fn volume_for_a_disk_that_was_left_half_attached_is_finished_and_its_secret_returned() {
     let bed = LiveFixture::new().await;
     let (side, name) = (PlanNode::as_it_is(&bed, "rf1").await, new_name("db"));
     let volume = bed.new_volume("tgtadm").await;

@@ -50,7 +50,7 @@ async fn a_port_is_closed_with_proof_and_opened_only_into_its_own_vlan() {
 }
 
 #[tokio::test]
-async fn a_port_that_was_never_seen_on_proves_nothing_and_is_told_beforehand() {
+async fn a_port_that_was_never_seen_on_proves_nothing_and_is_reported_beforehand() {
     let snmpd = Snmpd::start();
     snmpd.set(PORT, 2, false);
     let (ethernet, storage) = (ports(&snmpd, "vlan = 10"), ports(&snmpd, ""));

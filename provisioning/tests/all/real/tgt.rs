@@ -450,7 +450,7 @@ async fn after_a_restart_of_tgtd_the_holder_has_access_and_the_old_node_has_not(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_tgtd_that_hangs_nobody_can_tell() {
+async fn the_check_of_a_hung_tgtd_is_inconclusive() {
     let host = Host::start();
     done(host.carry(&attach(), N1, 5).await);
     let tgtd = host.tgtd.as_ref().unwrap();

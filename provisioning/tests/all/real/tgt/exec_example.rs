@@ -87,7 +87,7 @@ async fn it_carries_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_tells_beforehand_what_it_lacks_and_what_it_cannot_prove() {
+async fn it_reports_beforehand_what_it_lacks_and_what_it_cannot_prove() {
     let site = Site::start();
     let provider = || "site".parse().unwrap();
     let port = |name: &str| Check::Port(SwitchPort { provider: provider(), port: name.to_owned() });
