@@ -5,9 +5,6 @@
 use crate::error::{self, BoxError, CallError};
 use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{StatusCode, Url};
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -226,12 +223,5 @@ pub(crate) fn check_scheme(url: &Url, has_ca: bool) -> Result<(), String> {
 
 /// Builds the client for all services. It uses no proxy, follows no redirect, and trusts only `ca`.
 pub(crate) fn client(ca: Option<&str>) -> Result<Client, BoxError> {
-    let mut roots = RootCertStore::empty();
-    for root in CertificateDer::pem_slice_iter(ca.unwrap_or_default().as_bytes()) {
-        roots.add(root?)?;
-    }
-    if ca.is_some() && roots.is_empty() {
-        return Err("`ca` contains no certificate in PEM format".into());
-    }
-    Ok(Client::new(roots, RESPONSE_BYTES_MAX)?)
+    Ok(Client::new(transport::http::roots(ca)?, RESPONSE_BYTES_MAX)?)
 }

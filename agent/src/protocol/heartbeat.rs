@@ -117,7 +117,6 @@ pub fn encode(beat: &Beat, key: &Key) -> [u8; BEAT_BYTES] {
     }
     let age_ms = age.map_or(0, |age| u32::try_from(age.0).unwrap_or(u32::MAX));
     let [m0, m1, m2] = MAGIC;
-    let mut out = [0; BEAT_BYTES];
     let fields = [
         &[m0, m1, m2, VERSION, flags, beat.path, 0, 0],
         &beat.node.0.to_le_bytes(),
@@ -126,9 +125,15 @@ pub fn encode(beat: &Beat, key: &Key) -> [u8; BEAT_BYTES] {
         &beat.heartbeat.epoch.0.to_le_bytes(),
         &u64::from(age_ms).to_le_bytes(),
     ];
+    sign(&fields, key)
+}
+
+/// Builds a datagram from these fields, zeros for the remaining ones, and the MAC.
+pub(super) fn sign(fields: &[&[u8; 8]], key: &Key) -> [u8; BEAT_BYTES] {
+    let mut out = [0; BEAT_BYTES];
     let (words, _) = out.as_chunks_mut::<8>();
     for (word, field) in words.iter_mut().zip(fields) {
-        *word = *field;
+        *word = **field;
     }
     if let Some((signed, mac)) = out.split_first_chunk_mut::<SIGNED_BYTES>() {
         mac.copy_from_slice(&mac_of(signed, key));

@@ -21,7 +21,7 @@
 //! The reply key is derived from the node's key (BLAKE3 key derivation), so a heartbeat's MAC is never valid for a reply, even in later
 //! versions of either format.
 
-use crate::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, SIGNED_BYTES, mac_of};
+use crate::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, SIGNED_BYTES, mac_of, sign};
 use crate::protocol::key::Key;
 use subtle::ConstantTimeEq;
 use vocabulary::{BootId, MemberId};
@@ -52,7 +52,6 @@ impl HeartbeatReply {
 
 /// Encodes a reply, authenticated with the key of the receiving node.
 pub fn encode(reply: &HeartbeatReply, key: &Key) -> [u8; BEAT_BYTES] {
-    let mut out = [0; BEAT_BYTES];
     let fields = [
         &HEAD,
         &reply.node.0.to_le_bytes(),
@@ -60,14 +59,7 @@ pub fn encode(reply: &HeartbeatReply, key: &Key) -> [u8; BEAT_BYTES] {
         &reply.sequence.to_le_bytes(),
         &reply.member.0.to_le_bytes(),
     ];
-    let (words, _) = out.as_chunks_mut::<8>();
-    for (word, field) in words.iter_mut().zip(fields) {
-        *word = *field;
-    }
-    if let Some((signed, mac)) = out.split_first_chunk_mut::<SIGNED_BYTES>() {
-        mac.copy_from_slice(&mac_of(signed, &reply_key(key)));
-    }
-    out
+    sign(&fields, &reply_key(key))
 }
 
 /// Decodes a reply if it was authenticated with this node's key. The MAC is compared in constant time.

@@ -13,7 +13,8 @@ use hyper::{Method, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, MutexGuard};
 use rustls::RootCertStore;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,21 @@ pub type Request = hyper::http::Result<hyper::Request<Bytes>>;
 /// Starts building a request. Call `body` to finish it.
 pub fn request(method: Method, url: &str) -> hyper::http::request::Builder {
     hyper::Request::builder().method(method).uri(url)
+}
+
+/// Reads the CAs of a setting `ca`, in PEM format. Without the setting, nobody is trusted.
+///
+/// # Errors
+/// If it contains no certificate, or an invalid one.
+pub fn roots(ca: Option<&str>) -> Result<RootCertStore, Box<dyn std::error::Error + Send + Sync>> {
+    let mut roots = RootCertStore::empty();
+    for root in CertificateDer::pem_slice_iter(ca.unwrap_or_default().as_bytes()) {
+        roots.add(root?)?;
+    }
+    if ca.is_some() && roots.is_empty() {
+        return Err("`ca` contains no certificate in PEM format".into());
+    }
+    Ok(roots)
 }
 
 #[derive(Debug)]

@@ -7,9 +7,6 @@
 use crate::storage::StorageClient;
 use crate::{Initiators, ProviderError};
 use reqwest::Url;
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use std::net::IpAddr;
 use tokio::time::Instant;
 use vocabulary::{Check, Finding};
@@ -24,11 +21,12 @@ pub(crate) fn client(url: &str, ca: Option<&str>, token: &[u8]) -> Result<Storag
     let base = Url::parse(url).map_err(|error| unusable(error.to_string()))?;
     let host = base.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let is_loopback = host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    let roots = match (base.scheme(), ca) {
-        ("https", Some(ca)) => roots(ca).map_err(|error| unusable(vocabulary::causes(error.as_ref())))?,
-        ("http", None) if is_loopback => RootCertStore::empty(),
+    match (base.scheme(), ca) {
+        ("https", Some(_)) => {}
+        ("http", None) if is_loopback => {}
         _ => return Err(unusable("use https://host:port and set `ca`".to_owned())),
-    };
+    }
+    let roots = transport::http::roots(ca).map_err(|error| unusable(vocabulary::causes(error.as_ref())))?;
     let http = crate::http::client(roots).map_err(unusable)?;
     StorageClient::new(http, base, token).map_err(unusable)
 }
@@ -48,15 +46,4 @@ pub(crate) async fn check(
     }
     let known = client.initiators(deadline).await?;
     Ok(known.and_then(|known| configured.unknown_spare(&known)).unwrap_or(found))
-}
-
-fn roots(ca: &str) -> Result<RootCertStore, crate::Cause> {
-    let mut roots = RootCertStore::empty();
-    for root in CertificateDer::pem_slice_iter(ca.as_bytes()) {
-        roots.add(root?)?;
-    }
-    match roots.is_empty() {
-        true => Err("`ca` contains no certificate in PEM format".into()),
-        false => Ok(roots),
-    }
 }
