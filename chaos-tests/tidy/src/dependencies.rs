@@ -41,6 +41,7 @@ const ALLOWED: [(&str, &[&str]); 19] = [
             "vocabulary",
             "policies",
             "raft-store",
+            "transport",
             "openstack",
             "fencing",
             "provisioning",
@@ -65,10 +66,16 @@ const ALLOWED: [(&str, &[&str]); 19] = [
             "supervisor",
         ],
     ),
+    (TEST_SUPPORT, &["vocabulary", "openstack"]),
     ("operator", &["policies"]),
     ("small-worlds", &["policies"]),
     ("chaos-tests-fuzz", &["vocabulary", "chaos-tests"]),
 ];
+
+/// Allowed only as a dev-dependency, and only for [`TEST_SUPPORT_USERS`].
+const TEST_SUPPORT: &str = "test-support";
+const TEST_SUPPORT_USERS: [&str; 6] =
+    ["openstack", "fencing", "provisioning", "supervisor", "hactl", "chaos-tests"];
 
 /// Only `raft-store` may use these.
 const ENGINES: [&str; 3] = ["openraft", "redb", "sled"];
@@ -91,7 +98,12 @@ fn not_allowed(path: &str, values: &[Value]) -> Vec<String> {
     let wrong = |used: &&str| {
         is_ours(used) && !allowed.contains(used) || ENGINES.contains(used) && name != "raft-store"
     };
-    let used: BTreeSet<&str> = values.iter().flat_map(dependency).filter(wrong).collect();
+    let is_test_support = |value: &Value| {
+        TEST_SUPPORT_USERS.contains(&name)
+            && matches!(&value.keys[..], [kind, used, key] if kind == "dev-dependencies" && used == TEST_SUPPORT && key != "package")
+    };
+    let used: BTreeSet<&str> =
+        values.iter().filter(|value| !is_test_support(value)).flat_map(dependency).filter(wrong).collect();
     used.iter().map(|used| format!("{path}: {name} must not depend on {used}")).collect()
 }
 

@@ -13,7 +13,8 @@ use hyper::{Method, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, MutexGuard};
 use rustls::RootCertStore;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,21 @@ pub type Request = hyper::http::Result<hyper::Request<Bytes>>;
 /// Starts building a request. Call `body` to finish it.
 pub fn request(method: Method, url: &str) -> hyper::http::request::Builder {
     hyper::Request::builder().method(method).uri(url)
+}
+
+/// Reads the CAs of a setting `ca`, in PEM format. Without the setting, nobody is trusted.
+///
+/// # Errors
+/// If it contains no certificate, or an invalid one.
+pub fn roots(ca: Option<&str>) -> Result<RootCertStore, Box<dyn std::error::Error + Send + Sync>> {
+    let mut roots = RootCertStore::empty();
+    for root in CertificateDer::pem_slice_iter(ca.unwrap_or_default().as_bytes()) {
+        roots.add(root?)?;
+    }
+    if ca.is_some() && roots.is_empty() {
+        return Err("`ca` contains no certificate in PEM format".into());
+    }
+    Ok(roots)
 }
 
 #[derive(Debug)]
@@ -85,6 +101,14 @@ impl Client {
             .with_root_certificates(roots)
             .with_no_client_auth();
         Ok(Client { tls: Arc::new(tls).into(), body_max, idle: Arc::default() })
+    }
+
+    /// Creates a client for `http://` only: it trusts no CA.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn plain(body_max: usize) -> Result<Client, rustls::Error> {
+        Client::new(RootCertStore::empty(), body_max)
     }
 
     /// Sends a request and reads the response. A request with a permit is a change: it is sent once, on a new connection, because a
@@ -271,7 +295,7 @@ mod tests {
 
     #[tokio::test]
     async fn readings_share_connections_and_outlast_their_end_and_a_change_gets_a_new_one() {
-        let (client, url) = (Client::new(RootCertStore::empty(), 1).unwrap(), serve().await);
+        let (client, url) = (Client::plain(1).unwrap(), serve().await);
         for connection in ["1", "1", "2"] {
             assert_eq!(fetch(&client, &url, None).await.unwrap().unwrap(), connection);
         }
@@ -282,7 +306,7 @@ mod tests {
     async fn the_permit_is_checked_after_connecting_and_before_writing() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
-        let client = Client::new(RootCertStore::empty(), 1).unwrap();
+        let client = Client::plain(1).unwrap();
         let refused = fetch(&client, &url, Some(&Lease(Err(Refusal::LeaseEnded)))).await;
         assert!(matches!(refused, Err(Error::NotPermitted(Refusal::LeaseEnded))), "{refused:?}");
         let (mut stream, _) = timeout(Duration::from_secs(60), listener.accept()).await.unwrap().unwrap();
@@ -291,7 +315,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_answer_is_not_kept() {
-        let client = Client::new(RootCertStore::empty(), 0).unwrap();
+        let client = Client::plain(0).unwrap();
         assert_eq!(fetch(&client, &serve().await, None).await.unwrap(), None);
     }
 }

@@ -3,13 +3,14 @@
 //! Why it exists: the recorded transcripts say what the services said once; this says what they say now. With `UPDATE_EXPECT=1`
 //! it records them anew.
 
-use crate::support::recorder::Recorder;
-use crate::support::testbed::{self, bmc};
-use crate::support::{AlwaysPermit, PEER, connector, peer, plain_client, within};
 use openstack::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use test_support::cloud::recorder::Recorder;
+use test_support::cloud::testbed::{self, bmc};
+use test_support::cloud::{PEER, connector, peer, within};
+use test_support::{AlwaysPermit, plain_client};
 use vocabulary::{Permit, Refusal};
 use zeroize::Zeroizing;
 
@@ -31,7 +32,12 @@ impl LiveFixture {
     async fn new() -> LiveFixture {
         let recorder = Recorder::new(&services()).await;
         let cloud = Cloud::new(settings(&recorder, password("secret"))).unwrap();
-        let mut bed = LiveFixture { recorder, cloud, http: plain_client(), token: String::new() };
+        let mut bed = LiveFixture {
+            recorder,
+            cloud,
+            http: plain_client(Duration::from_secs(600)),
+            token: String::new(),
+        };
         bed.token = bed.raw_token().await;
         // Entering is recorded once, in a test of its own.
         for service in [Service::Baremetal, Service::BlockStorage] {
@@ -231,7 +237,7 @@ async fn a_cloud_is_entered_by_password_and_by_application_credential() {
 
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
-async fn a_wrong_password_is_told() {
+async fn a_wrong_password_is_reported() {
     let bed = LiveFixture::new().await;
     let cloud = Cloud::new(settings(&bed.recorder, password("wrong"))).unwrap();
     let about = "A wrong password.";
@@ -545,7 +551,7 @@ async fn settled(bed: &LiveFixture, name: &AllocationName) {
 
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
-async fn a_node_is_told_which_volumes_it_has() {
+async fn a_node_gets_its_volume_targets() {
     let bed = LiveFixture::new().await;
     let (baremetal, node) = (bed.cloud.baremetal(), bed.fresh("rf1").await.uuid);
     let volume = bed.new_volume("filetgt").await;

@@ -2,8 +2,6 @@
 //!
 //! Answers are recorded ones, changed where a service would not say on demand what is to be shown.
 
-use crate::support::player::Player;
-use crate::support::{AlwaysPermit, Exchange, RecordedResponse, Transcript, at, within};
 use axum::Router;
 use axum::http::StatusCode;
 use openstack::*;
@@ -12,6 +10,9 @@ use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use test_support::AlwaysPermit;
+use test_support::cloud::player::Player;
+use test_support::cloud::{Exchange, RecordedResponse, Transcript, at, within};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 use vocabulary::{Permit, Refusal};
@@ -211,7 +212,7 @@ async fn what_was_sent_and_not_answered_may_have_happened() {
 }
 
 #[test]
-fn settings_that_cannot_work_are_told() {
+fn settings_that_cannot_work_are_reported() {
     let address = "127.0.0.1:1".parse().unwrap();
     let error = |keystone: &str, ca: Option<&str>| {
         let (keystone, ca) = (keystone.to_owned(), ca.map(str::to_owned));

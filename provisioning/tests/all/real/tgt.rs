@@ -4,7 +4,6 @@ mod exec_example;
 mod made;
 mod proofs;
 
-use crate::own_address::own_address;
 use crate::{AlwaysPermit, PATIENCE, done};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -19,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant as Clock};
 use tempfile::TempDir;
+use test_support::own_address;
 use tokio::time::Instant;
 use vocabulary::{
     Action, BackupId, Check, Effect, Finding, LogIndex, Outcome, PlanId, ProviderKind, Refusal, Sealed,
@@ -450,7 +450,7 @@ async fn after_a_restart_of_tgtd_the_holder_has_access_and_the_old_node_has_not(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_tgtd_that_hangs_nobody_can_tell() {
+async fn the_check_of_a_hung_tgtd_is_inconclusive() {
     let host = Host::start();
     done(host.carry(&attach(), N1, 5).await);
     let tgtd = host.tgtd.as_ref().unwrap();

@@ -1,7 +1,6 @@
 //! A whole member with Debian's `fence_apc_snmp` against `snmpd`: from the document to the proof.
 
 use crate::daemon::{PATIENCE, addresses};
-use crate::snmpd::{OUTLET, READ_WRITE, Snmpd};
 use axum::http::StatusCode;
 use ha_api::client::Client;
 use ha_api::security::secrets::UNCHANGED;
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use supervisor::base::config::{Config, Home};
+use test_support::snmpd::{OUTLET, READ_WRITE, Snmpd};
 
 async fn shows(client: &Client, path: &str, words: &str) -> String {
     let deadline = Instant::now() + 3 * PATIENCE;
