@@ -4,11 +4,10 @@
 //! Why it exists: a failover is proved by whoever stores the data, on machines that hang, lie and come back.
 //! What it never does: no part of the product depends on it, and it knows nothing of the supervisor's insides.
 
-// The rigs' futures nest deeper than the default allows.
-#![recursion_limit = "256"]
 #![deny(clippy::wildcard_enum_match_arm)]
 
 mod bench;
+pub mod cli;
 pub mod cloud;
 pub mod demo;
 pub mod field;

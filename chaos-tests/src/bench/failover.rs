@@ -6,10 +6,12 @@
 use crate::demo::kind::{FailureKind, OFF_DELAY};
 use crate::demo::report::FailoverReport;
 use crate::demo::times::FailoverTimes;
-use crate::demo::{HarnessError, WorkDir, failover, verdict};
+use crate::demo::{failover, verdict};
 use crate::harness::environment::RigEnvironment;
+use crate::harness::error::HarnessError;
 use crate::harness::rig::DemoRig;
 use crate::harness::table::{say, seconds, spread, table};
+use crate::harness::work_dir::WorkDir;
 use std::time::Duration;
 
 /// The fault comes at a random moment within this time, two heartbeat intervals. Right after the set-up it would always hit the same
@@ -46,7 +48,7 @@ fn later(from: Option<Duration>, to: Option<Duration>) -> Option<Duration> {
 ///
 /// # Errors
 /// [`HarnessError`], also if any run broke a promise.
-pub async fn bench(home: &WorkDir, runs: usize) -> Result<(), HarnessError> {
+pub(crate) async fn bench(home: &WorkDir, runs: usize) -> Result<(), HarnessError> {
     say(&format!(
         "{runs} runs, each on a fresh cluster of three members and a fresh rack of six nodes; policy quick."
     ))?;

@@ -4,10 +4,11 @@
 //! Why it exists: a rack that loses its cooling has to be fenced in the time that one node takes.
 //! What it never does: count the time that the BMCs themselves need to switch off.
 
-use crate::demo::{HarnessError, WorkDir};
+use crate::harness::error::HarnessError;
 use crate::harness::process::{Process, ProcessEnvironment, ProcessSpawner};
 use crate::harness::table::{milliseconds, say, spread, table};
 use crate::harness::wait::{WaitStatus, until};
+use crate::harness::work_dir::WorkDir;
 use crate::rack::client::Client as RackClient;
 use crate::rack::{BehaviorChange, Description, Fault};
 use fencing::{Bmc, PowerDriver};
@@ -49,7 +50,7 @@ struct Target {
 ///
 /// # Errors
 /// [`HarnessError`], also if any fence is not proven.
-pub async fn bench_fence(home: &WorkDir, runs: usize) -> Result<(), HarnessError> {
+pub(crate) async fn bench_fence(home: &WorkDir, runs: usize) -> Result<(), HarnessError> {
     let starter = ProcessSpawner::new(home.program("rack"))?;
     let (dir, log) = (home.dir().join("bmcs"), home.dir().join("bmcs.log"));
     let (text, count) = (dir.to_string_lossy(), BMCS.to_string());

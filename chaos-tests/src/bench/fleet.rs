@@ -3,8 +3,7 @@
 //! Why it exists: the rack runs processes for each machine, which is too expensive at this scale.
 //! What it never does: change a server's power, or answer a probe.
 
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::ports;
 use crate::rack::bmc::{Account, Bmc, BmcContext};
 use crate::rack::fault::SESSIONS_MAX;

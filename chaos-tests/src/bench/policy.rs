@@ -4,9 +4,10 @@
 //! to each member, for that is how the answer is found.
 //! What it never does: count the time of the order itself; it begins at the answer that says "committed".
 
-use crate::demo::{HarnessError, WorkDir};
+use crate::harness::error::HarnessError;
 use crate::harness::rig::DemoRig;
 use crate::harness::table::{milliseconds, say, spread, table};
+use crate::harness::work_dir::WorkDir;
 use policies::LogIndex;
 use reqwest::Method;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const VALUES: [&str; 2] = ["6s", "7s"];
 ///
 /// # Errors
 /// [`HarnessError`], also if a member does not answer.
-pub async fn bench_policy(home: &WorkDir, runs: usize) -> Result<(), HarnessError> {
+pub(crate) async fn bench_policy(home: &WorkDir, runs: usize) -> Result<(), HarnessError> {
     let rig = DemoRig::build(home, home.room("policy")?, |_| Ok(())).await?;
     let measured = measure(&rig, runs).await;
     rig.end().await?;

@@ -4,14 +4,14 @@
 //! What it never does: arm the cluster; it measures up to the verdict.
 
 use super::fleet::EmulatedFleet;
-use crate::demo::{HarnessError, WorkDir};
 use crate::harness::cluster::Cluster;
 use crate::harness::environment::RigEnvironment;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::process::{ProcessSpawner, end_all};
 use crate::harness::rig::keep;
 use crate::harness::table::{say, seconds, spread};
 use crate::harness::wait::{WaitStatus, until_every};
+use crate::harness::work_dir::WorkDir;
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use policies::{MemberId, Verdict, Wall, causes};
@@ -48,7 +48,7 @@ struct Bench {
 ///
 /// # Errors
 /// [`HarnessError`] of the first step that fails or times out.
-pub async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), HarnessError> {
+pub(crate) async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), HarnessError> {
     let RigEnvironment { mut seats, before_run, .. } = RigEnvironment::loopback()?;
     // The demo's debug logging would distort the figures.
     seats.values_mut().for_each(|seat| seat.around.environment.clear());

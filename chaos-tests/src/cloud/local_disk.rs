@@ -6,8 +6,7 @@
 use super::site::Site;
 use super::testbed::unexpected;
 use super::{Pool, TestbedNode};
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::process::answer;
 use crate::harness::wait::WaitStatus;
 use ha_agent::disk::client::LeaderClient;

@@ -6,10 +6,9 @@
 
 use super::testbed::{Testbed, unexpected};
 use super::{InstanceResources, Pool, TestbedNode};
-use crate::demo::HarnessError;
 use crate::field::inject::control;
 use crate::harness::clock::now;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;

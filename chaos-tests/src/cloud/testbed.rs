@@ -4,8 +4,7 @@
 //! What it never does: start or stop the testbed.
 
 use super::{InstanceResources, Pool, TestbedNode};
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::observed_cluster::PATIENCE;
 use crate::harness::process::answer;
 use crate::harness::wait::{WaitStatus, until_every};

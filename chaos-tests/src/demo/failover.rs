@@ -3,13 +3,13 @@
 //! Why it exists: show, once and bench do the same thing and differ in what they tell of it.
 //! What it never does: help the cluster along.
 
-use super::HarnessError;
 use super::kind::FailureKind;
 use super::progress::ProgressReporter;
 use super::report::{
     Failover, FailoverReport, FaultTarget, FinalPlacement, KilledMember, Machine, Writes, handover,
 };
-use super::times::WallTime;
+use crate::harness::clock::WallTime;
+use crate::harness::error::HarnessError;
 use crate::harness::history::suspicions;
 use crate::harness::rig::{DemoRig, keep};
 use crate::harness::wait::{WaitStatus, until};

@@ -7,12 +7,10 @@
 //! running, and prints no number that it did not measure.
 //!
 //! ```text
-//! show / once / bench ── failover ── stage ─┬─ cluster: three ha-supervisord, hactl
-//!                           │               └─ rack: nodes, BMCs, storage array, switch
-//!                           └─ findings ── verdict (pure), moments (pure), table (pure)
+//! show, once ── failover ─┬─ harness::rig: three members and a rack
+//!                         ├─ progress: prints what happens
+//!                         └─ report ── verdict (pure), times (pure)
 //! ```
-//!
-//! `crate::field`, `crate::lab` and `crate::cloud` are built of the same parts; `watched` and `tally` are theirs.
 
 pub(crate) mod failover;
 pub(crate) mod kind;
@@ -23,12 +21,6 @@ mod show;
 pub(crate) mod times;
 pub(crate) mod verdict;
 
-pub use crate::bench::failover::bench;
-pub use crate::bench::fence::bench_fence;
-pub use crate::bench::policy::bench_policy;
-pub use crate::bench::scale::bench_scale;
-pub use crate::harness::error::HarnessError;
-pub use crate::harness::work_dir::{Bmcs, WorkDir};
 pub use kind::FailureKind;
 pub use once::once;
 pub use show::show;

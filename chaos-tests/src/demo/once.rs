@@ -5,10 +5,12 @@
 
 use super::kind::FailureKind;
 use super::times::FailoverTimes;
-use super::{HarnessError, WorkDir, failover, verdict};
+use super::{failover, verdict};
 use crate::demo::report::FailoverReport;
+use crate::harness::error::HarnessError;
 use crate::harness::rig::DemoRig;
 use crate::harness::table::{TextStyle, ink, moment, say, table};
+use crate::harness::work_dir::WorkDir;
 use policies::causes;
 use std::time::Instant;
 

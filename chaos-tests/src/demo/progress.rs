@@ -4,8 +4,8 @@
 //! Why it exists: the reader sees what was decided when, and why, in the words of the committed records.
 //! What it never does: invent a line; each is an entry of the replicated log, a line of a member's log, or what the rack saw.
 
-use super::HarnessError;
-use super::times::WallTime;
+use crate::harness::clock::WallTime;
+use crate::harness::error::HarnessError;
 use crate::harness::history::suspicions;
 use crate::harness::table::{say, timeline};
 use policies::{Event, MemberId, NodeId};

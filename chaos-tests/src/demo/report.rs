@@ -5,9 +5,9 @@
 //! Why it exists: the verdict and the times are functions of it, so that they can be tested without a failover.
 //! What it never does: judge.
 
-use super::HarnessError;
 use super::kind::FailureKind;
-use super::times::WallTime;
+use crate::harness::clock::WallTime;
+use crate::harness::error::HarnessError;
 use crate::rack::array::{Handover, VolumeReport};
 use crate::rack::{Description, MachineState, Report};
 use policies::{

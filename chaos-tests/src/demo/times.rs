@@ -5,36 +5,9 @@
 //! What it never does: measure by itself; whoever did or saw a thing stamped it.
 
 use super::report::{Failover, FailoverReport};
-use policies::{Action, Wall};
-use serde::Serialize;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-/// A point on this computer's wall clock, in microseconds since 1970.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(transparent)]
-pub(crate) struct WallTime(pub(crate) u64);
-
-impl WallTime {
-    /// The stamp of a log entry.
-    pub(crate) fn of(wall: Wall) -> WallTime {
-        WallTime(wall.0.saturating_mul(1000))
-    }
-
-    /// A time of the rack, in nanoseconds since its start.
-    pub(crate) fn of_rack(started: Wall, at: u64) -> WallTime {
-        WallTime(WallTime::of(started).0.saturating_add(at / 1000))
-    }
-
-    pub(crate) fn now() -> WallTime {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        WallTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
-    }
-
-    /// Zero if it was earlier: the stamps of log entries are whole milliseconds.
-    pub(crate) fn since(self, earlier: WallTime) -> Duration {
-        Duration::from_micros(self.0.saturating_sub(earlier.0))
-    }
-}
+use crate::harness::clock::WallTime;
+use policies::Action;
+use std::time::Duration;
 
 /// Times since the fault; `None`: it did not happen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

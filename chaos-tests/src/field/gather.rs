@@ -6,7 +6,7 @@
 use super::facts::{AppliedState, ScenarioFacts};
 use super::logs;
 use super::rig::{ScenarioRig, members};
-use crate::demo::HarnessError;
+use crate::harness::error::HarnessError;
 use crate::harness::wait::WaitStatus;
 use crate::rack::description::MachineDescription;
 use policies::{LogIndex, MemberId, causes};

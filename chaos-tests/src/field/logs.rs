@@ -4,8 +4,7 @@
 //! What it never does: touch a store. A copy in memory is opened, by a member that hears nobody and that nobody hears.
 
 use super::facts::CommittedLog;
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use policies::{MemberId, causes};
 use raft_store::base::environment::{
     BoxFuture, Dialer, Environment, Incoming, Listener, MemoryBlockStore, PeerStream,

@@ -8,11 +8,10 @@
 //! is swept by the next), touch this computer's own network, or end a process that it did not start.
 //!
 //! ```text
-//! run ─ scenario ─┬─ kills, partitions, disks, scarcity, nodes ─ scene ─┬─ demo::stage (members, rack)
-//!                 │                                                     ├─ net, control, clock
-//!                 │                                                     └─ faultfs ─ platter (pure)
-//!                 └─ gather ─┬─ facts (plain data) ─┬─ checks (pure)
-//!                            └─ logs                └─ trail ─ court ─ checkers (pure)
+//! run ─┬─ scenario/ ── rig ─┬─ harness::rig: members and rack
+//!      │                    └─ inject/: net, control, clock, faultfs ── disk_model (pure)
+//!      └─ gather ─┬─ facts (plain data) ─┬─ checks/ (pure)
+//!                 └─ logs                └─ audit_trail ── sim_checkers (pure)
 //! ```
 
 mod audit_trail;

@@ -13,7 +13,7 @@ use super::inject::clock;
 use super::inject::control::Controller;
 use super::inject::net;
 use super::rig::{ScenarioRig, ScenarioSetup};
-use crate::demo::HarnessError;
+use crate::harness::error::HarnessError;
 use std::path::Path;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]

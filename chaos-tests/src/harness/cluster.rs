@@ -4,10 +4,10 @@
 //! What it never does: decide or repair anything.
 
 use super::environment::{BeforeRun, MEMBERS, MemberPlacement};
-use super::error::system;
+use super::error::{HarnessError, system};
 use super::process::{Process, ProcessSpawner, answer};
 use super::wait::{LOOK_EVERY, WaitStatus, until};
-use crate::demo::{HarnessError, WorkDir};
+use super::work_dir::WorkDir;
 use policies::{MemberId, causes};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -147,7 +147,8 @@ impl Cluster {
         doing: &'static str,
         path: &str,
     ) -> Result<A, HarnessError> {
-        self.client.get(path).await.map_err(|source| HarnessError::Cluster { doing, source })
+        // Boxed, or the rigs' futures nest deeper than the compiler's recursion limit.
+        Box::pin(self.client.get(path)).await.map_err(|source| HarnessError::Cluster { doing, source })
     }
 
     /// Since when a node's console is listened to, or why it is not, in the leader's words.

@@ -4,9 +4,9 @@
 //! scene is the same.
 //! What it never does: it makes nothing; addresses and namespaces are there before.
 
+use super::error::HarnessError;
 use super::ports;
 use super::process::ProcessEnvironment;
-use crate::demo::HarnessError;
 use policies::MemberId;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

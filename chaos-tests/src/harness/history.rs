@@ -5,7 +5,7 @@
 //! Why it exists: whoever leads says it first, and the leader may be killed; so all are followed.
 //! What it never does: interpret the sentences; times and causes come from the committed records.
 
-use crate::demo::times::WallTime;
+use super::clock::WallTime;
 use jiff::Timestamp;
 use policies::{Event, MemberId, NodeId};
 use std::collections::BTreeMap;

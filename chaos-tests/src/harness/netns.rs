@@ -2,7 +2,7 @@
 //!
 //! What it never does: touch this computer's own network, unless it is told the names of its interfaces.
 
-use crate::demo::HarnessError;
+use super::error::HarnessError;
 use crate::harness::process::run;
 use nix::sched::{CloneFlags, setns};
 use std::fs::File;

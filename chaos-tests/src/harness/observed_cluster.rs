@@ -4,11 +4,10 @@
 //! without looking.
 
 use super::cluster::Cluster;
-use super::error::system;
+use super::error::{HarnessError, system};
 use super::history::History;
 use super::process::Process;
 use super::wait::{WaitStatus, until_every};
-use crate::demo::HarnessError;
 use policies::{Epoch, Event, MemberId, NodeId, Plan, causes};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

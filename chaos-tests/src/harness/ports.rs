@@ -2,8 +2,7 @@
 //!
 //! What it never does: hold an address; whoever it is for binds it again.
 
-use super::error::system;
-use crate::demo::HarnessError;
+use super::error::{HarnessError, system};
 use socket2::{Domain, Socket, Type};
 use std::collections::BTreeSet;
 use std::io;

@@ -3,8 +3,7 @@
 //! Why it exists: whatever happens to the demo, nothing of it goes on running.
 //! What it never does: end a process that it did not start; it goes by the handle of the child, never by a name.
 
-use super::error::{system, tail};
-use crate::demo::HarnessError;
+use super::error::{HarnessError, system, tail};
 use crate::rack::spawner::ChildSpawner;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -2,7 +2,7 @@
 //!
 //! What it never does: end early; one that did not hold is told, and the next one runs.
 
-use crate::demo::HarnessError;
+use super::error::HarnessError;
 use policies::causes;
 use std::fmt::Display;
 use std::path::Path;

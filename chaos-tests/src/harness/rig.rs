@@ -5,11 +5,11 @@
 
 use super::cluster::Cluster;
 use super::environment::RigEnvironment;
-use super::error::system;
+use super::error::{HarnessError, system};
 use super::history::History;
 use super::process::{Process, ProcessEnvironment, ProcessSpawner, answer, end_all};
 use super::wait::{WaitStatus, until};
-use crate::demo::{HarnessError, WorkDir};
+use super::work_dir::WorkDir;
 use crate::rack::client::Client as RackClient;
 use crate::rack::{Description, Report, Status};
 use policies::{NodeState, Verdict, causes};

@@ -3,8 +3,7 @@
 //! Why it exists: what a newcomer sees is the demo; it has one look, and colours only on a terminal.
 //! What it never does: round a number that matters or hide one; times have three decimals, or one in milliseconds.
 
-use super::error::system;
-use crate::demo::HarnessError;
+use super::error::{HarnessError, system};
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 

@@ -3,8 +3,7 @@
 //! Why it exists: everything in the demo takes as long as it takes, and what does not come must be explained.
 //! What it never does: wait for a fixed time.
 
-use super::error::tail;
-use crate::demo::HarnessError;
+use super::error::{HarnessError, tail};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -43,7 +42,8 @@ pub(crate) async fn until_every<T>(
 ) -> Result<T, HarnessError> {
     let deadline = Instant::now() + within;
     loop {
-        let seen = match look().await? {
+        // Boxed, or the rigs' futures nest deeper than the compiler's recursion limit.
+        let seen = match Box::pin(look()).await? {
             WaitStatus::There(found) => return Ok(found),
             WaitStatus::NotYet(seen) => seen,
         };

@@ -3,8 +3,7 @@
 //! Why it exists: each run begins with nothing, and two runs never share a directory.
 //! What it never does: remove a directory that no demo made.
 
-use super::error::system;
-use crate::demo::HarnessError;
+use super::error::{HarnessError, system};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use std::fs::{self, File};

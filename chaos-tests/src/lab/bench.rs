@@ -6,7 +6,7 @@
 use super::lab::Lab;
 use super::moves::PendingMove;
 use super::phases::{FailoverPhase, Phases, ours_manual_time, seconds};
-use crate::demo::HarnessError;
+use crate::harness::error::HarnessError;
 use crate::harness::table::{spread, table};
 use crate::rack::Fault;
 use policies::{Millis, StartMethod};

@@ -6,8 +6,7 @@
 use super::hardware::fabric::NicRole;
 use super::hardware::storage;
 use super::{Layout, MACHINES, at};
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::process::run;
 use crate::rack::description::MachineDescription;
 use axum::Router;

@@ -7,8 +7,9 @@ pub(crate) mod storage;
 
 use super::guest::{self, BootFileServer, GuestImage};
 use super::{Layout, MACHINES, VLAN_TENANT, at, disks};
-use crate::demo::{HarnessError, WorkDir};
+use crate::harness::error::HarnessError;
 use crate::harness::process::ProcessSpawner;
+use crate::harness::work_dir::WorkDir;
 use crate::rack::description::MachineDescription;
 use crate::rack::{Binaries, BmcKind, Description, Fault, Rack, RackSpec};
 use fabric::{Fabric, NicRole};

@@ -12,10 +12,10 @@
 //!   inf  10.78.0.0/24  VLAN 3        members .11-.13, machines .101-.104 (eth0), storage and files .1
 //!   ten  10.100.0.0/24 VLAN 100      instances from .11 (eth1), their client .1
 //!
-//! trial, bench, soak, inside, disks/      inside_setup, inside_guide: members in the instances
-//!      └─ moving ─┬─ lab, seen ─┬─ hardware: fabric (namespace, Open vSwitch, DHCP), storage (tgtd, ha-storage), rack,
+//! trial, bench, soak, inside, disks/      inside/: members in the instances
+//!      └─ moves ──┬─ lab ───────┬─ hardware: fabric (namespace, Open vSwitch, DHCP), storage (tgtd, ha-storage), rack,
 //!                 │             │            guest (kernel, RAM disks, their server)
-//!                 │             └─ demo::watched                     documents: what `hactl apply` is given (pure)
+//!                 │             └─ harness::observed_cluster         documents: what `hactl apply` is given (pure)
 //!                 └─ client: HTTP to the instances                  ledger: what stands on a volume (pure)
 //! ```
 

@@ -57,7 +57,7 @@ impl ChildSpawner {
 fn end_with(parent: Pid, command: &mut Command) {
     let ask = move || {
         set_pdeathsig(Signal::SIGKILL)?;
-        // The parent may have ended before the kernel knew of our wish.
+        // The parent may have ended before the kernel had the request.
         if getppid() == parent { Ok(()) } else { Err(Errno::ESRCH.into()) }
     };
     // SAFETY: `ask` calls prctl(2) and getppid(2) only, which are async-signal-safe, and allocates nothing.

@@ -35,7 +35,7 @@ pub(crate) const LAYERS: [(&str, &[&str]); 6] = [
         "agent/src",
         &["protocol", "config", "node", "heartbeat", "watchdog", "disk", "standby", "hold", "join", "cli"],
     ),
-    ("chaos-tests/src", &["rack", "harness", "demo", "bench", "field", "lab", "cloud", "fuzzing"]),
+    ("chaos-tests/src", &["rack", "harness", "demo", "bench", "field", "lab", "cloud", "fuzzing", "cli"]),
 ];
 
 /// Maximum number of modules in one folder. `a.rs` and `a/` count as one, and tests as none.

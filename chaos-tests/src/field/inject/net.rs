@@ -9,8 +9,7 @@
 //! vf-m3 10.77.0.3 ─┴─ bridge (vf-sw) ─┴─ 10.77.0.100 vf-op    (this program, hactl)
 //! ```
 
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::netns::{self, ip};
 use crate::harness::process::run;
 use policies::MemberId;

@@ -1,10 +1,10 @@
 //! Scenarios in which members' disks are full, fail or lose writes.
 
-use crate::demo::HarnessError;
 use crate::field::facts::ExitKind;
 use crate::field::inject::disk_model::{DiskFaults, PowerLoss};
 use crate::field::inject::faultfs::FaultyDisk;
 use crate::field::rig::{LATE_OFF, ScenarioRig, members};
+use crate::harness::error::HarnessError;
 use crate::harness::wait::WaitStatus;
 use crate::rack::Fault;
 use policies::MemberId;

@@ -1,9 +1,9 @@
 //! A leader that keeps running but cannot do its job. A node hangs at the same moment.
 
-use crate::demo::HarnessError;
 use crate::field::inject::disk_model::DiskFaults;
 use crate::field::inject::net::Host;
 use crate::field::rig::ScenarioRig;
+use crate::harness::error::HarnessError;
 use crate::harness::wait::WaitStatus;
 use crate::rack::Fault;
 use policies::MemberId;

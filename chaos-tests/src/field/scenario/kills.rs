@@ -1,8 +1,8 @@
 //! Scenarios in which members are killed or paused.
 
-use crate::demo::HarnessError;
 use crate::field::inject::control::{Cgroup, Controller};
 use crate::field::rig::{LATE_ANSWERS, LATE_OFF, ScenarioRig, members};
+use crate::harness::error::HarnessError;
 use crate::harness::wait::WaitStatus;
 use crate::rack::{Fault, MachineState};
 use policies::{MemberId, NodeId, causes};

@@ -1,7 +1,7 @@
 //! Scenarios in which a node's network works in one direction only.
 
-use crate::demo::HarnessError;
 use crate::field::rig::ScenarioRig;
+use crate::harness::error::HarnessError;
 use crate::rack::{Fault, Path};
 
 /// Nobody hears a node, and it goes on writing: it must be cut off before the spare writes.

@@ -1,8 +1,8 @@
 //! Scenarios that partition members from each other or from the nodes, in one or both directions.
 
-use crate::demo::HarnessError;
 use crate::field::inject::net::Host;
 use crate::field::rig::ScenarioRig;
+use crate::harness::error::HarnessError;
 use crate::harness::wait::WaitStatus;
 use crate::rack::Fault;
 use policies::MemberId;

@@ -1,9 +1,9 @@
 //! Scenarios in which members lack files, memory or CPU time, or have a wrong clock.
 
-use crate::demo::HarnessError;
 use crate::field::facts::ExitKind;
 use crate::field::inject::control::{self, Cgroup, Controller};
 use crate::field::rig::{ScenarioRig, members};
+use crate::harness::error::HarnessError;
 use crate::rack::Fault;
 use std::net::TcpStream;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! What a local disk with a copy costs, beside the same system on a network volume (web-2): writing, and coming back.
 
 use super::ensure;
-use crate::demo::HarnessError;
+use crate::harness::error::HarnessError;
 use crate::harness::table::{spread, table};
 use crate::lab::bench::{Run, SpareKind, millis, one, ratio};
 use crate::lab::lab::Lab;

@@ -2,8 +2,7 @@
 
 use super::ensure;
 use super::setup::{LocalDisks, disk_file, further_file};
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::wait::WaitStatus;
 use crate::lab::hardware::fabric::NicRole;
 use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};

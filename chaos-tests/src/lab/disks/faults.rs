@@ -3,10 +3,9 @@
 use super::checks::sent;
 use super::ensure;
 use super::setup::disk_file;
-use crate::demo::HarnessError;
 use crate::field::inject::control;
 use crate::harness::clock::now;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::observed_cluster::PATIENCE;
 use crate::harness::wait::WaitStatus;
 use crate::lab::at;

@@ -3,8 +3,8 @@
 use super::checks::sent;
 use super::ensure;
 use super::setup::{self, Firmware};
-use crate::demo::HarnessError;
 use crate::harness::clock::now;
+use crate::harness::error::HarnessError;
 use crate::harness::process::answer;
 use crate::harness::wait::{WaitStatus, until_every};
 use crate::lab::at;

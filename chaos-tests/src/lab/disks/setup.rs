@@ -1,7 +1,6 @@
 //! The disks and firmware of a lab whose instance is Debian on a local disk.
 
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::process::run;
 use crate::lab::guest::agent_config;
 use crate::lab::lab::OUTSIDE;

@@ -3,8 +3,7 @@
 //! Why it exists: cables that can be cut, and VLANs that really separate.
 //! What it never does: touch an interface outside its namespace.
 
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::netns::{self, ip};
 use crate::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
 use crate::harness::wait::{WaitStatus, until};

@@ -3,8 +3,7 @@
 //! Why it exists: a volume that a real initiator writes to, and that can be taken from it.
 //! What it never does: keep the volumes' contents anywhere but in its directory.
 
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
 use crate::harness::wait::{WaitStatus, until};
 use crate::lab::{Layout, MACHINES, at, ledger};

@@ -3,8 +3,7 @@
 //! Why it exists: the lab with members inside is set up by what the guide shows, so the guide cannot be wrong unnoticed.
 //! What it never does: run a command.
 
-use crate::demo::HarnessError;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::rack::description::MachineDescription;
 use std::path::Path;
 

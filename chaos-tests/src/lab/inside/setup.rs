@@ -4,13 +4,13 @@
 //! (`chaos-tests/lab/guest/lab/inside`). What it never does: run a member on this computer, or ask one what a machine starts.
 
 use super::guide::Guide;
-use crate::demo::{HarnessError, WorkDir};
 use crate::harness::cluster::{Cluster, PollTiming};
 use crate::harness::environment::MemberPlacement;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::observed_cluster::{ObservedCluster, PATIENCE};
 use crate::harness::process::run;
 use crate::harness::wait::{WaitStatus, until_every};
+use crate::harness::work_dir::WorkDir;
 use crate::lab::documents::KERNEL_ARGS;
 use crate::lab::guest::{BootFileServer, install};
 use crate::lab::hardware::Hardware;

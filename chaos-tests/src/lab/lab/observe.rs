@@ -3,8 +3,7 @@
 //! Why it exists: trials, benches and soaks look at the same things. What it never does: change anything.
 
 use super::{Lab, node, number};
-use crate::demo::HarnessError;
-use crate::harness::error::{system, tail};
+use crate::harness::error::{HarnessError, system, tail};
 use crate::harness::observed_cluster::{PATIENCE, format_nodes};
 use crate::harness::wait::WaitStatus;
 use crate::lab::client::{InstanceResponse, ask_until};
