@@ -3,7 +3,9 @@
 //! Why it exists: both are promises. All times are the cluster's committed stamps. What it never does: guess; a line of a log that
 //! names no effect of the failover is not counted.
 
-use policies::{Action, Intent, LogIndex, Millis, Phase, Plan, Wall};
+use crate::harness::clock::WallTime;
+use crate::harness::timeline::{Timeline, phases};
+use policies::{Action, LogIndex, Millis, Plan, Wall};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
@@ -37,24 +39,22 @@ pub(super) struct Phases {
 impl Phases {
     /// Of a plan that is done; `None` if one of its stamps is missing.
     pub(super) fn of(plan: &Plan, fault: Wall, logs: &str) -> Option<Phases> {
-        let entered = |phase| plan.entered.iter().find(|(entered, _)| *entered == phase).map(|(_, at)| *at);
-        let (proven, heard) = (entered(Phase::Moving)?, entered(Phase::Done)?);
+        let timeline = Timeline::of(plan);
+        let (proven, heard) = (timeline.proven?, timeline.heard?);
         let starts = |action: &Action| matches!(action, Action::SetBoot { .. } | Action::PowerOn { .. });
-        let orders = plan.intents.iter().filter(|intent| starts(&intent.action) && intent.is_done());
-        let ordered = orders.filter_map(|intent| intent.end.as_ref()).map(|(_, at)| *at).max();
         // A node may be heard while its deployment is still being finished.
-        let on = ordered.map_or(heard, |at| at.min(heard));
-        let span = |intent: &Intent| (intent.at, intent.end.as_ref().map_or(on, |(_, at)| *at));
-        let asked: Vec<(Wall, Wall)> = plan.intents.iter().map(span).collect();
+        let on = timeline.done(starts).map(|(_, ended)| ended).max().map_or(heard, |at| at.min(heard));
+        let [detect, fence, deploy, boot] =
+            phases(WallTime::of(fault), [timeline.decided, proven, on, heard]);
         let effects: BTreeSet<LogIndex> = plan.intents.iter().map(|intent| intent.token).collect();
         Some(Phases {
-            detect: plan.at.since(fault),
-            fence: proven.since(plan.at),
-            deploy: on.since(proven),
-            boot: heard.since(on),
-            tries: asked.len(),
-            polls: asked.iter().map(|(from, until)| polls(until.since(*from))).sum(),
-            ours: idle(asked, plan.at, on),
+            detect,
+            fence,
+            deploy,
+            boot,
+            tries: timeline.steps.len(),
+            polls: timeline.spans(on).iter().map(|(from, until)| polls(until.since(*from))).sum(),
+            ours: timeline.idle(on),
             calls: calls(logs, &effects).len(),
         })
     }
@@ -65,10 +65,10 @@ impl Phases {
 }
 
 /// How often the client polls in a step that lasts so long: most often at first, so a fast cloud gets more calls a second.
-fn polls(lasted: Millis) -> usize {
+fn polls(lasted: Duration) -> usize {
     let next = |waited: &Duration| Some(*waited + openstack::pause(*waited).min(POLL_PAUSE_MAX));
     let times = std::iter::successors(Some(Duration::ZERO), next);
-    times.take_while(|waited| *waited < Duration::from_millis(lasted.0)).count()
+    times.take_while(|waited| *waited < lasted).count()
 }
 
 impl fmt::Display for Phases {
@@ -77,17 +77,6 @@ impl fmt::Display for Phases {
         write!(f, "detect {detect}, fence {fence}, deploy {deploy}, boot {boot}; ours {ours}, ")?;
         write!(f, "{calls} calls for {tries} tries of steps")
     }
-}
-
-/// How much of the time from `from` to `until` lies in none of these spans.
-fn idle(mut spans: Vec<(Wall, Wall)>, from: Wall, until: Wall) -> Millis {
-    spans.sort();
-    let (mut idle, mut covered) = (0, from);
-    for (begin, end) in spans {
-        idle += begin.min(until).since(covered).0;
-        covered = covered.max(end);
-    }
-    Millis(idle + until.since(covered).0)
 }
 
 /// The calls that members made for these effects, from their logs: what each was for.
@@ -128,14 +117,6 @@ mod tests {
 
     #[test]
     fn a_short_step_may_poll_twice_a_second_and_a_long_one_once() {
-        assert_eq!([0, 2_000, 60_000].map(|ms| polls(Millis(ms))), [0, 4, 64]);
-    }
-
-    #[test]
-    fn what_passes_while_nothing_is_asked_is_ours() {
-        let at = |pairs: &[(u64, u64)]| pairs.iter().map(|(from, to)| (Wall(*from), Wall(*to))).collect();
-        assert_eq!(idle(at(&[(12, 20), (11, 15), (25, 30)]), Wall(10), Wall(31)), Millis(1 + 5 + 1));
-        assert_eq!(idle(vec![], Wall(10), Wall(31)), Millis(21));
-        assert_eq!(idle(at(&[(10, 40)]), Wall(10), Wall(31)), Millis(0));
+        assert_eq!([0, 2_000, 60_000].map(|ms| polls(Duration::from_millis(ms))), [0, 4, 64]);
     }
 }

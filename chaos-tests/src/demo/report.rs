@@ -8,11 +8,11 @@
 use super::kind::FailureKind;
 use crate::harness::clock::WallTime;
 use crate::harness::error::HarnessError;
+use crate::harness::timeline::Timeline;
 use crate::rack::array::{Handover, VolumeReport};
 use crate::rack::{Description, MachineState, Report};
 use policies::{
-    Action, Epoch, FenceProof, InstanceId, Intent, LeaderEpoch, MemberId, NodeId, Phase, Plan, PlanId, Power,
-    ProofMethod, VolumeId, Wall,
+    Epoch, FenceProof, InstanceId, MemberId, NodeId, Phase, Plan, PlanId, Power, ProofMethod, VolumeId, Wall,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -47,7 +47,6 @@ pub(crate) struct KilledMember {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Failover {
     pub(crate) id: PlanId,
-    pub(crate) decided: WallTime,
     pub(crate) instance: Option<InstanceId>,
     pub(crate) from: NodeId,
     pub(crate) spare: Option<NodeId>,
@@ -56,47 +55,24 @@ pub(crate) struct Failover {
     /// What the proof rests on, and when it was committed.
     pub(crate) proof: Option<(ProofMethod, WallTime)>,
     pub(crate) proof_text: String,
-    pub(crate) steps: Vec<StepTaken>,
-}
-
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct StepTaken {
-    pub(crate) action: Action,
-    /// Whose intent it was.
-    pub(crate) leader: LeaderEpoch,
-    pub(crate) intended: WallTime,
-    pub(crate) ended: Option<WallTime>,
-    pub(crate) done: bool,
+    #[serde(flatten)]
+    pub(crate) timeline: Timeline,
 }
 
 impl From<&Plan> for Failover {
     fn from(plan: &Plan) -> Self {
-        let proven =
-            plan.entered.iter().find(|(phase, _)| *phase == Phase::Moving).map(|(_, at)| WallTime::of(*at));
+        let timeline = Timeline::of(plan);
         let accepted = plan.proof.as_ref().map(FenceProof::accepted).cloned();
         Failover {
             id: plan.id,
-            decided: WallTime::of(plan.at),
             instance: plan.decision.instance.clone(),
             from: plan.decision.from.clone(),
             spare: plan.decision.spare.clone(),
             epoch: plan.epoch,
             phase: plan.phase,
-            proof: accepted.zip(proven),
+            proof: accepted.zip(timeline.proven),
             proof_text: plan.proof.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string),
-            steps: plan.intents.iter().map(StepTaken::from).collect(),
-        }
-    }
-}
-
-impl From<&Intent> for StepTaken {
-    fn from(intent: &Intent) -> Self {
-        StepTaken {
-            action: intent.action.clone(),
-            leader: intent.leader,
-            intended: WallTime::of(intent.at),
-            ended: intent.end.as_ref().map(|(_, at)| WallTime::of(*at)),
-            done: intent.is_done(),
+            timeline,
         }
     }
 }
@@ -180,7 +156,9 @@ fn first_handover(volume: &VolumeReport, after: u64) -> Option<&Handover> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::harness::timeline::StepTaken;
     use crate::rack::array::WriteRun;
+    use policies::{Action, LeaderEpoch};
 
     const SECOND: u64 = 1_000_000_000;
 
@@ -233,7 +211,6 @@ pub(crate) mod tests {
         written.handovers.push(Handover { from, to, last_at, first_at });
         let failover = Failover {
             id: PlanId(20),
-            decided: at(1701),
             instance: Some(name("web-1")),
             from: node.clone(),
             spare: Some(spare.clone()),
@@ -241,10 +218,16 @@ pub(crate) mod tests {
             phase: Phase::Done,
             proof: Some((ProofMethod::PowerAndIsolation, at(1750))),
             proof_text: "power seen off twice".to_owned(),
-            steps: vec![
-                step(Action::PowerOff { node: node.clone(), level: 0 }, 1705, 1730),
-                step(Action::PowerOn { node: spare.clone() }, 1760, 1780),
-            ],
+            timeline: Timeline {
+                decided: at(1701),
+                proven: Some(at(1750)),
+                starting: None,
+                heard: None,
+                steps: vec![
+                    step(Action::PowerOff { node: node.clone(), level: 0 }, 1705, 1730),
+                    step(Action::PowerOn { node: spare.clone() }, 1760, 1780),
+                ],
+            },
         };
         FailoverReport {
             kind: FailureKind::Hang,

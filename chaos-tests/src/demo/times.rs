@@ -44,7 +44,11 @@ impl FailoverTimes {
                 .handover()
                 .map(|handover| Duration::from_nanos(handover.first_at.saturating_sub(handover.last_at))),
             killed: findings.killed.as_ref().map(|killed| since(killed.at)),
-            taken_up: findings.killed.as_ref().and_then(|killed| taken_up(failover?, killed.at)).map(since),
+            taken_up: findings
+                .killed
+                .as_ref()
+                .and_then(|killed| failover?.timeline.taken_up(killed.at))
+                .map(since),
             power_off: failover.and_then(power_off),
         }
     }
@@ -53,22 +57,13 @@ impl FailoverTimes {
 /// When the verdict was committed. A later verdict, with a better cause, may have taken its place since; then the
 /// decision that rests on the first one is the nearest stamp that is left.
 fn judged(findings: &FailoverReport) -> Option<WallTime> {
-    let decided = findings.failovers.first().map(|failover| failover.decided);
+    let decided = findings.failovers.first().map(|failover| failover.timeline.decided);
     findings.judged.into_iter().chain(decided).min()
-}
-
-/// The first thing that anybody but the killed leader did: it ended a step that was open, or began one.
-fn taken_up(failover: &Failover, killed: WallTime) -> Option<WallTime> {
-    let first = failover.steps.first()?.leader;
-    let began = failover.steps.iter().filter(|step| step.leader != first).map(|step| step.intended);
-    let ended = failover.steps.iter().filter_map(|step| step.ended);
-    began.chain(ended).filter(|at| *at > killed).min()
 }
 
 fn power_off(failover: &Failover) -> Option<Duration> {
     let is_it = |action: &Action| matches!(action, Action::PowerOff { node, .. } if *node == failover.from);
-    let step = failover.steps.iter().find(|step| step.done && is_it(&step.action))?;
-    Some(step.ended?.since(step.intended))
+    failover.timeline.done(is_it).next().map(|(intended, ended)| ended.since(intended))
 }
 
 #[cfg(test)]
@@ -104,12 +99,12 @@ mod tests {
 
     #[test]
     fn the_next_leader_takes_up_with_the_first_thing_after_the_kill() {
-        let mut failover = hang().failovers.remove(0);
-        let killed = failover.steps[0].intended;
-        assert_eq!(taken_up(&failover, killed), failover.steps[0].ended);
-        failover.steps[0].ended = None;
-        failover.steps[1].leader.0 += 1;
-        assert_eq!(taken_up(&failover, killed), Some(failover.steps[1].intended));
-        assert_eq!(taken_up(&failover, WallTime(u64::MAX)), None);
+        let mut timeline = hang().failovers.remove(0).timeline;
+        let killed = timeline.steps[0].intended;
+        assert_eq!(timeline.taken_up(killed), timeline.steps[0].ended);
+        timeline.steps[0].ended = None;
+        timeline.steps[1].leader.0 += 1;
+        assert_eq!(timeline.taken_up(killed), Some(timeline.steps[1].intended));
+        assert_eq!(timeline.taken_up(WallTime(u64::MAX)), None);
     }
 }

@@ -126,8 +126,8 @@ fn of_this_kind(findings: &FailoverReport, failover: &Failover) -> Vec<String> {
 
 /// True if one leadership began it and a later one went on.
 fn was_taken_over(failover: &Failover) -> bool {
-    let leaders: BTreeSet<_> = failover.steps.iter().map(|step| step.leader).collect();
-    leaders.len() >= 2 && failover.steps.first().map(|step| step.leader) == leaders.first().copied()
+    let leaders: BTreeSet<_> = failover.timeline.steps.iter().map(|step| step.leader).collect();
+    leaders.len() >= 2 && failover.timeline.steps.first().map(|step| step.leader) == leaders.first().copied()
 }
 
 #[cfg(test)]
@@ -212,8 +212,8 @@ mod tests {
     fn a_failover_that_a_later_leadership_finished_was_taken_over() {
         let mut failover = hang().failovers.remove(0);
         assert!(!was_taken_over(&failover));
-        let later = LeaderEpoch(failover.steps[0].leader.0 + 5);
-        failover.steps.last_mut().unwrap().leader = later;
+        let later = LeaderEpoch(failover.timeline.steps[0].leader.0 + 5);
+        failover.timeline.steps.last_mut().unwrap().leader = later;
         assert!(was_taken_over(&failover));
     }
 }

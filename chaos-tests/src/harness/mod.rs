@@ -13,5 +13,6 @@ pub(crate) mod process;
 pub(crate) mod results;
 pub(crate) mod rig;
 pub(crate) mod table;
+pub(crate) mod timeline;
 pub(crate) mod wait;
 pub mod work_dir;

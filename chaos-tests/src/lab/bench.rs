@@ -8,6 +8,7 @@ use super::moves::PendingMove;
 use super::phases::{FailoverPhase, Phases, ours_manual_time, seconds};
 use crate::harness::error::HarnessError;
 use crate::harness::table::{spread, table};
+use crate::harness::timeline::millis;
 use crate::rack::Fault;
 use policies::{Millis, StartMethod};
 use std::fmt;
@@ -130,10 +131,6 @@ fn lengths(runs: &[Run], kind: SpareKind, read: &dyn Fn(&Run) -> Millis) -> Vec<
 
 fn median(runs: &[Run], kind: SpareKind, read: &dyn Fn(&Run) -> Millis) -> Millis {
     spread(&lengths(runs, kind, read)).map_or(Millis(0), |(median, ..)| millis(median))
-}
-
-pub(super) fn millis(length: Duration) -> Millis {
-    Millis(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
 }
 
 pub(super) fn ratio(of: Millis, to: Millis) -> String {

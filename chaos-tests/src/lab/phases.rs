@@ -3,7 +3,9 @@
 //! Why it exists: what is ours is to be told from what firmware, kernels and patience take. All times are the cluster's committed
 //! stamps and a client's observations, on one computer's clock. What it never does: measure by itself.
 
-use policies::{Action, Millis, Phase, Plan, StartMethod, Wall};
+use crate::harness::clock::WallTime;
+use crate::harness::timeline::{Timeline, phases};
+use policies::{Action, Millis, Plan, StartMethod, Wall};
 
 /// The phases in order; each begins where the previous one ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,25 +81,18 @@ pub(super) struct Phases {
 impl Phases {
     /// Of a plan that is done; `None` if one of its stamps is missing.
     pub(super) fn of(plan: &Plan, fault: Wall, served: Wall) -> Option<Phases> {
-        let entered = |phase| plan.entered.iter().find(|(entered, _)| *entered == phase).map(|(_, at)| *at);
-        let (proven, starting) = (entered(Phase::Moving)?, entered(Phase::Starting)?);
+        let (timeline, served) = (Timeline::of(plan), WallTime::of(served));
         let starts = |action: &Action| match plan.decision.start {
             StartMethod::Kexec => matches!(action, Action::SetBoot { .. }),
             StartMethod::Warm | StartMethod::PowerOn | StartMethod::PowerCycle | StartMethod::Deploy => {
                 matches!(action, Action::PowerOn { .. })
             }
         };
-        let started = plan.intents.iter().find(|intent| starts(&intent.action) && intent.is_done())?;
-        let (_, ordered) = started.end.as_ref()?;
+        let (_, ordered) = timeline.done(starts).next()?;
         // An instance may serve before its node's first heartbeat.
-        let heard = entered(Phase::Done)?.min(served);
-        let stamps = [fault, plan.at, proven, starting, *ordered, heard, served];
-        let pairs = stamps.iter().zip(stamps.iter().skip(1));
-        let mut lengths = [Millis(0); 6];
-        for (length, (from, to)) in lengths.iter_mut().zip(pairs) {
-            *length = to.since(*from);
-        }
-        Some(Phases { lengths })
+        let heard = timeline.heard?.min(served);
+        let ends = [timeline.decided, timeline.proven?, timeline.starting?, ordered, heard, served];
+        Some(Phases { lengths: phases(WallTime::of(fault), ends) })
     }
 
     pub(super) fn length(&self, part: FailoverPhase) -> Millis {

@@ -3,7 +3,8 @@
 use super::ensure;
 use crate::harness::error::HarnessError;
 use crate::harness::table::{spread, table};
-use crate::lab::bench::{Run, SpareKind, millis, one, ratio};
+use crate::harness::timeline::millis;
+use crate::lab::bench::{Run, SpareKind, one, ratio};
 use crate::lab::lab::Lab;
 use crate::lab::phases::seconds;
 use policies::Millis;
