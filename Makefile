@@ -51,8 +51,11 @@ NODES ?= 10000
 bench-scale: build ## Measure CPU, memory and detection time with many nodes (NODES=10000; PROGRAMS=DIR: of another build)
 	@target/release/demo --bench-scale $(NODES) $(if $(PROGRAMS),--programs "$(PROGRAMS)")
 
+# If PROGRAMS is a build without the program `cluster`, this tree's starts its members.
+WITH_CLUSTER = $(if $(PROGRAMS),$(if $(wildcard $(PROGRAMS)/cluster),,programs),build)
+
 .PHONY: bench-peers
-bench-peers: $(if $(PROGRAMS),,build) ## Measure beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root; RUNS=10; PART=failover|service|power|commit|heartbeats)
+bench-peers: $(WITH_CLUSTER) ## Measure beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root; RUNS=10; PART=failover|service|power|commit|heartbeats)
 	@NODES=$(NODES) chaos-tests/peers/run "$(or $(PROGRAMS),target/release)" $(RUNS) $(PART)
 
 build: ## Build everything that runs, optimised
@@ -67,7 +70,7 @@ test: tools fmt-check lint-scripts tidy clippy unit smoke real test-console test
 test-console: programs ## The web console in Chromium, with real members; screenshots of failures in target/console (SCENES=1: of each scene)
 	@.ci/timed $@ sh -ec 'for test in chaos-tests/console/*.test.mjs; do node $$test; done'
 
-bench-console: $(if $(PROGRAMS),,build) ## Measure the web console's first paint, delay and search (PROGRAMS=DIR: of another build)
+bench-console: $(WITH_CLUSTER) ## Measure the web console's first paint, delay and search (PROGRAMS=DIR: of another build)
 	@PROGRAMS="$(or $(PROGRAMS),target/release)" RUNS=$(RUNS) node chaos-tests/console/bench.mjs
 
 .PHONY: test-service soak-service

@@ -3,51 +3,64 @@
 import { execFile, spawn } from 'node:child_process';
 import { X509Certificate, createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { appendFileSync, mkdirSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
+import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { Browser } from './browser.mjs';
-import { KEPT, PROGRAMS, until } from './support.mjs';
+import { CLUSTER, KEPT, PROGRAMS, until } from './support.mjs';
 
 export const HOST = `127.${128 + ((process.pid >> 8) & 63)}.${process.pid & 255}.1`;
 const PORTS = { member: 7100, api: 7200, heartbeat: 7300, console: 7400 };
 const address = (kind, id) => `${HOST}:${PORTS[kind] + id}`;
-const flags = (id, ...kinds) => kinds.flatMap((kind) => [`--${kind}-addr`, address(kind, id)]);
 
 export const consoleOf = (id) => `https://${address('console', id)}`;
 export const apiOf = (id) => `https://${address('api', id)}`;
 
+/** Sends a signal; returns false if the process is gone. */
+function send(pid, signal) {
+  try {
+    return process.kill(pid, signal);
+  } catch (error) {
+    if (error.code !== 'ESRCH') throw error;
+    return false;
+  }
+}
+
 export class Cluster {
-  processes = new Map();
+  /** Of the running members and the rack, by name. */
+  pids = new Map();
+
+  /** The program `cluster`, with which the first process of each member ends. */
+  #starter;
 
   /** Starts members and a browser that trusts them; `t.after` ends them. */
   static async start(t, name, size) {
     const cluster = Object.assign(new Cluster(), { dir: `${KEPT}/${name}`, ids: Array.from({ length: size }, (_, at) => at + 1) });
     rmSync(cluster.dir, { recursive: true, force: true });
-    mkdirSync(cluster.dir);
     t.after(() => cluster.end());
-    for (const id of cluster.ids) await cluster.#found(id);
+    await cluster.#up();
     const key = (id) => new X509Certificate(cluster.read(`m${id}/member.pem`)).publicKey.export({ type: 'spki', format: 'der' });
     cluster.browser = new Browser(cluster.ids.map((id) => createHash('sha256').update(key(id)).digest('base64')));
-    await Promise.all(cluster.ids.map((id) => cluster.startMember(id)));
-    for (const id of cluster.ids.slice(1)) await cluster.hactl('member', 'add', id, ...flags(id, 'member', 'api'), '--wait');
+    await Promise.all(cluster.ids.map((id) => cluster.#answers(id)));
     await until('the cluster level is raised', async () => (await cluster.api('/v1/status')).level > 1);
     return cluster;
   }
 
-  async #found(id) {
-    const addresses = flags(id, 'member', 'api', 'heartbeat');
-    if (id === 1) {
-      await this.run('ha-supervisord', ['init', '--dir', 'm1', '--cluster', 'frankfurt-1', ...addresses]);
-    } else {
-      await this.run('ha-supervisord', ['invite', '--dir', 'm1', '--id', id, '--out', `m${id}.bundle`, ...addresses]);
-      await this.run('ha-supervisord', ['join', '--dir', `m${id}`, '--bundle', `m${id}.bundle`]);
-    }
-    const others = JSON.stringify(this.ids.filter((other) => other !== id).map(consoleOf));
-    appendFileSync(`${this.dir}/m${id}/config.toml`, `\n[console]\nlisten = "${address('console', id)}"\nothers = ${others}\n`);
-    // An unoptimised member on a busy machine needs more than the usual 10 s to store ten thousand nodes.
-    appendFileSync(`${this.dir}/m${id}/config.toml`, '[api]\nrequest_time_max = "60s"\n');
+  async #up() {
+    const member = (id) => ['--member', JSON.stringify({
+      member: address('member', id), api: address('api', id), heartbeat: address('heartbeat', id),
+      // An unoptimised member on a busy machine needs more than the usual 10 s to store ten thousand nodes.
+      config: `[console]\nlisten = "${address('console', id)}"\nothers = ${JSON.stringify(this.ids.filter((other) => other !== id).map(consoleOf))}
+[api]\nrequest_time_max = "60s"\n`,
+    })];
+    const args = ['--dir', this.dir, '--programs', PROGRAMS, '--name', 'frankfurt-1', ...this.ids.flatMap(member)];
+    this.#starter = spawn(CLUSTER, args, { env: { PATH: process.env.PATH, HA_LOG: process.env.HA_LOG }, stdio: ['ignore', 'pipe', 'inherit'] });
+    await once(this.#starter, 'spawn');
+    const { value: line } = await createInterface(this.#starter.stdout)[Symbol.asyncIterator]().next();
+    if (!line) throw new Error('the cluster did not start; the reason is on standard error');
+    for (const { id, pid } of JSON.parse(line).members) this.pids.set(`m${id}`, pid);
   }
 
   read(file) { return readFileSync(`${this.dir}/${file}`, 'utf8'); }
@@ -63,19 +76,23 @@ export class Cluster {
 
   #spawn(name, program, ...args) {
     const log = openSync(`${this.dir}/${name}.log`, 'a');
-    this.processes.set(name, spawn(`${PROGRAMS}/${program}`, args, { cwd: this.dir, stdio: ['ignore', log, log] }));
+    this.pids.set(name, spawn(`${PROGRAMS}/${program}`, args, { cwd: this.dir, stdio: ['ignore', log, log] }).pid);
   }
 
   async startMember(id) {
     this.#spawn(`m${id}`, 'ha-supervisord', 'run', '--dir', `m${id}`);
+    await this.#answers(id);
+  }
+
+  async #answers(id) {
     const isUp = () => this.request(`${consoleOf(id)}/v1/session`).catch((error) => { if (error.code !== 'ECONNREFUSED') throw error; });
     await until(`member ${id} answers`, isUp);
   }
 
   async stop(name, signal = 'SIGKILL') {
-    const process = this.processes.get(name);
-    this.processes.delete(name);
-    if (process.kill(signal)) await once(process, 'exit');
+    const pid = this.pids.get(name);
+    this.pids.delete(name);
+    if (send(pid, signal)) await until(`${name} exits`, () => !send(pid, 0));
   }
 
   /** One request on a connection of its own. `admin`: with the first operator's certificate. */
@@ -91,7 +108,7 @@ export class Cluster {
   /** The leader's answer, once there is a leader. */
   api(path) {
     return until(`the leader answers ${path}`, async () => {
-      for (const id of this.ids.filter((it) => this.processes.has(`m${it}`))) {
+      for (const id of this.ids.filter((it) => this.pids.has(`m${it}`))) {
         const { status, json } = await this.request(apiOf(id) + path, { admin: true });
         if (status === 200) return json;
       }
@@ -110,7 +127,7 @@ export class Cluster {
   /** Runs `hactl user`, and waits until every running member has the change. */
   async user(...args) {
     const answer = JSON.parse(await this.hactl('user', ...args, '-o', 'json'));
-    for (const id of this.ids.filter((it) => this.processes.has(`m${it}`))) {
+    for (const id of this.ids.filter((it) => this.pids.has(`m${it}`))) {
       await until(`member ${id} has the change`, async () => (await this.request(`${apiOf(id)}/healthz`, { admin: true })).json.applied >= answer.index);
     }
     return answer;
@@ -148,7 +165,8 @@ export class Cluster {
   }
 
   async end() {
-    await Promise.all([this.browser?.close(), ...[...this.processes.keys()].map((name) => this.stop(name, name === 'rack' ? 'SIGTERM' : 'SIGKILL'))]);
+    await Promise.all([this.browser?.close(), ...[...this.pids.keys()].map((name) => this.stop(name, name === 'rack' ? 'SIGTERM' : 'SIGKILL'))]);
+    if (this.#starter?.kill()) await once(this.#starter, 'exit');
   }
 }
 

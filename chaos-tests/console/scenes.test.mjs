@@ -193,7 +193,7 @@ test('an operator’s console', async (t) => {
     await page.click('[data-order=disarm]');
     await page.fill('dialog[open] #reason', 'only-once');
     // Frozen, it takes the order and never answers.
-    cluster.processes.get(`m${leader}`).kill('SIGSTOP');
+    process.kill(cluster.pids.get(`m${leader}`), 'SIGSTOP');
     await page.press('Enter');
     const third = 6 - leader - served;
     await cluster.stop(`m${third}`);
@@ -222,7 +222,7 @@ test('an operator’s console', async (t) => {
 
   await step('the member that served the page dies: another takes the session', async () => {
     await page.visit('');
-    cluster.processes.get(`m${served}`).kill('SIGSTOP');
+    process.kill(cluster.pids.get(`m${served}`), 'SIGSTOP');
     await page.shows('Not live. This member has been silent', '#banner');
     await cluster.stop(`m${served}`);
     await page.shows('Not live. This member does not answer', '#banner');

@@ -1,12 +1,14 @@
 // What all of the console's tests share: where things are, and waiting for a condition.
 
-import { mkdirSync } from 'node:fs';
+import { existsSync, mkdirSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 export const PROGRAMS = resolve(process.env.PROGRAMS || `${ROOT}/target/debug`);
+/** Starts the members. An older build does not have it. */
+export const CLUSTER = existsSync(`${PROGRAMS}/cluster`) ? `${PROGRAMS}/cluster` : `${ROOT}/target/debug/cluster`;
 /** Logs of the last run, and screenshots. */
 export const KEPT = resolve(process.env.KEPT || `${ROOT}/target/console`);
 mkdirSync(KEPT, { recursive: true });

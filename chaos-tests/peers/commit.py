@@ -1,6 +1,8 @@
 """Three members beside three of etcd: the time of a commit, and from killing the leader to the next commit."""
 
 import base64
+import os
+import signal
 import time
 from collections.abc import Callable
 from http.client import HTTPConnection
@@ -16,10 +18,10 @@ class Etcd:
 
     def __init__(self, trial: Trial, options: str = "") -> None:
         peers = ",".join(f"e{n}=http://{host}:2380" for n, host in self.HOSTS.items())
-        self.processes = {
+        self.pids = {
             n: trial.start(f"e{n}", f"etcd --name e{n} --initial-cluster {peers} {options}"
                            f" --listen-peer-urls http://{host}:2380 --initial-advertise-peer-urls http://{host}:2380"
-                           f" --listen-client-urls http://{host}:2379 --advertise-client-urls http://{host}:2379")
+                           f" --listen-client-urls http://{host}:2379 --advertise-client-urls http://{host}:2379").pid
             for n, host in self.HOSTS.items()
         }
         until("etcd", lambda: all(request(member, "GET", "/health") for member in connect(self).values()))
@@ -66,7 +68,7 @@ def takeover(cluster: Members) -> float:
     old, _ = leader(cluster, connections)
     del connections[old]
     began = time.perf_counter()
-    cluster.processes[old].kill()
+    os.kill(cluster.pids[old], signal.SIGKILL)
     # Writing earlier would measure a request timeout: etcd forwards the write to the dead leader.
     _, connection = leader(cluster, connections)
     cluster.commit(connection, 0)

@@ -22,7 +22,7 @@ Rows = Iterator[tuple[str, str, Sequence[float], str, Sequence[float]]]
 class Members(Protocol):
     """A cluster that elects a leader and commits: ours, or etcd."""
 
-    processes: dict[int, Process]
+    pids: dict[int, int]
 
     def connect(self, n: int, /) -> HTTPConnection: ...
     def leads(self, n: int, connection: HTTPConnection, /) -> bool: ...
@@ -76,7 +76,7 @@ def until(what: str, check: Callable[[], T | None], every: float = 0.1) -> T:
 
 
 def connect(cluster: Members) -> dict[int, HTTPConnection]:
-    return {n: cluster.connect(n) for n in cluster.processes}
+    return {n: cluster.connect(n) for n in cluster.pids}
 
 
 def leader(cluster: Members, connections: dict[int, HTTPConnection]) -> tuple[int, HTTPConnection]:

@@ -1,13 +1,15 @@
 """Three members with default settings, and an emulated rack whose BMCs are ipmi_sim."""
 
 import json
+import os
 import ssl
+import subprocess
 import tomllib
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
-from common import Failed, Process, Trial, connect, leader, request, run, until
+from common import Failed, Trial, connect, leader, request, run, until
 
 MEMBERS = {n: f"127.57.0.{n}" for n in (1, 2, 3)}
 HACTL = "hactl --context m1/hactl.toml"
@@ -47,28 +49,19 @@ class Rack:
 
 class Cluster:
     def __init__(self, trial: Trial) -> None:
-        self.trial = trial
-        self.processes: dict[int, Process] = {}
-        for n, host in MEMBERS.items():
-            addresses = f"--member-addr {host}:7101 --api-addr {host}:7201"
-            options = f"--dir m1 --id {n} {addresses} --heartbeat-addr {host}:7301"
-            if n == 1:
-                run(f"ha-supervisord init {options} --cluster bench")
-                self.tls = ssl.create_default_context(cafile="m1/ca.pem")
-                self.tls.load_cert_chain("m1/admin.pem", "m1/admin.key")
-                self.start(n)
-                until("the first leader", lambda: self.leads(1, self.connect(1)))
-            else:
-                run(f"ha-supervisord invite {options} --out {n}.bundle")
-                run(f"ha-supervisord join --dir m{n} --bundle {n}.bundle")
-                self.start(n)
-                run(f"{HACTL} member add {n} {addresses} --wait=60s")
+        command = [os.environ["CLUSTER"], "--dir", ".", "--programs", os.environ["PROGRAMS"], "--name", "bench"]
+        for host in MEMBERS.values():
+            command += ["--member", json.dumps({"member": f"{host}:7101", "api": f"{host}:7201", "heartbeat": f"{host}:7301"})]
+        starter = trial.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE))
+        trial.callback(starter.terminate)
+        if not (line := starter.stdout and starter.stdout.readline()):
+            raise Failed("the cluster did not start; the reason is on standard error")
+        self.pids: dict[int, int] = {member["id"]: member["pid"] for member in json.loads(line)["members"]}
+        self.tls = ssl.create_default_context(cafile="m1/ca.pem")
+        self.tls.load_cert_chain("m1/admin.pem", "m1/admin.key")
         self.rack = Rack(trial)
         run(f"{HACTL} apply -f rack/inventory.toml")
         until("node-1 to be healthy", lambda: self.node("node-1")["verdict"] == "healthy")
-
-    def start(self, n: int) -> None:
-        self.processes[n] = self.trial.start(f"m{n}", f"ha-supervisord run --dir m{n}")
 
     def connect(self, n: int) -> HTTPSConnection:
         return HTTPSConnection(MEMBERS[n], 7201, context=self.tls, timeout=10)

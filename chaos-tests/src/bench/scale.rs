@@ -4,7 +4,7 @@
 //! What it never does: arm the cluster; it measures up to the verdict.
 
 use super::fleet::EmulatedFleet;
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{CLUSTER_NAME, Cluster};
 use crate::harness::environment::RigEnvironment;
 use crate::harness::error::{HarnessError, system};
 use crate::harness::process::{ProcessSpawner, end_all};
@@ -55,8 +55,15 @@ pub(crate) async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), Harn
     let heartbeats = seats.values().map(|seat| seat.heartbeat).collect();
     let (program, dir) = (home.program("ha-supervisord"), home.dir());
     say(&format!("{nodes} nodes, disarmed, {}; logs in {}", program.display(), dir.display()))?;
-    let cluster =
-        Cluster::start(home, dir, &ProcessSpawner::new(home.program("rack"))?, seats, before_run).await?;
+    let cluster = Cluster::start(
+        home,
+        CLUSTER_NAME,
+        dir,
+        &ProcessSpawner::new(home.program("rack"))?,
+        seats,
+        before_run,
+    )
+    .await?;
     let mut members = vec![];
     let clients = cluster.clients()?.into_iter().flat_map(|client| client.each(QUERY_MAX)).map(Arc::new);
     for (id, client) in cluster.logs().into_keys().zip(clients) {

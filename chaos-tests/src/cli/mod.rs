@@ -4,6 +4,7 @@
 //! a program that awaited the rigs would compile them again.
 
 pub mod cloud;
+pub mod cluster;
 pub mod demo;
 pub mod field;
 pub mod lab;

@@ -6,7 +6,7 @@ use super::inventory::{CLOUD, inventory};
 use super::machine::Machines;
 use super::testbed::{LOOK_EVERY, ManualPermit, PASSWORD, Testbed, unexpected};
 use super::{InstanceResources, Pool, TestbedNode};
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{CLUSTER_NAME, Cluster};
 use crate::harness::environment::{RigEnvironment, serve_boot};
 use crate::harness::error::{HarnessError, system};
 use crate::harness::observed_cluster::{ObservedCluster, PATIENCE, format_nodes, under_way};
@@ -62,7 +62,8 @@ impl Site {
         let seats = RigEnvironment::loopback()?.seats;
         let boot_services = ports::draw(seats.len())?;
         let boot = serve_boot(boot_services.clone());
-        let cluster = Cluster::start(home, &home.room("members")?, &starter, seats, boot).await?;
+        let cluster =
+            Cluster::start(home, CLUSTER_NAME, &home.room("members")?, &starter, seats, boot).await?;
         let (agent, heartbeat) = (home.program("ha-agent"), cluster.heartbeat_addresses());
         let dir = home.room("servers")?;
         let machines = Machines::start(&nodes, &belongings, &bed, &starter, &agent, &dir, &heartbeat);

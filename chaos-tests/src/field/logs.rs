@@ -4,6 +4,7 @@
 //! What it never does: touch a store. A copy in memory is opened, by a member that hears nobody and that nobody hears.
 
 use super::facts::CommittedLog;
+use crate::harness::cluster::CLUSTER_NAME;
 use crate::harness::error::{HarnessError, system};
 use policies::{MemberId, causes};
 use raft_store::base::environment::{
@@ -16,8 +17,6 @@ use std::sync::Arc;
 
 /// A member's store, in its directory.
 const STORE: &str = "raft.redb";
-/// The cluster that `demo::stage` makes.
-const CLUSTER: &str = "demo";
 
 /// Reads the log of a member out of its directory.
 pub(super) async fn read(member: MemberId, dir: &Path) -> Result<CommittedLog, HarnessError> {
@@ -29,7 +28,7 @@ pub(super) async fn read(member: MemberId, dir: &Path) -> Result<CommittedLog, H
     let (timing, snapshots) = (Timing::default(), SnapshotConfig::default());
     let settings = StoreSettings {
         me: member,
-        cluster: CLUSTER.to_owned(),
+        cluster: CLUSTER_NAME.to_owned(),
         timing,
         snapshots,
         supports: policies::Level::NEWEST,
@@ -87,7 +86,7 @@ mod tests {
         let (timing, snapshots) = (Timing::default(), SnapshotConfig::default());
         let settings = StoreSettings {
             me,
-            cluster: CLUSTER.to_owned(),
+            cluster: CLUSTER_NAME.to_owned(),
             timing,
             snapshots,
             supports: policies::Level::NEWEST,

@@ -1,9 +1,9 @@
-//! The demo's cluster: three members, set up and operated as a user would.
+//! A cluster of real members, set up and operated as a user would.
 //!
-//! Why it exists: what the demo shows is what the real programs do; it takes no short cut into them.
+//! Why it exists: every rig starts its members here; scripts do so through the program `cluster`.
 //! What it never does: decide or repair anything.
 
-use super::environment::{BeforeRun, MEMBERS, MemberPlacement};
+use super::environment::{BeforeRun, MemberPlacement};
 use super::error::{HarnessError, system};
 use super::process::{Process, ProcessSpawner, answer};
 use super::wait::{LOOK_EVERY, WaitStatus, until};
@@ -20,6 +20,8 @@ use supervisor::base::config::Home as MemberHome;
 use supervisor::client::{Client, ClientError};
 use supervisor::setup::init::Context;
 
+/// The name of the rigs' clusters.
+pub(crate) const CLUSTER_NAME: &str = "demo";
 /// For members that are processes of this computer. A new leader is there within 1.5 s.
 const NATIVE: PollTiming = PollTiming {
     look_every: LOOK_EVERY,
@@ -58,12 +60,13 @@ impl Cluster {
     /// Makes a cluster in `dir` and waits until all its members vote.
     pub(crate) async fn start(
         home: &WorkDir,
+        name: &str,
         dir: &Path,
         starter: &ProcessSpawner,
         seats: BTreeMap<MemberId, MemberPlacement>,
         before_run: BeforeRun,
     ) -> Result<Cluster, HarnessError> {
-        make_directories(&home.program("ha-supervisord"), dir, &seats).await?;
+        make_directories(&home.program("ha-supervisord"), name, dir, &seats).await?;
         before_run(dir)?;
         let mut cluster = Cluster::at(home, dir, starter, seats, NATIVE)?;
         for id in cluster.seats.keys().copied().collect::<Vec<_>>() {
@@ -112,10 +115,10 @@ impl Cluster {
             let add = ["member", "add", &id, "--member-addr", &member, "--api-addr", &api];
             self.hactl(add).await?;
         }
-        until("three members to vote", START_MAX, &log, async || {
+        until("all members to vote", START_MAX, &log, async || {
             self.check()?;
             Ok(match self.members_seen().await {
-                Ok(seen) if seen.members.iter().filter(|member| member.voter).count() == MEMBERS => {
+                Ok(seen) if seen.members.iter().filter(|member| member.voter).count() == self.seats.len() => {
                     WaitStatus::There(())
                 }
                 Ok(seen) => WaitStatus::NotYet(format!("{} members", seen.members.len())),
@@ -270,6 +273,7 @@ impl Cluster {
 /// `init` for the first member, `invite` and `join` for the others.
 async fn make_directories(
     supervisord: &Path,
+    name: &str,
     dir: &Path,
     addresses: &BTreeMap<MemberId, MemberPlacement>,
 ) -> Result<(), HarnessError> {
@@ -280,7 +284,7 @@ async fn make_directories(
         let flags = addresses.flags();
         let flags = flags.iter().map(String::as_str);
         if id.0 == 1 {
-            let init = ["init", "--dir", &own, "--id", &number, "--cluster", "demo"];
+            let init = ["init", "--dir", &own, "--id", &number, "--cluster", name];
             answer(supervisord, init.into_iter().chain(flags), &[]).await?;
         } else {
             let bundle = text(dir.join(format!("{id}.bundle")));

@@ -3,7 +3,7 @@
 //! Why it exists: every failover of the demo begins with the same healthy scene, on fresh directories.
 //! What it never does: let anything fail; that is `failover.rs`.
 
-use super::cluster::Cluster;
+use super::cluster::{CLUSTER_NAME, Cluster};
 use super::environment::RigEnvironment;
 use super::error::{HarnessError, system};
 use super::history::History;
@@ -66,7 +66,7 @@ impl DemoRig {
         print(
             "creating a cluster of three members (ha-supervisord init, invite, join, run; hactl member add)",
         )?;
-        let cluster = Cluster::start(home, &dir, &starter, seats, before_run).await?;
+        let cluster = Cluster::start(home, CLUSTER_NAME, &dir, &starter, seats, before_run).await?;
         print("creating a rack of six nodes and powering on four (rack init, run)")?;
         let rack_dir = dir.join("rack");
         let place = RackSetup { address: rack, around: rack_around, policy };

@@ -9,7 +9,7 @@ use super::hardware::Hardware;
 use super::hardware::fabric::{Fabric, NicRole};
 use super::hardware::storage::Storage;
 use super::{INSTANCES, Layout, MACHINES, at, disks, documents, ledger};
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{CLUSTER_NAME, Cluster};
 use crate::harness::environment::MemberPlacement;
 use crate::harness::environment::serve_boot;
 use crate::harness::error::HarnessError;
@@ -74,7 +74,7 @@ impl Lab {
         print("three members");
         let dir = home.room("members")?;
         let boot = serve_boot((1..=3).map(|number| (at::member_infra(number), at::BOOT).into()).collect());
-        let cluster = Cluster::start(home, &dir, &hardware.starter, seats(), boot).await?;
+        let cluster = Cluster::start(home, CLUSTER_NAME, &dir, &hardware.starter, seats(), boot).await?;
         let members = ObservedCluster::new(cluster)?;
         let inventory =
             documents::inventory(&hardware.machines, &hardware.storage.ca, &hardware.storage.token, layout);
