@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_are_told_apart_by_their_effect() {
+    fn only_sent_calls_of_the_given_effects_count() {
         let line = |effect: &str, doing: &str| {
             let at = "2026-11-30T04:00:00.0Z";
             format!(

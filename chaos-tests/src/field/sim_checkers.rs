@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trail_that_is_not_whole_or_names_strangers_is_said() {
+    fn an_incomplete_trail_or_an_unknown_name_is_reported() {
         let said = |change: fn(&mut ScenarioFacts)| {
             let mut facts = calm();
             change(&mut facts);

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_count_is_told() {
+    fn a_torn_or_misplaced_sector_is_an_error() {
         let mut torn = volume(&[(1, 1)]);
         torn[2 * SECTOR] = b'X';
         assert!(entries(&torn).unwrap_err().starts_with("sector 2 holds"));

@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn wishes_that_contradict_each_other_are_refused() {
+    fn contradictory_specs_are_refused() {
         let refused = |change: fn(&mut RackSpec)| {
             let mut spec = spec();
             change(&mut spec);

@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moods_are_read_with_and_without_a_value() {
+    fn behavior_changes_parse_with_and_without_a_value() {
         let read = |text: &str| text.parse::<BehaviorChange>();
         assert_eq!(read("slow"), Ok(BehaviorChange::Slow(Millis(200))));
         assert_eq!(read("slow=5ms"), Ok(BehaviorChange::Slow(Millis(5))));

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shutdown_in_order_and_a_lost_supply_are_told_apart() {
+    fn a_clean_shutdown_and_a_power_loss_are_distinguished() {
         let mut log = EventLog::default();
         for life in [MachineState::Running, MachineState::Stopping, MachineState::Off, MachineState::Booting]
         {

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_refused_is_told() {
+    async fn a_refused_command_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let greets = "{\"QMP\": {}}\n";
         let refuses = "{\"error\": {\"desc\": \"no such command\"}}\n";

@@ -85,7 +85,7 @@ async fn a_machine_is_fenced_whatever_the_firmware_of_its_bmc() {
 
 /// The node's system arms and feeds it over the same commands, from its own side.
 #[tokio::test]
-async fn a_watchdog_tells_when_it_was_fed() {
+async fn a_watchdog_reports_when_it_was_fed() {
     let (rack, _dir) = start(&spec(1, 0)).await;
     let port = Port::new();
     let (driver, _) = driver(&rack, 1, &port);
@@ -173,7 +173,7 @@ async fn diagnosis(driver: &Bmc, newest: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_happened_to_a_machine_is_told_newest_first() {
+async fn a_machines_events_are_listed_newest_first() {
     let (rack, _dir) = start(&spec(1, 0)).await;
     let port = Port::new();
     let (driver, identity) = driver(&rack, 1, &port);
@@ -235,7 +235,7 @@ async fn a_kernel_is_interrupted_once_and_dies() {
 }
 
 #[tokio::test]
-async fn the_journal_tells_what_was_commanded_what_came_of_it_and_what_was_told() {
+async fn the_journal_records_commands_power_changes_and_readings_in_order() {
     let (rack, _dir) = start(&spec(1, 0)).await;
     let port = Port::new();
     let (driver, identity) = driver(&rack, 1, &port);
@@ -255,7 +255,7 @@ async fn the_journal_tells_what_was_commanded_what_came_of_it_and_what_was_told(
 }
 
 #[tokio::test]
-async fn a_bmc_that_ignores_is_doubted_and_one_that_died_is_unreachable() {
+async fn an_ignored_power_off_is_unknown_and_a_dead_bmc_is_unreachable() {
     let (rack, _dir) = start(&spec(1, 0)).await;
     let port = Port::new();
     let (driver, identity) = driver(&rack, 1, &port);

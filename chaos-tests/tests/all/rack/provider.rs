@@ -149,7 +149,7 @@ fn token(change: &JournalEvent) -> Option<u64> {
 }
 
 #[tokio::test]
-async fn moods_of_the_devices_are_seen_through() {
+async fn hanging_lying_and_refusing_devices_are_detected() {
     let (rack, _dir) = start(&RackSpec { exclusive_volumes: false, ..spec(2, 1) }).await;
     let short = Duration::from_millis(300);
     for step in [revoke(1), close(1), snapshot(), attach(2), open(2), boot(2, 2)] {

@@ -109,7 +109,7 @@ async fn ipmitool_reads_and_sets_everything_with_both_suites() {
 }
 
 #[tokio::test]
-async fn strangers_are_not_admitted() {
+async fn a_wrong_user_or_password_is_refused() {
     let (rack, _dir) = start(&spec(1, 1)).await;
     let described = rack.description().clone();
     let password = described.machines[0].password.0.clone();
