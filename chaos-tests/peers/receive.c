@@ -1,5 +1,5 @@
 /* receive NODES: the least that a heartbeat receiver must do. It reads datagrams and notes when it last saw each node.
- * It batches and pauses as supervisor/src/ingest.rs does, because waking up costs more than reading. A short datagram ends it. */
+ * It batches and pauses as supervisor/src/detect/ingest.rs does, because waking up costs more than reading. A short datagram ends it. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>
