@@ -4,14 +4,14 @@
 //! What it never does: arm the cluster; it measures up to the verdict.
 
 use super::fleet::EmulatedFleet;
-use crate::demo::{HarnessError, WorkDir};
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{CLUSTER_NAME, Cluster};
 use crate::harness::environment::RigEnvironment;
-use crate::harness::error::system;
+use crate::harness::error::{HarnessError, system};
 use crate::harness::process::{ProcessSpawner, end_all};
 use crate::harness::rig::keep;
 use crate::harness::table::{say, seconds, spread};
 use crate::harness::wait::{WaitStatus, until_every};
+use crate::harness::work_dir::WorkDir;
 use ha_api::client::Client;
 use ha_api::types::{EventList, NodeDetail, NodeLine};
 use nix::time::ClockId;
@@ -48,15 +48,22 @@ struct Bench {
 ///
 /// # Errors
 /// [`HarnessError`] of the first step that fails or times out.
-pub async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), HarnessError> {
+pub(crate) async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), HarnessError> {
     let RigEnvironment { mut seats, before_run, .. } = RigEnvironment::loopback()?;
     // The demo's debug logging would distort the figures.
     seats.values_mut().for_each(|seat| seat.around.environment.clear());
     let heartbeats = seats.values().map(|seat| seat.heartbeat).collect();
     let (program, dir) = (home.program("ha-supervisord"), home.dir());
     say(&format!("{nodes} nodes, disarmed, {}; logs in {}", program.display(), dir.display()))?;
-    let cluster =
-        Cluster::start(home, dir, &ProcessSpawner::new(home.program("rack"))?, seats, before_run).await?;
+    let cluster = Cluster::start(
+        home,
+        CLUSTER_NAME,
+        dir,
+        &ProcessSpawner::new(home.program("rack"))?,
+        seats,
+        before_run,
+    )
+    .await?;
     let mut members = vec![];
     let clients = cluster.clients()?.into_iter().flat_map(|client| client.each(QUERY_MAX)).map(Arc::new);
     for (id, client) in cluster.logs().into_keys().zip(clients) {

@@ -9,12 +9,13 @@ use super::hardware::Hardware;
 use super::hardware::fabric::{Fabric, NicRole};
 use super::hardware::storage::Storage;
 use super::{INSTANCES, Layout, MACHINES, at, disks, documents, ledger};
-use crate::demo::{HarnessError, WorkDir};
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{CLUSTER_NAME, Cluster};
 use crate::harness::environment::{MemberPlacement, serve_boot};
+use crate::harness::error::HarnessError;
 use crate::harness::observed_cluster::{ObservedCluster, format_nodes};
 use crate::harness::process::{answer, end_all};
 use crate::harness::wait::WaitStatus;
+use crate::harness::work_dir::WorkDir;
 use crate::rack::{BehaviorChange, Fault, Rack};
 use ha_api::types::NodeLine;
 use policies::{MemberId, NodeId, NodeState, causes};
@@ -72,7 +73,7 @@ impl Lab {
         print("three members");
         let dir = home.room("members")?;
         let boot = serve_boot((1..=3).map(|number| (at::member_infra(number), at::BOOT).into()).collect());
-        let cluster = Cluster::start(home, &dir, &hardware.starter, seats(), boot).await?;
+        let cluster = Cluster::start(home, CLUSTER_NAME, &dir, &hardware.starter, seats(), boot).await?;
         let members = ObservedCluster::new(cluster)?;
         let inventory =
             documents::inventory(&hardware.machines, &hardware.storage.ca, &hardware.storage.token, layout);

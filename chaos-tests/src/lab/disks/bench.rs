@@ -1,9 +1,10 @@
 //! What a local disk with a copy costs, beside the same system on a network volume (web-2): writing, and coming back.
 
 use super::ensure;
-use crate::demo::HarnessError;
+use crate::harness::error::HarnessError;
 use crate::harness::table::{spread, table};
-use crate::lab::bench::{Run, SpareKind, millis, one, ratio};
+use crate::harness::timeline::millis;
+use crate::lab::bench::{Run, SpareKind, one, ratio};
 use crate::lab::lab::Lab;
 use crate::lab::phases::seconds;
 use policies::Millis;
