@@ -49,7 +49,8 @@ pub enum Invocation {
     Disk(DiskVerb, PathBuf),
 }
 
-/// Only the first three are for operators. The hooks and the unit that `Enable` installs use the others.
+/// The `disk` subcommands. `Enable`, `Disable` and `VoidCopy` are for operators; the others are run by the hooks and the unit that `Enable`
+/// installs.
 #[derive(Debug, PartialEq, Eq)]
 pub enum DiskVerb {
     Enable {
@@ -59,7 +60,7 @@ pub enum DiskVerb {
     VoidCopy,
     /// Print the configuration for the RAM disk.
     Config,
-    /// On a former spare, print `spare` and its arguments for the network.
+    /// On a former spare, print `spare` and the kernel's network arguments.
     Identify,
     Start,
     Guard,
@@ -139,7 +140,7 @@ fn disk(args: &[&str]) -> Result<Invocation, String> {
     Ok(Invocation::Disk(verb, file.into()))
 }
 
-/// Its errors quote no argument, because a misplaced one may be the code.
+/// Parses the arguments of `join`. Errors never quote an argument, because a misplaced argument may be the secret join code.
 fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Invocation, String> {
     const NEEDS: &str = "join needs NODE, --members and --code; copy the whole command that hactl printed";
     let (mut node, mut members, mut code, mut dir, mut uuid) = (None, None, None, None, None);

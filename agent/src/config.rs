@@ -54,7 +54,7 @@ pub struct Config {
     pub write_probe: Option<WriteProbe>,
     /// Whether to report the hardware inventory.
     pub inventory: bool,
-    /// The members' boot services, for a hot spare and a disk's guard.
+    /// The URLs of the members' boot services, which a hot spare and the disk guard use.
     pub boot_services: Vec<HttpUrl>,
     pub watchdog: Option<WatchdogConfig>,
     pub disk: Option<DiskConfig>,
@@ -64,7 +64,7 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EpochSource {
     Fixed(Epoch),
-    /// A file that the holder or the boot source writes and the agent polls. A missing file means epoch 0, a spare.
+    /// A file that the holder process or the boot source writes and the agent polls. A missing file means epoch 0, which marks a spare.
     File(PathBuf),
 }
 
@@ -72,7 +72,7 @@ pub enum EpochSource {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PathConfig {
-    /// For the log.
+    /// The path's name in log lines.
     pub name: String,
     /// Address to send from; it chooses the network. Port 0: any. Absent: the kernel chooses.
     pub bind: Option<SocketAddr>,
@@ -246,7 +246,7 @@ fn epoch_source(
             Err("with [hold], the holder sets the epoch; remove `epoch` and `epoch_file`, or [hold]".into())
         }
         (Some(source), _) | (None, Some(source)) => Ok(source),
-        // So that [hold] can be added while the agent runs.
+        // Poll the holder's default epoch file, so that [hold] can be added while the agent runs.
         (None, None) if file == Path::new(SYSTEM_FILE) => {
             Ok(EpochSource::File(HoldConfig::default().epoch_file()))
         }

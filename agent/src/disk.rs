@@ -1,7 +1,7 @@
 //! Mirrors the node's local disks onto a volume, so that a spare can take over from it (`docs/local-disks.md`).
 //!
-//! The kernel does the mirroring. The guard starts in the initial RAM disk, builds the mirror, and stays in memory. It makes writes
-//! wait for the volume until the leader has committed that they may go on without it. It decides nothing else.
+//! The kernel does the mirroring. The disk guard process starts in the initial RAM disk, builds the mirror, and stays in memory. It makes
+//! writes wait for the volume until the leader has committed that writes may continue without the volume. The guard decides nothing else.
 
 mod boot_files;
 pub mod client;

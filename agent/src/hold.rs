@@ -1,7 +1,8 @@
 //! `ha-agent hold`: runs the instance that the leader assigns to this node, and no other.
 //!
-//! It connects and mounts the volumes, adds the addresses and starts the units, and undoes that in reverse. It never formats, and
-//! starts and mounts only what `[hold]` allows. It may be killed at any moment: the service runs on, and the next holder adopts it.
+//! This process, the holder, connects and mounts the volumes, adds the addresses and starts the units, and undoes these steps in reverse. It
+//! never formats, and starts and mounts only what `[hold]` allows. It may be killed at any moment: the service keeps running, and the next
+//! holder process adopts it.
 
 mod admission;
 mod check;
@@ -45,8 +46,8 @@ pub fn run(file: &Path, config: Config) -> Result<Infallible, String> {
     HoldReconciler::new(file.to_owned(), config, run_dir)?.run()
 }
 
-/// Waits until the configuration has `[hold]`; without it the members do not know this node as a holder. A node that had the section
-/// before continues at once, so that it can release.
+/// Waits until the configuration has `[hold]`; without that section the members do not know this node as a holder. A node that still has a
+/// record from before the section was removed continues at once, so that it can release its instance.
 fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
     let default = HoldConfig::default();
     if config.hold.is_some() || run_dir::has_record(default.run_dir()) {

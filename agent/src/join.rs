@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use vocabulary::{NodeId, Sealed, Wall};
 use zeroize::Zeroizing;
 
-/// The same for requests and replies, so that a member never sends more than it received.
+/// The datagram size. It is the same for requests and replies, so that a member never sends more than it received.
 pub const DATAGRAM_BYTES: usize = 1024;
 const SIGNED_BYTES: usize = DATAGRAM_BYTES - blake3::OUT_LEN;
 
@@ -38,7 +38,8 @@ pub struct JoinRequest {
     pub nonce: Nonce,
     /// The machine's SMBIOS UUID.
     pub uuid: Option<String>,
-    /// Echoed, because a member with several addresses may reply from another one.
+    /// The address that the request was sent to. The reply echoes it, because a member with several addresses may reply from a different
+    /// one.
     pub to: SocketAddr,
 }
 
@@ -58,9 +59,9 @@ pub enum JoinOutcome {
     Joined {
         /// The UUID matches the node's GUID. False if one of them is unknown.
         verified: bool,
-        /// The sequence of the node's newest heartbeat, once this member accepts the new key only.
+        /// The sequence of the node's newest heartbeat. Set once this member accepts only the new key.
         sequence: Option<u64>,
-        /// The cluster accepts holder reports, but has none under this key yet.
+        /// The cluster accepts reports from holder processes, but has received none under the new key yet.
         #[serde(default)]
         awaits_holder: bool,
     },

@@ -1,15 +1,14 @@
 //! The node agent as a library: the heartbeat sender, and the wire formats that it shares with the members.
 //!
-//! It contains the heartbeat and reply formats ([`wire`], [`answer`]), the node's key ([`key`]), the configuration ([`config`]), the
-//! watched files ([`watched`]), the sender ([`beacon`]), hardware detection and reporting ([`hardware`], [`inventory`]), self-fencing
-//! ([`watchdog`]), the hot spare ([`standby`], [`kexec`]), the system disk's mirror ([`disk`]), the members' watermarks ([`mark`]) and
-//! the command line ([`ask`]). The supervisor's ingest uses the wire formats and the key.
+//! It contains the wire formats and the node's key ([`protocol`]), the configuration ([`config`]), the sender ([`heartbeat`]), hardware
+//! detection, the watched files and kexec ([`node`]), self-fencing ([`watchdog`]), the hot spare ([`standby`]), the system disk's mirror
+//! ([`disk`]) and the command line ([`cli`]). The supervisor's heartbeat receiver uses the wire formats and the key.
 //!
 //! A node reports every 250 ms that it is alive, its boot id, and whether its disk accepts writes. That detects failures sooner, and
 //! with fewer false positives, than probes alone.
 //!
-//! The agent acts on no datagram except the member list ([`roster`]), decides nothing about other nodes, and holds no secret but the
-//! node's own key.
+//! The agent acts on no datagram except the member list ([`protocol::roster`]), decides nothing about other nodes, and holds no secret but
+//! the node's own key.
 
 pub mod cli;
 pub mod config;

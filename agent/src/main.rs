@@ -67,7 +67,7 @@ fn main() -> ExitCode {
 fn read(file: &Path) -> Result<Config, Box<dyn Error>> {
     let config = Config::read(file)?;
     if let Some(warning) = ha_agent::protocol::key::exposure(&config.key_file) {
-        // The service's own user must be able to read the configuration.
+        // A key inside the configuration needs different advice, because the service's own user must be able to read that file.
         let inline =
             if config.key_file == file { ", or under systemd move the key to a key_file" } else { "" };
         log_line(format_args!("warning: {warning}{inline}"));
@@ -168,7 +168,7 @@ fn spare(file: &Path) -> Result<(), Box<dyn Error>> {
     run_heartbeats(config, &events, event_sender, drop)
 }
 
-/// Blocks the signals before the first thread starts, so that all threads leave them to the one that waits for them.
+/// Blocks the signals before the first thread starts, so that only the thread that waits for signals receives them.
 fn block_signals() -> Result<SigSet, Box<dyn Error>> {
     let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
     signals.thread_block()?;
@@ -209,11 +209,11 @@ fn run_heartbeats(
             AgentEvent::Watchdog(what) | AgentEvent::Standby(StandbyEvent::Log(what)) => {
                 log_line(format_args!("{what}"));
             }
-            // Members accept a new boot of a node only after the old one has ended.
+            // Send a down report before booting: members accept a new boot of a node only after the old boot has ended.
             AgentEvent::Standby(StandbyEvent::Boot(booting)) => {
                 log_line(format_args!("booting {booting}"));
                 send_down_report(&mut beacon, DownReport::Shutdown);
-                // Nothing would feed the watchdogs while the other kernel starts.
+                // Disarm the watchdogs, because nothing would feed them while the new kernel starts.
                 disarm(watchdog.as_mut());
                 log_line(format_args!("cannot boot {booting}: {}", kexec::execute()));
                 watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&notify))?;
@@ -257,7 +257,7 @@ fn beat_until_event(
         if let Some(line) = beacon.update_members() {
             log_line(format_args!("{line}"));
         }
-        // Send it after a heartbeat: members accept an inventory only for a boot that they already know.
+        // Send the inventory after a heartbeat: members accept an inventory only for a boot that they already know.
         if let Some(hardware) = scans.and_then(|scans| scans.try_recv().ok()) {
             match beacon.send_inventory(&hardware.capabilities) {
                 Ok(notices) => notices.iter().for_each(|notice| log_line(format_args!("{notice}"))),

@@ -166,7 +166,7 @@ impl<T: FnMut(StandbyEvent) -> bool + Send + 'static> Standby<T> {
                 self.prepare(&booting)?;
                 StandbyEvent::Boot(booting)
             }
-            // The volume is not this node's yet.
+            // Load nothing yet: the kernel is on the volume, which is not yet assigned to this node.
             BootRole::Stands { prepares: Some(BootAssignment { disk: true, .. }), .. } => {
                 StandbyEvent::Log(role_text)
             }
@@ -180,7 +180,7 @@ impl<T: FnMut(StandbyEvent) -> bool + Send + 'static> Standby<T> {
                 self.spare
                     .offer(&mut |line| _ = notify(StandbyEvent::Log(line)))
                     .map_err(StandbyError::Offer)?;
-                // An offer to another host has the same role.
+                // Fetch the role again even if it is unchanged: offering the old disk to a different host yields the same role.
                 self.etag = None;
                 StandbyEvent::Log("the offer of the old disk has ended".to_owned())
             }

@@ -5,10 +5,10 @@
 //! Nothing is armed until these conditions first hold, so a node can boot while the members are down. A watchdog is disarmed only on a
 //! clean exit while they hold. Each watchdog has its own thread, so a slow device never delays heartbeats.
 //!
-//! The time bound: a reply counts from when its heartbeat was *sent*. So the last feed is allowed `heard_within` after the last
-//! heartbeat that a quorum acknowledged. The process may be paused between reading the clock and feeding, but for at most `timeout`, or
-//! the watchdog has already fired. It fires `timeout` after the last feed. The sum is [`bound`]; without a pause it is one `timeout`
-//! less.
+//! The time bound: a reply counts from when its heartbeat was *sent*. So a feed is allowed until `heard_within` after the last heartbeat
+//! that a quorum acknowledged. The process may be paused between reading the clock and feeding, but for at most `timeout`, or the watchdog
+//! has already fired. The watchdog fires `timeout` after the last feed. The sum, `heard_within` plus twice `timeout`, is [`bound`]; without
+//! a pause the watchdog fires one `timeout` sooner.
 
 mod bmc;
 mod kernel;
@@ -36,8 +36,8 @@ const FEEDS: u32 = 4;
 const FEED_EVERY_MAX: Duration = Duration::from_secs(1);
 /// Interval between attempts to arm a watchdog. Higher: the node is unprotected for longer.
 const ARM_RETRY_EVERY: Duration = Duration::from_secs(1);
-/// How long a clean exit waits for a device. A slower BMC fires later, as if the agent had been killed. Twice this fits into the unit's
-/// `TimeoutStopSec`.
+/// How long a clean exit waits for a device to disarm. A BMC that takes longer stays armed and fires, as if the agent had been killed. Twice
+/// this time fits into the unit's `TimeoutStopSec`.
 const DISARM_MAX: Duration = Duration::from_secs(2);
 
 /// The reason why the watchdogs must not be fed.
@@ -97,7 +97,7 @@ pub fn may_feed(
 /// Inspects the configured devices without starting them. Returns one line per caveat.
 ///
 /// # Errors
-/// One is missing, is not a watchdog, or would never reset the machine.
+/// A device is missing, is not a watchdog, or would never reset the machine.
 pub fn check(config: &WatchdogConfig) -> Result<Vec<String>, String> {
     let line = |device: WatchdogDevice| match device.inspect() {
         Ok(caveat) => caveat.map(|caveat| Ok(format!("{device}: {caveat}"))),
@@ -351,7 +351,8 @@ fn step(
     }
 }
 
-/// Disarms only if the conditions hold: a clean exit must not reset the node, nor save one that must be fenced.
+/// Disarms the watchdog only if the feeding conditions hold: a clean exit must not reset a healthy node, nor keep alive a node that must be
+/// fenced.
 fn try_disarm(device: &WatchdogDevice, state: &FeedState, armed: ArmedWatchdog) -> String {
     match state.may_feed().map(|()| armed.disarm()) {
         Ok(Ok(())) => format!("{device}: disarmed"),

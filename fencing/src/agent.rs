@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use vocabulary::{Identity, Permit, Power, Refusal};
 
-/// Timeout for a reading. The agents' defaults allow 5 s for the login and 3 s for each response; a shorter timeout would hide their
+/// Timeout for a power reading. The agents' defaults allow 5 s for the login and 3 s for each response; a shorter timeout would hide their
 /// more informative errors.
 const LOOK_MAX: Duration = Duration::from_secs(15);
-/// Timeout for a command: a login, a reading, and the agents' `power_timeout` of 20 s.
+/// Timeout for a command: a login, a power reading, and the agents' `power_timeout` of 20 s.
 const ACT_MAX: Duration = Duration::from_secs(30);
 /// Once one outlet is read, a power-on waits this long for the others. A PDU without power takes seconds to time out.
 const OTHER_OUTLETS_MAX: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ fn read_error(error: Error) -> DriverError {
     }
 }
 
-/// The readings that succeeded; the first error if none did.
+/// The power readings that succeeded, or the first error if none did.
 fn any_of(readings: Vec<Result<Power, Error>>) -> Result<Vec<Power>, DriverError> {
     match readings.iter().any(Result::is_ok) {
         true => Ok(readings.into_iter().flatten().collect()),

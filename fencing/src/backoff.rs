@@ -18,9 +18,9 @@ const PAUSE_LONG: Duration = Duration::from_secs(15 * 60);
 /// The kind of caller that needs a login during the pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
-    /// A power command: tries at once, then once a minute.
+    /// A power command: may try a login at once, then once a minute.
     Command,
-    /// An operator who has just fixed something: always tries.
+    /// An operator who has just fixed something: may always try a login.
     Operator,
 }
 

@@ -1,6 +1,6 @@
 //! Read-only check of a fence device: login, power state, identity, permission to switch, and speed.
 //!
-//! It has no permit, so it cannot change anything.
+//! The check has no permit to send commands, so it cannot change anything.
 
 use crate::fence::millis;
 use crate::power::{Confidence, DriverError, PowerDriver};
@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{BootDevice, DeviceCheck, FenceFault, FenceFinding, Identity, Millis, Permission, Refusal};
 
-/// A fence is a reading, the command and two readings. One more allows for power that does not drop at once.
+/// Requests that a fence needs: a power reading, the command, and two confirming readings. One more reading allows for power that does not
+/// drop at once.
 const FENCE_REQUESTS: u32 = 5;
 
 /// What a driver can check in addition to the power state.
@@ -21,7 +22,7 @@ pub struct DeviceAccess {
     pub permission: Permission,
     /// The duration of one request, for drivers that may need several requests per reading.
     pub request_time: Option<Duration>,
-    /// The boot override that a power-on sets, and the maximum number of requests that takes.
+    /// The boot override that a power-on sets, and the maximum number of requests needed to set it.
     pub boot: Option<(BootDevice, u32)>,
     /// See [`DeviceCheck::boot_unlisted`].
     pub boot_unlisted: bool,
@@ -56,7 +57,7 @@ pub async fn check(
             Err(mismatch) => Err(DriverError::NotPermitted(mismatch)),
         }
         .unwrap_or_else(|error| DeviceAccess { findings: vec![finding(error)], ..DeviceAccess::default() });
-    // Use the faster of the two, so that a single stall is not reported.
+    // Use the shorter of the two measured times, so that a single stall is not reported.
     let request_time = request_time.map_or(read_time, |time| time.min(read_time));
     let time_for = |requests: u32| Millis::secs(millis(request_time * requests).0.div_ceil(1000).max(1));
     let commands = 1 + boot.map_or(0, |(_, requests)| requests);
@@ -68,7 +69,7 @@ pub async fn check(
         peer,
         permission,
         fence_needs: time_for(FENCE_REQUESTS),
-        // After the first reading, the commands get half of the time that is left.
+        // After the first power reading, a power-on gives its commands only half of the remaining time, so they count twice.
         start_needs: time_for(1 + 2 * commands),
         boot_device: boot.map(|(device, _)| device),
         boot_unlisted,
@@ -119,7 +120,7 @@ pub(crate) fn tls_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<(FenceFa
         return Some((if is_certificate { FenceFault::Certificate } else { FenceFault::Tls }, tls));
     }
     match error.downcast_ref::<io::Error>() {
-        // Its `source` skips the error that it wraps.
+        // Use `get_ref`, because `io::Error::source` skips the wrapped error.
         Some(io) => tls_cause(io.get_ref()?),
         None => tls_cause(error.source()?),
     }

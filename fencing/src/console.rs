@@ -64,7 +64,7 @@ impl Console {
         state.bytes.extend(bytes);
         let excess = state.bytes.len().saturating_sub(BYTES_MAX);
         state.bytes.drain(..excess);
-        // Under the lock, so that count and bytes agree.
+        // Update the count under the lock, so that it agrees with the buffer.
         self.output_len.send_modify(|total| *total = total.saturating_add(bytes.len() as u64));
     }
 
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(console.since(0), (b"one\r\ntwo\r\n".to_vec(), 10));
         assert_eq!(console.since(5), (b"two\r\n".to_vec(), 10));
         assert_eq!(console.since(10), (vec![], 10));
-        // An offset from a console that another member read earlier.
+        // An offset beyond the end, as a client may have from reading the console at another member.
         assert_eq!(console.since(99), (vec![], 10));
         console.add(&vec![b'x'; BYTES_MAX]);
         let (bytes, total) = console.since(0);

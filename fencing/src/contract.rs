@@ -119,17 +119,17 @@ enum ExpectedOutcome {
 struct ContractCase {
     act: PowerCommand,
     behavior: DeviceBehavior,
-    /// Checks that the permit allows.
+    /// How many permit checks pass before the lease ends.
     checks: u32,
     want: ExpectedOutcome,
-    /// Whether the command must reach the device (true) or must not (false). No other command may reach it, and a soft-off or an
-    /// interrupt at most once.
+    /// Whether the command must reach the device (true) or must not (false). No other command may reach the device, and a soft-off or an
+    /// interrupt may reach it at most once.
     commanded: bool,
 }
 
 const ENDLESS: u32 = u32::MAX;
-/// Permit checks that the algorithm makes before it calls the driver: one at the start, one before the command. A permit with exactly
-/// this many fails at the driver's own check, right before the write.
+/// The number of permit checks that the algorithm makes before it calls the driver: one at the start, one before the command. A permit that
+/// passes exactly this many checks fails at the driver's own check, right before the write.
 const CHECKS_OF_FENCE: u32 = 2;
 /// Time limit for each case. Cases with an unknown outcome use all of it.
 const CASE_TIME: Duration = Duration::from_millis(1500);
@@ -188,7 +188,7 @@ const TABLE: [ContractCase; 44] = [
     soft(DeviceBehavior::Obeys, CHECKS_OF_FENCE, ExpectedOutcome::LeaseEnded, false),
     interrupt(DeviceBehavior::AlreadyOff, ENDLESS, ExpectedOutcome::DeviceRefused, false),
     interrupt(DeviceBehavior::Obeys, ENDLESS, ExpectedOutcome::Accepted, true),
-    // There is no way to observe whether it arrived.
+    // An ignored interrupt counts as accepted: there is no way to observe whether it arrived.
     interrupt(DeviceBehavior::Ignores, ENDLESS, ExpectedOutcome::Accepted, true),
     interrupt(DeviceBehavior::ObeysWithoutReply, ENDLESS, ExpectedOutcome::NoAnswer, true),
     interrupt(DeviceBehavior::Unresponsive, ENDLESS, ExpectedOutcome::Unreachable, false),

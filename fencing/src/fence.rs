@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{Confirmation, Identity, Millis, Outcome, Permit, Power, Refusal, UnknownReason};
 
-/// Proves the node off: identity first, off seen twice, the second time in a fresh exchange; already off is success.
+/// Powers the node off and proves it: checks the identity first, and requires two "off" readings, the second from a fresh exchange. A node
+/// that is already off counts as success.
 ///
 /// `Refused` means that the power-off command certainly had no effect; `Unknown` that it may have. Ends at the
 /// deadline at the latest.
@@ -62,7 +63,7 @@ pub async fn shut_down(
     switch(driver, &first.identity, PowerTransition::SoftOff, permit, deadline).await
 }
 
-/// Switches the node on: identity first; on is read back; already on is success.
+/// Checks the identity, powers the node on, and reads the power state back. A node that is already on counts as success.
 ///
 /// `Refused` means that the power-on command certainly had no effect; `Unknown` that it may have. Ends at the
 /// deadline at the latest.
@@ -133,7 +134,7 @@ pub async fn carry_out(
     }
 }
 
-/// The reading before any command. Nothing has been sent yet, so every failure is a refusal.
+/// Takes the power reading that precedes any command. Nothing has been sent yet, so every failure is a refusal.
 async fn initial_status(
     driver: &impl PowerDriver,
     act: PowerCommand,
@@ -187,7 +188,7 @@ impl PowerTransition {
         }
     }
 
-    /// The confidence that a reading needs: only a fence requires a stable one.
+    /// The confidence that a power reading needs: only a fence requires a stable reading.
     fn confidence_min(self) -> Confidence {
         match self {
             PowerTransition::Off => Confidence::Stable,
@@ -205,7 +206,7 @@ async fn switch(
     deadline: Instant,
 ) -> Outcome {
     let started = Instant::now();
-    // A device may execute the command without replying, so leave time to start polling early.
+    // Give the command at most half of the time: a device may execute it without replying, and polling needs the rest.
     let half = deadline.saturating_duration_since(started) / 2;
     let act_deadline = started + half.min(driver.act_max());
     let acted = match permit.check() {
@@ -222,7 +223,7 @@ async fn switch(
         Err(error) => return Outcome::Refused(error.into()),
     }
     match (poll_until(driver, identity, transition, started, deadline).await, unconfirmed) {
-        // `NotSeen` implies that the device accepted the command, but this one may never have arrived.
+        // Report `NoAnswer`: `NotSeen` implies that the device accepted the command, but the command may never have arrived.
         (Outcome::Unknown(UnknownReason::NotSeen { waited, .. }), Some(DriverError::NoAnswer { .. })) => {
             Outcome::Unknown(UnknownReason::NoAnswer { waited })
         }

@@ -3,7 +3,8 @@
 //! Why it exists: Ironic powers a node back on if it was switched off without Ironic's knowledge, so the command goes through Ironic.
 //! What it never does: treat Ironic's stored power state as a reading (docs/adr/0024), or undo the maintenance that it has set.
 //!
-//! A new driver is created for each effect, because the confidence of a reading depends on the requests sent in that effect.
+//! A new driver is created for each effect (one executed action), because the confidence of a power reading depends on the requests sent in
+//! that effect.
 
 use crate::check::{DeviceAccess, tls_cause};
 use crate::power::{Bmc, Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
@@ -18,7 +19,7 @@ use vocabulary::{FenceFault, FenceFinding, Identity, Permit, Power};
 /// Timeout for Ironic to accept a command: four calls, one of which may wait for the node's lock. Ironic itself waits two or three
 /// seconds for it before refusing.
 const ACT_MAX: Duration = Duration::from_secs(10);
-/// Time for a reading from Ironic's database: a log-in at Keystone and one call.
+/// Timeout for a power reading from Ironic's database: a log-in at Keystone and one call.
 const LOOK_MAX: Duration = Duration::from_secs(5);
 /// Prefix of Ironic's error message for a failed power change (`ironic/conductor/utils.py`).
 const POWER_FAILED: &str = "Failed to change power state";
@@ -166,9 +167,9 @@ impl Ironic {
 }
 
 impl IronicProgress {
-    /// True if Ironic has completed the accepted command, which means that it has read the BMC. An error counts as new unless it was
-    /// present before and is not about power (Ironic clears the error when it starts, except for a node whose deployment or cleaning
-    /// failed).
+    /// True if Ironic has completed the accepted command without a new error, which means that Ironic has read the BMC. An error counts as
+    /// old only if it was present before the command and is not about power. Ironic clears the error when it starts a command, except for a
+    /// node whose deployment or cleaning failed.
     fn has_done(&self, node: &Node) -> bool {
         let is_old =
             |error: &String| self.previous_error.as_ref() == Some(error) && !error.starts_with(POWER_FAILED);
@@ -179,8 +180,8 @@ impl IronicProgress {
     }
 }
 
-/// What Ironic's record shows about its own access to the BMC. Its power sync sets the fault after repeated failures, and skips
-/// nodes in maintenance (`ironic/conductor/manager.py`).
+/// Returns a finding if Ironic's node record shows a problem with Ironic's own access to the BMC. Ironic's power sync sets the fault after
+/// repeated failures, and skips nodes in maintenance (`ironic/conductor/manager.py`).
 fn no_contact(node: &Node, has_bmc: bool) -> Option<FenceFinding> {
     let reason = node.maintenance_reason.as_deref().unwrap_or("no reason given");
     if node.fault.as_deref() == Some("power failure") {
@@ -247,7 +248,7 @@ impl PowerDriver for Ironic {
                 self.switch(PowerTarget::On, permit, deadline).await
             }
             (PowerCommand::SoftOff, _) => self.switch(PowerTarget::SoftOff, permit, deadline).await,
-            // An NMI does not affect Ironic's power sync.
+            // Send the NMI directly to the BMC: it does not affect Ironic's power sync.
             (PowerCommand::Interrupt, Some(bmc)) => bmc.act(PowerCommand::Interrupt, permit, deadline).await,
             (PowerCommand::Interrupt, None) => {
                 let detail =

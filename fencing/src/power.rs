@@ -14,16 +14,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{FenceDevice, FenceFault, Identity, Millis, Permit, Power, Refusal};
 
-/// Time for a command, unless the driver has a limit of its own.
+/// Timeout for a command, unless the driver has a limit of its own.
 const ACT_MAX: Duration = Duration::from_secs(3);
-/// Time for a reading outside a fence, unless the driver has a limit of its own.
+/// Timeout for a power reading outside a fence, unless the driver has a limit of its own.
 const LOOK_MAX: Duration = Duration::from_secs(2);
-/// The first pause after a command. It doubles up to [`LOOK_PAUSE`], so a device that switches at once is seen at once.
+/// The first pause between power readings after a command. It doubles up to [`LOOK_PAUSE`], so a fast device is confirmed quickly.
 const LOOK_PAUSE_FIRST: Duration = Duration::from_millis(10);
-/// The pause during the first 1.6 s. Higher: it adds to every failover. Lower: more load on the BMC, and some crash under
-/// load (Ironic, `conf/ipmi.py`, `min_command_interval`).
+/// The pause between power readings during the first 1.6 s. Higher: every failover takes longer. Lower: more load on the BMC, and some BMCs
+/// crash under load (Ironic, `conf/ipmi.py`, `min_command_interval`).
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
-/// After that the pause is this fraction of the time waited, which adds 3 % to the device's own delay.
+/// After the first 1.6 s, the pause is the time waited divided by this number, which adds 3 % to the device's own delay.
 const LOOK_FRACTION: u32 = 32;
 /// Longest pause between two readings, reached after 32 s.
 pub(crate) const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -65,10 +65,10 @@ pub trait PowerDriver: Send + Sync {
     /// Reads power and identity in a new exchange; never returns an earlier reading.
     ///
     /// # Errors
-    /// [`DriverError`]; at the latest at the deadline.
+    /// [`DriverError`], no later than the deadline.
     fn look(&self, deadline: Instant) -> impl Future<Output = Result<PowerStatus, DriverError>> + Send;
 
-    /// The time that a reading outside a fence may take, log-in included, before the device counts as not answering.
+    /// The time that a power reading outside a fence may take, login included, before the device counts as not answering.
     fn look_max(&self) -> Duration {
         LOOK_MAX
     }
@@ -83,10 +83,10 @@ pub trait PowerDriver: Send + Sync {
         (waited / LOOK_FRACTION).clamp(waited.clamp(LOOK_PAUSE_FIRST, LOOK_PAUSE), LOOK_PAUSE_MAX)
     }
 
-    /// Reads the state for a power-on, which needs only one power supply. Unreadable outlets are skipped, so "off" is not proof.
+    /// Reads the power state before a power-on, which needs only one power supply. Unreadable outlets are skipped, so "off" is not proof.
     ///
     /// # Errors
-    /// [`DriverError`]; at the latest at the deadline.
+    /// [`DriverError`], no later than the deadline.
     fn look_for_power_on(
         &self,
         deadline: Instant,
@@ -111,7 +111,7 @@ pub trait PowerDriver: Send + Sync {
     /// after the last await.
     ///
     /// # Errors
-    /// [`DriverError`]; at the latest at the deadline. [`DriverError::may_have_happened`] tells what it means.
+    /// [`DriverError`], no later than the deadline. [`DriverError::may_have_happened`] tells whether the command may have been executed.
     fn act(
         &self,
         act: PowerCommand,
@@ -131,7 +131,7 @@ pub trait PowerDriver: Send + Sync {
     /// Time since the node last reset its watchdog, if the device has one and it is running.
     ///
     /// # Errors
-    /// [`DriverError`] if that was not read by the deadline.
+    /// [`DriverError`] if the watchdog was not read by the deadline.
     fn watchdog_age(
         &self,
         _deadline: Instant,
@@ -142,7 +142,7 @@ pub trait PowerDriver: Send + Sync {
     /// Runs further read-only checks of whether a fence would work. Called after a successful `look`.
     ///
     /// # Errors
-    /// [`DriverError`] if a fence would fail in the same way; at the latest at the deadline.
+    /// The [`DriverError`] that would also make a fence fail, no later than the deadline.
     fn access(&self, _deadline: Instant) -> impl Future<Output = Result<DeviceAccess, DriverError>> + Send {
         std::future::ready(Ok(DeviceAccess::default()))
     }
@@ -251,7 +251,7 @@ impl From<DriverError> for Refusal {
     }
 }
 
-/// Every kind of fencing device. Closed: a new driver is a new variant, and the compiler shows the rest.
+/// Every kind of fencing device. A new driver is a new variant, so the compiler shows each place that must handle it.
 pub enum Driver {
     Bmc(Arc<Bmc>),
     Ironic(ironic::Ironic),

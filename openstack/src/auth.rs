@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-/// A token is renewed when this much of its lifetime is left, or half of it if that is less. A service that writes an image with our
-/// token takes minutes, and a shorter Keystone outage has no effect.
+/// A token is renewed when this much of its lifetime is left, or half of its lifetime if that is less. The margin covers the minutes that a
+/// service needs to write an image with our token, and any Keystone outage that is shorter than the margin.
 const RENEW_BEFORE: Duration = Duration::from_secs(300);
 /// Upper limit on a token's lifetime. Keystone's default is an hour; a day is common.
 const LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);

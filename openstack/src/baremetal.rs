@@ -1,8 +1,8 @@
 //! Ironic: nodes, their power and provisioning, their attachments, and allocations.
 //!
-//! Where Ironic owns the nodes, power and networks must be changed through it, or it reverts them. A successful response does not mean
-//! that the change happened: power and provisioning requests are accepted (202) and done later, or never. Poll the node until it has no
-//! target and no reservation. `power_state` comes from Ironic's database, not from the BMC.
+//! Where Ironic owns the nodes, power and networks must be changed through Ironic, or it reverts the changes. A successful response does not
+//! mean that the change happened: power and provisioning requests are accepted (202) and done later, or never. Poll the node until it has no
+//! target state and no reservation. `power_state` comes from Ironic's database, not from the BMC.
 
 use crate::catalog::Service;
 use crate::error::CallError;
@@ -75,7 +75,7 @@ impl<'a> Baremetal<'a> {
         self.0.change(call.body(json!({ "reason": reason })), permit, deadline).await
     }
 
-    /// Takes a node out of maintenance. If Ironic's database has it as on, Ironic switches it on.
+    /// Takes a node out of maintenance. If Ironic's database records the node as powered on, Ironic powers it on.
     ///
     /// # Errors
     /// [`CallError`].
@@ -90,8 +90,8 @@ impl<'a> Baremetal<'a> {
         self.0.change(call, permit, deadline).await
     }
 
-    /// Requests a power change. `Ok` means that Ironic will try, and locks the node meanwhile. With a hung BMC that takes minutes to an
-    /// hour, and the change may still happen then. `off` of an active node also detaches its Cinder volumes.
+    /// Requests a power change. `Ok` means that Ironic will try, and locks the node meanwhile. With a hung BMC the attempt takes minutes to
+    /// an hour, and the change may still happen that late. Powering off an active node also detaches its Cinder volumes.
     ///
     /// # Errors
     /// [`CallError`].
@@ -140,7 +140,7 @@ impl<'a> Baremetal<'a> {
         let fields = [("instance_info", info), ("extra", extra)];
         let values = fields.iter().flat_map(|(field, values)| values.iter().map(move |pair| (field, pair)));
         let patch = values.map(|(field, (key, value))| {
-            // RFC 6901, section 3. Ironic accepts only letters, digits, `_` and `-`, and reports anything else.
+            // Escape the key (RFC 6901, section 3). Ironic accepts only letters, digits, `_` and `-` in it, and reports any other character.
             let key = key.replace('~', "~0").replace('/', "~1");
             json!({ "op": "add", "path": format!("/{field}/{key}"), "value": value })
         });
@@ -262,11 +262,11 @@ impl<'a> Baremetal<'a> {
         Ok(None)
     }
 
-    /// Attaches a Neutron port to `nic` (a NIC or port group of the node), or else to a free one, and gives the port that NIC's MAC
-    /// address. Ironic does not check whether the port is attached to another node, and would take it from there: detach it first.
+    /// Attaches a Neutron port to `nic` (a NIC or port group of the node), or else to a free NIC, and gives the port that NIC's MAC address.
+    /// Detach the port from any other node first: Ironic does not check, and would take the port away from that node.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Conflict`] if it is attached to this node already, or no NIC is free.
+    /// [`CallError`]; [`crate::No::Conflict`] if the port is attached to this node already, or no NIC is free.
     pub async fn attach_vif(
         &self,
         node: &NodeUuid,
@@ -285,8 +285,8 @@ impl<'a> Baremetal<'a> {
         self.0.change(call.body(body), permit, deadline).await
     }
 
-    /// Detaches a Neutron port from a node, which leaves it unbound with a random MAC address. Ironic does so even if the port has been
-    /// given to another node meanwhile: read its `binding:host_id` first.
+    /// Detaches a Neutron port from a node, which leaves the port unbound with a random MAC address. Ironic does so even if the port has
+    /// been given to another node meanwhile, so read the port's `binding:host_id` first.
     ///
     /// # Errors
     /// [`CallError`]; [`crate::No::Other`]`(400)` if it is not attached.
@@ -514,7 +514,7 @@ impl<'a> Baremetal<'a> {
                 return Err(unclear(format!("the response has no {key}")));
             };
             let before = found.len();
-            // Where the list has changed between two pages, an entry may come twice.
+            // Drop duplicates: an entry may appear twice if the list changed between two pages.
             let is_new = |item: &Value| {
                 item.get("uuid").and_then(Value::as_str).is_none_or(|uuid| seen.insert(uuid.to_owned()))
             };

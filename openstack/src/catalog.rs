@@ -29,7 +29,7 @@ impl Service {
         }
     }
 
-    /// The first part of all its paths.
+    /// The first segment of all the service's paths.
     fn root(self) -> &'static str {
         match self {
             Service::Baremetal => "v1",
@@ -38,8 +38,8 @@ impl Service {
         }
     }
 
-    /// The API versions that we can use; `None` if the service has no microversions (Neutron has extensions). Ironic 1.67 attaches a
-    /// VIF to a named NIC; 1.99 was tested. Cinder 3.44 completes attachments; 3.71 was tested.
+    /// The API versions that we can use; `None` if the service has no microversions (Neutron has extensions). We need Ironic 1.67 to attach
+    /// a VIF to a named NIC, and tested 1.99. We need Cinder 3.44 to complete attachments, and tested 3.71.
     pub(crate) fn versions(self) -> Option<VersionRange> {
         let range = |min, max| Some(VersionRange { min, max });
         match self {

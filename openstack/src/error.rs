@@ -21,7 +21,7 @@ pub enum CallError {
         doing: String,
         source: BoxError,
     },
-    /// The permit was denied before anything was sent (R5).
+    /// The permit to send was denied, so nothing was sent (R5).
     #[error("{doing}: not sent: {reason}")]
     NotPermitted { doing: String, reason: Refusal },
     /// Another operation held the node's lock until the deadline. Ironic has no way to break its lock.
@@ -43,7 +43,7 @@ pub enum CallError {
     #[error("{doing}: no answer")]
     NoResponse {
         doing: String,
-        /// How the wait ended; absent if it was the deadline.
+        /// The error that ended the wait; absent if the deadline passed.
         source: Option<BoxError>,
     },
     /// This cloud cannot be used as it is configured, or it is too old. Nothing was sent.
@@ -54,12 +54,12 @@ pub enum CallError {
 /// The kinds of refusal that callers distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
-    /// The token or its roles do not allow it (401, 403). Ironic also reports objects that the caller may not see as
-    /// [`RefusalKind::Absent`].
+    /// The token or its roles do not allow the call (401, 403). If the caller may not see an object, Ironic returns [`RefusalKind::Absent`]
+    /// instead.
     NotAdmitted,
     /// There is no such object (404, in the service's own error format).
     Absent,
-    /// The object's state does not allow it (409).
+    /// The object's state does not allow the call (409).
     Conflict,
     /// The object has changed since it was read (412).
     Stale,
@@ -86,7 +86,7 @@ impl CallError {
 }
 
 impl From<CallError> for Refusal {
-    /// Converts the error for cases in which nothing can have happened.
+    /// Converts the error to a refusal. Use only where the call cannot have had an effect.
     fn from(error: CallError) -> Refusal {
         let text = vocabulary::causes(&error);
         match error {

@@ -13,7 +13,8 @@ use transport::http::{self, Client, Request, Response};
 use vocabulary::Permit;
 use zeroize::Zeroizing;
 
-/// Time limit for one read, whatever the deadline; a slower one is retried. The slowest seen, a page of nodes under load, took 3 s.
+/// Time limit for one read, whatever the deadline; a slower read is retried. The slowest read observed, a page of nodes under load, took 3
+/// s.
 pub(crate) const READ_MAX: Duration = Duration::from_secs(15);
 /// Time limit for one change. Ironic attaches a VIF before it responds, which took up to 28 s.
 pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(120);
@@ -28,7 +29,7 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Requested page size. Services may be configured to return fewer (Ironic's `[api] max_limit`, 1000; Neutron's
 /// `pagination_max_limit`).
 pub(crate) const PAGE_MAX: u32 = 500;
-/// Maximum number of objects read from one list. More means an unsupported size of cloud, or a list that never ends.
+/// Maximum number of objects read from one list. A longer list means that the cloud is too large to support, or that the list never ends.
 pub(crate) const LISTED_MAX: usize = 50_000;
 
 /// A successful response.
@@ -163,12 +164,12 @@ impl RetryBackoff {
         RetryBackoff { next: PAUSE_MIN, deadline }
     }
 
-    /// Waits; false if there is no time left for that.
+    /// Waits for the next pause. Returns false at once if the pause would reach the deadline.
     pub(crate) async fn wait(&mut self) -> bool {
         self.wait_and_leave(Duration::ZERO).await
     }
 
-    /// Waits; false if less than `needed` would be left afterwards.
+    /// Waits for the next pause. Returns false at once if less than `needed` would be left after the pause.
     pub(crate) async fn wait_and_leave(&mut self, needed: Duration) -> bool {
         if Instant::now() + self.next + needed >= self.deadline {
             return false;

@@ -76,7 +76,7 @@ id!(
     ConnectorUuid, "volume connector UUID", is_uuid
 );
 id!(
-    /// A Neutron port. Ironic calls one that is attached to a node a VIF.
+    /// A Neutron port. Ironic calls a port that is attached to a node a VIF.
     PortId, "port id", is_uuid
 );
 id!(
@@ -100,7 +100,8 @@ id!(
     SnapshotId, "snapshot id", is_uuid
 );
 id!(
-    /// The name of an Ironic allocation, or its UUID where one is read. Ironic keeps names unique, so it is also a token (R8).
+    /// The name of an Ironic allocation; for reading an allocation, its UUID also works. Ironic keeps names unique, so the name also serves
+    /// as a fencing token (R8).
     AllocationName, "allocation name (1 to 255 of a-z, A-Z, 0-9, '-', '_', '.', starting with a letter or digit)", is_name
 );
 id!(

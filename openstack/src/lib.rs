@@ -4,8 +4,8 @@
 //! is a separate crate because fencing (power through Ironic) and provisioning (ports, volumes) both need it and do not depend on each
 //! other (docs/adr/0022).
 //!
-//! It never makes decisions, repeats a change whose outcome is unknown, sends one without a permit (R5), follows a redirect or a URL in
-//! a response, or reveals a secret.
+//! The client never makes decisions, repeats a change whose outcome is unknown, sends a change without a permit (R5), follows a redirect or
+//! a URL in a response, or reveals a secret.
 //!
 //! Facts about the services were observed on Ironic 39.0, Neutron 29.0, Cinder 29.0 and Keystone 30.0; recorded requests and responses
 //! are in `testdata/`.
@@ -44,5 +44,5 @@ pub use volume::{
     VolumeState, Volumes,
 };
 
-/// Prefix of the maintenance reason that our fences set. The fence's token follows it.
+/// Prefix of the maintenance reason that our fences set. The fencing token follows the prefix.
 pub const FENCED_BY: &str = "fenced by ha-supervisord";

@@ -1,7 +1,7 @@
 //! Neutron: the ports that carry a server's addresses, security groups and services.
 //!
-//! A port keeps its id, addresses and security groups when it moves, so firewalls, load balancers and VPNs follow. Only Neutron shows
-//! which node it is bound to. A port that has changed since it was read is never overwritten.
+//! A port keeps its id, addresses and security groups when it moves, so firewalls, load balancers and VPNs follow it. Only Neutron shows
+//! which node a port is bound to. A port that has changed since it was read is never overwritten.
 
 use crate::catalog::Service;
 use crate::error::CallError;
@@ -33,20 +33,20 @@ pub struct Port {
     #[serde(default)]
     pub name: String,
     pub network_id: NetworkId,
-    /// Its MAC address. Ironic sets it to that of the NIC, and to a random one when it is detached.
+    /// The port's MAC address. Ironic sets it to the NIC's address, and to a random address when the port is detached.
     pub mac_address: String,
     /// `ACTIVE` (the switch is configured), `DOWN`, `BUILD` or `ERROR`.
     pub status: String,
     /// The device that it belongs to, as set by whoever attached it.
     #[serde(default)]
     pub device_id: String,
-    /// Where it is bound: the UUID of an Ironic node, or empty. Absent if the token may not see it.
+    /// Where the port is bound: the UUID of an Ironic node, or empty. Absent if our Keystone token may not see this field.
     #[serde(rename = "binding:host_id")]
     pub host_id: Option<String>,
     /// How it is bound: `other` (by a switch driver), `unbound`, `binding_failed`.
     #[serde(rename = "binding:vif_type")]
     pub vif_type: Option<String>,
-    /// `baremetal` for ours.
+    /// `baremetal` for the ports that we use.
     #[serde(rename = "binding:vnic_type")]
     pub vnic_type: Option<String>,
     /// The switch port and other details, as set by whoever attached it.
@@ -122,7 +122,7 @@ pub struct SubPort {
 /// A partial update of a port; absent fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct PortChange {
-    /// Where it is bound; empty: nowhere. Needs the role `service`.
+    /// The host to bind the port to; an empty string unbinds it. Needs the role `service`.
     #[serde(rename = "binding:host_id", skip_serializing_if = "Option::is_none")]
     pub host_id: Option<String>,
     /// The switch port. Needs the role `service`.
@@ -131,7 +131,7 @@ pub struct PortChange {
     /// False: the switch lets nothing through.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_state_up: Option<bool>,
-    /// What it belongs to.
+    /// The device that the port belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub device_id: Option<String>,
     /// Human-readable description.
@@ -203,8 +203,8 @@ impl<'a> Network<'a> {
         self.0.read(call, deadline).await.map(|it: NetworkResponse| it.network.mtu)
     }
 
-    /// Reads all ports that are bound to a node. Checks the result, because all ports would seem bound if the token may not see
-    /// `binding:host_id`.
+    /// Reads all ports that are bound to a node. Verifies the binding of each returned port, because all ports would seem bound to the node
+    /// if our Keystone token may not see `binding:host_id`.
     ///
     /// # Errors
     /// [`CallError`].

@@ -1,7 +1,7 @@
 //! The session with one cloud: logs in and makes calls.
 //!
-//! Tokens, versions, limits, retries and the meaning of a lost response are the same for every call. It never repeats a change that may
-//! have happened, follows a redirect, or uses plain HTTP once a CA is configured.
+//! Tokens, versions, limits, retries and the meaning of a lost response are the same for every call. The session never repeats a change that
+//! may have happened, follows a redirect, or uses plain HTTP once a CA is configured.
 
 pub(crate) mod identity;
 
@@ -96,7 +96,7 @@ struct CloudInner {
 #[derive(Default)]
 struct SessionCache {
     token: Option<Arc<Token>>,
-    /// No renewal before this.
+    /// The token is not renewed before this time.
     renew_after: Option<Instant>,
     versions: BTreeMap<Service, Microversion>,
 }
@@ -145,7 +145,7 @@ impl ApiCall {
         ApiCall { if_match: Some(condition), ..self }
     }
 
-    /// Adds a service token, as in calls between services: only those may detach a volume without going through Nova (OSSA-2023-003).
+    /// Adds a service token, as in calls between services. Only such calls may detach a volume without going through Nova (OSSA-2023-003).
     pub(crate) fn with_service_token(self) -> ApiCall {
         ApiCall { as_service: true, ..self }
     }
@@ -347,8 +347,8 @@ impl Cloud {
                 }
                 Err(error) => return Err(error),
             };
-            // Ironic itself waits for the lock before it refuses. Skip an attempt that the deadline would cut short: its outcome would
-            // be unknown.
+            // Ironic itself waits for the lock before it refuses, so an attempt takes time. Skip an attempt that the deadline would cut
+            // short: its outcome would be unknown.
             if !pauses.wait_and_leave(sent.elapsed()).await {
                 let waited = Millis(u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX));
                 return Err(CallError::Locked { doing: call.doing.clone(), waited, reason });
@@ -513,7 +513,8 @@ impl Cloud {
     }
 }
 
-/// Matches the message, because Ironic also sends 409 for other conflicts (`NodeLocked` in ironic/common/exception.py).
+/// Whether the node is locked. Checks the message, because Ironic also sends 409 for other conflicts (`NodeLocked` in
+/// ironic/common/exception.py).
 fn is_locked(service: Service, reason: &str) -> bool {
     service == Service::Baremetal && reason.contains("is locked by host")
 }

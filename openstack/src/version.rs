@@ -1,7 +1,7 @@
 //! Microversions: negotiates which API version of a service is used.
 //!
-//! Without a microversion, services respond as they did ten years ago. We request the newest that both sides support, but never one
-//! newer than the tested version.
+//! Without a microversion, services respond as they did ten years ago. We request the newest version that both sides support, but none newer
+//! than the tested version.
 
 use serde::Deserialize;
 use std::fmt;
@@ -54,8 +54,7 @@ impl fmt::Display for VersionRange {
     }
 }
 
-/// A service's root document. Ironic has one `version`, Cinder a list of them; older major versions there have an empty
-/// `version`.
+/// A service's root document. Ironic's has one `version`. Cinder's has a list, in which older major versions have an empty `version`.
 #[derive(Deserialize)]
 struct VersionDocument {
     version: Option<VersionEntry>,

@@ -105,8 +105,8 @@ pub struct IscsiTarget {
 }
 
 impl IscsiTarget {
-    /// Reads the only path, or the first of several. Pure returns only the lists, and so does 3PAR for a multipath connector
-    /// (cinder/volume/drivers/pure.py, hpe/hpe_3par_iscsi.py).
+    /// Reads the only iSCSI path, or the first of several. The Pure driver returns only the list form of the keys, and so does 3PAR for a
+    /// multipath connector (cinder/volume/drivers/pure.py, hpe/hpe_3par_iscsi.py).
     fn of(info: &Value) -> Option<IscsiTarget> {
         let path = |end: &str| {
             let get = |key: &str| info.pointer(&format!("/target_{key}{end}"));
@@ -118,12 +118,13 @@ impl IscsiTarget {
     }
 }
 
-/// `connection_info` is flat in attachments, and `{}` before they are connected; other protocols have other keys.
+/// Parses the iSCSI target from an attachment's `connection_info`. That object is flat, is `{}` until the attachment is connected, and has
+/// other keys for other protocols.
 fn target<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<IscsiTarget>, D::Error> {
     Ok(IscsiTarget::of(&Value::deserialize(deserializer)?))
 }
 
-/// Identifies to the storage the host that is to get access.
+/// Tells the storage which host is to get access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Connector {
     /// The name of its iSCSI initiator.
@@ -238,8 +239,8 @@ impl<'a> Volumes<'a> {
         self.0.read(call.query("name", name), deadline).await.map(|it: VolumeList| it.volumes)
     }
 
-    /// Requests an empty volume of the project's default type. `Ok` means that it is being created. Cinder allows duplicate names, so
-    /// check first.
+    /// Requests an empty volume of the project's default type. `Ok` means that the volume is being created. Cinder allows duplicate names,
+    /// so first check whether the name exists.
     ///
     /// # Errors
     /// [`CallError`].
@@ -326,7 +327,7 @@ impl<'a> Volumes<'a> {
         attachment: &AttachmentId,
         deadline: Instant,
     ) -> Result<Option<(IscsiTarget, Option<Chap>)>, CallError> {
-        // Untyped, or the error for a wrong type would quote the secret.
+        // Parse as untyped JSON, because a type error would quote the secret.
         let response: Value = self.read_attachment(attachment, deadline).await?;
         let Some(info) = response.pointer("/attachment/connection_info") else { return Ok(None) };
         let text = |key| Some(info.get(key)?.as_str()?.to_owned());
@@ -335,8 +336,8 @@ impl<'a> Volumes<'a> {
         Ok(IscsiTarget::of(info).map(|target| (target, chap)))
     }
 
-    /// Reserves a volume, and with a connector also connects it. `instance` is the owner's UUID. Cinder treats it as a Nova server, so
-    /// only a service may then detach the volume.
+    /// Reserves a volume, and with a connector also connects it. `instance` is the owner's UUID. Cinder treats that owner as a Nova server,
+    /// so only a service may then detach the volume.
     ///
     /// # Errors
     /// [`CallError`]; [`crate::RefusalKind::Other`]`(400)` if the volume is already attached and is not multiattach.
@@ -399,8 +400,8 @@ impl<'a> Volumes<'a> {
         self.0.change(call.body(json!({ "os-complete": {} })), permit, deadline).await
     }
 
-    /// Deletes an attachment; the storage is notified only if Cinder has recorded a connector for it. Sent with a service token, or
-    /// Cinder would check with Nova first.
+    /// Deletes an attachment; the storage is notified only if Cinder has recorded a connector for it. The call carries a service token,
+    /// because Cinder would otherwise check with Nova first.
     ///
     /// # Errors
     /// [`CallError`].
@@ -437,8 +438,8 @@ impl<'a> Volumes<'a> {
         self.0.change(call, permit, deadline).await
     }
 
-    /// Asks the volume's driver to withdraw one node's access, whatever Cinder has recorded; may be repeated. Some drivers do
-    /// nothing and report success, among them the default, LVM with tgtadm (cinder/volume/targets/iscsi.py).
+    /// Asks the volume's driver to withdraw one node's access, whatever Cinder has recorded. The call may be repeated. Some drivers do
+    /// nothing and report success, including the default driver, LVM with tgtadm (cinder/volume/targets/iscsi.py).
     ///
     /// # Errors
     /// [`CallError`].
@@ -474,8 +475,9 @@ impl<'a> Volumes<'a> {
         self.0.read(call, deadline).await.map(|it: SnapshotList| it.snapshots)
     }
 
-    /// Requests a snapshot of a volume. `Ok` means that it is being created. Check first: Cinder allows duplicate names, and from API
-    /// version 3.66 on also snapshots a volume that is in use. `in_use` allows the latter on older versions too.
+    /// Requests a snapshot of a volume. `Ok` means that the snapshot is being created. Check the name and the volume's state first: Cinder
+    /// allows duplicate names, and from API version 3.66 on it also snapshots a volume that is in use. `in_use` allows such a snapshot on
+    /// older versions too.
     ///
     /// # Errors
     /// [`CallError`].
@@ -498,8 +500,8 @@ impl<'a> Volumes<'a> {
         self.0.change_for(call.body(body), permit, deadline).await.map(|it: OneSnapshot| it.snapshot)
     }
 
-    /// Requests a revert of a volume to its newest snapshot. `Ok` means that it is `reverting`. Refused unless it is `available`
-    /// (`revert_to_snapshot` in cinder/volume/api.py).
+    /// Requests a revert of a volume to its newest snapshot. `Ok` means that the volume is `reverting`. Cinder refuses unless the volume is
+    /// `available` (`revert_to_snapshot` in cinder/volume/api.py).
     ///
     /// # Errors
     /// [`CallError`].

@@ -1,5 +1,5 @@
-//! The engine: it takes inputs from the runtime and returns outputs for it to execute. Each member has one; only the leader's proposes
-//! and acts. It owns the member's copy of the committed state and its observations, and does no I/O.
+//! The engine: it takes inputs from the runtime and returns outputs for the runtime to execute. Each member has an engine, but only the
+//! leader's proposes and acts. The engine owns the member's observations and its copy of the committed state, and does no I/O.
 
 mod audit;
 mod capability;
@@ -44,8 +44,8 @@ use vocabulary::{
 pub const REPORT_EVERY: Millis = Millis(1000);
 /// How often a leader reads each BMC's power. Slow enough for BMCs that take a second to answer.
 pub const POWER_POLL: Millis = Millis(10_000);
-/// The poll interval for a fenced node that only power keeps from its volumes. Far less than a server's firmware needs to start, and
-/// the shortest pause that Ironic recommends between commands to a BMC (`min_command_interval`).
+/// The power poll interval for a fenced node that could reach its volumes if it were powered on. It is far less than a server's firmware
+/// needs to start, and is the shortest pause that Ironic recommends between commands to a BMC (`min_command_interval`).
 const POWER_POLL_UNISOLATED: Millis = Millis(5_000);
 
 /// The delay before retrying a shutdown that could not be sent.
@@ -70,13 +70,13 @@ pub enum Input {
     Capable(Vec<MemberId>),
     /// This leader's heartbeats reach a majority, but its entries do not.
     CannotCommit,
-    /// The result of an attempt to contact a device. A reading or a finding implies that the device responded.
+    /// The result of an attempt to contact a device. A power reading or a check's finding also implies that the device responded.
     Contact { target: ReachTarget, contact: Contact },
-    /// A holder has polled this member, which does not lead.
+    /// A node's holder process has polled this member, which is not the leader.
     HolderPolled,
     /// A second machine, with this boot id, sends heartbeats as the node.
     SecondSender { node: NodeId, boot: BootId, address: Option<core::net::IpAddr> },
-    /// The highest level that every member, voter or not, is known to support.
+    /// The highest cluster level that every member, voter or not, is known to support.
     Supported(Level),
     /// A node's entry in the watch table has changed.
     Changed { node: NodeId, change: WatchChange },
@@ -100,13 +100,13 @@ pub enum Input {
     OutletsRead { ticket: u64, outlets: Option<Vec<Power>>, took: Millis },
     /// An advance check of a provider has finished.
     ProviderChecked { check: Check, finding: Finding },
-    /// An operator wants a node's fence devices checked.
+    /// An operator has requested a check of a node's fence devices.
     FenceCheckOrdered { node: NodeId },
-    /// A node's fence devices were checked, one result for each level.
+    /// A node's fence devices were checked, with one result for each fencing level.
     FenceChecked { node: NodeId, levels: Vec<DeviceCheck> },
     /// A node's agent has reported its hardware.
     HardwareReported { node: NodeId, found: Box<Capabilities> },
-    /// A node's holder has sent an authentic report.
+    /// A node's holder process has sent an authenticated report.
     Holder { node: NodeId, report: Box<HolderReport> },
     /// The result of [`Output::ProbeHttp`]. Not sent if this member could not run the probe.
     HttpProbed { node: NodeId, answers: bool },
@@ -123,7 +123,8 @@ pub enum Input {
 }
 
 impl Input {
-    /// Whether the input advances a failover or an order. The `brakes` limits and the operators bound how often that happens.
+    /// Whether the input advances a failover or an operator's order, and so triggers a pass at once. Such inputs are only as frequent as the
+    /// fencing limits (`brakes`) and the operators' orders allow.
     fn is_urgent(&self) -> bool {
         matches!(self, Input::Applied { proposal, .. } if topics(&proposal.command).next().is_none())
             || matches!(self, Input::Ended { .. } | Input::Installed(_) | Input::Leader { .. })
@@ -166,7 +167,7 @@ pub enum Output {
     CheckFence { node: NodeId, levels: Vec<FenceLevel>, by_operator: bool },
     /// Send this report to all other members.
     Broadcast(Report),
-    /// Watch this node, with these limits. Replaces earlier ones.
+    /// Watch this node with these limits, which replace any earlier limits.
     Watch { node: NodeId, limits: WatchLimits, by: WatchedBy },
     /// Stop watching this node.
     Unwatch { node: NodeId },
@@ -189,7 +190,7 @@ pub struct ProbeRequest {
     pub urgent: bool,
 }
 
-/// How a node is watched. A new key needs a new watch, or the node's heartbeats would be rejected.
+/// How a node is watched. A new agent key needs a new watch, or the node's heartbeats would be rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct WatchSpec {
     limits: WatchLimits,
@@ -198,7 +199,7 @@ struct WatchSpec {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchedBy {
-    /// Signed with this key. `agent_name` is set if the agent still uses the node's earlier name.
+    /// The node sends heartbeats signed with this key. `agent_name` is set if the agent still uses the node's earlier name.
     Heartbeats { key: Sealed, agent_name: Option<NodeId> },
     /// The node has no agent.
     Probes { probe: Box<Probe>, pause: Millis },
@@ -213,7 +214,8 @@ pub struct Engine {
     state: ClusterState,
     /// The current leader, according to the store.
     leader: Option<MemberId>,
-    /// This member's leadership epoch, from its committed `TookOver` until it learns of another member's (R10).
+    /// This member's leadership epoch (R10). It is set from the commit of this member's `TookOver` until this member learns of another
+    /// member's `TookOver`.
     leads: Option<LeaderEpoch>,
     leader_state: LeaderState,
     observations: Observations,
@@ -227,7 +229,7 @@ pub struct Engine {
     services: services::ServiceTracker,
     capability: capability::Capability,
     second_senders: senders::SecondSenders,
-    /// After an expensive pass, the next pass for observations waits until this time (`pace.rs`).
+    /// After an expensive pass, observations trigger no further pass until this time (`pace.rs`).
     next_pass: Mono,
     audit: audit::Audit,
     waiting: BTreeMap<Subject, Vec<Waiting>>,
@@ -267,7 +269,7 @@ impl Engine {
         &self.state
     }
 
-    /// The leadership under which this member acts, if it does.
+    /// The leadership epoch under which this member acts, if any.
     pub fn leads(&self) -> Option<LeaderEpoch> {
         self.leads
     }
@@ -399,7 +401,7 @@ impl Engine {
             Input::HttpProbed { node, answers } => self.http_probed(node, answers, now),
             Input::Report(report) => {
                 if self.leader_state.voters.contains(&report.member) && report.member != self.me {
-                    // A member that has just started can neither judge nor stand for election until it gets a report back.
+                    // Send a full report to a member that has just started: until it gets one, it can neither judge nor stand for election.
                     let is_new = self
                         .leader_state
                         .last_received
@@ -496,7 +498,7 @@ impl Engine {
         }
     }
 
-    /// Proposes a command unless the same one, or one on the same subject, is pending.
+    /// Proposes a command unless an identical command, or one on the same subject, is pending.
     fn propose(&mut self, command: Command, outputs: &mut Vec<Output>) {
         let Some(ticket) = self.proposals.admit(&command) else { return };
         outputs.push(Output::Propose { ticket, command });
@@ -539,12 +541,12 @@ impl Engine {
         self.leader_state.fences = FenceChecks::default();
     }
 
-    /// Only for a copy of the engine that is used for a dry run.
+    /// Mutable access to the state. Use only on a copy of the engine, for a dry run.
     pub(crate) fn state_mut(&mut self) -> &mut ClusterState {
         &mut self.state
     }
 
-    /// Only for a dry run, like `state_mut`.
+    /// Mutable access to the members' reports. Use only for a dry run, like `state_mut`.
     pub(crate) fn reports_mut(&mut self) -> impl Iterator<Item = &mut Report> {
         self.leader_state.reports.values_mut().map(|(report, _)| report)
     }
@@ -560,7 +562,7 @@ impl Engine {
         plan(&self.plan_context(self.leads.unwrap_or_default(), BTreeSet::new(), now))
     }
 
-    /// The nodes whose member the quorum needs, each with the reason.
+    /// The nodes that run a member which the quorum needs, each with the reason.
     pub(crate) fn needed_nodes(&self, now: Mono) -> BTreeMap<NodeId, Waiting> {
         let Some(leader) = self.leads else { return BTreeMap::new() };
         let quorum = Quorum { state: &self.state, leader_state: &self.leader_state, leader, now };
@@ -578,12 +580,14 @@ impl Engine {
     }
 }
 
-/// Outlets are read at their own pace (`outlets.rs`), which is too slow where only power keeps a node from writing.
+/// Whether the regular power poll covers the node. Outlets behind a fence agent are read at their own pace instead (`outlets.rs`), except
+/// for a node that must stay off to keep it from writing: that pace is too slow for it.
 fn is_polled(record: &NodeRecord) -> bool {
     record.node.fencing.first().is_some_and(|device| !device.is_agent() || record.must_stay_off())
 }
 
-/// Whether silence from this node indicates a failure: it carries an instance, and no plan has begun to cut it off or is starting it.
+/// Whether silence from this node indicates a failure: the node carries an instance, and no plan has begun to cut the node off or is
+/// starting it.
 fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
     let carries = match &record.state {
         NodeState::Active { .. } => true,

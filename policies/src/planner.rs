@@ -35,7 +35,7 @@ use vocabulary::{Action, Check, Effect, Level, Refusal};
 /// repaired device is noticed later.
 const PAUSE_GROWTH_MAX: u64 = 30;
 
-/// Minimum time that a new leader gives a shutdown requested by its predecessor: two BMC reads. Lower: a shutdown that has just
+/// Minimum time that a new leader gives a shutdown requested by its predecessor, enough for two BMC reads. Lower: a shutdown that has just
 /// finished is missed. Higher: a hung node is fenced later.
 const SHUTDOWN_RECHECK_MIN: Millis = Millis(2_000);
 
@@ -64,7 +64,7 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) leader: LeaderEpoch,
     pub(crate) now: Mono,
     pub(crate) wall: Wall,
-    /// The failure counts for the brakes, and the spares. Both are computed on first use.
+    /// The failure counts for the fencing limits, and the spares. Both are computed on first use.
     pub(crate) failure_counts: OnceCell<FailureCounts<'a>>,
     pub(crate) candidates: OnceCell<Vec<SpareCandidate<'a>>>,
     /// Number of records processed so far (`pace.rs`).
@@ -128,7 +128,7 @@ impl PlanOutput {
 }
 
 impl<'a> PlanContext<'a> {
-    /// Plans for a node: a fence order, a pending release, or the reason why nothing changes.
+    /// Plans for a node: an operator's order to fence it, a pending release from quarantine, or the reason why nothing changes.
     fn plan_node(&self, record: &NodeRecord, output: &mut PlanOutput) {
         let node = &record.node.name;
         let subject = Subject::Node(node.clone());
@@ -186,7 +186,7 @@ impl<'a> PlanContext<'a> {
             return output.wait(Subject::Instance(name.clone()), Waiting::PlanRunning { plan: plan.id });
         }
         let Some(from) = self.state.nodes.get(node) else { return };
-        // Below level 3, a pause is stored and reported as maintenance.
+        // Below cluster level 3, an instance's pause is stored and reported as maintenance of its node.
         let is_fenced = matches!(from.state, NodeState::Quarantined { .. });
         if record.evacuate.is_none() && record.pause.as_ref().is_some_and(|it| !it.is_start() || !is_fenced) {
             return;
@@ -255,7 +255,7 @@ impl<'a> PlanContext<'a> {
         }
         let kexecs = self.state.kexecs(instance, &policy.policy) && !stays_stopped;
         let request = PlacementRequest { instance, spares: &policy.policy.spares, from, kexecs };
-        // Once the node has failed, any spare is better than none.
+        // Use the requested destination only for a clean shutdown. Once the node has failed, any spare is better than none.
         let destination = record.evacuate.as_ref().and_then(|order| order.destination.as_ref());
         let choice = match destination.filter(|_| shutdown.is_some()) {
             _ if self.state.restores_in_place(record) => Ok(Choice::in_place(from)),
@@ -276,12 +276,12 @@ impl<'a> PlanContext<'a> {
             risk.map(|risk| Gate { name: "last resort".to_owned(), found: format!("{spare}: {risk}") }),
         );
         gates.extend(self.check_acting_mode(&request, &cause, &policy.policy.acting, &spare)?);
-        // Checked last, so that the leader does not hand over for a failover that cannot begin.
-        // A release by the holder stops no member.
+        // Check the quorum last, so that the leader does not hand over for a failover that cannot begin. Skip the check if the node's holder
+        // process gives up the instance, because that stops no member.
         if shutdown.is_none() || !self.state.can_release(record) {
             gates.extend(self.may_stop(&from.node.name)?);
         }
-        // Earlier releases would drop these fields, and their state would differ.
+        // Older software releases would drop these fields, so the state on members that run them would differ.
         let is_stored = self.state.level >= Level::SERVICES;
         Ok(Decision {
             instance: Some(instance.name.clone()),
@@ -357,7 +357,8 @@ impl<'a> PlanContext<'a> {
         })
     }
 
-    /// Checks that the acting mode lets the failover begin. Orders and failovers that have already begun (R4) always pass.
+    /// Checks that the acting mode lets the failover begin. Ordered moves always pass, and so do failovers that have already begun, which
+    /// only roll forward (R4).
     fn check_acting_mode(
         &self,
         request: &PlacementRequest,
@@ -420,7 +421,8 @@ impl<'a> PlanContext<'a> {
             Phase::Moving | Phase::Starting if let Some(reason) = self.second_writer(plan) => {
                 output.wait(Subject::Plan(plan.id), reason);
             }
-            // The node gets its volumes back, so there is no isolation to back up the power reading.
+            // A restore in place gives the node its volumes back, so no isolation protects against a false power reading. Wait while the
+            // node is seen alive.
             Phase::Moving
                 if plan.decision.is_in_place()
                     && self.leader_state.is_seen(&plan.decision.from, self.now) =>
@@ -438,7 +440,7 @@ impl<'a> PlanContext<'a> {
         }
     }
 
-    /// The clean shutdown of a drain and its remaining time, unless it has ended.
+    /// A drain's clean shutdown and the time left for it; `None` once the shutdown has ended.
     fn pending_shutdown(&self, plan: &Plan, policy: &Policy) -> Option<(Action, Millis)> {
         let action = SHUT_DOWN.ready(self.state, plan).pop().filter(|action| !plan.ended(action))?;
         let requested = plan.intents.iter().find(|intent| intent.action == action);
@@ -451,7 +453,7 @@ impl<'a> PlanContext<'a> {
     /// Fences the old node: power, volumes and ports in parallel. Places the instance once the fence is proven.
     fn fence(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
         let Some(from) = self.state.nodes.get(&plan.decision.from) else { return };
-        // A drain becomes a fence only now.
+        // A drain becomes a fence only now, so the limit on concurrent fences is checked here.
         let is_over = plan.is_released() && ISOLATE.ready(self.state, plan).is_empty();
         if plan.phase == Phase::Stopping
             && !is_over
@@ -467,7 +469,7 @@ impl<'a> PlanContext<'a> {
         for action in ISOLATE.ready(self.state, plan) {
             self.run_step(plan, policy, &action, output);
         }
-        // Time spent waiting for older commands to drain before the first power-off does not count.
+        // Count from the first power-off, which excludes the time spent waiting until older commands could no longer take effect.
         let is_power = |intent: &&Intent| matches!(intent.action, Action::PowerOff { .. });
         let has_power = !from.node.fencing.is_empty();
         let first = plan.intents.iter().find(|intent| !has_power || is_power(intent));
@@ -509,7 +511,8 @@ impl<'a> PlanContext<'a> {
         }
     }
 
-    /// R4: a spare that does not come up is fenced like any failed node, and the next one is taken.
+    /// Gives up on a spare that does not come up. Failovers only roll forward (R4): the spare is fenced like any failed node, and the next
+    /// spare is taken.
     fn give_up(&self, plan: &Plan, output: &mut PlanOutput) {
         let instance = plan.decision.instance.as_ref().and_then(|name| self.state.instances.get(name));
         let spare = plan.decision.spare.as_ref().and_then(|name| self.state.nodes.get(name));
@@ -567,8 +570,8 @@ impl<'a> PlanContext<'a> {
         }
     }
 
-    /// R5, drain: a step waits for every older command of another plan that could still undo it, and for this plan's own commands that
-    /// cut off its spare.
+    /// Makes a step wait for older commands (R5): every command of another plan that could still undo the step, and this plan's own commands
+    /// that cut off its spare.
     fn contradiction(&self, plan: &Plan, action: &Action) -> Option<Waiting> {
         let target = action.node();
         let planned = self.undrained(|other, intent| {
@@ -634,7 +637,7 @@ impl<'a> PlanContext<'a> {
                     | Waiting::HandsOver { .. }
             )
         };
-        // Draining, a crash dump and a first attempt all finish without help.
+        // A wait for older commands, a crash dump and a first attempt all finish without help, so the plan is not stuck.
         let fresh = plan.intents.iter().all(|intent| intent.trouble().is_none());
         let goes_on = reasons.iter().any(|reason| {
             matches!(reason, Waiting::Draining { .. } | Waiting::CrashDump { .. })
@@ -695,7 +698,7 @@ fn must_move(record: &InstanceRecord, from: &NodeRecord) -> Option<Cause> {
         return Some(Cause::Ordered);
     }
     match (&from.state, &from.verdict) {
-        // The node was fenced by an order, so the instance moves whatever the verdict is now.
+        // The node was fenced on an operator's order, so the instance moves whatever the verdict is now.
         (NodeState::Quarantined { .. }, _) => Some(Cause::Ordered),
         (_, Verdict::Failed(cause)) => Some(cause.clone()),
         (_, Verdict::Unknown | Verdict::Healthy | Verdict::Degraded) => None,

@@ -30,7 +30,7 @@ pub struct Policy {
     pub fencing: Fencing,
     /// How the spare takes over.
     pub takeover: Takeover,
-    /// When not to act.
+    /// Limits on automatic fencing.
     pub brakes: Brakes,
     /// Which spares are eligible.
     #[serde(default)]
@@ -73,15 +73,15 @@ pub struct Detection {
     pub members_min: Option<u32>,
     /// Number of distinct failure domains that these members must be in.
     pub domains_min: u32,
-    /// Number of paths on which heartbeats must arrive, capped at those the node has used; with fewer it is degraded. Absent: one.
-    /// Higher: a node with a cut cable, which may serve its clients or storage, is replaced after `gray_after`.
+    /// Number of network paths on which heartbeats must arrive, capped at those the node has used; a node with fewer is degraded. Absent:
+    /// one. Higher: a node with a cut cable is replaced after `gray_after`, because that cable may serve its clients or storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paths_min: Option<u8>,
 }
 
 /// Probes of a node without an agent per `suspect_after`, so that one may be lost without the node falling silent.
 const PROBES_PER_DEADLINE: u64 = 3;
-/// The minimum: with fewer, one lost reply makes the node silent.
+/// The minimum number of probes per `suspect_after`. With fewer, one lost reply makes the node silent.
 const PROBES_PER_DEADLINE_MIN: u64 = 2;
 
 impl Detection {
@@ -95,10 +95,10 @@ impl Detection {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Fencing {
-    /// How long power is tried before isolation at storage and network alone is accepted as proof; `never`: a human
-    /// must decide when a BMC died with its node.
+    /// How long the power-off is attempted before isolation at storage and network alone is accepted as proof. With `never`, a human must
+    /// decide if a BMC died with its node.
     pub isolation_alone: After,
-    /// Accept power proof alone where the instance has neither volumes nor networks to revoke.
+    /// Accept a confirmed power-off alone as proof where the instance has neither volumes nor networks to revoke.
     pub power_alone: bool,
     /// Time for reading the cause of the failure from the BMC before the power-off (volumes and ports are cut off meanwhile); 0ms:
     /// skipped. Lower: slow BMCs give no diagnosis. Higher: a hung BMC delays the failover longer.
@@ -112,10 +112,10 @@ pub struct Fencing {
     pub level_deadline: Millis,
     /// Pause between attempts of the same step.
     pub retry_after: Millis,
-    /// The latest that a power command may take effect after it was sent (BMC session time-out and firmware queue).
-    /// Lower than the truth: a late power-off could hit the rightful owner. Higher: a quarantined node waits longer.
+    /// The latest that a power command may take effect after it was sent (BMC session time-out and firmware queue). Lower than the real
+    /// delay: a late power-off could hit the node's next rightful owner. Higher: a quarantined node waits longer.
     pub power_effect_max: Millis,
-    /// The same for storage, switch and boot providers.
+    /// The latest that a command to a storage, switch or boot provider may take effect after it was sent.
     pub provider_effect_max: Millis,
 }
 
@@ -123,14 +123,14 @@ pub struct Fencing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Takeover {
-    /// Limit for one effect.
+    /// Time limit for one action on a device.
     pub step_deadline: Millis,
     /// How long the spare waits for each volume's snapshot; 0ms: no snapshots. The failover continues whatever the outcome. Lower: slow
     /// storage makes no snapshot. Higher: hung storage delays the failover longer.
     #[serde(default)]
     pub snapshot_max: Millis,
-    /// Maximum number of failover snapshots per volume. The device deletes older ones when it makes a new one, and leaves other
-    /// snapshots alone. Lower: back-to-back failovers lose the state from before the first. Higher: they fill the storage.
+    /// Maximum number of failover snapshots per volume. The device deletes older ones when it makes a new one, and leaves other snapshots
+    /// alone. Lower: back-to-back failovers lose the state from before the first failover. Higher: snapshots fill the storage.
     #[serde(default = "default_snapshot_count")]
     pub snapshots_kept: u32,
     /// Default time for a drained node to shut down before it is fenced. Lower: data in its memory is lost. Higher: a hung system
@@ -142,21 +142,21 @@ pub struct Takeover {
     /// spares are power-cycled at once.
     #[serde(default)]
     pub kexec_max: Millis,
-    /// From power-on to the first heartbeat of the new epoch; then the spare is given up. Covers the server's POST.
+    /// Time from a spare's power-on to its first heartbeat in the new epoch; after that the spare is given up. Must cover the server's POST.
     pub start_deadline: Millis,
 }
 
-/// When not to act. All are absolute numbers: percentages break at three nodes.
+/// Limits on automatic fencing. All are absolute numbers, because percentages do not work in a cluster of three nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Brakes {
-    /// Fences under way at the same time, in the whole cluster.
+    /// Maximum number of fences under way at the same time, in the whole cluster.
     pub fences_in_flight_max: u32,
-    /// Fences begun within ten minutes, in the whole cluster.
+    /// Maximum number of fences begun within ten minutes, in the whole cluster.
     pub fences_per_10min_max: u32,
-    /// Fencing stops if more nodes have failed, counting those fenced within ten minutes: the fault is probably on our side.
+    /// Fencing stops if more than this many nodes have failed, counting those fenced within ten minutes: the fault is probably on our side.
     pub hold_above_failed: u32,
-    /// The same within one failure domain (a rack, a PDU, a switch).
+    /// Like `hold_above_failed`, but counted within one failure domain (a rack, a PDU, a switch).
     pub hold_above_failed_per_domain: u32,
 }
 
@@ -168,14 +168,14 @@ pub struct Spares {
     /// such a kind does not fit, because it is not known to differ.
     #[serde(default)]
     pub differs_in: Vec<String>,
-    /// Labels that the spare must carry: a pool.
+    /// Labels that the spare must carry, which select a pool of spares.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     /// How often a spare may have been fenced for a failure or failed start within `strikes_within`; absent: no limit. Lower: one bad
     /// day excludes good hardware. Higher: hardware that keeps failing is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strikes_max: Option<u32>,
-    /// How long such a strike counts.
+    /// How long a fence for a failure or failed start counts towards `strikes_max`.
     #[serde(default = "a_week")]
     pub strikes_within: Millis,
     /// Requirements that may be relaxed: if no spare fits, the first is dropped, then the first two, and so on.
@@ -290,9 +290,9 @@ impl Acting {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Backups {
-    /// Maximum number of backups per volume; 0: no backups. The device deletes older ones once a new one exists, and leaves failover
-    /// and foreign snapshots alone. Lower: a backup made after the damage evicts the last good one. Higher: they fill the storage, and
-    /// slow some kinds down.
+    /// Maximum number of backups per volume; 0: no backups. The device deletes older ones once a new one exists, and leaves failover and
+    /// foreign snapshots alone. Lower: a backup made after the damage evicts the last good one. Higher: backups fill the storage, and slow
+    /// down some kinds of storage.
     pub kept: u32,
     /// Time limit per volume. Lower: slow storage makes no backup. Higher: hung storage is reported later, and blocks the instance's
     /// next backup longer. A failover does not wait for backups.
@@ -319,13 +319,14 @@ impl Backups {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LocalDisks {
-    /// How much a failover may lose. 0: writes wait for the copy. Higher: it is updated periodically. Absent: there is no copy.
+    /// How much recent data a failover may lose, as a time. 0: writes wait for the copy. Higher: the copy is updated periodically. Absent:
+    /// there is no copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss_max: Option<Millis>,
     /// Where new copies are created. Absent: at the only capable provider.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<ProviderId>,
-    /// Disk and copy are compared once per window.
+    /// The windows in which the disk is compared with its copy, once per window.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub verify_windows: Vec<Window>,
 }
@@ -340,7 +341,8 @@ impl LocalDisks {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Services {
-    /// Restarts in place within `restarts_within`. Lower: one crash needs a human. Higher: a crash loop is reported later.
+    /// Maximum number of restarts on the same node within `restarts_within`. Lower: one crash needs a human. Higher: a crash loop is
+    /// reported later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts_max: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -374,12 +376,12 @@ impl Services {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// It begins.
+    /// The failover begins automatically.
     #[default]
     Automatic,
-    /// It waits for `hactl failover approve`.
+    /// The failover waits for `hactl failover approve`.
     Approval,
-    /// It is recorded but never begins. Useful to try a policy, or to monitor nodes that are not managed yet.
+    /// The failover is recorded but never begins. Useful to try a policy, or to monitor nodes that are not managed yet.
     Shadow,
 }
 
@@ -445,17 +447,19 @@ const SECTION_TEXT_MAX: usize = 256;
 /// Maximum number of domains, labels and tenants in a section, counting names and values.
 const SECTION_TEXTS_MAX: usize = 64;
 
-/// Maximum number of our snapshots per volume. Storage slows down with each (LVM) or fills up long before, and their list must fit into
-/// a response that a member accepts.
+/// Maximum number of our snapshots per volume. Storage slows down with each snapshot (LVM) or fills up long before this limit, and the list
+/// of snapshots must fit into a response that a member accepts.
 pub const SNAPSHOTS_RETAINED_MAX: u32 = 100;
 
 /// Upper limit of `services.restarts_max`. Each restart adds several log entries.
 const RESTARTS_MAX: u32 = 100;
 
-/// The shortest `disks.loss_max` above 0. A round takes a snapshot and some seconds, and must fit into half of it.
+/// The shortest `disks.loss_max` above 0. Each periodic update of the copy takes a snapshot and lasts some seconds, and must fit into half
+/// of `loss_max`.
 const ROUND_MIN: Millis = Millis(10_000);
 
-/// More than the agent's default interval, so that no policy suspects a node between two heartbeats.
+/// The shortest `suspect_after`. It exceeds the agent's default heartbeat interval, so that no policy suspects a node between two
+/// heartbeats.
 const SUSPECT_AFTER_MIN: Millis = Millis(HEARTBEAT_INTERVAL.0 + 30);
 
 impl Policy {
@@ -470,7 +474,7 @@ impl Policy {
             ("cautious", include_str!("../presets/cautious.toml")),
             ("quick", include_str!("../presets/quick.toml")),
         ];
-        // A test reads both files, so that nothing is left out here.
+        // A test parses both files, which ensures that no preset is silently dropped here.
         texts
             .iter()
             .filter_map(|(name, text)| Some((name.parse().ok()?, toml::from_str(text).ok()?)))
@@ -531,7 +535,7 @@ impl Policy {
                 millis("takeover.step_deadline", self.takeover.step_deadline),
                 millis("takeover.snapshot_max", self.takeover.snapshot_max),
             ),
-            // Else a spare would be given up before it was given anything.
+            // With a shorter start deadline, a spare would be given up before it received any of the instance's resources.
             (
                 millis("takeover.start_deadline", self.takeover.start_deadline),
                 (
@@ -562,7 +566,7 @@ impl Policy {
                 millis("fencing.diagnose_max", f.diagnose_max),
             ),
             (time(Millis::secs(3_600)), millis("fencing.crash_dump_max", f.crash_dump_max)),
-            // Else a spare would be given up while older commands drain.
+            // With a shorter start deadline, a spare would be given up while it still waits for older commands.
             (
                 millis("takeover.start_deadline", self.takeover.start_deadline),
                 millis("fencing.power_effect_max", f.power_effect_max),
@@ -617,7 +621,7 @@ impl Policy {
         self.acting.validate()?;
         match at_least.into_iter().find(|((_, left), (_, right))| left < right) {
             None => Ok(()),
-            // A fixed upper limit: the message begins with the key.
+            // For a fixed upper limit, swap the two sides so that the message begins with the key.
             Some(((limit, _), (key, _))) if !limit.contains('=') => {
                 Err(BadPolicy::Contradiction { left: key, relation: "at most".to_owned(), right: limit })
             }
@@ -733,7 +737,7 @@ impl Policy {
     }
 }
 
-/// Two heartbeat intervals: a shorter gap may be one lost packet. It is not recorded, and at most leads to a probe.
+/// The shortest recorded silence: two heartbeat intervals. A shorter gap may be one lost packet, and at most leads to a probe.
 pub const GAP_MIN: Millis = Millis(2 * HEARTBEAT_INTERVAL.0);
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub const OBJECTS_MAX: usize = 20_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
     pub applied: LogIndex,
-    /// The rules by which the next entry is applied.
+    /// The cluster level: the version of the rules by which the next entry is applied.
     #[serde(default, skip_serializing_if = "Level::is_first")]
     pub level: Level,
     pub leadership: Option<Leadership>,
@@ -79,7 +79,7 @@ pub struct ClusterState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verification {
-    /// Verified by this entry, which armed the cluster; 0 if verification was never needed.
+    /// The state was verified by this log entry, which armed the cluster; 0 if verification was never needed.
     Done(LogIndex),
     Due(Order),
 }
@@ -103,19 +103,19 @@ fn is_zero(epoch: &Epoch) -> bool {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leadership {
-    /// Log index of its `TookOver`.
+    /// The log index of the leader's `TookOver` entry.
     pub epoch: LeaderEpoch,
     pub member: MemberId,
-    /// The boot id of that member's process.
+    /// The boot id of the leader's process.
     pub boot: BootId,
 }
 
 /// The operator's global switch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Armed {
-    /// True: act.
+    /// True if the cluster may act automatically.
     pub armed: bool,
-    /// Who switched it and why.
+    /// Who armed or disarmed the cluster, and why.
     pub order: Order,
 }
 
@@ -148,7 +148,7 @@ impl Order {
         self.by == Order::CLUSTER
     }
 
-    /// True if it is by the owner of an instance, and not by an operator of the cluster.
+    /// True if the order was given by the owner of an instance, and not by an operator of the cluster.
     pub fn is_owners(&self) -> bool {
         self.by.starts_with("tenant/")
     }
@@ -185,12 +185,13 @@ pub struct NodeRecord {
     pub withheld: Option<Waiting>,
     /// No new instance may be placed on it.
     pub cordoned: bool,
-    /// An operator's order to leave it alone. Below level 3, also the pause of its instance (`desired.rs`).
+    /// An operator's order to leave the node alone. Below cluster level 3, this field also stores the pause of the node's instance
+    /// (`desired.rs`).
     pub maintenance: Option<Order>,
     /// An operator's approval to move its instance. Cleared by the failover or by a new verdict.
     #[serde(default)]
     pub approved: Option<Order>,
-    /// When it was fenced because it had failed or did not start, oldest first.
+    /// The times at which the node was fenced because it had failed or did not start, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strikes: Vec<Wall>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -205,7 +206,7 @@ pub struct NodeRecord {
     /// The hardware that its agent last reported; `None`: no report yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<Box<Capabilities>>,
-    /// By fencing level; matters only for the driver `agent`.
+    /// The result of the outlet wiring check for each fencing level; matters only for the driver `agent`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wirings: Vec<Wiring>,
     /// Its running or last drill.
@@ -213,7 +214,7 @@ pub struct NodeRecord {
     pub drill: Option<Box<Drill>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_disk: Option<Box<OldDisk>>,
-    /// `None`: no holder has ever reported from it.
+    /// The last report of the node's holder process; `None` if no holder has ever reported from the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<Box<HolderRecord>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -221,7 +222,7 @@ pub struct NodeRecord {
     /// Since when its `probe.http` has been failing while its heartbeats arrive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_failing: Option<Wall>,
-    /// It runs a member, was released, and has not been seen alive since.
+    /// The node runs a member, was released from quarantine, and has not been seen alive since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_power_on: bool,
     /// Its name before it was renamed, which its agent uses until it joins again.
@@ -232,15 +233,15 @@ pub struct NodeRecord {
     pub key_known_to: BTreeSet<TenantId>,
 }
 
-/// The last report of a node's holder (`holders.rs`).
+/// The last report of a node's holder process (`holders.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HolderRecord {
     pub status: HolderStatus,
     /// When the service entered its present state.
     pub since: Wall,
-    /// It has stopped reporting while its node sent heartbeats.
+    /// The holder process has stopped reporting, although its node kept sending heartbeats.
     pub is_silent: bool,
-    /// The report was made in maintenance, where a holder restarts nothing.
+    /// The report was made while the node was in maintenance, where the holder process restarts nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_maintenance: bool,
 }
@@ -248,7 +249,7 @@ pub struct HolderRecord {
 /// Volumes and addresses that a node may still hold and must release (`leftovers.rs`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Leftovers {
-    /// The newest entry that added to them.
+    /// The newest log entry that added a volume or address to these leftovers.
     pub since: LogIndex,
     pub volumes: BTreeSet<Volume>,
     #[schema(value_type = BTreeSet<String>)]
@@ -269,7 +270,7 @@ pub struct OldDisk {
     pub instance: InstanceId,
     /// Set if the instance resumed from an older state, so this disk holds writes that the instance lost.
     pub rollback: Option<Rollback>,
-    /// The host that may read it, until the node is powered off or released.
+    /// The host that may read the disk, until the node is powered off or released from quarantine.
     #[schema(value_type = Option<String>)]
     pub offered_to: Option<IpAddr>,
 }
@@ -277,7 +278,7 @@ pub struct OldDisk {
 /// A trial start of a spare (`drill.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Drill {
-    /// The log index of the order.
+    /// The log index of the order that started the drill.
     pub id: LogIndex,
     pub order: Order,
     /// How long the spare has to respond after power-on.
@@ -290,7 +291,7 @@ pub struct Drill {
 pub enum DrillStage {
     Ordered,
     Starting,
-    /// Holds the result that applies if the power-off succeeds.
+    /// The spare is being powered off. Contains the result that applies if the power-off succeeds.
     Stopping(DrillResult),
     Ended {
         result: DrillResult,
@@ -302,7 +303,7 @@ pub enum DrillStage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeOperation {
     pub order: Order,
-    /// The committed intent (R1) and its outcome.
+    /// The intent, which is committed before the action is executed (R1), and its outcome.
     pub intent: Intent,
 }
 
@@ -339,7 +340,7 @@ impl Backup {
 /// How a spare took over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LastTakeover {
-    /// How it was started in the end.
+    /// The start method that was finally used.
     pub start: StartMethod,
     /// From the proof that the old node was cut off until the instance was seen on it.
     pub took: Millis,
@@ -409,7 +410,7 @@ impl Indexed for Plan {
 }
 
 impl NodeRecord {
-    /// The proof of its fences since it was last released.
+    /// The proof of the node's fences since it was last released from quarantine.
     pub fn proof(&self) -> Option<&FenceProof> {
         match &self.state {
             NodeState::Quarantined { proof, .. } => Some(proof),
@@ -421,23 +422,23 @@ impl NodeRecord {
         }
     }
 
-    /// True for a spare that was never seen alive. Its silence means nothing; it can only become healthy.
+    /// True for a spare that was never seen alive. Its silence means nothing, so its verdict can only change to healthy.
     pub(crate) fn may_be_off(&self) -> bool {
         self.state == NodeState::Spare && self.verdict == Verdict::Unknown
     }
 
-    /// True if it is fenced but not isolated: only the power-off keeps it from another node's volumes or networks (R3).
+    /// True if the node is fenced but not isolated: only the power-off keeps it from another node's volumes or networks (R3).
     pub fn must_stay_off(&self) -> bool {
         self.proof().is_some_and(FenceProof::holds_only_while_off)
     }
 
-    /// Its hardware: as declared, and as found where nothing is declared.
+    /// The node's hardware: the declared values, and those found by its agent where nothing is declared.
     pub fn capabilities(&self) -> Cow<'_, Capabilities> {
         let declared = &self.node.capabilities;
         self.found.as_ref().map_or(Cow::Borrowed(declared), |found| Cow::Owned(declared.or(found)))
     }
 
-    /// Where its agent found less hardware than declared.
+    /// Describes where the node's agent found less hardware than was declared.
     pub fn mismatch(&self) -> Option<String> {
         vocabulary::capability_mismatch(&self.node.capabilities, self.found.as_deref()?)
     }
@@ -465,7 +466,7 @@ pub enum NodeState {
         plan: PlanId,
         /// The proof of the fence.
         proof: FenceProof,
-        /// Why it could not be cleaned when it was released.
+        /// Why the node could not be cleaned when an operator released it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         unclean: Option<String>,
     },
@@ -474,7 +475,7 @@ pub enum NodeState {
         /// The plan that fenced it; absent if it was not fenced and its instance was deleted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         plan: Option<PlanId>,
-        /// The release, or the deletion of its instance.
+        /// The operator's order that released the node or deleted its instance.
         order: Order,
         /// The proof of the fence, needed to quarantine it again if cleaning fails.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -527,19 +528,19 @@ pub struct InstanceRecord {
     pub backups: Vec<Backup>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy: Option<Box<DiskCopy>>,
-    /// It was moved because its service had failed, and is not moved for that again.
+    /// The instance was moved because its service had failed. While this is set, another service failure does not move it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_moved: bool,
     /// Set while it is stopped on purpose, or starting again (`desired.rs`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<Order>,
-    /// Its node has not been seen running it yet. The inventory may name the wrong node, so it does not fail over.
+    /// The instance has not yet been seen running on its node. The inventory may name the wrong node, so the instance does not fail over.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
 }
 
 impl InstanceRecord {
-    /// True while the volume for the copy of its disk is still to be made.
+    /// True while the volume for the copy of the instance's local disk has not been created yet.
     pub(crate) fn lacks_disk_volume(&self) -> bool {
         self.copy.is_some() && self.instance.disk.is_none()
     }
@@ -567,7 +568,7 @@ pub struct DiskCopy {
     pub older: Option<RecoveryPoint>,
     /// Sync progress: of the volume while it is being copied to, or of the local disk while the volume is whole.
     pub percent: Option<u8>,
-    /// A fault, reported by the guard, that an operator must fix.
+    /// A fault, reported by the disk guard, that an operator must fix.
     pub trouble: Option<String>,
     /// Mount points whose data a spare would not have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -579,7 +580,7 @@ pub struct DiskCopy {
 }
 
 impl DiskCopy {
-    /// False while the volume holds no state that the disk ever had.
+    /// True if the volume's content is a state that the local disk had at some time.
     pub(crate) fn is_consistent(&self) -> bool {
         self.stage == CopyStage::Whole || self.older.is_some_and(|older| older.snapshot.is_none())
     }
@@ -658,7 +659,7 @@ pub struct Evacuation {
     /// The backup to restore during the move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<BackupId>,
-    /// With `restore`: it starts again on its own node.
+    /// With `restore`: the instance starts again on its own node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_place: bool,
     /// Set by `hactl instance move`, which unlike a drain leaves the node in use.
@@ -699,7 +700,7 @@ pub struct PolicyRecord {
     pub policy: Policy,
     /// The log index of this version; 0 for an untouched preset.
     pub version: LogIndex,
-    /// Who set it, why and when. Of a deleted policy, the last past version says who deleted it.
+    /// Who set this version, why and when. For a deleted policy, the last past version says who deleted it.
     pub order: Order,
 }
 

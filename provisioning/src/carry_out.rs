@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use vocabulary::{Confirmation, Effect, LogIndex, Outcome, Permit, Refusal, UnknownReason};
 
-/// Longest pause between two readings. Longer would be felt in the failover, shorter only burdens a slow device.
+/// Longest pause between two readings. A longer pause would noticeably delay the failover; a shorter pause only burdens a slow device.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Shortest pause between two readings: about one exchange with a fast device.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -26,8 +26,8 @@ enum ChangeAck {
 
 /// Carries out one effect at a provider. `known_as` is the provider's name for the effect's node.
 ///
-/// Returns [`Outcome::Done`] only if the desired state was read back, [`Outcome::Refused`] only if the change certainly did not happen,
-/// and otherwise [`Outcome::Unknown`]. Safe to start twice or late: an existing desired state is success, and the token lets the device
+/// Returns [`Outcome::Done`] only if the desired state was read back, [`Outcome::Refused`] only if the change certainly did not happen, and
+/// otherwise [`Outcome::Unknown`]. Safe to start twice or late: an existing desired state is success, and the fencing token lets the device
 /// refuse outdated commands.
 pub async fn carry_out(
     provider: &impl Provider,
@@ -47,7 +47,7 @@ pub async fn carry_out(
         Ok(state) if state.stage == ChangeStage::Reached => {
             return Outcome::Done(Confirmation::ReadBack(state.reading));
         }
-        // This includes an earlier failure, which is retried.
+        // In every other stage, send the change. That also retries a change that failed earlier.
         Ok(_) => {}
         // Only reading was tried, so nothing can have changed.
         Err(error) => return Outcome::Refused(error.into_refusal()),
@@ -76,7 +76,8 @@ pub async fn carry_out(
     }
 }
 
-/// A state counts only once the device has our token: until then an older command could still undo it (R8).
+/// Reads the provider's state. The desired state counts as reached only once the device has our fencing token, because until then an older
+/// command could still undo it (R8).
 async fn read_state(
     provider: &impl Provider,
     desired: &DesiredState,
@@ -110,7 +111,7 @@ async fn poll_until_reached(
                 }
                 // No reading can show whether the request arrived.
                 (ChangeStage::Unprovable, ChangeAck::Missing { .. }) => return no_answer(sent),
-                // Without an acknowledgement, the failure may belong to an earlier command.
+                // Report a failure only if our change was acknowledged; otherwise the failure may belong to an earlier command.
                 (ChangeStage::Failed, ChangeAck::Accepted) => {
                     return Outcome::Unknown(UnknownReason::Failed { waited: waited(sent), last: reading });
                 }
@@ -140,8 +141,8 @@ async fn poll_until_reached(
     }
 }
 
-/// The pause between two readings of a device that applies changes in milliseconds. It grows with the time waited and adds at most a
-/// sixteenth to it.
+/// The pause between two readings of a device that applies changes in milliseconds. The pause grows with the time already waited, and
+/// lengthens the total wait by at most a sixteenth.
 pub(crate) fn pause(waited: Duration) -> Duration {
     (waited / 16).clamp(PAUSE_MIN, PAUSE_MAX)
 }

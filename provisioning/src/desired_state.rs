@@ -13,18 +13,18 @@ use vocabulary::{
 /// A state that a provider is to be in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DesiredState {
-    /// Nobody has a right to the volume or a live session with it (R3). Only the holder's access is revoked.
+    /// Nobody has a right to the volume or a live session with it (R3). Only the access of the node `holder` is revoked.
     Revoked {
         volume: VolumeId,
         /// The provider's name for the node that must lose access.
         holder: String,
     },
-    /// The holder, and no other, has the right to the volume.
+    /// The node `holder`, and no other, has the right to the volume.
     Attached {
         volume: VolumeId,
         /// The provider's name for the node that must have access.
         holder: String,
-        /// The position among the holder's volumes; 0 is the boot volume.
+        /// The position among the node's volumes; 0 is the boot volume.
         index: u32,
     },
     /// A snapshot with this name exists. A failover snapshot is made while nobody can write to the volume; a backup is point-in-time
@@ -35,11 +35,11 @@ pub enum DesiredState {
         /// Maximum number of our snapshots of this kind to keep afterwards.
         keep: u32,
     },
-    /// The volume exists and is attached only to the holder. The reading is its id, which a cloud assigns itself.
+    /// The volume exists and is attached only to the node `holder`. The provider's reading is the volume's id, which a cloud assigns itself.
     Created { volume: VolumeId, size: Bytes, holder: String },
-    /// The volume is restored to this snapshot and has not been attached since. `look` is refused if the restore is impossible.
+    /// The volume is restored to this snapshot and has not been attached since. `look` returns a refusal if the restore is impossible.
     Restored { volume: VolumeId, name: SnapshotName },
-    /// The port passes nothing (R9).
+    /// The port passes no traffic (R9).
     PortClosed {
         /// The port's name at the provider.
         port: String,
@@ -73,7 +73,7 @@ pub enum DesiredState {
         holder: Option<String>,
         instance: InstanceId,
         image: String,
-        /// The placement for which it is valid.
+        /// The placement for which the boot source is valid.
         epoch: Epoch,
     },
     /// The spare is reserved for this cluster.

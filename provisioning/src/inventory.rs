@@ -208,13 +208,14 @@ impl<'a> ResourcesByNode<'a> {
 struct VifSlot<'a> {
     uuid: &'a str,
     vif: Option<&'a str>,
-    /// The sort key. Slots with a VIF come first, so that an instance's networks and ports match; then by physical network, so that
-    /// those of its spares match; then groups before NICs and boot NICs before others, as Ironic chooses; then by name and address.
+    /// The sort key. Slots with a VIF come first, so that an instance's networks line up with its node's ports. Next comes the physical
+    /// network, so that the spares' ports line up too. Then port groups precede NICs and boot NICs precede other NICs, as in Ironic's own
+    /// choice. Name and address break ties.
     rank: (bool, bool, &'a str, bool, bool, &'a str, &'a str),
 }
 
 impl<'a> VifSlot<'a> {
-    /// `late` holds two flags that sort it later: it is not a group, and the node does not boot from it.
+    /// `late` holds two flags that each sort the slot later: the slot is not a port group, and the node does not boot from it.
     fn new(
         uuid: &'a str,
         vif: Option<&'a str>,
@@ -452,7 +453,7 @@ impl NodeConverter<'_> {
         Some(Boot { provider: self.provider.name.clone(), image: image.clone() })
     }
 
-    /// The name from our mark, else Nova's display name, else the node's name.
+    /// The instance's name: from our mark in the node's `extra`, else Nova's display name, else the node's name.
     fn instance_name(&self) -> Option<&str> {
         let ours = self.node.extra.get(crate::providers::openstack::MARK).and_then(Value::as_str);
         let ours = ours.and_then(|mark| mark.split_whitespace().next());
@@ -461,7 +462,8 @@ impl NodeConverter<'_> {
     }
 
     fn tenant(&self, about: &str, notes: &mut Notes) -> Option<TenantId> {
-        // A failover may use a spare of another project; that does not transfer the instance to it.
+        // Do not take the tenant from a node that we deployed: a failover may use another project's spare, which does not transfer the
+        // instance to that project.
         let is_novas = self.node.instance_info.as_ref().is_some_and(|info| info.display_name.is_some());
         if self.node.extra.contains_key(crate::providers::openstack::MARK) && !is_novas {
             return None;

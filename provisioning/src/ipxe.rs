@@ -1,7 +1,7 @@
 //! Boot scripts in iPXE's language (<https://ipxe.org/scripting>).
 //!
-//! Why it exists: most network cards start iPXE, or a loader that can, and it only needs a script. What it never does: decide. A script
-//! follows a [`BootRole`]; unless it boots, the node requests a new script.
+//! Why it exists: most network cards start iPXE, or a loader that can start iPXE, and iPXE needs only a script. What it never does: decide.
+//! A script follows a [`BootRole`]; unless the script boots something, the node requests a new script.
 
 use vocabulary::{BootAssignment, BootRole, HttpUrl, Image};
 
@@ -9,8 +9,8 @@ use vocabulary::{BootAssignment, BootRole, HttpUrl, Image};
 const PAUSE: u32 = 2;
 /// Seconds between two requests from an idle node.
 const WAIT: u32 = 5;
-/// How long a member may take to send its script; the leader needs milliseconds. Without it iPXE tries a dead member for 16 s
-/// (src/net/retry.c). What the script then fetches has no such limit.
+/// How long a member may take to send its script; the leader needs milliseconds. Without this timeout, iPXE tries a dead member for 16 s
+/// (src/net/retry.c). The files that the script then fetches have no such limit.
 const RESPONSE_MAX_MS: u32 = 2000;
 
 /// The initial script, the same for all nodes. It tries each member in turn, because only the leader responds.
@@ -41,7 +41,7 @@ pub fn script(role: &BootRole) -> String {
             lines.push("set ha-local 1".to_owned());
         }
         BootRole::Waits { .. } => lines.push(format!("sleep {WAIT}")),
-        // Leave time to read the reason. Not every iPXE can power off.
+        // Pause so that a person can read the reason. Ignore a failed `poweroff`, because not every iPXE can power off.
         BootRole::Halts { .. } => lines.extend([format!("sleep {WAIT}"), "poweroff ||".to_owned()]),
     }
     finished(&lines)

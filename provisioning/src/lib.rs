@@ -48,7 +48,7 @@ impl ClusterContext<'_> {
     }
 }
 
-/// A configured back end. Closed, so that adding a kind makes the compiler show every place that has to know it.
+/// A configured back end. This is a closed enum, so that adding a kind makes the compiler show every place that has to handle it.
 /// Cheap to clone; clones share their connections, so build one per configured provider and keep it.
 #[derive(Clone, Debug)]
 pub enum Backend {
@@ -81,9 +81,9 @@ pub trait Provider: Send + Sync {
         deadline: Instant,
     ) -> impl Future<Output = Result<ProviderReading, ProviderError>> + Send;
 
-    /// Checks, as far as possible, that an object that a failover will need exists and works. Changes nothing. It is separate from
-    /// `look` because there is no desired state yet: no node, epoch or token. The provider must not guess: a port that is shut down has
-    /// no link and may be fine.
+    /// Checks, as far as possible, that an object that a failover will need exists and works. Changes nothing. It is separate from `look`
+    /// because there is no desired state yet: no node, epoch or fencing token. The provider must not guess: a port that is shut down has no
+    /// link and may be fine.
     ///
     /// # Errors
     /// [`ProviderError`] if there was no conclusive response.
@@ -117,7 +117,7 @@ pub trait Provider: Send + Sync {
         async { Err(no_inventory()) }
     }
 
-    /// Returns the holder's login for the copy of its local disk. Changes nothing.
+    /// Returns the login with which a node reaches the copy of its local disk. Changes nothing.
     ///
     /// # Errors
     /// [`ProviderError`] if the storage does not provide it.
@@ -136,11 +136,12 @@ pub trait Provider: Send + Sync {
     }
 
     /// Requests the desired state once. `Ok` is only an acknowledgement and proves nothing.
-    /// The permit is checked right before the request is passed to the connection (R5); the token is sent with it (R8).
+    /// The permit (the leader's lease) is checked right before the request is passed to the connection (R5). The fencing token is sent with
+    /// the request (R8).
     ///
     /// # Errors
-    /// [`ProviderError::Refused`] and [`ProviderError::Unreachable`] if it certainly did not happen;
-    /// the others if we cannot tell.
+    /// [`ProviderError::Refused`] or [`ProviderError::Unreachable`] if the change certainly did not happen; any other error if that is
+    /// unknown.
     fn act(
         &self,
         desired: &DesiredState,
@@ -155,7 +156,7 @@ pub struct ProviderReading {
     pub stage: ChangeStage,
     /// The provider's human-readable description of the state.
     pub reading: String,
-    /// The newest token that the device has seen for the object, if it reports one.
+    /// The newest fencing token that the device has seen for the object, if it reports one.
     pub newest: Option<LogIndex>,
 }
 
@@ -163,7 +164,7 @@ pub struct ProviderReading {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeStage {
     Reached,
-    /// An isolation that reads as desired, but would read the same if the node still had access.
+    /// The provider reports the node as isolated, but would report the same if the node still had access.
     Unprovable,
     /// Not reached yet, or not requested.
     NotYet,
@@ -224,7 +225,7 @@ pub enum ProviderError {
     /// The response was inconclusive.
     #[error("{doing}: unexpected response: {reason}")]
     Garbled { doing: String, reason: String },
-    /// It did not happen.
+    /// The request was certainly not carried out.
     #[error("{doing}: {reason}")]
     Refused { doing: String, reason: Refusal },
     #[error("provider configuration: {0}")]

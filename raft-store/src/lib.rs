@@ -1,7 +1,7 @@
 //! A member's store: the replicated log, the state derived from it, and the event history.
 //!
-//! Why it exists: every decision must survive any crash on all members. Raft (openraft) replicates the log, redb stores it, and sled
-//! stores a searchable history. Only this crate depends on the three.
+//! Why it exists: every decision must survive any crash on all members. Raft (openraft) replicates the log, redb stores it, and sled stores
+//! a searchable history. No other crate depends on these three libraries.
 //! What it never does: decide anything about nodes. `policies::ClusterState::apply` interprets the log entries.
 //!
 //! [`Store`] is the interface. `docs/ARCHITECTURE.md` has the map of the folders.

@@ -1,7 +1,7 @@
 //! Entry points for the fuzz harness (`chaos_tests::fuzzing`): every parser of untrusted input in this crate.
 //!
-//! Why it exists: frames, records and the store file are private, and the harness only needs to know whether input was accepted, and as
-//! what. So each function returns its input re-encoded, and parsing that again must give the same result.
+//! Why it exists: the types for frames, records and the store file are private, and the harness only needs to know whether an input was
+//! accepted and what it was parsed as. So each function returns its input re-encoded, and parsing that again must give the same result.
 //! What it never does: run in the product, or decide anything.
 
 use crate::base::environment::{BlockStore, MemoryBlockStore, RedbBackend};
@@ -21,7 +21,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// Largest frame before and after the hello.
+/// The maximum frame sizes: for the hello, and for all later frames.
 pub const FRAME_MAX: (usize, usize) = (HELLO_BYTES_MAX, FRAME_BYTES_MAX);
 
 /// Reads one frame from a stream, and returns its full encoding and its body.
@@ -142,7 +142,7 @@ pub fn store(file: &[u8]) -> Result<String, String> {
 /// Returns a store's dump and file content after each of several writes, as a crash would leave it. The last file was closed cleanly.
 ///
 /// # Errors
-/// If it cannot be made.
+/// If the store cannot be created or written.
 pub fn stores() -> Result<Vec<(String, Vec<u8>)>, String> {
     let describe = |error: crate::storage::disk::DiskError| causes(&error);
     let memory = Arc::new(MemoryBlockStore::default());

@@ -71,7 +71,7 @@ async fn child() {
     }
 }
 
-/// One write call, so that no line is torn between tasks.
+/// Prints the line in a single write call, so that the output of concurrent tasks is never interleaved.
 fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(line.as_bytes()).unwrap();

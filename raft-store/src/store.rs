@@ -45,9 +45,9 @@ use tokio::sync::{RwLock, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Largest proposal, as JSON. Far above any command, far below a frame.
+/// Maximum size of a proposal, as JSON. It is far above the size of any command, and far below the frame limit.
 pub const PROPOSAL_BYTES_MAX: usize = 1 << 20;
-/// Largest message between members: a report on the most nodes, all silent, with the longest names.
+/// Maximum size of a message between members. It fits the largest report: the maximum number of nodes, all silent, with the longest names.
 pub const MESSAGE_BYTES_MAX: usize = 5 << 20;
 
 /// Log positions, for display and metrics.
@@ -70,18 +70,18 @@ pub enum ProposeError {
     /// We are not the leader; nothing was proposed.
     #[error("this member is not the leader{}", leader_hint(leader.as_ref()))]
     NotLeader { leader: Option<Member> },
-    /// It may have been committed, or may be yet.
+    /// The proposal may have been committed, or may still be.
     #[error("the outcome is unknown: {reason}")]
     OutcomeUnknown { reason: String },
-    /// It is too large; nothing was proposed.
+    /// The proposal is too large; nothing was proposed.
     #[error("the proposal has {found} bytes, more than {PROPOSAL_BYTES_MAX}")]
     TooLarge { found: usize },
-    /// Not every member could read it; nothing was proposed.
+    /// The command needs a higher cluster level, so not every member could read it; nothing was proposed.
     #[error("this needs cluster level {needs}, and the cluster is at level {level}")]
     AboveLevel {
         needs: Level,
         level: Level,
-        /// Members that are not known to support it. Empty if the level is about to be raised.
+        /// Members that are not known to support the required cluster level. Empty if the level is about to be raised.
         behind: Vec<MemberId>,
     },
     #[error("this member's store has failed: {0}")]
@@ -126,9 +126,9 @@ pub(crate) struct StoreInner {
     pub(crate) network: RaftClientFactory,
     /// Set during a leadership transfer, when nothing is proposed and no lease is issued.
     pub(crate) transferring: AtomicBool,
-    /// Two changes of the voters that each keep the quorum could lose it together.
+    /// Serializes changes of the voters, because two changes that each keep the quorum could together lose it.
     pub(crate) changing_voters: tokio::sync::Mutex<()>,
-    /// The index that a majority had when this leader's newer entries began to wait, and that time.
+    /// While this leader has uncommitted entries: the last index that a majority has stored, and since when that index has not advanced.
     pub(crate) uncommitted: Mutex<Option<(Option<LogIndex>, Instant)>>,
     inbox: Arc<Inbox>,
     disk: Arc<RaftDisk>,
@@ -259,7 +259,7 @@ impl Store {
         let core = core_config(&settings, home.fresh)?;
         let raft = Raft::new(me.0, Arc::new(core), network.clone(), log, machine).await;
         let raft = raft.map_err(|error| OpenError::Core(causes(&error)))?;
-        // The core publishes the membership before it serves its first request.
+        // Wait for the membership: the Raft core publishes it before it serves its first request.
         raft.with_raft_state(|_| ()).await.map_err(|error| OpenError::Core(causes(&error)))?;
         registry.detector.metrics.get_or_init(|| raft.metrics());
 
@@ -383,7 +383,7 @@ impl Store {
     /// dissertation §6.4).
     ///
     /// # Errors
-    /// [`BarrierError`]; then it may show an older state.
+    /// [`BarrierError`]; [`Store::read`] may then show an older state.
     pub async fn barrier(&self) -> Result<(), BarrierError> {
         // openraft gives up when one round of heartbeats is late. Retry until an election could have begun.
         let timing = self.inner.timing;
@@ -421,15 +421,16 @@ impl Store {
         })
     }
 
-    /// The time, on CLOCK_BOOTTIME, until which no other member can be leader (R5); it may be in the past. `None` if we do not lead.
+    /// The end of this leader's lease: the time, on CLOCK_BOOTTIME, until which no other member can be leader, so that we may act (R5). It
+    /// may be in the past. `None` if we do not lead.
     ///
     /// Calling this makes a promise: until the returned time, this member votes for nobody.
     pub fn lease_end(&self) -> Option<Mono> {
         self.lease(|_| true)
     }
 
-    /// Like [`Store::lease_end`], but only if `leadership` is this member's current one. A member that was deposed and re-elected may
-    /// not have noticed, and would act on decisions that others have since superseded (R10).
+    /// Like [`Store::lease_end`], but `None` unless `leadership` is this member's current leadership epoch (R10). A member that was deposed
+    /// and re-elected may not have noticed, and would otherwise act on decisions that other leaders have since superseded.
     pub fn lease_end_of(&self, leadership: LeaderEpoch) -> Option<Mono> {
         let took_over = *self.inner.took_over.lock();
         let (newest, term, member) = took_over?;
@@ -511,8 +512,8 @@ impl Store {
         self.inner.local
     }
 
-    /// Sends `bytes` to all other members, best effort: what a slow or absent member cannot take is dropped. Returns
-    /// `false` if it is larger than [`MESSAGE_BYTES_MAX`] and was sent to nobody.
+    /// Sends `bytes` to all other members, best effort: a slow or absent member may miss the message. Returns `false`, and sends nothing, if
+    /// the message is larger than [`MESSAGE_BYTES_MAX`].
     pub fn broadcast(&self, bytes: &[u8]) -> bool {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return false;
@@ -575,7 +576,8 @@ pub(crate) fn leading(metrics: &RaftMetrics<u64, MemberAddress>, me: MemberId) -
     leads.then_some(())
 }
 
-/// True for a leader whose disk hangs, if others could lead. Its core waits for the disk, and would not learn of their election.
+/// Whether this member leads, its disk hangs, and there are other voters. Its Raft core then waits for the disk, and would not notice that
+/// another member was elected.
 fn is_stalled(metrics: &RaftMetrics<u64, MemberAddress>, disk: &RaftDisk) -> bool {
     metrics.current_leader == Some(metrics.id)
         && disk.hangs()
@@ -613,9 +615,9 @@ fn core_config(config: &StoreSettings, fresh: bool) -> Result<openraft::Config, 
     core.validate().map_err(|error| OpenError::Core(causes(&error)))
 }
 
-/// Delays a restarted member's first campaign by at least `election_min`. With several voters openraft ensures that, because the age of
-/// the stored vote counts from the start (0.9.25 `storage/helper.rs:172`, `raft_core.rs:1494`). But a single voter elects itself at the
-/// first tick (`raft_core.rs:1463`), while its own lease from before the restart may still be active.
+/// Delays a restarted member's first campaign by at least `election_min`. With several voters openraft already ensures that, because it
+/// counts the age of the stored vote from the process start (0.9.25 `storage/helper.rs:172`, `raft_core.rs:1494`). But a single voter elects
+/// itself at the first tick (`raft_core.rs:1463`), while its own lease from before the restart may still be active.
 async fn campaign_later(raft: Raft<Types>, peers: Arc<Peers>) {
     tokio::time::sleep_until(peers.registry.detector.stands_from).await;
     candidacy::update(&raft, &peers.registry.detector);
@@ -644,14 +646,16 @@ async fn watch(
             let stopped = now.running_state.as_ref().err().map(|fatal| explain_fatal(fatal.to_string()));
             (leader, term, stopped, Arc::clone(&now.membership_config))
         };
-        // An idle core has not touched the disk, and its heartbeats would keep the others from electing.
+        // Stop the heartbeats while the disk hangs. An idle Raft core does not touch the disk, so it would keep sending them and prevent an
+        // election.
         let is_stalled = is_stalled(&metrics.borrow(), &peers.registry.detector.disk);
         if std::mem::replace(&mut was_stalled, is_stalled) || is_stalled {
             raft.runtime_config().heartbeat(!is_stalled);
         }
         // A send fails only at shutdown, when the supervisor has dropped its receiver.
         if reported != Some((leader, term)) {
-            // We lead in a new term and missed the change in between. Report it, or the supervisor would not take over again.
+            // We lead in a new term, but missed the loss of leadership in between. Report that loss, or the supervisor would not take over
+            // again.
             if leader.1 && reported.is_some_and(|(before, _): ((_, bool), _)| before.1) {
                 drop(events.send(StoreEvent::Leader { term_leader: None, me: false }));
             }

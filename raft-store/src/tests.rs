@@ -147,7 +147,8 @@ fn a_second_process_is_refused() {
     let home = open(dir.path());
     let error = identity::open(dir.path(), ME, CLUSTER).unwrap_err();
     assert!(matches!(error, OpenError::InUse { .. }), "{error}");
-    // A child process that is being started holds a copy of every file until its exec; the next owner need not wait.
+    // A child process that is being started holds a copy of every file descriptor until its exec. That copy must not keep the directory
+    // locked.
     let copy_of_a_child = home.lock.as_ref().unwrap().0.try_clone().unwrap();
     drop(home);
     drop(open(dir.path()));
@@ -247,7 +248,8 @@ async fn damage_is_found_at_opening_and_named() {
     assert!(text.contains("but the snapshot reaches only None"), "{text}");
 }
 
-/// A vote that is not found can be cast twice. The corruption is in redb's own page, which our checksums do not cover.
+/// If a damaged vote record were treated as absent, the member could vote twice. The corruption is in redb's own page, which our checksums
+/// do not cover.
 #[tokio::test]
 async fn a_vote_whose_name_is_damaged_is_not_a_vote_that_was_never_given() {
     let dir = tempfile::tempdir().unwrap();
@@ -323,7 +325,7 @@ fn backup() -> LogEntry {
     LogEntry { id: id(7, 48), content: EntryContent::Proposal(proposal) }
 }
 
-/// The intent that the leader records before it snapshots a volume for that backup.
+/// The intent that the leader records before it snapshots a volume for the backup that `backup` orders.
 fn snapshot_intent() -> LogEntry {
     let action = policies::Action::Snapshot {
         node: "n1".parse().unwrap(),

@@ -1,6 +1,6 @@
 // The API client. Pages send their requests to the member through it.
 
-/** Longer than the member's own request timeout. */
+/** Request timeout; longer than the member's own request timeout. */
 const WAIT_MAX_MS = 15000;
 
 /** An API error: `code`, `message` and `hint`. The code `unreachable` is generated in the browser. */

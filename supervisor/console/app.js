@@ -71,7 +71,7 @@ function drawFrame() {
     h('span', { class: 'who cut small muted' }, name),
     h('button', { class: 'plain', onclick: signOut }, 'Sign out'));
   show($('banner'), trouble && banner());
-  // The next live render enables them again.
+  // Disable the order buttons while the page is not live. The next live render enables them again.
   if (trouble) for (const button of $('main').querySelectorAll('[data-order]')) button.disabled = true;
   const tabs = [...PAGES].map(([to, page]) => [to, isOwner() ? page.owners : page.title]).filter(([, title]) => title);
   $('nav').hidden = false;
@@ -139,7 +139,7 @@ async function redeem() {
 async function start() {
   let refusal;
   const note = (error) => { refusal = error; };
-  // index.html preloads both. The overview request fails for owners and before sign-in, and is then not cached.
+  // index.html preloads both requests. The overview request fails for owners and before sign-in, and is then not cached.
   const early = Promise.allSettled([send('GET', '/v1/session'), get('/v1/overview')]);
   if (/^#\/./.test(location.hash)) loadPages();
   const me = await redeem().catch(note);

@@ -12,7 +12,7 @@ export function h(tag, attributes, ...kids) {
   for (const [name, value] of Object.entries(attributes)) {
     if (value == null) continue;
     if (HANDLERS.includes(name)) element[name] = value;
-    // The content security policy allows this, and forbids the attribute `style`.
+    // The content security policy allows `setProperty`, but forbids the `style` attribute.
     else if (name.startsWith('--')) element.style.setProperty(name, value);
     else if (name.startsWith('aria-') || typeof value !== 'boolean') element.setAttribute(name, value);
     else element.toggleAttribute(name, value);

@@ -95,7 +95,7 @@ function orderList(power, backups, waiting) {
     return { what: `Backup ha-b${id}`, order, result: ended(ends.length === volumes.length, ends.find(([tone]) => tone === 'bad')?.[2]) };
   };
   const all = [...power.orders.map((it) => ({ ...it, what: ORDERS[it.what], result: ended(it.done, it.trouble) })), ...backups.map(ofBackup), ...waiting.map(ofWaiting)];
-  // A holder stops a service without a power command.
+  // The node's holder process stops a service without a power command, so add a row for such a stop.
   if (power.paused?.pause === 'shut_down' && !power.orders.some((it) => it.order.at >= power.paused.at)) all.push({ what: 'Stop', order: power.paused, result: state('maintenance', 'rest', 'in force') });
   if (!all.length) return empty('No orders yet');
   return table([

@@ -3,7 +3,7 @@
 
 const PAUSE_MS = 400;
 const RETRY_MS = 1000;
-/** The member sends `alive` every 5 s. */
+/** The stream times out after this much silence. The member sends `alive` every 5 s. */
 const SILENCE_MAX_MS = 12000;
 
 /** `refresh({ history })` fetches and renders, and returns whether it succeeded. `onSilence` is called when the stream times out. */

@@ -1,4 +1,5 @@
-// Order dialogs. Every order needs a reason; irreversible ones also need a typed name or serial number. No order is sent twice.
+// Dialogs for operators' and owners' orders. Every order needs a reason; irreversible ones also need a typed name or serial number. No order
+// is sent twice.
 
 import { Refused, isOwner, mayOrder, send } from './api.js';
 import { $, h, show } from './dom.js';
@@ -195,7 +196,7 @@ async function ask(order, onDone) {
   dialog.showModal();
 }
 
-/** Returns a button that opens an order's dialog, or nothing for the role reader. */
+/** Returns a button that opens an order's dialog, or nothing for the `reader` role. */
 export function orderButton(kind, name, { body, onDone, ...attributes } = {}) {
   const order = ORDERS[kind](name, body);
   return mayOrder() && h('button', { 'data-order': kind, onclick: () => ask(order, onDone), ...attributes }, `${order.label}…`);

@@ -68,7 +68,7 @@ pub enum DaemonError {
 
 /// Maximum number of queued requests for a copy of the engine; further callers wait.
 const ENGINE_QUERIES_MAX: usize = 4;
-/// Maximum number of holders' reports queued for the next tick.
+/// Maximum number of reports from the nodes' holder processes that are queued for the next tick.
 const REPORTS_MAX: usize = 4096;
 
 /// Runs the member until `stop` becomes true.
@@ -135,7 +135,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     tasks.spawn(api::reconcile_invitations(home.clone(), state.clone()).map(Ok));
     let lock = api::WriteLock::default();
     let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
-    // This task ends only when the ingest does, which the runtime reports.
+    // This task ends only when the heartbeat ingest does. The runtime reports that failure, so the task then stays pending.
     tasks.spawn_on(joins.then(|()| std::future::pending()), &requests.handle);
     let boot = boot_listener.map(|boot_listener| {
         api::serve(boot_listener, None, config.api, api::boot_router(state.clone()), stop.clone())
@@ -164,7 +164,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         config.member.heartbeat_addr.clone(),
         ingest_handle.commands.clone(),
     );
-    // The runtime reports the end of the store or the ingest.
+    // This task ends only when the store or the ingest does. The runtime reports that failure, so the task then stays pending.
     tasks.spawn(roster.then(|()| std::future::pending()));
     let witnesses = crate::detect::witnesses::run(store.clone(), ingest_handle.commands.clone(), echoes);
     tasks.spawn(witnesses.then(|()| std::future::pending()));
@@ -208,7 +208,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     ended.map_err(DaemonError::Stopped)
 }
 
-/// A member that the others cannot reach can still be elected, and would send every client to its old address.
+/// Refuses to start if this member's configured address has changed and the address that the cluster knows is unreachable. Such a member
+/// could still be elected, and would send every client to its old address.
 async fn check_addresses(store: &Store, config: &Config) -> Result<(), DaemonError> {
     let (me, members) = (config.me(), store.members());
     let Some(own) = members.iter().find(|it| it.id == me && members.len() > 1) else { return Ok(()) };
@@ -232,7 +233,8 @@ fn listen(pool: &Pool, address: SocketAddr, what: &'static str) -> Result<TcpLis
     listener.map_err(|source| DaemonError::Listen { address, what, source })
 }
 
-/// Must run before the store releases its lock. Otherwise the next process could mistake files that are still open for damaged ones.
+/// Closes the flight record. Must run before the store releases its lock, or the next process could mistake files that are still open for
+/// damaged ones.
 async fn close_flight(flight: FlightReader) {
     if let Err(error) = tokio::task::spawn_blocking(move || flight.close()).await {
         tracing::warn!(%error, "the flight record did not close cleanly");

@@ -155,7 +155,7 @@ fn view(plan: PlanId) -> View {
     }
 }
 
-/// A provider and the held instance `orders` on n1.
+/// A provider, and the instance `orders` on n1: a service that the node's holder process runs.
 pub(crate) const ORDERS: &str = r#"
 [[provider]]
 name = "nas"
@@ -172,7 +172,7 @@ units = ["postgresql.service"]
 check = { tcp = 5432 }
 "#;
 
-/// The report of a holder that has `orders`.
+/// The report of a holder process that has the instance `orders`.
 pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Epoch) -> HolderStatus {
     let holding = Holding {
         instance: name("orders"),
@@ -193,7 +193,7 @@ impl ClusterFixture {
         self.apply_step(seconds, Step::Holder { node: name(node), seen, status: Box::new(status) });
     }
 
-    /// The holder has started the units of `orders`, with this result.
+    /// Reports that the node's holder process has started the units of the instance `orders`, with this result.
     pub(crate) fn service(&mut self, seconds: u64, node: &str, state: ServiceState) {
         let epoch = self.state.instances[&name::<InstanceId>("orders")].epoch;
         let reached =
@@ -241,7 +241,7 @@ pub(crate) fn held() -> ClusterFixture {
     fixture
 }
 
-/// A planned move: n1 has released `orders`, and n2 has its volume and its address.
+/// A planned move: n1 has released the instance `orders`, and n2 has the instance's volume and address.
 pub(crate) fn moved() -> ClusterFixture {
     let mut fixture = held();
     let (instance, n1, n2): (InstanceId, NodeId, NodeId) = (name("orders"), name("n1"), name("n2"));

@@ -45,7 +45,7 @@ pub struct Metrics {
     pub(crate) health: health::HealthMetrics,
     /// The last entry that an earlier run of this member has counted.
     counted: Option<LogIndex>,
-    /// The running failovers that were counted as stuck. Each retry gets stuck again.
+    /// The running failovers that were already counted as stuck. Each retry gets stuck again, and must not be counted again.
     stuck: Arc<Mutex<BTreeSet<PlanId>>>,
     heartbeats: IntCounterVec,
     replies: IntCounterVec,
@@ -77,7 +77,7 @@ enum FailoverResult {
     Stuck,
 }
 
-/// RFC 9110 §9 and RFC 5789.
+/// The HTTP methods of RFC 9110 §9 and RFC 5789.
 const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
 /// Upper bounds in seconds for commits and API requests: from an SSD's fsync to the longest time limit.
 const FAST: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
@@ -382,7 +382,7 @@ fn describe_cluster(r: &Registry, context: ScrapeContext<'_>) -> Result<(), Metr
     Ok(())
 }
 
-/// Only the leader reports these, so that dashboards need no sum over members.
+/// Adds the coverage gauges. Only the leader reports them, so that dashboards need no sum over members.
 fn describe_coverage(r: &Registry, coverage: &Coverage) -> Result<(), MetricsError> {
     let help =
         "Instances that would not fail over automatically if their node failed; reported by the leader.";

@@ -40,11 +40,11 @@ const TICK: Duration = Duration::from_millis(20);
 pub const VIEW_EVERY: Duration = Duration::from_millis(100);
 /// How often console capturing is reconciled. Each time scans all nodes.
 const LISTEN_EVERY: Duration = Duration::from_secs(1);
-/// In a large cluster, the interval between views is this much per node (4 s at 10,000), and twice that for consoles. Lower: each takes
-/// more than 1 % of a core.
+/// In a large cluster, the view is rebuilt at an interval of this much per node (4 s at 10,000), and consoles are reconciled at twice that
+/// interval. Lower: each of the two takes more than 1 % of a core.
 const PAUSE_PER_NODE: Duration = Duration::from_micros(400);
-/// Maximum number of log entries queued for the loop. Lower: the up to 5,000 entries replayed at start-up are missing from the
-/// counters. Higher: more memory.
+/// Maximum number of log entries queued for the loop. Lower: the metrics counters miss entries replayed at start-up, of which there are up
+/// to 5,000. Higher: more memory.
 const BACKLOG_MAX: usize = 8192;
 /// How often the members' state is read from the store.
 const MEMBERS_EVERY: Duration = Duration::from_millis(250);
@@ -91,7 +91,7 @@ pub struct Runtime<O> {
     pub view: watch::Sender<Arc<View>>,
     pub view_every: Duration,
     pub queries: mpsc::Receiver<RuntimeQuery>,
-    /// What holders report.
+    /// Reports from the nodes' holder processes.
     pub reports: mpsc::Receiver<Input>,
     pub me: MemberId,
     /// This member's failure domain.
@@ -112,7 +112,7 @@ pub enum RuntimeQuery {
     CheckFence(NodeId, oneshot::Sender<()>),
     /// Read a cloud's inventory before the deadline.
     CloudInventory(ProviderId, Instant, oneshot::Sender<Result<CloudInventory, String>>),
-    /// How a holder logs in to a volume.
+    /// Ask the storage how a node's holder process logs in to a volume.
     Login(Volume, String, Instant, oneshot::Sender<Result<VolumeLogin, String>>),
     /// Whether the storage could restore a volume from a backup.
     Restorable(Volume, BackupId, Instant, oneshot::Sender<Result<(), String>>),
@@ -263,7 +263,7 @@ impl<O: Drivers> Loop<O> {
         let outputs = self.engine.handle(now, input);
         self.executor.set_leadership(self.engine.leads());
         if led && self.engine.leads().is_none() {
-            // Release the sessions at once: the next leader is about to log in to every BMC.
+            // Release the BMC sessions at once: the next leader is about to log in to every BMC.
             self.reconcile_sessions();
         }
         for output in outputs {
@@ -526,7 +526,7 @@ impl<O: Drivers> Loop<O> {
         self.tasks.spawn_on(deliver(work, self.results.clone()), &self.devices);
     }
 
-    /// The same for store calls, which must not wait behind devices.
+    /// Spawns a task for store calls, which must not wait behind device I/O; its result returns to the loop.
     fn spawn_store_task(&mut self, work: impl Future<Output = Option<TaskResult>> + Send + 'static) {
         self.tasks.spawn(deliver(work, self.results.clone()));
     }

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskConfig {
-    /// The node's `initiator`.
+    /// The node's iSCSI initiator name.
     pub initiator: String,
     pub chap_user: Option<String>,
     chap_secret: Option<String>,
     chap_secret_file: Option<PathBuf>,
-    /// Mount points whose disks are mirrored beside the system's.
+    /// Mount points whose disks are mirrored in addition to the system disk.
     #[serde(default)]
     pub protect: Vec<PathBuf>,
     /// Mount points that a spare may start without.
@@ -69,7 +69,7 @@ fn with_causes(error: impl std::error::Error) -> io::Error {
     io::Error::other(vocabulary::causes(&error))
 }
 
-/// Reads a configuration, and checks that it has everything that a guard needs.
+/// Reads a configuration, and checks that it has everything that the disk guard needs.
 ///
 /// # Errors
 /// The configuration is invalid or incomplete.

@@ -1,6 +1,6 @@
 //! The section `[hold]`: what the cluster may start and mount on this node.
 //!
-//! Without it, an operator of the cluster would be root on every node.
+//! Without these limits, an operator of the cluster would be root on every node.
 
 use serde::Deserialize;
 use std::fmt;
@@ -13,7 +13,7 @@ const RUN_DIR: &str = "/run/ha";
 #[serde(default, deny_unknown_fields)]
 pub struct HoldConfig {
     pub units: Vec<UnitName>,
-    /// Volumes may be mounted at or below these.
+    /// Volumes may be mounted at or below these paths.
     pub paths: Vec<MountPath>,
     run_dir: Option<MountPath>,
 }

@@ -16,14 +16,14 @@ const REPLY_REQUESTS_MIN: u64 = 4;
 const DEVICE: &str = "/dev/watchdog";
 /// Default timeout. Most watchdogs of servers and virtual machines support it, and it outlasts any stall of a healthy system.
 const TIMEOUT: Millis = Millis::secs(10);
-/// Default that outlasts a switch restart. Members keep replying during an election or a rolling upgrade.
+/// The default of `heard_within`, long enough to outlast a switch restart. Members keep replying during an election or a rolling upgrade.
 const REPLY_WITHIN: Millis = Millis::secs(10);
-/// The default if a write probe is configured.
+/// The default of `write_within` if a write probe is configured.
 const WRITE_WITHIN: Millis = Millis::secs(60);
 
 /// Shortest timeout. The watchdog is fed four times per timeout, and half-second stalls are normal. The kernel counts in whole seconds.
 const TIMEOUT_MIN: Millis = Millis::secs(2);
-/// Upper limit for all of these times. Later self-fencing would be useless.
+/// Upper limit for each duration in `[watchdog]`. Self-fencing after a longer time would be useless.
 const LONGEST: Millis = Millis::secs(600);
 
 /// Which watchdogs are fed, and under which conditions.
@@ -130,7 +130,7 @@ impl RawWatchdog {
 pub struct FeedRules {
     /// The number of members that must have replied.
     pub quorum: usize,
-    /// Maximum age of the heartbeats that they replied to.
+    /// A reply counts only while the heartbeat that it acknowledges is at most this old.
     pub reply_within: Millis,
     /// Maximum age of the last acknowledged disk write, once there was one. `None`: writes are ignored.
     pub write_within: Option<Millis>,

@@ -1,7 +1,7 @@
 //! The files that a spare needs to boot the system. They are stored on the volume after the disk image, so a spare needs no file system
 //! driver.
 //!
-//! There are two slots, each a header, a kernel and a RAM disk. The newer one is never written to.
+//! There are two slots, each with a header, a kernel and a RAM disk. A save never overwrites the newer slot.
 
 use super::device::layout::label::{self, framed, unframed};
 use super::device::layout::{Layout, SECTOR};
@@ -15,7 +15,7 @@ use vocabulary::BOOT_AREA;
 
 const SLOT: u64 = BOOT_AREA.0 / SECTOR / 2;
 const HEADER: u64 = 128;
-/// Bytes written at once. The server's writes queue behind them, and count as stalled after two seconds.
+/// Bytes written at once. The system's own writes queue behind each chunk, and count as stalled after two seconds.
 const CHUNK: usize = 512 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,8 @@ fn no_kernel() -> io::Error {
     io::Error::other("the volume holds no kernel")
 }
 
-/// The first sector of the slots on a volume of this size. A cloud rounds the size up, so there may be a gap before them.
+/// The first sector of the two boot file slots on a volume of this size. A cloud rounds a volume's size up, so there may be a gap before the
+/// slots.
 pub(super) fn area(sectors: u64) -> io::Result<u64> {
     sectors.checked_sub(2 * SLOT).ok_or_else(no_kernel)
 }
@@ -87,7 +88,8 @@ pub(super) fn layout(volume: &Path, sectors: u64) -> io::Result<Layout> {
 
 /// Copies the kernel and RAM disk from `boot`, unless the volume has them. `sectors` is the size of the volume.
 ///
-/// `confirm` is called last and returns whether the copy also has the kernel's modules. If not, the previous kernel stays in use.
+/// `confirm` is called last and returns whether the mirrored disk data on the volume includes the kernel's modules. If not, the previous
+/// kernel stays in use.
 pub(super) fn save(
     volume: &Path,
     sectors: u64,

@@ -1,4 +1,4 @@
-//! The guard's client for the leader, using `POST /boot/disk/NODE` at the boot service.
+//! The disk guard's client for the leader, using `POST /boot/disk/NODE` at the boot service.
 //!
 //! A replayed request carries an old version, and changes nothing.
 
@@ -18,7 +18,7 @@ const LOGIN_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GuardRequest {
-    /// Requests the orders, optionally with a report. The response is a [`DiskResponse`].
+    /// Requests the leader's orders for the disk, optionally with a report. The response is a [`DiskResponse`].
     Orders(Option<DiskReport>),
     /// The response is a [`VolumeLogin`] or an error message.
     Login,

@@ -1,4 +1,4 @@
-//! Enables and disables the guard on a running system, and handles a boot without the guard.
+//! Enables and disables the disk guard on a running system, and handles a boot without the guard.
 
 pub(crate) mod discovery;
 pub(crate) mod hooks;
@@ -145,8 +145,8 @@ fn run_program(command: &[&str]) -> Option<Result<String, String>> {
     Some(run(Command::new(program(name)?).args(arguments)).map_err(|error| error.to_string()))
 }
 
-/// Rejects bonds and bridges. The card that the RAM disk configures loses its address when it joins one, and writes would block
-/// forever.
+/// Rejects a route to the members over a bond or bridge. The network card that the RAM disk configures loses its address when it joins a
+/// bond or bridge, and disk writes would then block forever.
 fn check_network(config: &Config) -> Result<(), String> {
     let addresses =
         config.boot_services.iter().filter_map(|it| it.authority().to_socket_addrs().ok()?.next());
@@ -183,10 +183,10 @@ pub fn disable(out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Unset disks.loss_max in the instance's policy, and restart this server, in maintenance.")
 }
 
-/// Invalidates the copy. A rescue system must call this before it writes to a protected disk.
+/// Invalidates the disk's copy on the volume. A rescue system must call this before it writes to a protected disk.
 ///
 /// # Errors
-/// A guard runs, or there is no such disk.
+/// The disk guard is running, or there is no protected disk.
 pub fn void_copy(out: &mut impl Write) -> io::Result<()> {
     if fs::exists(PID_FILE)? {
         return Err(io::Error::other(
@@ -203,16 +203,16 @@ pub fn void_copy(out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// After a start without the guard, makes sure that neither the next guard nor the cluster treats the copy as whole.
+/// After a boot without the disk guard, makes sure that neither the next guard nor the cluster treats the disk's copy as complete.
 ///
 /// # Errors
-/// The leader has not recorded it yet; the systemd service retries.
+/// The leader has not yet recorded that the copy is invalid; the systemd service retries.
 pub fn unguarded(file: &Path) -> io::Result<()> {
     let Some((disk, label)) = Disk::labelled().next().filter(|_| !Path::new(PID_FILE).exists()) else {
         return Ok(());
     };
     Disk::void_copies()?;
-    // On a former spare, `file` names the node that the system came from.
+    // On a former spare, use the spare's own configuration: `file` names the node that the system came from.
     let own = read_setup(&disk)?.and_then(|setup| setup.identity).map(|it| it.write_config()).transpose()?;
     let (config, _) = disk::read(own.unwrap_or(file))?;
     let mut leader = LeaderClient::new(config.boot_services, config.node, config.key);

@@ -39,7 +39,8 @@ const BUSY: Duration = Duration::from_secs(2);
 const LOGIN_AGAIN: Duration = Duration::from_secs(5);
 /// Delay before a stalled volume is retried. Each failed retry pauses the writes.
 const REJOIN_AFTER: Duration = Duration::from_secs(10);
-/// Filling at full speed doubles the time to service, so it is throttled until the write probe changes, for at most this long.
+/// A spare throttles the filling of its local disk until the write probe changes, but for at most this long. Filling at full speed doubles
+/// the time until the service runs.
 const SLOW_FILL_MAX: Duration = Duration::from_secs(120);
 const SPEED_LIMITS: [&str; 2] = ["/proc/sys/dev/raid/speed_limit_min", "/proc/sys/dev/raid/speed_limit_max"];
 
@@ -94,7 +95,7 @@ impl Guard {
         }
         let has_failed = self.initiator.address.is_none() || self.initiator.refusal.is_some();
         let is_due = self.login_requested.as_ref().is_none_or(|(_, at)| at.elapsed() >= LOGIN_AGAIN);
-        // This may take seconds, so never do it while writes could be waiting for the leader's permission to detach.
+        // Requesting a login may take seconds, so never do it while writes could be waiting for the leader's permission to detach.
         if let Some(volume) =
             self.orders.volume.clone().filter(|_| has_failed && is_due && !self.is_attached())
         {
@@ -107,7 +108,8 @@ impl Guard {
             }
             self.login_requested = Some((volume, Instant::now()));
         }
-        // A spare saves the boot files again, with its own command line. Like the fill, this is deferred until the service runs.
+        // A spare saves the boot files again, with its own command line. Like the filling of its local disk, this is deferred until the
+        // service runs.
         let address = self.initiator.address.clone().filter(|_| self.is_attached() && self.slowed.is_none());
         self.boot_saver.save_to(address, self.head());
         self.initiator.reach()
@@ -136,14 +138,14 @@ impl Guard {
                 self.start_system()?;
                 has_started = true;
             }
-            // An unprotected mount that the shutdown removes still has its data, so report the mounts as unknown from now on.
+            // A mount that the shutdown unmounts still has unprotected data, so report the mounts as unknown from now on.
             if is_shutting_down() {
                 self.mounts = MountWatcher::default();
             }
             let report = match self.step(watched) {
                 Ok(None) => continue,
                 Ok(Some(report)) => report,
-                // The mirror is not known to be in sync, or to be able to continue without the volume.
+                // Report `Filling`, because the mirror is not known to be in sync, nor to be able to continue without the volume.
                 Err(error) if self.is_attached() => {
                     self.report(Mirror::Filling { percent: 0 }, Some(error.to_string()))
                 }
@@ -169,7 +171,7 @@ impl Guard {
             Ok(DiskResponse::Runs(_)) => {
                 self.log.print("the instance was described anew; restart to protect its disk");
             }
-            // Stopping a running system is the cluster's job.
+            // Only log this: stopping a running system is the cluster's job.
             Ok(DiskResponse::Waits(reason) | DiskResponse::Halts(reason)) => {
                 self.log.print(format_args!("no orders for the disk: {reason}"));
             }
@@ -236,7 +238,8 @@ impl Guard {
         Ok(None)
     }
 
-    /// Checks whether the volume can be attached. Resyncing destroys its consistent state, so it must accept writes first.
+    /// Checks whether the volume can be attached. A resync destroys the volume's consistent state, so the volume must first be known to
+    /// accept writes.
     fn readiness(&mut self, volume: &Disk) -> (Mirror, Option<String>) {
         let room = volume.sectors().and_then(boot_files::area);
         if !volume.has_small_sectors() || room.is_ok_and(|room| room < self.devices.layout.sectors) {
@@ -259,7 +262,7 @@ impl Guard {
         self.devices.use_volume(volume)?;
         self.mark(self.content, false)?;
         let is_tracked = self.content == DiskContent::Mirrored;
-        // The bitmap is meaningless for a volume that was never whole.
+        // Copy only the regions marked in the bitmap if possible. The bitmap is meaningless for a volume that never held a complete copy.
         if is_tracked && self.orders.was_whole {
             superblock::reset(volume, &[SuperblockReset::PartialCopy])?;
             return self.devices.switch(MirrorTable::Both);
@@ -317,7 +320,7 @@ impl Guard {
         }
         let is_whole = self.orders.stage == CopyStage::Whole;
         match health {
-            // The kernel refuses while it finishes another scrub; the next poll retries.
+            // Ignore "busy": the kernel refuses a new scrub while it finishes another, and the next poll retries.
             MirrorHealth::InSync if is_whole => {
                 match self.comparer.step(self.orders.verify, scrub, MirrorDevices::scrub) {
                     Err(error) if error.kind() != io::ErrorKind::ResourceBusy => self.log.print(error),
@@ -368,7 +371,7 @@ fn is_due(report: &DiskReport, before: &DiskReport, since: Duration) -> bool {
         || since >= if is_steady { STEADY } else { BUSY }
 }
 
-/// A pause for the storage, or a service that has not started yet, must not make the node look dead.
+/// Suspends the write age while writes wait for the storage or the service has not written yet, so that the node does not look dead.
 fn suspend_write_age(watched: &WatchedFiles, is_paused: bool) {
     watched.suspend_write_age(is_paused || !watched.has_written());
 }

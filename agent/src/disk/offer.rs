@@ -1,4 +1,4 @@
-//! Lets one host read a quarantined node's old disk, until the leader ends the offer.
+//! Offers a quarantined node's old disk read-only to one host over NBD, until the leader ends that offer.
 
 use super::client::LeaderClient;
 use super::device::layout::{Disk, SECTOR};
@@ -15,10 +15,10 @@ use vocabulary::{DiskResponse, OFFER_PORT};
 
 /// Interval between polls of the leader. A new client may wait this long.
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// Each client may use 32 MiB. A further client evicts the oldest, whose host may be gone.
+/// Maximum number of clients; each may use 32 MiB. A further client evicts the oldest one, whose host may be gone.
 const CLIENTS_MAX: usize = 4;
 
-/// Returns when the offer has ended. Keeps serving while no leader responds.
+/// Serves the old disk until the leader ends the offer. Keeps serving while no leader responds.
 pub(super) fn serve(leader: &mut LeaderClient, log: &mut impl FnMut(String)) -> io::Result<()> {
     let DiskResponse::Offers(to) = leader.request_orders(None)? else { return Ok(()) };
     let own =
@@ -41,7 +41,7 @@ pub(super) fn serve(leader: &mut LeaderClient, log: &mut impl FnMut(String)) -> 
     Ok(())
 }
 
-/// Dropping it ends all connections.
+/// The NBD server for the old disk. Dropping it ends all connections.
 struct Offer {
     listener: TcpListener,
     to: IpAddr,
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
     use std::io::Read;
 
-    /// Returns what a client on 127.0.0.1 receives first, and after the offer has ended.
+    /// Returns what a client on 127.0.0.1 receives at first, and what it receives after the offer has ended.
     fn received(to: [u8; 4]) -> (io::Result<()>, Vec<u8>, Vec<u8>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

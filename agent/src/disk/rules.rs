@@ -1,4 +1,4 @@
-//! Decides how the guard acts on the leader's orders. It does no I/O, so the simulator uses it too.
+//! Decides how the disk guard acts on the leader's orders. This module does no I/O, so the simulator uses it too.
 
 use serde::{Deserialize, Serialize};
 use vocabulary::{CopyStage, DiskOrders, Epoch, InstanceId, Mirror, NodeId};
@@ -7,10 +7,10 @@ use vocabulary::{CopyStage, DiskOrders, Epoch, InstanceId, Mirror, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskLabel {
     pub node: NodeId,
-    /// Whose data it holds; `None` until its first guarded start.
+    /// The instance and epoch whose data the disk holds; `None` until the first boot with the disk guard.
     pub placed: Option<(InstanceId, Epoch)>,
     pub content: DiskContent,
-    /// The volume left the mirror while this disk was complete, so it has no write that this disk lacks.
+    /// The volume left the mirror while this disk was complete, so the volume has no write that this disk lacks.
     #[serde(default)]
     pub is_detached: bool,
 }
@@ -23,18 +23,18 @@ pub enum Freshness {
     Stale,
     /// The volume is unreachable.
     Unknown,
-    /// The volume is unreachable, and an operator accepts the loss of the writes that only it has.
+    /// The volume is unreachable, and an operator accepts the loss of the writes that only the volume has.
     Approved,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskContent {
-    /// Complete, and nothing is known about how the volume differs from it.
+    /// The local disk is complete, and nothing is known about how the volume differs from it.
     Own,
-    /// Complete, and the mirror's bitmap says where the volume differs.
+    /// The local disk is complete, and the mirror's bitmap says where the volume differs.
     Mirrored,
-    /// Incomplete: the volume has the data.
+    /// The local disk is incomplete: the volume has the data.
     Filling,
 }
 
@@ -43,7 +43,7 @@ pub enum DiskContent {
 pub enum StartMode {
     /// From the local disk alone.
     Alone(DiskContent),
-    /// From both.
+    /// From both the local disk and the volume.
     Mirrored,
     /// From the volume, while a local disk is filled.
     Fill,
@@ -62,7 +62,7 @@ pub fn may_be_stale(orders: &DiskOrders, label: &DiskLabel) -> bool {
         && orders.volume.is_some()
 }
 
-/// `is_spare`: a standby image has started this kernel from the volume.
+/// Chooses how to assemble the system disk at boot. `is_spare` means that a standby image has started this kernel from the volume.
 pub fn start(
     orders: &DiskOrders,
     label: Option<&DiskLabel>,
@@ -71,7 +71,8 @@ pub fn start(
 ) -> StartMode {
     let placed = Some((orders.instance.clone(), orders.epoch));
     let content = match label.filter(|label| may_be_stale(orders, label)).map(|_| freshness) {
-        // Applies in every stage: the disk may have dropped out just after the guard requested permission to detach.
+        // A stale disk needs the volume in every copy stage: the disk may have dropped out just after the guard requested permission to
+        // detach.
         Some(Freshness::Stale) => return StartMode::Mirrored,
         Some(Freshness::Unknown) => return StartMode::AwaitVolume,
         // The volume's superblock may count as the newer one, so copy everything again.
@@ -83,7 +84,8 @@ pub fn start(
     match (content, orders.stage) {
         (Some(DiskContent::Mirrored), CopyStage::Whole) => StartMode::Mirrored,
         (Some(DiskContent::Mirrored), CopyStage::Apart) => StartMode::Alone(DiskContent::Mirrored),
-        // An in-sync report from an earlier boot may still be in flight; the next stage invalidates it.
+        // An in-sync report from an earlier boot may still be in flight. Report `Detached` first, so that the next copy stage invalidates
+        // the old report.
         (Some(DiskContent::Mirrored), CopyStage::Copying) => StartMode::Report(Mirror::Detached),
         (Some(DiskContent::Own), _) if orders.was_whole || orders.stage != CopyStage::Apart => {
             StartMode::Report(Mirror::Unguarded)

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The spare's own configuration. The disk has that of the node on which the instance ran first.
+/// The spare's own configuration. The configuration on the disk belongs to the node on which the instance first ran.
 pub(super) const CONFIG: &str = "/etc/ha-agent/spare.toml";
 pub(super) const LAYOUT: &str = "/etc/ha-agent/layout.json";
 const LINKS: &str = "/etc/systemd/network";

@@ -1,4 +1,4 @@
-//! Starts the guard from the initial RAM disk, in a root directory that outlives the RAM disk and does not depend on the system disk.
+//! Starts the disk guard from the initial RAM disk, in a root directory that outlives the RAM disk and does not depend on the system disk.
 
 use super::device::iscsi;
 use super::device::layout::{Disk, Layout};
@@ -29,7 +29,7 @@ pub(super) const PROGRAMS: [&str; 3] = ["iscsid", "iscsiadm", "partx"];
 const SEARCHED: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 /// Units that the guard replaces. open-iscsi's units would also end the guard's session at shutdown.
 const REPLACED: [&str; 4] = ["ha-agent.service", "iscsid.service", "iscsid.socket", "open-iscsi.service"];
-/// ifupdown takes the network cards down at shutdown, while writes still wait for the volume.
+/// Units whose stop command is disabled: ifupdown would take the network cards down at shutdown, while writes still wait for the volume.
 const NEVER_STOPPED: [&str; 2] = ["networking.service", "ifup@.service"];
 /// What the guard prints when the disk may be mounted.
 pub(super) const READY: &str = "ready";
@@ -155,7 +155,7 @@ fn try_leave_ram_disk() -> io::Result<GuardSettings> {
         KernelLog::default().print(format_args!("warning: {error}; repeat `ha-agent disk enable`"));
     }
     write_runtime_files()?;
-    // systemd ends whatever is left in the control group of the unit that ran the hook.
+    // Move to the root control group: systemd kills whatever is left in the control group of the unit that ran the hook.
     let group = "/sys/fs/cgroup/cgroup.procs";
     std::fs::exists(group)?.then(|| put(group, "0")).transpose()?;
     put("/proc/self/oom_score_adj", "-1000")?;
@@ -190,7 +190,7 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
 /// Writes the PID file, unit drop-ins and link files to `/run`, which the booted system inherits.
 fn write_runtime_files() -> io::Result<()> {
     put(PID_FILE, std::process::id().to_string())?;
-    // Not /run/systemd/system: while that exists, LVM's rules leave activation to a systemd that may not run yet.
+    // Avoid /run/systemd/system: once that directory exists, LVM's rules leave activation to systemd, which may not be running yet.
     let drop_in = |unit: &str, text: &str| {
         put(format!("/run/systemd/system.control/{unit}.d/ha-agent-disk.conf"), text)
     };
@@ -219,7 +219,7 @@ fn move_out() -> io::Result<()> {
     // The guard can do without partx (`view.rs`).
     for name in PROGRAMS.into_iter().filter(|name| *name != "partx" || program(name).is_some()) {
         let program = program(name).ok_or_else(|| io::Error::other(format!("{name} is missing")))?;
-        // What ldd(1) does.
+        // List the program's libraries, as ldd(1) does.
         let libraries = run(Command::new(&program).env("LD_TRACE_LOADED_OBJECTS", "1"))?;
         for file in libraries
             .split_whitespace()

@@ -7,10 +7,10 @@ use std::io;
 use std::process::Command;
 
 const HIDDEN: &str = "/run/ha-agent/hidden";
-/// Until it exists, the RAM disk hides every disk.
+/// Until this file exists, the RAM disk hides every disk.
 const ASSEMBLED: &str = "/run/ha-agent/assembled";
 
-/// Call it before logging in. `id_path` is udev's `ID_PATH` of the volume.
+/// Hides the volume. Call it before logging in. `id_path` is udev's `ID_PATH` of the volume.
 pub(super) fn hide_volume(id_path: &str) -> io::Result<()> {
     put(format!("{HIDDEN}/path-{}", id_path.replace('/', "_")), "")
 }
@@ -20,7 +20,7 @@ pub(super) fn hide(disk: &Disk) -> io::Result<()> {
     put(format!("{HIDDEN}/name-{}", disk.name()), "")?;
     let can_delete = disk.has_partitions() && program("partx").is_some();
     let deleted = can_delete.then(|| run(Command::new("partx").arg("--delete").arg(disk.node())));
-    // udev may have deleted one meanwhile.
+    // An error counts only if partitions are left: udev may have deleted a partition meanwhile.
     deleted.filter(|_| disk.has_partitions()).transpose().map(drop)
 }
 

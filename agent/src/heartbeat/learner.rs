@@ -27,7 +27,7 @@ pub(crate) struct MemberLearner {
 }
 
 impl MemberLearner {
-    /// Returns `None` if a watchdog is configured, because its majority is based on the configured members.
+    /// Returns `None` if a watchdog is configured, because the watchdog's quorum is based on the configured members.
     pub(crate) fn new(config: &Config) -> Option<MemberLearner> {
         if config.watchdog.is_some() {
             return None;
@@ -39,7 +39,8 @@ impl MemberLearner {
         Some(MemberLearner { file, key, configured, stored, received, has_update: false, writing: None })
     }
 
-    /// For each path, its configured members and all learnt ones: only trying shows which path leads to them.
+    /// For each path, its configured members and all learnt members. A learnt member is tried on every path, because it is unknown which
+    /// path reaches it.
     pub(crate) fn members(&self) -> impl Iterator<Item = Vec<SocketAddr>> {
         self.configured.iter().map(|path| [path.as_slice(), &self.learnt(&self.stored)].concat())
     }

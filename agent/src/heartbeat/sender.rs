@@ -46,7 +46,7 @@ struct PathSender {
     config: PathConfig,
     socket: Option<UdpSocket>,
     bind_fails: bool,
-    /// For each member of the path.
+    /// For each member of the path, whether sending to it currently fails.
     send_fails: Vec<bool>,
 }
 
@@ -56,7 +56,7 @@ pub struct PathNotice {
     path: String,
     /// The destination member. `None` if the path's own socket is affected.
     to: Option<SocketAddr>,
-    /// `None`: it works again.
+    /// The error, or `None` if the path works again.
     error: Option<io::Error>,
 }
 
@@ -81,7 +81,7 @@ impl Beacon {
     pub fn new(mut config: Config) -> io::Result<Self> {
         let learner = MemberLearner::new(&config);
         for (path, members) in config.paths.iter_mut().zip(learner.iter().flat_map(MemberLearner::members)) {
-            // The configured members choose the address family.
+            // Set the source address before adding learnt members, so that only the configured members determine the address family.
             (path.bind, path.members) = (Some(path.source()), members);
         }
         let watched = Arc::new(WatchedFiles::start(&config)?);
@@ -237,8 +237,8 @@ fn open(source: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// The clock value, or `last + 1` if the clock has not advanced. CLOCK_BOOTTIME is monotonic within a boot, so a restarted agent, or a
-/// second one that only sends a down report, continues above the earlier sequences.
+/// Returns the clock value, or `last + 1` if the clock has not advanced. CLOCK_BOOTTIME is monotonic within a boot, so the sequence keeps
+/// growing after an agent restart, and in a second agent process that only sends a down report.
 fn next_sequence(last: u64, boottime_ns: u64) -> u64 {
     boottime_ns.max(last.saturating_add(1))
 }

@@ -60,7 +60,7 @@ pub(super) fn not_loaded(unit: &Unit) -> Option<String> {
     }
 }
 
-/// A symbolic link could lead a mount out of the allowed paths.
+/// Returns an error message if `path` leads through a symbolic link, which could redirect the mount out of the allowed paths.
 pub(super) fn symlink_on_the_way(path: &MountPath) -> Option<String> {
     let link = Path::new(path.as_str()).ancestors().find(|it| it.is_symlink())?;
     Some(format!("cannot mount at {path}: {} is a symbolic link; use the real path", link.display()))

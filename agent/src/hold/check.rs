@@ -1,4 +1,4 @@
-//! Runs an instance's check.
+//! Runs an instance's health check.
 
 mod postgresql;
 

@@ -1,4 +1,4 @@
-//! Polls the members for orders, and reports the status to them.
+//! Polls the members for the leader's orders to this node, and reports the holder's status to them.
 //!
 //! Each member is polled continuously by its own threads, so a dead leader delays nothing and a new one is reached at once.
 
@@ -22,7 +22,7 @@ const RESPONSE_MAX: Duration = Duration::from_millis(HOLDER_POLL.0 + 2_000);
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 /// Minimum time between the starts of two polls that return no change. It doubles with each consecutive error.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Higher: a member that has just started and become leader is reached later.
+/// Upper limit of the doubling pause between polls. Higher: a member that has just started and become leader is reached later.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const ROSTER_EVERY: Duration = Duration::from_secs(5);
 /// A missing leader is logged after this long. An election takes less.
@@ -73,7 +73,7 @@ impl Client {
         self.members.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The threads of a member that is dropped end by themselves.
+    /// Replaces the set of polled members. The threads of a removed member end by themselves.
     fn set_members(&self, addresses: &BTreeSet<SocketAddr>) {
         let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
         members.retain(|address, _| addresses.contains(address));

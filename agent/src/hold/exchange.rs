@@ -1,4 +1,4 @@
-//! The state shared by the client's threads and the reconciler: the current order, and the status to report.
+//! The state shared by the client's threads and the reconciler: the leader's current order to this node, and the status to report.
 //!
 //! One lock covers both, so that a report's `seen` and `status` always fit together.
 
@@ -39,7 +39,8 @@ struct ExchangeState {
     seen: LogIndex,
     /// When the response with the index `seen` arrived.
     seen_at: Option<Instant>,
-    /// When the last response before a drop of the index arrived. The index drops when the members are restored from a backup.
+    /// When the last response arrived before the log index went backwards. The index goes backwards when the members are restored from a
+    /// backup.
     restored_at: Option<Instant>,
     confirmed: Option<Millis>,
     /// `None` until the reconciler has inspected the node.
@@ -54,7 +55,7 @@ impl HolderExchange {
     }
 
     fn lock(&self) -> MutexGuard<'_, ExchangeState> {
-        // A panic ends the process.
+        // Poisoning can be ignored, because a panic ends the process.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -62,7 +63,7 @@ impl HolderExchange {
     pub(super) fn request(&self, unless: Option<&HolderStatus>) -> PollRequest {
         let waiting = |state: &mut ExchangeState| state.status.is_none() || state.status.as_ref() == unless;
         let mut state = self.changed.wait_while(self.lock(), waiting).unwrap_or_else(PoisonError::into_inner);
-        // The clock carries the sequence across restarts of the holder.
+        // Derive the sequence from the clock, so that it keeps growing across restarts of the holder process.
         state.sequence = (state.sequence + 1).max(now().0 * 1000);
         let status = state.status.clone().unwrap_or_default();
         let report = HolderReport { boot: self.boot, sequence: state.sequence, seen: state.seen, status };
@@ -110,7 +111,7 @@ impl HolderExchange {
         self.set_status(&mut self.lock(), status);
     }
 
-    /// Publishes only if `order` is still current. The holder uses this to announce what it is about to acquire.
+    /// Publishes `status` only if `order` is still current. The holder uses this to announce what it is about to acquire.
     pub(super) fn publish_under(&self, order: &Arc<TaggedOrder>, status: HolderStatus) -> bool {
         let mut state = self.lock();
         let is_in_force = state.has(order);
@@ -135,7 +136,7 @@ impl HolderExchange {
         self.changed.notify_all();
     }
 
-    /// Returns at a new order, at [`HolderExchange::wake`], or after `limit`.
+    /// Waits until a new order arrives, [`HolderExchange::wake`] is called, or `limit` has passed.
     pub(super) fn wait(&self, limit: Duration) {
         let waited = self.changed.wait_timeout_while(self.lock(), limit, |state| !state.is_woken);
         waited.unwrap_or_else(PoisonError::into_inner).0.is_woken = false;
@@ -196,7 +197,7 @@ mod tests {
         exchange
     }
 
-    /// A release whose token and tag are its index.
+    /// A response with a release order whose fencing token and tag both equal `index`.
     fn response(index: u64) -> HolderResponse {
         let service =
             serde_json::json!({ "instance": "db", "mounts": [], "addresses": [], "units": [], "owners": {} });

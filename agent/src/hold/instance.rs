@@ -34,15 +34,16 @@ pub(super) struct HeldInstance {
     pub(super) probe: Option<Task<Result<(), String>>>,
     pub(super) announced: Vec<PlacedAddress>,
     pub(super) watch: BackgroundTasks,
-    /// The service's units, if they and the check were just seen stopped and have no permit. Saves two systemd requests in a take-over.
+    /// The service's units, if they and the health check's unit were just seen stopped and have no start permit. This saves two systemd
+    /// requests in a take-over.
     pub(super) stopped_units: Option<Vec<Unit>>,
-    /// Its units, and those that they require.
+    /// The service's units, and the units that they require.
     related_units: Vec<String>,
-    /// When mounts and addresses are compared next.
+    /// When the node's mounts and addresses are next compared with the service's.
     due: Instant,
-    /// Consecutive failures of that comparison.
+    /// How often in a row reconciling the mounts and addresses has failed.
     failures: u32,
-    /// Its volumes are mounted, and its units have their permits.
+    /// True once the volumes are mounted and the units have their start permits.
     may_run: bool,
     /// The file system failure that requires unmounting the volumes before the units restart.
     failed_mount: Option<String>,
@@ -71,7 +72,7 @@ impl HeldInstance {
         HolderStatus { holding: Some(self.record.holding()), ..HolderStatus::default() }
     }
 
-    /// Reports and saves the record.
+    /// Publishes the status and saves the record.
     pub(super) fn commit(&mut self, node: &NodeContext) -> Result<(), String> {
         node.exchange.publish(self.status());
         let HoldRecord { service, epoch, reached, .. } = &self.record;
@@ -141,7 +142,7 @@ impl HeldInstance {
             record.lifecycle.forget_check();
         }
         record.service = record.ordered.clone();
-        // Those that are no longer wanted come last, and so are stopped first.
+        // Units that are no longer wanted come last, and so are stopped first.
         let wanted = Vec::from_iter(units_and_check(&record.service).cloned());
         record.units.retain(|it| !wanted.contains(it));
         record.units.splice(0..0, wanted);
@@ -168,7 +169,7 @@ impl HeldInstance {
         self.record.stage == HoldStage::Holding
     }
 
-    /// Called before each step that acquires a resource.
+    /// Checks that the holder may acquire a resource. Called before each step that does so.
     pub(super) fn may_take(&self, node: &NodeContext) -> Result<(), String> {
         match self.forbidden(node) {
             Some(reason) => Err(reason),
@@ -257,8 +258,8 @@ impl HeldInstance {
         let unless_it_has_run = |result: &Result<(), String>| if has_run { Ok(()) } else { result.clone() };
         let probing = self.start_probe(node);
         unless_it_has_run(&probing)?;
-        // Check again: an operator may have remounted it since the last attempt, or a holder restart may have lost the failure. During
-        // maintenance a known failure stays, or the units would start while the operator is working.
+        // Probe the mounts again: an operator may have remounted the failed file system since the last attempt, or a restart of the holder
+        // may have lost the failure. During maintenance a known failure is kept, or the units would start while the operator is working.
         let stays = self.failed_mount.is_some() && self.record.supervision.is_none();
         if self.is_repairing() && self.record.trouble.is_some() && !stays {
             self.failed_mount = self.find_failed_mount(node);
@@ -274,7 +275,7 @@ impl HeldInstance {
             if !has_run {
                 self.check_for_duplicate()?;
             }
-            // A running unit would write into the empty mount point.
+            // Stop the units first: a running unit would write into the empty mount point.
             self.stop_all_units(node)?;
         }
         let files = unit_files::of_service(node.run_dir.path(), &self.record.service);

@@ -77,13 +77,14 @@ pub fn ensure(placed: &PlacedAddress) -> Result<bool, String> {
 fn add_address(cidr: Cidr, interface: &Interface) -> Result<bool, String> {
     let (address, name) = (cidr.to_string(), interface.ifname.as_str());
     match interface.address(cidr) {
-        // Someone else added it with duplicate address detection. If that fails, the address stays unusable.
+        // Someone else added the address with duplicate address detection. Delete and re-add it, because it stays unusable if that detection
+        // fails.
         Some(found) if found.tentative => ip::change(&["address", "delete", &address, "dev", name])?,
         Some(found) if cidr.ip.is_ipv4() || found.deprecated => return Ok(false),
         Some(_) | None => {}
     }
-    // Duplicate detection would keep services from binding for a second or two. A deprecated address is not chosen as the
-    // source of the node's own connections (RFC 6724, 5, rule 3), which would break when it moves.
+    // Skip duplicate address detection, which would keep services from binding for a second or two. Mark the address as deprecated, so that
+    // it is not chosen as the source of the node's own connections (RFC 6724, 5, rule 3), which would break when the address moves.
     let options: &[&str] = if cidr.ip.is_ipv6() { &["nodad", "preferred_lft", "0"] } else { &[] };
     ip::change(&[&["address", "replace", &address, "dev", name], options].concat())?;
     Ok(true)
@@ -103,7 +104,7 @@ fn remove_address(cidr: Cidr, name: &str) -> Result<(), String> {
     let Some(interface) = holding()? else { return Ok(()) };
     let is_primary = cidr.ip.is_ipv4() && interface.address(cidr).is_some_and(|it| !it.secondary);
     if is_primary && interface.addresses().any(|it| it.secondary && cidr.contains(it.cidr().ip)) {
-        // Otherwise the kernel deletes the network's other addresses together with its first.
+        // Without this setting, deleting the primary address also deletes the other addresses of its subnet.
         set_sysctl(&format!("ipv4/conf/{name}/promote_secondaries"), "1")?;
     }
     let deleted = ip::change(&["address", "delete", &cidr.to_string(), "dev", name]);

@@ -33,7 +33,8 @@ pub(super) struct Inspection {
 
 pub(super) struct Readiness {
     pub(super) prepared: BTreeMap<InstanceId, SpareReadiness>,
-    /// The unit files to load in advance. If two instances differ in a file, the later one loads its own at take-over.
+    /// The unit files to load in advance. If two instances need different contents for one file, the later instance loads its version at
+    /// take-over.
     pub(super) files: Files,
     pub(super) logins: Logins,
 }
@@ -44,7 +45,7 @@ impl Inspection {
         let (mut prepared, mut files) = (BTreeMap::new(), Files::new());
         for service in services {
             let mut lacks = self.obstacles(service).unwrap_or_else(|error| vec![error]);
-            // Tying a running unit to a mount that is not there would stop it.
+            // Load the unit files only if there is no obstacle: tying a running unit to an absent mount would stop the unit.
             if lacks.is_empty() {
                 for (file, text) in unit_files::of_service(&self.run_dir, service) {
                     files.entry(file).or_insert(text);
@@ -82,7 +83,7 @@ impl Inspection {
             }
             lacks.extend(missing_program(unit, service));
             let mounts = Vec::from_iter(service.mounts.iter().map(|it| Path::new(it.mount.path.as_str())));
-            // The guard's permit comes with the order.
+            // Ignore files that appear only at take-over: those on the mounts, and the start permit that the guard drop-in requires.
             let later = [mounts.as_slice(), &[&self.run_dir]].concat();
             let missing = conditions::missing_files(name, &systemd::cat(name)?, &later);
             lacks.extend(
@@ -119,7 +120,7 @@ impl Inspection {
 }
 
 fn is_installed(program: &str) -> bool {
-    // An absolute path replaces the directory.
+    // If `program` is an absolute path, `join` ignores the directory.
     PROGRAM_DIRS.iter().any(|dir| Path::new(dir).join(program).is_file())
 }
 

@@ -1,4 +1,4 @@
-//! The holder's main loop. It reconciles with the current order whenever that changes, and otherwise every second.
+//! The holder's main loop. It reconciles the node with the leader's current order whenever that order changes, and otherwise every second.
 
 use super::client::Client;
 use super::exchange::{HolderExchange, TaggedOrder};
@@ -34,7 +34,7 @@ pub(super) struct NodeContext {
     pub(super) client: Arc<Client>,
     pub(super) announcer: Announcer,
     pub(super) run_dir: RunDir,
-    /// `None`: the section has been removed.
+    /// The `[hold]` section; `None` if it has been removed from the configuration.
     pub(super) allowed: Option<HoldConfig>,
     /// The result of installing the guard drop-ins for the allowed units.
     pub(super) guards: Result<(), String>,
@@ -102,7 +102,7 @@ impl HoldReconciler {
         }
     }
 
-    /// Reads `[hold]` again, and guards its units. A file with an error changes nothing.
+    /// Reads `[hold]` again, and installs the guard drop-ins for its units. A file with an error changes nothing.
     fn configure(&mut self) {
         let node = &mut self.node;
         match Config::read(&self.file).map(|config| config.hold) {
@@ -114,7 +114,8 @@ impl HoldReconciler {
             Ok(allowed) if allowed != node.allowed => {
                 log_line(format_args!("[hold] has changed"));
                 (node.allowed, self.spare.order) = (allowed, None);
-                // A unit that is no longer allowed must not stay tied to a mount that it was only prepared for.
+                // Remove the unit files that were loaded in advance: a unit that is no longer allowed must not stay tied to a mount that
+                // this node does not hold.
                 let held = self.instance.iter().map(|it| &it.record.service);
                 let files = held.flat_map(|it| unit_files::of_service(node.run_dir.path(), it)).collect();
                 if let Err(error) = unit_files::keep_runtime(node.run_dir.path(), &files) {
@@ -208,7 +209,7 @@ impl HoldReconciler {
             spare.prepared.retain(|instance, _| services.iter().any(|it| it.instance == *instance));
         }
         if let Some(Readiness { mut prepared, files, logins }) = Task::finished(&mut spare.inspection) {
-            // An inspection is cut short when its order is replaced.
+            // Discard the result if the order was replaced, because the inspection was then cut short.
             if !node.exchange.order().is_some_and(|it| Arc::ptr_eq(&it, order)) {
                 return Duration::ZERO;
             }

@@ -26,11 +26,11 @@ pub(super) struct HoldRecord {
     pub(super) stage: HoldStage,
     pub(super) volumes: Vec<TakenVolume>,
     pub(super) addresses: Vec<TakenAddress>,
-    /// The service's units, including that of the check.
+    /// The service's units, including the health check's unit.
     pub(super) units: Vec<UnitName>,
     pub(super) reached: Option<Milestone>,
     pub(super) lifecycle: Lifecycle,
-    /// The state while something other than the units is wrong.
+    /// The state to report while something other than the units is wrong.
     pub(super) trouble: Option<ServiceState>,
     pub(super) owners: Owners,
     /// Warnings that are not specific to a volume.
@@ -44,7 +44,7 @@ pub(super) enum HoldStage {
     Refused,
     /// Some mounts or addresses of `service` are not acquired yet.
     Taking,
-    /// All were in place once; from now on they are repaired.
+    /// All mounts and addresses have been in place; from now on the holder repairs any that go missing.
     Holding,
     Releasing,
 }
@@ -161,7 +161,8 @@ pub(super) fn without_parts(service: &Service) -> Service {
     }
 }
 
-/// Adding a `wwid` to a volume that has a `url`, or the reverse, is no reason to stop a service.
+/// Whether two entries describe the same mount. Adding a `wwid` to a volume that has a `url`, or the reverse, is no reason to stop a
+/// service.
 pub(super) fn is_same_mount(a: &ServiceMount, b: &ServiceMount) -> bool {
     let is_same_source = match (&a.source, &b.source) {
         (VolumeSource::Shared(a), VolumeSource::Shared(b)) => {

@@ -34,13 +34,13 @@ impl RunDir {
         let failed = |error| format!("cannot use {}: {error}; run the holder as root", path.display());
         for dir in [path.to_owned(), path.join("permits"), path.join("devices")] {
             if !dir.exists() {
-                // The agent's own user reads the epoch, whatever the umask.
+                // Set the mode regardless of the umask, because the agent's service user must read the epoch.
                 fs::create_dir_all(&dir).map_err(failed)?;
                 fs::set_permissions(&dir, Permissions::from_mode(0o755)).map_err(failed)?;
             }
         }
         let lock = File::create(path.join("holder.lock")).map_err(failed)?;
-        // Whoever can open it can take the lock.
+        // Make the lock file private: whoever can open it can take the lock.
         lock.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => Ok(RunDir { path: path.to_owned(), _lock: lock }),
@@ -62,7 +62,8 @@ impl RunDir {
         };
         let record: HoldRecord = match fs::read(&file) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?,
-            // If permits exist, the record was deleted. Reporting that the node holds nothing would let another node mount its volumes.
+            // A missing record is an error if permits exist, because the record was then deleted. Reporting that the node holds nothing
+            // would let another node mount its volumes.
             Err(error)
                 if error.kind() == ErrorKind::NotFound && entries(&self.path.join("permits"))?.is_empty() =>
             {
@@ -73,7 +74,7 @@ impl RunDir {
         if record.boot == boot {
             return Ok(Some(record));
         }
-        // The directory is not in memory, and has outlived a reboot.
+        // The record is from an earlier boot: the directory is not in memory, and has outlived a reboot.
         self.clear().map(|()| None)
     }
 

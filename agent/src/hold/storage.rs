@@ -48,7 +48,7 @@ pub struct MountSource {
 enum VolumeAccess<'a> {
     Session(RemoteVolume<'a>),
     Nfs(Portal<'a>, &'a str),
-    /// The node's own system connects it.
+    /// The node's own system connects the volume; the holder only finds it by its WWID.
     Attached(&'a Wwid),
 }
 

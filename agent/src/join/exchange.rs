@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 use vocabulary::NodeId;
 
-/// One default heartbeat interval: more frequent requests would show nothing new.
+/// The resend interval, equal to the default heartbeat interval: more frequent requests would show nothing new.
 const RESEND_AFTER: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,8 @@ impl<'a> JoinExchange<'a> {
     pub fn wait_for_heartbeats(&mut self, timeout: Duration) -> Result<Vec<SocketAddr>, String> {
         let (mut left, mut first) = (self.join.members.clone(), BTreeMap::new());
         self.request_until(timeout, |reply| {
-            // The first sequence may stem from the previous key; a higher one, or one of another boot, cannot.
+            // Wait for the sequence to change: the first one reported may come from a heartbeat under the previous key, but a higher one, or
+            // one from another boot, cannot.
             if let JoinOutcome::Joined { sequence: Some(sequence), .. } = reply.outcome
                 && *first.entry(reply.to).or_insert(sequence) != sequence
             {
@@ -78,7 +79,7 @@ impl<'a> JoinExchange<'a> {
         Ok(left)
     }
 
-    /// Waits until the cluster has a report of the node's holder, without which it gives the node no service.
+    /// Waits until the cluster has a report from the node's holder process. Until then, the cluster assigns no service to the node.
     pub fn is_holder_known(&mut self, timeout: Duration) -> Result<bool, String> {
         let is_known =
             |reply: JoinReply| matches!(reply.outcome, JoinOutcome::Joined { awaits_holder: false, .. });

@@ -22,9 +22,9 @@ const SMBIOS_UUID: &str = "/sys/class/dmi/id/product_uuid";
 #[derive(Debug, PartialEq, Eq)]
 pub struct Install {
     pub join: Join,
-    /// Write the files there and start nothing.
+    /// If set, the files are written to this directory and no service is started.
     pub dir: Option<PathBuf>,
-    /// In place of the SMBIOS UUID; `Some(None)` skips the comparison.
+    /// Overrides the machine's SMBIOS UUID; `Some(None)` skips the comparison with the node's GUID.
     pub uuid: Option<Option<String>>,
     /// From `--allow-unit` and `--allow-path`.
     pub allowed: HoldConfig,
@@ -90,7 +90,7 @@ impl Install {
         };
         let dir = std::path::absolute(dir).map_err(failed)?;
         if !dir.exists() {
-            // The service's user has to enter it, whatever the umask.
+            // Set the mode regardless of the umask, because the service's user must be able to enter the directory.
             fs::create_dir_all(&dir)
                 .and_then(|()| fs::set_permissions(&dir, Permissions::from_mode(0o755)))
                 .map_err(failed)?;
@@ -183,7 +183,7 @@ impl StagedFile {
 
 impl Drop for StagedFile {
     fn drop(&mut self) {
-        // After the rename there is nothing to delete, and nothing reads a file that is left over.
+        // Ignore errors: after the rename there is nothing to delete, and nothing reads a leftover file.
         fs::remove_file(&self.temporary).ok();
     }
 }

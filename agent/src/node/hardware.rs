@@ -251,7 +251,7 @@ fn is_port(path: &Path) -> bool {
         && !stands_for_another
 }
 
-/// A channel adapter over Ethernet is RoCE; an RNIC over Ethernet is iWARP (RDMA_NODE_RNIC is 2).
+/// Whether the NIC supports RoCE. A channel adapter over Ethernet is RoCE; an RNIC over Ethernet is iWARP (RDMA_NODE_RNIC is 2).
 fn offers_roce(nic: &Path) -> bool {
     let over_ethernet = |port: &PathBuf| text(&port.join("link_layer")).as_deref() == Some("Ethernet");
     let is_adapter =
@@ -263,7 +263,8 @@ fn offers_roce(nic: &Path) -> bool {
         .any(|device| entries(&device.join("ports")).iter().any(over_ethernet))
 }
 
-/// `100 Gb/sec (4X EDR)` in megabits a second. Without a link the rate is that of the slowest link.
+/// Converts a port's rate, such as `100 Gb/sec (4X EDR)`, to megabits a second. `None` without a link, because the port then reports the
+/// slowest rate.
 fn infiniband_speed(port: &Path) -> Option<u64> {
     text(&port.join("state")).filter(|state| state.ends_with("ACTIVE"))?;
     let rate = text(&port.join("rate"))?;

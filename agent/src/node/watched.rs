@@ -16,8 +16,8 @@ use vocabulary::{Epoch, Millis};
 /// dead disk starts later.
 const FIRST_READ_MAX: Duration = Duration::from_millis(200);
 
-/// How long the write age stays suspended without renewal: a hung guard must not keep a frozen node healthy. The guard's loop may wait
-/// for each member in turn, so a lower value would blame the node for a storage pause.
+/// How long the write age stays suspended without renewal, so that a hung disk guard cannot keep a frozen node looking healthy. The guard's
+/// loop may wait for each member in turn, so a lower value would blame the node for a storage pause.
 const SUSPENSION_MAX: Duration = Duration::from_secs(30);
 
 /// No write has been seen.

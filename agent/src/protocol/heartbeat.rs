@@ -19,7 +19,7 @@
 //!     48     16  BLAKE3 of bytes 0..48 keyed with the node's key, its first 16 bytes
 //! ```
 //!
-//! Bit 3 came later: members that do not know it refuse such a heartbeat, so upgrade members first ([`crate::protocol::reply`]).
+//! Bit 3 was added later. Older members refuse a heartbeat that has it set, so upgrade members first ([`crate::protocol::reply`]).
 
 use crate::protocol::key::Key;
 use std::fmt;
@@ -86,7 +86,7 @@ pub struct Beat {
 pub enum WireError {
     #[error("a heartbeat is {BEAT_BYTES} bytes, this datagram is {found}")]
     Length {
-        /// Its length, or more than 64 if it was cut.
+        /// The datagram's length. Any value above 64 may mean that a longer datagram was truncated.
         found: usize,
     },
     #[error("the datagram is not a heartbeat")]

@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(verify(&heartbeat::encode(&beat, &key()), &key()), None);
         let mut reply = encode(&HeartbeatReply::to(&beat, MemberId(1)), &key());
         assert!(heartbeat::verify(&reply, &key()).is_err());
-        // Also rejected with the other message's magic.
+        // The reply is still rejected if it carries the heartbeat's magic.
         reply[..3].copy_from_slice(b"HAB");
         assert_eq!(heartbeat::verify(&reply, &key()), Err(heartbeat::WireError::WrongMac));
     }

@@ -20,14 +20,14 @@ pub struct SealedChannel {
     pub bytes_max: usize,
 }
 
-/// The guard of a local disk, by `POST /boot/disk/NODE` at the boot service.
+/// The disk guard's protocol: `POST /boot/disk/NODE` at the boot service.
 pub const DISKS: SealedChannel = SealedChannel {
     requests: "ha-agent questions about disks version 1",
     responses: "ha-agent answers about disks version 1",
     bytes_max: 16 << 10,
 };
 
-/// The holder, by `POST /hold/NODE` at the TCP port with the number of the member's heartbeat port.
+/// The holder's protocol: `POST /hold/NODE`, at the TCP port that has the same number as the member's UDP heartbeat port.
 pub const HOLDER: SealedChannel = SealedChannel {
     requests: "ha-agent holder requests version 1",
     responses: "ha-agent holder answers version 1",

@@ -1,7 +1,7 @@
 //! Wire format of a member's progress watermark, and the agent's store of watermarks. No I/O.
 //!
-//! Members that are all rolled back to disk snapshots agree with each other, but the nodes were not rolled back. So an agent echoes the
-//! watermarks of a member's earlier processes, and the member checks that its disk knows them.
+//! Watermarks detect a rollback. Members that are all rolled back to disk snapshots agree with each other, but the nodes were not rolled
+//! back. So an agent echoes the watermarks of a member's earlier processes, and the member checks that its disk has recorded them.
 //!
 //! ```text
 //! offset  bytes  what (numbers are little-endian)
@@ -85,8 +85,9 @@ pub struct WatermarkStore {
 }
 
 impl WatermarkStore {
-    /// Stores a watermark addressed to this node, and returns those to echo: the member's other incarnations, and a later watermark of
-    /// this one, which a memory snapshot has lost. They are returned every time, because an echo may be lost.
+    /// Stores a watermark addressed to this node, and returns the stored watermarks to echo: those of the member's other incarnations, and
+    /// any later watermark of the same incarnation, which shows a rollback to a memory snapshot. They are returned every time, because an
+    /// echo may be lost.
     pub fn receive(&mut self, datagram: &[u8], node: &Key) -> Option<Vec<Datagram>> {
         let watermark = addressed(datagram, node)?;
         let new = (watermark, Datagram::try_from(datagram).ok()?);

@@ -3,8 +3,8 @@
 //! Why it exists: it switches the power *off*, which members can read back, and it works when the kernel does not.
 //! What it never does: change anything else in the BMC.
 //!
-//! The transport is `ipmi-rs`. It matches responses to requests by number, but a late response stays in the driver's queue and is
-//! mistaken for the next. So the device is reopened after any failure, which empties the queue.
+//! The transport is `ipmi-rs`. It matches responses to requests by number, but a late response stays in the driver's queue and is mistaken
+//! for the response to the next request. So the device is reopened after any failure, which empties the queue.
 
 use ipmi_rs::connection::{CompletionErrorCode, IpmiCommand, IpmiConnection, Message, NetFn};
 use ipmi_rs::{File, Ipmi, IpmiError};
@@ -234,7 +234,7 @@ mod tests {
         ignores_start: bool,
         /// Does not set the running bit.
         hides_running_bit: bool,
-        /// Times that it was read since it started.
+        /// How many times the timer was read since it started.
         read: u8,
         asked: Vec<u8>,
         answer: Vec<u8>,

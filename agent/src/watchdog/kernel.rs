@@ -13,7 +13,7 @@ use vocabulary::Millis;
 
 /// Written before closing, to stop the watchdog. Drivers with `nowayout` ignore it.
 const MAGIC_CLOSE: &[u8] = b"V";
-/// Anything else feeds it.
+/// Writing any byte other than the magic `V` feeds the watchdog.
 const KEEPALIVE: &[u8] = b"\0";
 
 /// A device that counts down.
@@ -35,7 +35,7 @@ impl KernelWatchdog {
         match caveat.and_then(|caveat| Ok((caveat, set(&file, wanted)?))) {
             Ok((caveat, timeout)) => Ok(KernelWatchdog { file, timeout, caveat }),
             Err(error) => {
-                // In case it is a watchdog, do not leave it running unfed.
+                // Disarm the device: if it is a watchdog, opening has started it, and it must not run unfed.
                 KernelWatchdog { file, timeout: wanted, caveat: None }.disarm()?;
                 Err(error)
             }

@@ -23,7 +23,7 @@ pub(super) fn judge(options: u32) -> io::Result<Caveat> {
             "it only raises an alarm and never resets the machine; set watchdog.device to another /dev/watchdogN",
         ));
     }
-    // Still worth arming: it acts when the node is cut off or hangs.
+    // A watchdog without Magic Close is still worth arming: it fires when the node is cut off or hangs.
     let stops = "its driver does not report Magic Close, so it may stop if the agent is killed; \
                  load the driver with nowayout=1 or use another device";
     Ok((options & WDIOF_MAGICCLOSE == 0).then_some(stops))

@@ -76,7 +76,7 @@ impl InstalledAgents {
                 return Err(agent
                     .misconfigured(format!("`{key}` must be one line of text without control characters")));
             }
-            // fence_ipmilan puts it on ipmitool's command line unquoted.
+            // Validate the key, because fence_ipmilan puts it on ipmitool's command line unquoted.
             if key == "hexadecimal_kg"
                 && !text.trim_start_matches("0x").bytes().all(|it| it.is_ascii_hexdigit())
             {

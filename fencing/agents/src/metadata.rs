@@ -35,7 +35,7 @@ impl Metadata {
     /// Builds the agent's standard input.
     pub(crate) fn request(&self, action: &str, given: &[(&str, &str)]) -> Result<Zeroizing<String>, String> {
         let is_given = |name: &str| name == "action" || given.iter().any(|(key, _)| *key == name);
-        // The metadata marks `plug` as required for every action.
+        // `list` needs no `plug`, although the metadata marks `plug` as required for every action.
         let is_needed = |name: &str| action != "list" || name != "plug";
         if let Some((name, _)) =
             self.0.iter().find(|(name, it)| it.is_required && is_needed(name) && !is_given(name))
@@ -52,7 +52,7 @@ impl Metadata {
                 self.0.get(*key).ok_or_else(|| format!("it has no parameter `{key}`; remove it"))?;
             self.check_escapes(key, value)?;
             if parameter.is_sent(value).map_err(|expected| format!("`{key}` must be {expected}"))? {
-                // The agent strips blanks, then one pair of quotes.
+                // Quote the value if necessary: the agent strips surrounding blanks, then one pair of quotes.
                 let quote = if value.trim() != *value || value.starts_with('"') { "\"" } else { "" };
                 request.extend([key, "=", quote, value, quote, "\n"]);
             }
@@ -65,7 +65,8 @@ impl Metadata {
         }
     }
 
-    /// Agents type the password into telnet or ssh, which may run a line that starts with the escape character as a local command.
+    /// Rejects a password that starts with the escape character of telnet or ssh. Agents type the password into these clients, which may run
+    /// such a line as a local command.
     fn check_escapes(&self, key: &str, value: &str) -> Result<(), String> {
         for (client, escape) in [("telnet_path", '!'), ("ssh_path", '~')] {
             if key == "password" && self.0.contains_key(client) && value.trim_start().starts_with(escape) {
@@ -95,7 +96,8 @@ impl Parameter {
     fn is_sent(&self, value: &str) -> Result<bool, String> {
         match (self.kind.as_str(), value) {
             ("boolean", "1" | "true" | "yes" | "on") => Ok(true),
-            // Most flags take effect when present, whatever their value: `ssl_insecure=0` would disable certificate checks.
+            // Omit a false flag unless it has a default. Most flags take effect when present, whatever their value: `ssl_insecure=0` would
+            // disable certificate checks.
             ("boolean", "0" | "false" | "no" | "off") => Ok(self.default.is_some()),
             ("boolean", _) => Err("\"1\" or \"0\"".to_owned()),
             ("integer" | "second", _) if value.parse::<u32>().is_err() => Err("a whole number".to_owned()),

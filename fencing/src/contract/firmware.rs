@@ -16,7 +16,7 @@ pub enum Firmware {
     /// Takes 600 ms for RAKP 1 (openbmc-test-automation, issue 2111) and draws a new random number for each one
     /// (phosphor-net-ipmid, `command/rakp12.cpp`).
     Openbmc,
-    /// The same under load, where RAKP 1 takes over a second.
+    /// OpenBMC under load, where RAKP 1 takes over a second.
     OpenbmcLoaded,
     /// Sends wrong LAN checksums (FreeIPMI, `freeipmi-bugs-issues-and-workarounds.txt`, LAN session issue 7).
     SupermicroX9,

@@ -1,4 +1,4 @@
-//! A BMC: its settings, its queue, its warm session.
+//! One BMC: its settings, its request queue, and its warm (kept open) session.
 //!
 //! Why it exists: on the fence path a command must cost one round trip, so a session is opened once, kept alive and replaced when it is
 //! lost. Requests are sent one at a time, which is all that most BMCs support.
@@ -46,11 +46,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use transport::resolver;
 use vocabulary::{BootDevice, Identity, Millis, Permit};
 
-/// Time for a reading outside a fence: a log-in and the reading are six exchanges, of over a second each on a loaded BMC.
-/// Below the ten seconds between two polls.
+/// Timeout for a power reading outside a fence. A log-in and the reading take six exchanges, of over a second each on a loaded BMC. The
+/// timeout stays below the ten seconds between two polls.
 const LOOK_MAX: Duration = Duration::from_secs(8);
-/// Timeout for a command: up to three exchanges, queued behind one of a poll. Higher: a BMC that executes it without replying is read
-/// later.
+/// Timeout for a command: up to three exchanges, queued behind one exchange of a poll. Higher: if a BMC executes the command without
+/// replying, its power state is read later.
 const ACT_MAX: Duration = Duration::from_secs(5);
 /// How long a warm session may be silent before a new one is tried: enough for three transmissions. This is the delay when a BMC has
 /// dropped our session.
@@ -159,7 +159,7 @@ pub(super) struct BmcInner {
     settings: Settings,
     backoff: Backoff,
     port: Arc<Port>,
-    /// The lock holder may send. The lock is fair (FIFO).
+    /// Whoever holds this lock may send. The lock is fair (FIFO).
     session: Queue<Option<LiveSession>>,
     /// The sensors that a diagnosis reads; `None`: not known yet.
     sensors: Mutex<Option<SensorCache>>,
@@ -176,7 +176,7 @@ impl fmt::Debug for Bmc {
 }
 
 impl Bmc {
-    /// A handle; nothing is sent before it is needed.
+    /// Creates a handle. Nothing is sent until the first request.
     pub fn new(settings: Settings, port: &Arc<Port>) -> Bmc {
         let (session, sensors) = (Queue::new(None), Mutex::new(None));
         let (console, listening, ours) = (Arc::default(), Mutex::default(), Arc::clone(port));
@@ -283,8 +283,8 @@ impl Bmc {
         Ok(wanted)
     }
 
-    /// Finds the record before `id`. The log is linked forward only, so this tries decreasing ids. It first jumps by `step`, the
-    /// previous distance, and accepts that record if no other lies between.
+    /// Finds the record before `id`. The log is linked forward only, so this tries decreasing ids. It first jumps back by `step`, the
+    /// distance between the previous two records, and accepts that record if no other lies between.
     async fn record_before(
         &self,
         id: u16,
@@ -433,7 +433,7 @@ impl BmcReply {
         let IpmiResponse { completion, data } = &self.response;
         if let Ok(code) = CompletionErrorCode::try_from(*completion) {
             let text = format!("the BMC at {address} answered {code:?} (completion code {completion:#04x})");
-            // After a retransmission the code may refer to the second datagram, and the first may have worked.
+            // After a retransmission the completion code may refer to the second datagram, and the first may have taken effect.
             return Err(if did_nothing(*completion) && self.sent <= 1 {
                 DriverError::Refused(text)
             } else {
@@ -540,7 +540,7 @@ impl BmcInner {
 
     /// Opens a separate session and activates the node's console on it.
     pub(super) async fn open_console(&self, deadline: Instant) -> Result<LiveSession, String> {
-        // The session that fences comes first: the BMC may have only one slot left.
+        // Open the fencing session before the console session: the BMC may have only one slot left.
         self.run(&GetDeviceId.into(), None, true, deadline)
             .await
             .map_err(|error| vocabulary::causes(&error))?;
@@ -563,7 +563,7 @@ impl BmcInner {
         let activated = ActivateSol::parse_success_response(&response.data);
         let activated =
             activated.map_err(|error| format!("invalid response to Activate Payload: {error:?}"))?;
-        // Some BMCs name a wrong or byte-swapped port and use the session's all the same (FreeIPMI,
+        // Some BMCs report a wrong or byte-swapped console port, but still use the session's port (FreeIPMI,
         // `freeipmi-bugs-issues-and-workarounds.txt`, SOL issues 3 and 12).
         let (named, ours) = (activated.port, to.port());
         if named != ours && named.swap_bytes() != ours {

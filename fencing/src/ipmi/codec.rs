@@ -23,7 +23,7 @@ const CLASS_ASF: u8 = 0x06;
 const CLASS_IPMI: u8 = 0x07;
 /// RMCP header of an IPMI datagram: version, reserved, "no acknowledge", class (IPMI 2.0 §13.1.3).
 const RMCP_IPMI: [u8; 4] = [RMCP_VERSION, 0, RMCP_NO_ACK, CLASS_IPMI];
-/// Length of the RMCP header; the packet's code does not cover it.
+/// Length of the RMCP header, which the packet's authentication code does not cover.
 const RMCP_LEN: usize = 4;
 /// IANA enterprise number of the ASF, big-endian (IPMI 2.0 §13.2.3).
 const ASF_IANA: [u8; 4] = [0, 0, 0x11, 0xbe];
@@ -33,7 +33,7 @@ const FORMAT_V15_NONE: u8 = 0x00;
 const FORMAT_RMCP_PLUS: u8 = 0x06;
 /// Payload type byte: encrypted, authenticated, IPMI message (IPMI 2.0 table 13-16).
 const PROTECTED_IPMI: u8 = 0xc0;
-/// The same for a Serial over LAN packet.
+/// Payload type byte: encrypted, authenticated, Serial over LAN packet.
 const PROTECTED_SOL: u8 = 0xc0 | sol::PAYLOAD;
 /// Next header: fixed (IPMI 2.0 table 13-8).
 const NEXT_HEADER: u8 = 0x07;
@@ -50,7 +50,7 @@ pub enum Malformed {
     Unsupported { what: &'static str, value: u8 },
     #[error("checksum of the LAN message is wrong")]
     Checksum,
-    /// The code after the packet is wrong: damaged, forged, or of another session.
+    /// The packet's authentication code is wrong: the packet is damaged, forged, or from another session.
     #[error("authentication code is wrong")]
     Code,
     #[error("padding is wrong")]
@@ -195,7 +195,7 @@ pub struct ProtectedPacket<'a> {
     pub session: u32,
     /// Session sequence number; untrusted until [`ProtectedPacket::open`] succeeds.
     pub sequence: u32,
-    /// The payload kind; likewise untrusted.
+    /// The payload kind; untrusted until [`ProtectedPacket::open`] succeeds.
     pub carried: PayloadKind,
     payload_len: usize,
     datagram: &'a [u8],
@@ -304,8 +304,8 @@ impl ProtectedPacket<'_> {
     }
 }
 
-/// The trailer between payload and code: pad bytes, their number, the next header (IPMI 2.0 table 13-8). The pad
-/// bytes' own value is covered by the code and otherwise free.
+/// Checks the trailer between the payload and the authentication code: pad bytes, their number, the next header (IPMI 2.0 table 13-8). The
+/// pad bytes may have any value; the authentication code covers them.
 fn check_trailer(trailer: &[u8]) -> Result<(), Malformed> {
     match trailer {
         [pad @ .., len, NEXT_HEADER] if pad.len() == usize::from(*len) => Ok(()),
@@ -313,7 +313,7 @@ fn check_trailer(trailer: &[u8]) -> Result<(), Malformed> {
     }
 }
 
-/// Length of the message in front of a confidentiality pad 1, 2, 3, ... and the pad's length (IPMI 2.0 §13.29).
+/// The length of the message without its confidentiality pad, which is the bytes 1, 2, 3, ... followed by their count (IPMI 2.0 §13.29).
 fn padded_len(plain: &[u8]) -> Option<usize> {
     let (pad_len, front) = plain.split_last()?;
     let len = front.len().checked_sub(usize::from(*pad_len))?;

@@ -25,7 +25,7 @@ impl ReadCommand for GetSelInfo {}
 /// Chassis Control (IPMI 2.0 §28.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChassisControl {
-    /// Off at once, as the power button held down.
+    /// Powers off at once, like holding down the power button.
     Off,
     On,
     /// Off, and on again after a while.
@@ -65,8 +65,8 @@ impl WriteCommand for ChassisControl {
     fn repeatable(&self) -> bool {
         match self {
             ChassisControl::Off | ChassisControl::On => true,
-            // Many BMCs implement it as a power button press. A second press may interrupt the shutdown, and a late one switches on a
-            // machine that is off by then.
+            // Many BMCs implement soft-off as a power button press. A second press may interrupt the shutdown, and a late press switches on
+            // a machine that is off by then.
             ChassisControl::Soft => false,
             ChassisControl::Cycle | ChassisControl::Reset | ChassisControl::Diagnostic => false,
         }
@@ -219,7 +219,7 @@ impl From<GetBootDevice> for Message {
 }
 
 impl IpmiCommand for GetBootDevice {
-    /// `None`: no override is set, or one for a device that we have no name for.
+    /// `None` if no override is set, or if the override selects a device that we have no name for.
     type Output = Option<SetBootDevice>;
     type Error = NotEnoughData;
 
@@ -400,7 +400,7 @@ impl From<SetWatchdog> for Message {
     fn from(set: SetWatchdog) -> Message {
         let used_for = set.used_for.number();
         let [low, high] = set.initial.to_le_bytes();
-        // Byte 4 clears the "expired" flag of this use.
+        // Byte 4 clears the "expired" flag of this timer use.
         let data = vec![used_for, set.action.number(), 0, 1 << used_for, low, high];
         Message::new_request(NetFn::App, 0x24, data)
     }

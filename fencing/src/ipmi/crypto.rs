@@ -1,4 +1,4 @@
-//! Keys and codes of RMCP+ (IPMI 2.0 §13.28-13.32): the two cipher suites, the RAKP codes, the session keys.
+//! Keys and authentication codes of RMCP+ (IPMI 2.0 §13.28-13.32): the two cipher suites, the RAKP codes, the session keys.
 //!
 //! Why it exists: our client and the emulated BMC share one implementation of the codes.
 //! What it never does: I/O, generate random numbers, or show a key (`Debug` hides it, drop wipes it).
@@ -18,8 +18,8 @@ pub const SECRET_MAX: usize = 20;
 pub const USER_MAX: usize = 16;
 /// Block of AES-128 and length of its initialisation vector, in bytes (IPMI 2.0 §13.29).
 pub const AES_BLOCK: usize = 16;
-/// Block of SHA-1 and SHA-256, in bytes. HMAC fills a shorter key with zeros up to it (RFC 2104), and every key of
-/// RMCP+ is shorter, so a key is kept as one filled block.
+/// Block size of SHA-1 and SHA-256, in bytes. HMAC pads a shorter key with zeros to this size (RFC 2104), and every RMCP+ key is shorter, so
+/// a key is stored as one padded block.
 const HASH_BLOCK: usize = 64;
 /// Longest code that either hash gives, in bytes.
 pub const CODE_MAX: usize = 32;
@@ -183,7 +183,7 @@ impl UserName {
         &self.0
     }
 
-    /// Its length as RAKP 1 and the codes carry it.
+    /// The name's length, as RAKP 1 and the authentication codes encode it.
     pub fn len_byte(&self) -> u8 {
         u8::try_from(self.0.len()).unwrap_or(u8::MAX)
     }
@@ -271,7 +271,7 @@ impl SessionKeys {
         self.suite.code(&self.sik, &parts).cut(self.suite.check_len())
     }
 
-    /// The code after a packet, over everything from the authentication type to the next header (IPMI 2.0 §13.28.4).
+    /// The authentication code that ends a packet. It covers everything from the authentication type to the next header (IPMI 2.0 §13.28.4).
     pub fn packet_check(&self, covered: &[u8]) -> AuthCode {
         self.suite.code(&self.k1, &[covered]).cut(self.suite.check_len())
     }

@@ -9,8 +9,8 @@ use ipmi_rs_core::storage::sel::{Entry, EventDirection, SelInfo};
 use std::fmt;
 use vocabulary::Power;
 
-/// Lines of one diagnosis. Two are for the chassis, two for the log as a whole, sixteen for its records, eleven for sensors,
-/// sixteen for the console, one says that it was cut short.
+/// Maximum lines of one diagnosis: two for the chassis, two for the event log's summary, sixteen for its records, eleven for sensors,
+/// sixteen for the console, and one to say that the diagnosis was cut short.
 pub const LINES_MAX: usize = 48;
 /// Maximum bytes per line. Well-formed responses give at most about 130; errors may give more.
 pub const LINE_BYTES_MAX: usize = 200;

@@ -1,6 +1,6 @@
 //! An open session bound to its channel; exchanges one request at a time.
 //!
-//! Why it exists: retransmission and its end are the same for the session's own commands and for the caller's.
+//! Why it exists: the session's own commands and the caller's commands share the rules for when to retransmit and when to give up.
 //! What it never does: send without checking the permit, open sessions, or resend a command that is not idempotent.
 
 use super::codec::LanMessage;
@@ -15,8 +15,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use vocabulary::{Identity, Permit};
 
-/// A request is repeated after twice the BMC's answer time, but no sooner than this. Lower: a BMC that stalls briefly gets
-/// it several times. Higher: a lost datagram costs more.
+/// A request is repeated after twice the BMC's response time, but no sooner than this. Lower: a BMC that stalls briefly receives the request
+/// several times. Higher: a lost datagram costs more.
 const WAIT_MIN: Duration = Duration::from_millis(250);
 /// The wait doubles up to this.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -163,7 +163,7 @@ impl LiveSession {
     fn is_sign_of_life(&self, reason: &DiscardReason) -> bool {
         match reason {
             DiscardReason::Late => true,
-            // Not a warning: an unauthenticated peer could flood the log.
+            // Log at debug level, not as a warning: an unauthenticated peer could flood the log.
             DiscardReason::Malformed(_)
             | DiscardReason::OtherSession
             | DiscardReason::Replayed

@@ -22,7 +22,7 @@ use vocabulary::{FenceFault, Identity};
 /// Wait for the answer to a set-up message. OpenBMC needs over a second for RAKP 1 under load (openbmc-test-automation,
 /// issue 2111). Higher: a lost datagram costs more.
 const STEP_WAIT: Duration = Duration::from_secs(2);
-/// The same for RAKP once an attempt has failed, and for a new session's first commands.
+/// The longer wait for an answer, used for RAKP messages once an attempt has failed, and for a new session's first commands.
 pub(super) const STEP_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Bit of the role byte: look the user up by name only (IPMI 2.0 table 13-11).
 const BY_NAME_ONLY: u8 = 0x10;
@@ -65,7 +65,8 @@ pub(super) async fn open(
     })
     .await
     .inspect_err(|_| {
-        // If RAKP 4 was lost the session is active at the BMC; if RAKP 3 was, it is half open.
+        // Free the BMC's slot in both ways: if RAKP 4 was lost, the session is active at the BMC; if RAKP 3 was lost, the session is half
+        // open.
         if let Some(close) = session.pack_close() {
             channel.send_best_effort(&close);
         }
@@ -153,7 +154,8 @@ fn abandon(channel: &BmcChannel, opened: &SessionGrant, reason: RmcpStatus) {
     channel.send_best_effort(&codec::setup(Payload::Rakp3, &abort.encode()));
 }
 
-/// Tag of a step: differs between sessions, since an error may carry nothing else to tell them apart.
+/// The message tag of a setup step. It differs between sessions, because an error response may carry nothing else that identifies its
+/// session.
 fn tag(channel: &BmcChannel, step: u8) -> u8 {
     let [low, ..] = channel.id().to_le_bytes();
     low.wrapping_add(step)
@@ -230,7 +232,7 @@ async fn set_privilege(live: &mut LiveSession, login: &Login, deadline: Instant)
     }
 }
 
-/// The machine's GUID; from RAKP 2 where the BMC lacks the command (IPMI 2.0 table 13-12: the same value).
+/// Reads the machine's GUID. If the BMC lacks Get System GUID, uses the GUID from RAKP 2, which is the same value (IPMI 2.0 table 13-12).
 async fn read_identity(
     live: &mut LiveSession,
     handshake: &Handshake,

@@ -19,12 +19,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use vocabulary::{Permit, Refusal};
 
-/// How long a session may be idle before it is kept alive. BMCs drop a session after 60 s, some after 57 s (IPMI 2.0
-/// §6.12.15); half of that leaves room for a lost packet. Higher: sessions are lost and the next fence pays for a new
-/// one. Lower: more idle traffic.
+/// How long a session may be idle before a keep-alive is sent. BMCs drop a session after 60 s, some after 57 s (IPMI 2.0 §6.12.15); half of
+/// that leaves room for a lost packet. Higher: sessions are lost, and the next fence has to log in again. Lower: more idle traffic.
 const IDLE_MAX: Duration = Duration::from_secs(25);
-/// How long an idle session stays open where sessions are not kept. Lower: each reading of a silent node's watchdog costs a
-/// log-in. Higher: the leader waits longer for the slot.
+/// How long an idle session stays open on a member that does not keep its sessions. Lower: each read of a silent node's watchdog costs a
+/// log-in. Higher: the leader waits longer for the BMC's session slot.
 const LINGER: Duration = Duration::from_secs(2);
 /// Queue length per channel. One request is in flight per BMC, so more than a few datagrams are late or forged.
 const INBOX_MAX: usize = 16;
@@ -75,8 +74,7 @@ impl Port {
         Port::with_idle_max(IDLE_MAX)
     }
 
-    /// As [`Port::new`], with another time after which an idle session is kept alive; for BMCs that drop sessions
-    /// sooner than the specification allows.
+    /// Like [`Port::new`], but sends a keep-alive after `idle_max`. For BMCs that drop sessions sooner than the specification allows.
     pub fn with_idle_max(idle_max: Duration) -> Arc<Port> {
         let bmcs = Arc::default();
         let mut sockets = Sockets::default();
@@ -250,7 +248,8 @@ impl BmcChannel {
         self.to
     }
 
-    /// Sends one datagram. The permit is checked right before the write, with no await in between (R5).
+    /// Sends one datagram. The permit is checked right before the write, with no await in between, so that a change is sent only under the
+    /// leader's lease (R5).
     pub(super) async fn send(
         &self,
         datagram: &[u8],

@@ -1,7 +1,7 @@
 //! The six messages that open an RMCP+ session (IPMI 2.0 §13.17-13.24), both directions.
 //!
 //! Why it exists: our client and the emulated BMC read and write the same structs.
-//! What it never does: checking a code or choosing a value; that is `crypto` and the two ends.
+//! What it never does: verify an authentication code or choose a value; `crypto`, the client and the emulated BMC do that.
 
 use super::codec::{Fields, Malformed};
 use super::crypto::{Algorithms, AuthCode, CODE_MAX, USER_MAX, UserName};
@@ -24,9 +24,9 @@ impl RmcpStatus {
     /// All session slots for that role are taken.
     pub const NO_RESOURCES_FOR_ROLE: RmcpStatus = RmcpStatus(0x0b);
     pub const UNAUTHORIZED_NAME: RmcpStatus = RmcpStatus(0x0d);
-    /// The code in RAKP 3 is wrong.
+    /// The authentication code in RAKP 3 is wrong.
     pub const INVALID_CHECK: RmcpStatus = RmcpStatus(0x0f);
-    /// The proposed algorithms are no cipher suite of this BMC.
+    /// The proposed algorithms match no cipher suite of this BMC.
     pub const NO_SUITE_MATCH: RmcpStatus = RmcpStatus(0x11);
 }
 

@@ -361,24 +361,24 @@ fn limit(states: u16) -> Option<&'static str> {
 fn bad_states(kind: u8, states: u8) -> u16 {
     let but = |good: &[u16]| good.iter().fold(0x7fff, |bad, state| bad & !(1 << state));
     match (states, kind) {
-        // Predictive failure, limit exceeded, performance lags: state 1.
+        // Predictive failure, limit exceeded and performance lags: state 1 is abnormal.
         (0x04..=0x06, _) => 1 << 1,
         // Severity: OK, monitor and informational are normal.
         (0x07, _) => but(&[0, 7, 8]),
-        // Redundancy: all but full.
+        // Redundancy: only full redundancy is normal.
         (0x0b, _) => but(&[0]),
-        // Presence and terminator presence.
+        // Presence and terminator presence are normal.
         (SPECIFIC, PROCESSOR) => but(&[7, 9]),
-        // Presence; standing by.
+        // Presence and standing by are normal.
         (SPECIFIC, POWER_SUPPLY) => but(&[0, 7]),
-        // Off and being cycled.
+        // Off and being cycled are normal.
         (SPECIFIC, POWER_UNIT) => but(&[0, 1]),
-        // Presence, spare.
+        // Presence and spare are normal.
         (SPECIFIC, MEMORY) => but(&[6, 8]),
-        // Presence, hot spare, consistency check.
+        // Presence, hot spare and consistency check are normal.
         (SPECIFIC, DRIVE) => but(&[0, 3, 4]),
         (SPECIFIC, CRITICAL_INTERRUPT | WATCHDOG) => but(&[]),
-        // Low and failed.
+        // Low and failed are abnormal.
         (SPECIFIC, BATTERY) => 0b11,
         // On, off, present, absent, in transition: neither good nor bad.
         (_, _) => 0,

@@ -1,7 +1,7 @@
 //! An open session: numbers outgoing packets and accepts only the response to the request in flight.
 //!
-//! Why it exists: a late, duplicated or foreign reply must never be taken for the response, because mistaking an old "off" for a new
-//! one starts an instance twice. All of that is decided here.
+//! Why it exists: a late, duplicated or foreign reply must never be taken for the response, because mistaking an old "off" reading for a new
+//! one starts an instance twice. This module alone decides which reply is accepted.
 //! What it never does: I/O, wait, or trust a packet before its authentication code is verified.
 
 use super::codec::{self, LanMessage, Malformed, PayloadKind};
@@ -55,7 +55,7 @@ pub struct IpmiSession {
     sequence: u32,
     window: ReplayWindow,
     numbers: RequestNumbers,
-    /// When the request for the last accepted response was sent.
+    /// The send time of the request that the last accepted response answered.
     sent_at: Option<Instant>,
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// The payload type of Serial over LAN (IPMI 2.0 table 13-16).
 pub const PAYLOAD: u8 = 0x01;
-/// The instance that we use; BMCs have one (IPMI 2.0 §24.1).
+/// The payload instance that we use; BMCs have only one (IPMI 2.0 §24.1).
 const INSTANCE: u8 = 1;
 
 /// Bits of a packet's fourth byte, as a BMC sets them (IPMI 2.0 table 15-2).
@@ -44,7 +44,7 @@ impl SolPacket {
         bytes
     }
 
-    /// Reads one from a whole payload.
+    /// Decodes a packet from a complete payload.
     ///
     /// # Errors
     /// [`Malformed::Short`].

@@ -47,7 +47,7 @@ impl Redfish {
                 Ok(account) if account.get("UserName").is_some_and(|name| *name == self.0.settings.user) => {
                     return Ok(Some(account));
                 }
-                // Other users' accounts may be closed to us.
+                // We may not be allowed to read other users' accounts.
                 Ok(_) | Err(DriverError::Forbidden(_) | DriverError::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -56,8 +56,8 @@ impl Redfish {
     }
 }
 
-/// A reset needs the privilege ConfigureComponents (bmcweb's privilege registry, `postComputerSystem`), which the standard
-/// roles have or lack by definition. iLO grants it for each account instead.
+/// Derives the account's permission to switch power. A reset needs the privilege ConfigureComponents (bmcweb's privilege registry,
+/// `postComputerSystem`), which each standard role has or lacks by definition. iLO grants the privilege per account instead.
 fn access(account: &Value) -> DeviceAccess {
     let ilo = account.pointer("/Oem/Hpe/Privileges/VirtualPowerAndResetPriv").and_then(Value::as_bool);
     match (ilo, account.get("RoleId").and_then(Value::as_str)) {

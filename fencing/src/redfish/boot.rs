@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use vocabulary::{BootDevice, FenceFault, FenceFinding, Permit};
 
-/// Tries the system at `path` and then its settings resource, each with the mode and then without.
+/// Sets the boot override. Tries the system at `path` and then its settings resource, each first with the boot mode and then without.
 pub(super) async fn set(
     client: &Client,
     path: &str,
@@ -50,7 +50,7 @@ pub(super) async fn set(
     Err(DriverError::boot_refused(&refusals.join("; ")))
 }
 
-/// Adds what the system's document says about the override.
+/// Records in `access` whether the system's document lists `device` as a target for the boot override.
 pub(super) async fn check(
     client: &Client,
     system: &System,

@@ -26,7 +26,7 @@ pub struct Settings {
     pub(super) user: String,
     password: Zeroizing<String>,
     trust: Trust,
-    /// The system, by the last part of its path; absent: the only one.
+    /// Selects a system by the last segment of its path. If absent, the BMC's only system is used.
     pub(super) system: Option<String>,
     pub(super) boot_device: Option<BootDevice>,
 }
@@ -54,7 +54,7 @@ pub enum BadSettings {
 }
 
 impl Settings {
-    /// For the BMC at `url`, as this user.
+    /// Creates the settings for the BMC at `url`, with this user's credentials.
     ///
     /// # Errors
     /// [`BadSettings`] naming the field.
@@ -109,7 +109,7 @@ fn certificates(ca: &str) -> Result<Vec<CertificateDer<'static>>, BadSettings> {
     }
 }
 
-/// A SHA-256 as openssl prints it, or without colons.
+/// Parses a SHA-256 hash, written as openssl prints it or without the colons.
 fn sha256_of(text: &str) -> Option<[u8; 32]> {
     let digits: Vec<u8> = text.bytes().filter(|byte| *byte != b':').collect();
     let mut hash = [0; 32];
@@ -182,7 +182,8 @@ impl Client {
         let request = self.request(&method, path, body.to_string())?;
         let begun = Instant::now();
         let connection = self.connector.connect(&what, deadline).await?;
-        // Checked after the handshake, which may take seconds: there is no await between here and the write (R5).
+        // Check the permit after the handshake, which may take seconds. There is no await between here and the write, so the lease still
+        // holds when the request is sent (R5).
         permit.check().map_err(DriverError::NotPermitted)?;
         match connection.exchange(request, deadline).await {
             Ok((status, _)) if status.is_success() => Ok(()),
@@ -211,7 +212,7 @@ impl Client {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
         if method == Method::PATCH {
-            // Match any version: nobody else changes it between our two requests, and some BMCs require the header.
+            // Match any version: nobody else changes the resource between our two requests, and some BMCs require the header.
             request = request.header(header::IF_MATCH, "*");
         }
         request.body(body).map_err(|error| DriverError::Refused(format!("{path}: {error}")))

@@ -1,8 +1,8 @@
 //! One connection to a BMC, for one request.
 //!
-//! Why it exists: connecting and sending are separate steps, so the caller can check its lease between them and knows that
-//! nothing was sent if the first fails. What it never does: reuse a connection. BMCs close them without notice, and a command
-//! written to such a one is lost (sushy, `connector.py`; DMTF/python-redfish-library, issue 64).
+//! Why it exists: connecting and sending are separate steps, so the caller can check its lease between them, and knows that nothing was sent
+//! if connecting fails. What it never does: reuse a connection. BMCs close connections without notice, and a command written to a closed one
+//! is lost (sushy, `connector.py`; DMTF/python-redfish-library, issue 64).
 
 use super::tls::{Tls, Trust};
 use crate::check::tls_cause;
@@ -98,7 +98,7 @@ fn explain(what: &str, error: &io::Error) -> DriverError {
 }
 
 impl Connection {
-    /// Writes the request when it is first polled, and reads the answer. After an error the BMC may have the request.
+    /// Writes the request when the future is first polled, and reads the response. After an error, the BMC may have received the request.
     pub(super) async fn exchange(
         self,
         request: Request<String>,
@@ -130,7 +130,7 @@ impl Connection {
             }
             Ok((head.status, body))
         });
-        // Driven here and not in a task of its own, which could write after the caller has given up.
+        // Drive the connection here: a separate task could still write after the caller has given up.
         let ended = tokio::select! {
             biased;
             ended = connection => ended,

@@ -29,13 +29,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::Permit;
 
-/// Time for a reading outside a fence. The first takes three requests, and slow BMCs need up to 10 s for each
+/// Timeout for a power reading outside a fence. The first reading takes three requests, and slow BMCs need up to 10 s for each
 /// (mrlhansen/idrac_exporter, issue 109). Higher: a spare whose BMC hangs counts as usable for longer.
 const LOOK_MAX: Duration = Duration::from_secs(30);
 /// Bounds of the pause between two readings after a command. Each reading costs the BMC a handshake and a password check.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Between them the pause is this fraction of the time waited.
+/// Between `PAUSE_MIN` and `PAUSE_MAX`, the pause is the time waited divided by this number.
 const PAUSE_FRACTION: u32 = 8;
 
 /// One system behind a BMC. Cheap to clone.
@@ -56,7 +56,7 @@ enum SystemDiscovery {
     Nothing,
     Collection(String),
     Path(String),
-    /// The path and the last document. Commands take paths from the document, never the power state.
+    /// The system's path and its last document. Commands use the paths in this document, but never its power state.
     System(String, Arc<System>),
 }
 
@@ -67,7 +67,7 @@ impl fmt::Debug for Redfish {
 }
 
 impl Redfish {
-    /// A handle; nothing is sent before it is needed.
+    /// Creates the driver without contacting the BMC.
     ///
     /// # Errors
     /// [`BadSettings`] naming the field.
@@ -88,7 +88,7 @@ impl Redfish {
             self.0.backoff.admit()?;
             found = self.step(found, deadline).await.inspect_err(|error| {
                 self.0.backoff.record(Some(error));
-                // New firmware may have moved the system. A timeout does not indicate that.
+                // After these errors, locate the system again: new firmware may have moved it. A timeout is no sign of a move.
                 if let DriverError::Forbidden(_) | DriverError::Refused(_) | DriverError::Unclear(_) = error {
                     *self.0.discovery.lock() = SystemDiscovery::Nothing;
                 }
@@ -118,7 +118,7 @@ impl Redfish {
         })
     }
 
-    /// The system of the settings, or the only one.
+    /// Returns the path of the system that the settings name, or else of the BMC's only system.
     fn choose(&self, systems: &Collection) -> Result<String, DriverError> {
         let url = self.0.settings.url();
         let members = systems.paths();
@@ -172,7 +172,7 @@ impl PowerDriver for Redfish {
             PowerCommand::SoftOff => &[Reset::GracefulShutdown],
             PowerCommand::Interrupt => &[Reset::Nmi],
         };
-        // A reading precedes every command; fetching the system again would cost a slow BMC seconds.
+        // Use the document from the power reading that precedes every command. Fetching it again would take a slow BMC seconds.
         let found = self.0.discovery.lock().clone();
         let (path, system) = match found {
             SystemDiscovery::System(path, system) if system.reset(reset).is_ok() => (path, system),
@@ -186,8 +186,8 @@ impl PowerDriver for Redfish {
         let (target, reset) = system
             .reset(reset)
             .map_err(|reason| DriverError::Refused(format!("{}{path}: {reason}", self.0.settings.url())))?;
-        // Set before each power-on, because BMCs clear the override after one boot. If it is refused, do not power on: the wrong system
-        // could boot.
+        // Set the boot override before each power-on, because BMCs clear it after one boot. If it is refused, do not power on: the wrong
+        // system could boot.
         if let (PowerCommand::On, Some(device)) = (act, self.0.settings.boot_device) {
             let set = boot::set(&self.0.client, &path, &system, device, permit, deadline).await;
             set.map_err(DriverError::before_power)?;

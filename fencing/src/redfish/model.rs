@@ -204,13 +204,13 @@ impl System {
         }
     }
 
-    /// Whether this is among its targets for a boot override; `None`: it has no list.
+    /// Whether the system lists `target` for a boot override; `None` if the system has no such list.
     pub fn offers_boot_target(&self, target: &str) -> Option<bool> {
         let listed = self.boot.get("BootSourceOverrideTarget@Redfish.AllowableValues");
         Some(listed?.as_array()?.iter().any(|it| it == target))
     }
 
-    /// The path of its settings resource, which takes changes for the next start, if it has one.
+    /// The path of the system's settings resource, if any. That resource accepts changes for the next start.
     pub fn settings(&self) -> Option<String> {
         path(self.settings.object.as_ref()?.id.clone())
     }

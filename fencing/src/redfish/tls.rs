@@ -1,7 +1,7 @@
 //! Which certificate of a BMC is trusted, and the TLS configuration that follows from it.
 //!
-//! Why it exists: old firmware has certificates that rustls rejects: X.509 version 1 (openbmc/bmcweb, issue 140), RSA keys of
-//! 1024 bits. An operator who pins one has vouched for it, so only its key is looked at.
+//! Why it exists: old firmware has certificates that rustls rejects: X.509 version 1 (openbmc/bmcweb, issue 140), RSA keys of 1024 bits. An
+//! operator who pins such a certificate has vouched for it, so only its key is examined.
 //! What it never does: skip the proof that the BMC has that key, or relax anything for a certificate that is not pinned.
 
 use ring::signature::{RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
@@ -21,19 +21,19 @@ const RSA_BYTES_MIN: usize = 256;
 /// How the BMC's certificate is verified.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// By these certificate authorities.
+    /// Trust these certificate authorities.
     Authority(Vec<CertificateDer<'static>>),
-    /// This certificate, by its SHA-256: most BMCs sign their own.
+    /// Trust only the certificate with this SHA-256 hash. Most BMCs have a self-signed certificate.
     Certificate([u8; 32]),
-    /// Not at all: plain HTTP.
+    /// Use plain HTTP, without any verification.
     PlainHttp,
 }
 
 pub(super) struct Tls {
     usual: Arc<ClientConfig>,
-    /// ring verifies short RSA keys only with PKCS #1 signatures, which TLS 1.3 does not have.
+    /// A configuration limited to TLS 1.2, because ring verifies short RSA keys only with PKCS #1 signatures, which TLS 1.3 does not have.
     for_short_key: Option<Arc<ClientConfig>>,
-    /// Set only by the pinned certificate itself, so nobody else can force the older protocol.
+    /// Set only when the pinned certificate itself has a short key, so nobody else can force a downgrade to TLS 1.2.
     has_short_key: Arc<AtomicBool>,
 }
 

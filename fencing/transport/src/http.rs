@@ -1,7 +1,8 @@
 //! An HTTP/1.1 client for providers and clouds.
 //!
-//! Why it exists: R5 requires control of the socket ([`DeviceStream`]) and a permit check between connecting and writing. reqwest
-//! allows neither. What it never does: write from a background task, retry a change, follow a redirect or use a proxy.
+//! Why it exists: a change must not be sent without the lease or delivered late (R5). That requires control of the socket ([`DeviceStream`])
+//! and a permit check between connecting and writing, and reqwest allows neither. What it never does: write from a background task, retry a
+//! change, follow a redirect or use a proxy.
 
 use crate::tcp::{DeviceStream, RETRANSMIT_MAX};
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 use vocabulary::{Permit, Refusal};
 
-/// Timeout of a TLS handshake, which normally takes milliseconds. If longer, a failover has no time to retry.
+/// Timeout of a TLS handshake, which normally takes milliseconds. A longer timeout would leave a failover no time to retry.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of idle connections pooled for later reads.
 const IDLE_MAX: usize = 32;
@@ -58,7 +59,7 @@ pub fn roots(ca: Option<&str>) -> Result<RootCertStore, Box<dyn std::error::Erro
 pub struct Response {
     pub status: StatusCode,
     pub headers: HeaderMap,
-    /// `None` if it is longer than the client's limit.
+    /// `None` if the body is longer than the client's limit.
     pub body: Option<Vec<u8>>,
 }
 
@@ -154,7 +155,7 @@ impl Client {
         Ok(Connection { origin, sender, io: Box::new(io) })
     }
 
-    /// Writes the request when it is first polled.
+    /// Writes the request when the future is first polled.
     async fn exchange(
         &self,
         Connection { origin, mut sender, mut io }: Connection,

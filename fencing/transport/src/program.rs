@@ -17,13 +17,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 use vocabulary::{Permit, Refusal};
 
-/// Well within the 50 ms for which a permit check is valid.
+/// The interval between permit checks; well within the 50 ms for which one check is valid.
 const PERMIT_EVERY: Duration = Duration::from_millis(20);
-/// A program with a permit is killed if the permit has not been checked for this long. If shorter, a busy member kills its own fences.
-/// If longer, more of `power_effect_max` and `provider_effect_max` is used up before the command is sent.
+/// A program with a permit is killed if the permit has not been checked for this long. Lower: a busy member kills its own fences. Higher:
+/// more of `power_effect_max` and `provider_effect_max` is used up before the command is sent.
 const STALL_MAX: Duration = Duration::from_secs(1);
-/// Kills its process group when its input closes (we died) or stays empty for `$1` seconds (we are frozen). It survives the
-/// `kill 0` with which scripts end their children.
+/// The script of the guard process. It kills its process group when its input closes (this process died) or stays empty for `$1` seconds
+/// (this process is frozen). It survives the `kill 0` with which scripts end their children.
 const GUARD: &str = r#"trap '' HUP INT TERM; while read -r -t "$1"; do :; done; kill -KILL 0"#;
 /// Maximum number of stderr bytes retained.
 const STDERR_MAX: usize = 256 * 1024;
@@ -37,7 +37,7 @@ pub struct ProgramOutput {
     pub stderr: String,
 }
 
-/// The reason why a program did not exit on its own. It has been killed.
+/// The reason why a program did not exit on its own. The program has been killed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -75,7 +75,7 @@ pub async fn run(
 ) -> Result<ProgramOutput, Error> {
     let limit = deadline.saturating_duration_since(Instant::now());
     restore_sighup_for_children().map_err(Error::NotStarted)?;
-    // A group leader cannot leave its group with `setsid` or, as timeout(1) does, with `setpgid`.
+    // Make the program a group leader, which cannot leave its group with `setsid` or, as timeout(1) does, with `setpgid`.
     command.process_group(0).kill_on_drop(true);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(Error::NotStarted)?;
@@ -119,7 +119,8 @@ impl Guard {
         }
     }
 
-    /// Whether the guard may have killed the program. Its pipe is no indicator: it may close after the program exits.
+    /// Whether the guard process may have killed the program. The guard's pipe does not show this: it may close only after the program
+    /// exits.
     fn has_expired(&self) -> bool {
         self.fed_at.elapsed() >= self.timeout
     }
@@ -145,13 +146,13 @@ impl Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        // Fails only if the group is gone. Processes that pexpect started in their own session (ssh, snmpset) exit on SIGHUP when the
-        // program's end of their terminal closes.
+        // `killpg` fails only if the group is gone. Processes that pexpect started in their own session (ssh, snmpset) exit on SIGHUP when
+        // the program's end of their terminal closes.
         killpg(self.group, Signal::SIGKILL).unwrap_or_default();
     }
 }
 
-/// Under `nohup`, children would inherit the ignored SIGHUP. Installs a permanent handler, so that only this process ignores it.
+/// Under `nohup`, children would ignore SIGHUP too. This installs a permanent handler, so that only this process ignores the signal.
 fn restore_sighup_for_children() -> io::Result<()> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let ignored =

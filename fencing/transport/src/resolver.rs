@@ -17,7 +17,7 @@ use tokio::sync::watch;
 const CACHE_TTL: Duration = Duration::from_secs(1);
 /// The cache lifetime for [`prefetch`]. If lower, names that are not in use cause more queries.
 const PREFETCH_TTL: Duration = Duration::from_secs(60);
-/// Maximum wait for a refresh if a cached result exists. It can delay a fence once per name.
+/// Maximum wait for a refresh if a cached result exists. This wait can delay a fence once per name.
 pub const REFRESH_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Maximum wait for a name's first result. The resolver tries its second server after 5 s (resolv.conf(5)).
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(7);
@@ -32,7 +32,7 @@ const NAMES_MAX: usize = 100_000;
 const UNUSED_MAX: Duration = Duration::from_secs(600);
 /// Maximum number of cached addresses per name.
 const ADDRESSES_MAX: usize = 16;
-/// RFC 1035, 2.3.4.
+/// Maximum length of a name (RFC 1035, 2.3.4).
 const NAME_BYTES_MAX: usize = 255;
 const NO_REPLY: &str = "no reply from the name server";
 
@@ -135,7 +135,7 @@ struct Queue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
     Background,
-    /// Probes are many, and a fence must not wait behind them.
+    /// Probes have their own queue: there are many of them, and a fence must not wait behind them.
     Probe,
     First,
 }
@@ -157,7 +157,7 @@ struct CachedLookup {
 
 struct PendingLookup {
     since: Instant,
-    /// `None` once a thread has taken it.
+    /// The queue in which the lookup waits; `None` once a thread has taken the lookup.
     queued: Option<Priority>,
     /// Dropped when the look-up ends.
     end: watch::Sender<()>,
@@ -292,7 +292,7 @@ impl ResolverState {
     fn take(&mut self, priority: Priority) -> Option<String> {
         while let Some(name) = self.queue(priority).names.pop_front() {
             let pending = self.names.get_mut(&name).and_then(|entry| entry.pending.as_mut());
-            // It may have moved to the other queue.
+            // Skip a name that has moved to another queue.
             if pending.and_then(|it| it.queued.take_if(|queued| *queued == priority)).is_some() {
                 return Some(name);
             }

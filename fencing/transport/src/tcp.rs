@@ -1,7 +1,7 @@
 //! TCP connections, including device connections that never deliver data late (R5).
 //!
-//! Why it exists: Linux retransmits for about 15 minutes, and for over a minute from a closed socket. A lost and abandoned power-off
-//! would arrive when the network recovers. What it never does: recall packets that have left this machine.
+//! Why it exists: Linux retransmits for about 15 minutes, and for over a minute from a closed socket. A power-off that was lost and then
+//! abandoned would arrive when the network recovers. What it never does: recall packets that have left this machine.
 
 use crate::resolver;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -15,12 +15,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-/// Connect timeout per address: at least two SYNs. The peer's kernel replies to them even if its server is slow.
+/// Connect timeout per address, long enough for at least two SYNs. The peer's kernel replies to them even if its server is slow.
 const CONNECT_MAX: Duration = Duration::from_millis(2500);
-/// After this, a name's next address is tried as well (RFC 8305, 5).
+/// If connecting takes this long, the name's next address is tried in parallel (RFC 8305, 5).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
-/// How long the kernel retransmits to a device, even if this process is frozen: three times, on a local network.
-/// `power_effect_max` and `provider_effect_max` must cover it.
+/// How long the kernel retransmits to a device, even if this process is frozen. That allows three retransmissions on a local network.
+/// `power_effect_max` and `provider_effect_max` must cover this time.
 pub const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 
 /// Opens an ordinary connection to `host:port`.

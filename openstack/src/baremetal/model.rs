@@ -1,8 +1,8 @@
 //! The parts of Ironic's objects and requests that a failover uses.
 //!
-//! Strings are parsed into types once. Unknown enum values are preserved, because newer services add some. No secret is held:
-//! `driver_info` and the properties of volume targets, which may contain some, are not read, and of `instance_info` only the fields
-//! named below.
+//! Strings are parsed into types once. Unknown enum values are preserved, because newer services add values. These types hold no secrets:
+//! `driver_info` and the properties of volume targets may contain secrets and are not read, and only the fields named below are read from
+//! `instance_info`.
 
 use super::*;
 use crate::ids::AllocationUuid;
@@ -58,7 +58,7 @@ pub struct Node {
     /// Why the last operation failed. May be absent even after a failure.
     #[serde(default, deserialize_with = "line")]
     pub last_error: Option<String>,
-    /// The conductor that has its lock.
+    /// The Ironic conductor that holds the node's lock.
     pub reservation: Option<String>,
     /// Set while the node is used or claimed, to the UUID of its allocation. (Ironic 39.0 returns 500 for a list that requests
     /// `allocation_uuid`.)
@@ -88,7 +88,7 @@ pub struct Node {
     /// User-defined metadata.
     #[serde(default)]
     pub extra: BTreeMap<String, Value>,
-    /// What it was deployed with; absent unless requested.
+    /// What the node was deployed with; absent unless requested.
     pub instance_info: Option<InstanceInfo>,
 }
 
@@ -101,7 +101,7 @@ pub struct InstanceInfo {
     pub boot_iso: Option<String>,
     /// The kernel that it boots with `ramdisk`, instead of an image.
     pub kernel: Option<String>,
-    /// See `kernel`.
+    /// The RAM disk that is booted with `kernel`.
     pub ramdisk: Option<String>,
     /// The server's name, where Nova has deployed it.
     pub display_name: Option<String>,
@@ -172,7 +172,7 @@ pub enum PowerTarget {
     On,
     /// Off, at once.
     Off,
-    /// Off, by its operating system; Ironic switches it off if that takes too long.
+    /// A shutdown by the operating system; Ironic cuts the power if the shutdown takes too long.
     SoftOff,
 }
 
@@ -199,7 +199,8 @@ pub enum ProvisionTarget {
     /// Clean it and make it available.
     Provide,
     Active(Option<ConfigDrive>),
-    /// Undeploy it, which cleans it and makes it available again. Not a fence: a node that is off in the database is not switched off.
+    /// Undeploy the node, which cleans it and makes it available again. This is not a fence: Ironic does not power off a node that its
+    /// database records as off.
     Deleted,
     /// Abort the operation that Ironic is waiting on.
     Abort,
@@ -289,7 +290,7 @@ struct InterfaceResult {
 }
 
 impl Validation {
-    /// Returns those of `interfaces` that failed validation, with Ironic's reasons. One that Ironic does not list counts as failed.
+    /// Returns those of `interfaces` that failed validation, with Ironic's reasons. An interface that Ironic does not list counts as failed.
     pub fn unfit(&self, interfaces: &[&str]) -> BTreeMap<String, String> {
         let unfit = interfaces.iter().filter_map(|&name| {
             let reason = match self.0.get(name) {
@@ -308,7 +309,7 @@ pub struct BootDevice {
     /// `pxe`, `disk`, `cdrom`, ...; absent if the BMC does not report it.
     #[serde(rename = "boot_device")]
     pub device: Option<String>,
-    /// Whether it applies to every boot, not only the next.
+    /// Whether the boot device applies to every boot, not only the next.
     pub persistent: Option<bool>,
 }
 
@@ -468,7 +469,8 @@ pub struct AllocationSpec {
     /// A unique name, so a repeated claim fails with a conflict.
     pub name: AllocationName,
     pub resource_class: String,
-    /// Only nodes that this project owns or leases are considered. Absent: the token's project, or any before Ironic 2024.1.
+    /// Only nodes that this project owns or leases are considered. If absent, the token's project is used; before Ironic 2024.1, nodes of
+    /// any project are considered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<ProjectId>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -476,20 +478,20 @@ pub struct AllocationSpec {
     /// The nodes to choose from; any if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub candidate_nodes: Vec<NodeUuid>,
-    /// Metadata stored with the allocation: epoch, token (R8).
+    /// Metadata stored with the allocation: the epoch and the fencing token (R8).
     pub extra: BTreeMap<String, Value>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BaremetalInventory {
-    /// Its nodes, with what they were deployed with.
+    /// Ironic's nodes, including their `instance_info`.
     pub nodes: Vec<Node>,
-    /// Their NICs.
+    /// The nodes' NICs.
     pub ports: Vec<NodePort>,
     pub port_groups: Vec<PortGroup>,
-    /// The volumes that are assigned to them.
+    /// The volumes that are assigned to the nodes.
     pub targets: Vec<VolumeTarget>,
-    /// The names that identify them to the storage.
+    /// The names that identify the nodes to the storage.
     pub connectors: Vec<VolumeConnector>,
     /// The entries that could not be parsed.
     pub unparsed: Vec<UnparsedEntry>,

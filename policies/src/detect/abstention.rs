@@ -1,8 +1,8 @@
 //! When a member abstains because it suspects its own connectivity, and when that ends.
 //!
-//! An abstaining member casts no vote, so permanently silent nodes must not prolong the abstention: no node would ever be judged again.
-//! The silence of a node that is judged failed is expected. Spares can start an abstention but cannot prolong it, because operators
-//! power them off. Only the silence of most active nodes keeps it going, until they are back or an operator acts.
+//! An abstaining member casts no vote, so permanently silent nodes must not prolong the abstention, or no node would ever be judged again.
+//! The silence of a node that is judged failed is expected. Silent spares can start an abstention but cannot prolong it, because operators
+//! power spares off. Only the silence of most active nodes prolongs an abstention, until those nodes are back or an operator acts.
 
 use crate::model::plan::Verdict;
 use crate::model::waiting::ABSTENTION_SETTLE_TIME;
@@ -25,8 +25,8 @@ pub(crate) enum Liveness {
 }
 
 impl Liveness {
-    /// Returns `None` for a node that no member has ever seen: it is no evidence about this member's connectivity. `is_silent(true)`
-    /// also counts a node that this member has never seen.
+    /// Classifies a node. Returns `None` if no member has ever seen the node, because its silence says nothing about this member's
+    /// connectivity. `is_silent(true)` also counts a node that this member has never seen as silent.
     pub(crate) fn of(is_spare: bool, verdict: &Verdict, is_silent: impl Fn(bool) -> bool) -> Option<Self> {
         Some(match (is_spare, is_silent(true)) {
             (_, true) if *verdict == Verdict::Unknown && !is_silent(false) => return None,

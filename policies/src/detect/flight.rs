@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use vocabulary::*;
 use vocabulary::{DownReport, Power};
 
-/// How often a recording member writes a mark. A period of more than twice this without a record counts as unobserved. Lower: more
-/// bytes. Higher: more of a member's last moments are uncertain.
+/// How often a recording member writes a keepalive mark. A period of more than twice this interval without a record counts as unobserved.
+/// Lower: more bytes. Higher: more of a member's last moments are uncertain.
 pub const MARK_EVERY: Millis = Millis(10_000);
-/// Longest encoded record in bytes: a node with [`DOMAINS_MAX`] domains of longest names.
+/// Longest encoded record in bytes: the profile of a node with [`DOMAINS_MAX`] failure domains whose names have the maximum length.
 pub const RECORD_BYTES_MAX: usize = 4096;
 /// Maximum number of failure domains recorded per node; further ones are left out.
 pub const DOMAINS_MAX: usize = 8;
@@ -58,7 +58,7 @@ pub enum NodeFact {
         /// The epoch that the node reports.
         epoch: Epoch,
     },
-    /// The node was silent for this long and is back. Too short for the active policy to report.
+    /// The node was silent for this long and is back. The silence was too short for the active policy to report.
     Gap { lasting: Millis },
     /// The node counts as silent under the active policy.
     Silent {
@@ -72,9 +72,9 @@ pub enum NodeFact {
     },
     /// The node sent a down report.
     ReportedDown(DownReport),
-    /// Its last acknowledged write is old.
+    /// The node's last acknowledged disk write is too old.
     WriteStale { age: Millis },
-    /// Its disk is written again.
+    /// The node's disk writes are acknowledged again.
     WriteFresh,
     /// Whether its kernel replied to a probe; `None` if the probe could not be sent.
     Probed(Option<bool>),
@@ -92,7 +92,7 @@ pub struct NodeProfile {
     pub role: NodeRole,
     /// Whether its kernel can be probed.
     pub has_probe: bool,
-    /// Whether it has an agent. Without one, its kernel is probed at the active policy's interval.
+    /// Whether the node has an agent. Without an agent, its kernel is probed at the active policy's interval.
     pub has_agent: bool,
     /// The node's failure domains.
     pub domains: BTreeMap<String, String>,
@@ -103,7 +103,7 @@ pub struct NodeProfile {
 pub enum NodeRole {
     /// It carries an instance that this policy protects.
     Protected(PolicyId),
-    /// It carries no instance and was seen alive.
+    /// The node carries no instance and has been seen alive.
     Spare,
     /// It is fenced, or is being fenced.
     Fenced,
@@ -189,7 +189,7 @@ impl FlightEntry {
     /// Decodes one record and advances `bytes`; `None` at the end of the input.
     ///
     /// # Errors
-    /// [`BadFlightEntry`]; what follows cannot be read either.
+    /// [`BadFlightEntry`]; the rest of the input cannot be decoded either.
     pub fn decode(bytes: &mut &[u8]) -> Result<Option<FlightEntry>, BadFlightEntry> {
         if bytes.is_empty() {
             return Ok(None);

@@ -1,5 +1,5 @@
-//! This member's observations: watch table changes and probe results, combined into one observation per node. It never compares members
-//! or decides anything.
+//! This member's observations: watch table changes and probe results, combined into one observation per node. This module never compares
+//! members or decides anything.
 
 use crate::detect::abstention::Liveness;
 use crate::detect::watch::WatchChange;
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
 use vocabulary::{DownReport, FewPaths, Observation, ProbeFault, ProbeFaults, ProbeResult};
 
-/// Pause between rounds of probes to a silent node. They detect when a degraded node dies.
+/// Pause between rounds of probes to a silent node. These probes detect when a degraded node dies.
 pub(crate) const REPROBE_AFTER: Millis = Millis(1000);
 
 /// One member's observations of all nodes.
@@ -100,7 +100,7 @@ impl LocalObservation {
         };
     }
 
-    /// True if the node is silent. One that this member never saw counts only if it is `known` to others.
+    /// True if the node is silent. A node that this member has never seen counts as silent only if other members have seen it (`known`).
     pub(crate) fn is_silent(&self, known: bool) -> bool {
         matches!(self.state, ObservedState::Silent { never, .. } if known || !never)
     }
@@ -135,7 +135,7 @@ impl Observations {
         needs_probe
     }
 
-    /// Records a probe result. `without_after`: how long a probe may have this fault before it is ignored.
+    /// Records a probe result. `without_after` is how long the probe may have this fault before the node is judged without the probe.
     pub(crate) fn record_probe(
         &mut self,
         node: &NodeId,
@@ -145,7 +145,7 @@ impl Observations {
     ) {
         let Some(local) = self.nodes.get_mut(node).filter(|local| local.is_silent(true)) else { return };
         local.record_probe(replied.ok());
-        // Counted from when the probe became unusable: a lost route is not the node's fault.
+        // Count from when the probe became unusable: a lost route is not the node's fault.
         local.unusable_since = without_after.map(|_| local.unusable_since.unwrap_or(now));
         if local.unusable_since.zip(without_after).is_some_and(|(since, after)| now.since(since) >= after) {
             local.probe = ProbeResult::NoProbe;
@@ -197,7 +197,7 @@ impl Observations {
         self.nodes.get(node).is_some_and(|local| local.is_silent(false))
     }
 
-    /// How a node that should be alive counts in the tally. One that only other members have seen counts as silent.
+    /// The liveness of a node that should be alive. A node that only other members have seen counts as silent.
     pub(crate) fn witness(&self, record: &NodeRecord) -> Option<Liveness> {
         let local = self.nodes.get(&record.node.name);
         let is_silent = |known| local.is_some_and(|local| local.is_silent(known));

@@ -1,7 +1,7 @@
-//! Finds the devices that this member cannot reach although another one can.
+//! Finds the devices that this member cannot reach although another member can.
 //!
-//! Only the leader uses devices, so only it notices failures. It reports a few of them, and the other members try those. A member that
-//! is cut off keeps trying, even as a follower, and so notices the recovery.
+//! Only the leader uses devices, so only the leader notices when they fail. It reports a few failing devices, and the other members try to
+//! reach those. A member that is cut off keeps trying, even as a follower, and so notices the recovery.
 
 use crate::model::plan::Verdict;
 use crate::state::{ClusterState, NodeState};
@@ -13,13 +13,13 @@ use vocabulary::{Contact, ReachTarget, Reachability};
 /// Maximum number of failures that a member reports. Lower: dead devices hide a partition longer. Higher: more logins by followers.
 const REPORTED_MAX: usize = 8;
 
-/// Pauses between attempts through a fence agent, which may lock an account or take a PDU's only session: across all devices, for a
-/// device that a failover needs, and for any other device.
+/// Pauses between attempts through a fence agent, which may lock an account or take a PDU's only session. `AGENT_PAUSE` applies across all
+/// devices, `AGENT_RETRY_NEEDED` to a device that a failover needs, and `AGENT_RETRY` to any other device.
 const AGENT_PAUSE: Millis = Millis(3000);
 const AGENT_RETRY_NEEDED: Millis = Millis(5000);
 const AGENT_RETRY: Millis = Millis(300_000);
 
-/// Timing of the comparison.
+/// Timing of the comparison of reachability between members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckTiming {
     /// Pause between two attempts on one target.
@@ -29,7 +29,7 @@ pub(crate) struct CheckTiming {
 }
 
 const NORMAL: CheckTiming = CheckTiming { retry: Millis(10_000), confirm: Millis(10_000) };
-/// While a failover runs or is due.
+/// The timing while a failover runs or is due.
 const URGENT: CheckTiming = CheckTiming { retry: Millis(1000), confirm: Millis(2000) };
 
 impl CheckTiming {
@@ -60,11 +60,11 @@ pub(crate) fn is_needed_now(state: &ClusterState, target: &ReachTarget) -> bool 
 
 #[derive(Clone, Debug)]
 struct TargetState {
-    /// The last result and its time; `None`: it was not tried yet.
+    /// The result and time of the last attempt; `None` if the target has not been tried yet.
     contact: Option<(Contact, Mono)>,
     since: Mono,
     tried: Option<Mono>,
-    /// Since when another member reaches it while this one does not.
+    /// Since when another member has been reaching the target while this member cannot.
     contradicted: Option<Mono>,
     is_cut_off: bool,
 }
@@ -143,7 +143,8 @@ impl Targets {
                 (true, false) => Reachability::Unreached,
                 (false, _) => Reachability::Reached,
             };
-            // Otherwise the members would keep making each other check ever more devices.
+            // Do not report a failing device that is not among this member's own failures. Otherwise the members would keep making each
+            // other check ever more devices.
             if entry.contact.is_some() && (!entry.fails() || own.contains(target) || !target.is_device()) {
                 report.push((target.clone(), reach));
             }
@@ -154,7 +155,7 @@ impl Targets {
                 false => timing.retry,
             };
             let waits = has_agent && self.agent_tried.is_some_and(|at| now.since(at) < AGENT_PAUSE);
-            // A working device must stay free for the leader.
+            // Try a working device less often, so that it stays free for the leader.
             let pause = if entry.fails() { pause } else { pause.max(NORMAL.retry) };
             if target.is_device() && !waits && entry.tried.is_none_or(|at| now.since(at) >= pause) {
                 entry.tried = Some(now);
@@ -165,7 +166,7 @@ impl Targets {
         (report, due)
     }
 
-    /// The failures that this member reports. A late response counts only while a failover waits for it: slow BMCs are common.
+    /// The failures that this member reports. Slow BMCs are common, so a late response counts only while a failover waits for it.
     fn own_failures(&self, state: &ClusterState, timing: CheckTiming) -> BTreeSet<ReachTarget> {
         let counts = |target: &ReachTarget, entry: &TargetState| match entry.contact {
             Some((Contact::Failed, _)) => true,

@@ -4,22 +4,22 @@
 //! and a stalled disk are events. A heartbeat updates the record and touches no timer. When a node's old deadline passes, the wheel
 //! reschedules it if a heartbeat has arrived since. With a million nodes this costs 35 ns per heartbeat; a heap costs 900.
 //!
-//! The table reads no clock, does not allocate for a heartbeat, and makes no verdicts. The ingest has already checked keys and sequence
-//! numbers.
+//! The table reads no clock, does not allocate for a heartbeat, and makes no verdicts. The heartbeat receiver has already checked keys and
+//! sequence numbers.
 //!
-//! Boots. A node draws a new boot id at each start, and boot ids have no order. So another boot id is accepted only after the current
-//! boot has fallen silent or sent a down report, and a displaced one is not accepted again ([`BOOTS_REMEMBERED`] are stored). A
-//! replayed heartbeat or a cloned disk therefore cannot make a node flap between two boots.
+//! Boots. A node picks a new boot id at each start, and boot ids cannot be ordered by age. So a different boot id is accepted only after the
+//! current boot has fallen silent or sent a down report, and a displaced id is not accepted again (the last [`BOOTS_REMEMBERED`] are
+//! stored). A replayed heartbeat or a cloned disk therefore cannot make a node flap between two boots.
 //!
-//! Paths. A node's paths are learned from the heartbeats of its current boot, so a path that was never used is not missed. They are
-//! counted in rounds of `suspect_after`, at the first heartbeat after a round ends. A cut path is therefore reported after one or two
-//! rounds.
+//! Paths. A node's network paths are learned from the heartbeats of its current boot, so a path that was never used does not count as
+//! missing. Paths are counted in rounds of `suspect_after`, at the first heartbeat after a round ends. A cut path is therefore reported
+//! after one or two rounds.
 
 use crate::policy::GAP_MIN;
 use vocabulary::{BootId, DownReport, Epoch, FewPaths, HEARTBEAT_PATHS_MAX, Heartbeat, Millis, Mono};
 
-/// Number of displaced boot ids stored per node. Fewer: a replay from an older boot is accepted once the node is silent. More: 8 bytes
-/// each in every record.
+/// Number of displaced boot ids stored per node. Fewer: a replay from an older boot is accepted once the node is silent. More: each id adds
+/// 8 bytes to every record.
 pub const BOOTS_REMEMBERED: usize = 4;
 
 /// Length of a wheel step, in ms. Silence is noticed at most this much late, plus the lateness of [`Watch::tick`].
@@ -35,27 +35,28 @@ pub struct WatchSlot(pub u32);
 /// The thresholds at which a change is reported for a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchLimits {
-    /// Silent after this long without a heartbeat. Stored in 32 bits, so it is capped at 49 days.
+    /// The node counts as silent after this long without a heartbeat. The value is stored in 32 bits, so it is capped at 49 days.
     pub suspect_after: Millis,
     /// Its disk is stale if the last acknowledged write is older than this. `Millis(u64::MAX)`: never.
     pub write_stale_after: Millis,
-    /// Required number of paths, capped at those the node has. At most [`HEARTBEAT_PATHS_MAX`]; 0 and 1: any path will do.
+    /// Number of network paths on which heartbeats must arrive, capped at the number that the node has. At most [`HEARTBEAT_PATHS_MAX`].
+    /// With 0 or 1, any path will do.
     pub paths_min: u8,
 }
 
 /// A node's last heartbeat and its arrival time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReceivedHeartbeat {
-    /// When the ingest read it.
+    /// When the heartbeat receiver read the heartbeat.
     pub at: Mono,
     pub heartbeat: Heartbeat,
 }
 
-/// A change of a node's state. A heartbeat yields only the most important one; the rest follow with later heartbeats.
+/// A change of a node's state. A heartbeat yields only the most important change; the others follow with later heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchChange {
-    /// A heartbeat arrived: the first ever, or the first after silence, a reboot, a new epoch or a down report. This resets the disk
-    /// and path state: a stale disk is reported again with the next heartbeat, a missing path after the next round.
+    /// A heartbeat arrived: the first ever, or the first after silence, a reboot, a new epoch or a down report. This resets the disk and
+    /// path state: a stale disk is reported again with the next heartbeat, and a missing path is reported again after the next round.
     Alive {
         boot: BootId,
         /// The epoch that the node reports; 0 on a spare.
@@ -66,7 +67,7 @@ pub enum WatchChange {
         /// The time of its last heartbeat.
         since: Mono,
     },
-    /// No heartbeat within `suspect_after` of its enrollment. This is no sign of failure: the agent may never have run.
+    /// The node sent no heartbeat within `suspect_after` of its enrollment. This is no sign of failure: the agent may never have run.
     NeverSeen {
         /// When it was enrolled.
         since: Mono,
@@ -78,7 +79,7 @@ pub enum WatchChange {
         /// The age reported in the heartbeat.
         age: Millis,
     },
-    /// The disk is written again, or its writes are no longer watched.
+    /// The node's disk writes are acknowledged again, or are no longer watched.
     WriteFresh,
     /// Its heartbeats arrive on too few paths.
     PathsFew(FewPaths),
@@ -93,13 +94,13 @@ enum WatchPhase {
     Vacant,
     /// Enrolled, no heartbeat yet; its deadline is running.
     Awaited,
-    /// Enrolled, no heartbeat by the deadline; that was reported.
+    /// Enrolled, but no heartbeat arrived by the deadline, which has been reported.
     Missed,
     /// Sends heartbeats; its deadline is running.
     Alive,
     /// Sent a down report; its deadline is running.
     Leaving,
-    /// Silent, and that was reported.
+    /// The node is silent, and the silence has been reported.
     Silent,
 }
 
@@ -125,7 +126,7 @@ impl WatchPhase {
 const NONE: u32 = u32::MAX;
 /// The step of a record that is not on the wheel.
 const UNSCHEDULED: u16 = u16::MAX;
-/// No write age.
+/// Marks a record that has no write age.
 const NO_AGE: u32 = u32::MAX;
 
 /// One node.
@@ -135,7 +136,8 @@ struct WatchRecord {
     at: Mono,
     boot: BootId,
     epoch: Epoch,
-    /// Displaced boot ids, newest first. Unused entries hold the first boot id, which is displaced or current anyway.
+    /// Displaced boot ids, newest first. Unused entries hold the node's first boot id, which is harmless: that id is either displaced or
+    /// current.
     displaced: [BootId; BOOTS_REMEMBERED],
     write_age_ms: u32,
     suspect_after_ms: u32,
@@ -152,7 +154,7 @@ struct WatchRecord {
     paths_known: u8,
     paths_in_round: u8,
     paths_few: bool,
-    /// When this round began.
+    /// When the current round of path counting began.
     round: Mono,
 }
 
@@ -244,7 +246,7 @@ impl WatchRecord {
         has_changed.then_some(change)
     }
 
-    /// A missing write age is not stale: the operator has removed the write probe on purpose.
+    /// Evaluates the age of the last disk write. A missing age is not stale: the operator has removed the write probe on purpose.
     fn judge_write(&mut self, age: Option<Millis>) -> Option<WatchChange> {
         let limit = Millis(u64::from(self.write_stale_after_ms));
         match (age.filter(|age| *age > limit), self.write_stale) {
@@ -326,8 +328,8 @@ impl Watch {
         }
     }
 
-    /// True if a heartbeat with this boot id would be accepted: the node is enrolled, and the id is the current one or may displace it.
-    /// The ingest checks this before it moves its replay window.
+    /// True if a heartbeat with this boot id would be accepted: the node is enrolled, and the id is the current one or may displace it. The
+    /// heartbeat receiver checks this before it moves its replay window.
     pub fn admits(&self, slot: WatchSlot, boot: BootId) -> bool {
         self.records.get(slot.0 as usize).is_some_and(|record| record.admits(boot))
     }
@@ -403,7 +405,8 @@ impl Watch {
         Some(ReceivedHeartbeat { at: record.at, heartbeat })
     }
 
-    /// Links an unscheduled record into the step at which `due` has passed, or into the last step of this revolution.
+    /// Links an unscheduled record into the first wheel step at which `due` has passed. If that step is more than one revolution away, the
+    /// revolution's last step is used.
     fn schedule(&mut self, slot: u32, due: Mono) {
         let step = chain_of(step_of(due).clamp(self.last_step + 1, self.last_step + u64::from(STEPS) - 1));
         let Some(head) = self.heads.get_mut(usize::from(step)) else { return };

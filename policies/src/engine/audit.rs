@@ -5,7 +5,7 @@
 use super::*;
 use crate::planner::plan_all;
 
-/// The pause between two audits, in ms: per node, minimum and maximum. An audit takes about 10 µs per node.
+/// The pause between two audits, in ms, as (pause per node, minimum, maximum). An audit takes about 10 µs per node.
 const PAUSE: (u64, u64, u64) = (60, 1_000, 60_000);
 
 #[derive(Clone, Debug, Default)]
@@ -28,7 +28,7 @@ impl Engine {
         self.audit.differences
     }
 
-    /// Call it right after a pass.
+    /// Runs an audit if one is due. Call this right after a pass.
     pub(super) fn audit(&mut self, now: Now, outputs: &mut Vec<Output>) {
         if now.mono < self.audit.due && !self.audit.always {
             return;

@@ -1,17 +1,18 @@
-//! Whether this member is able to lead. A member that is not hands over, and does not stand for election.
+//! Whether this member is able to lead. A member that is unable to lead hands the leadership over, and does not stand for election.
 
 use super::*;
 use crate::detect::reachability::{Targets, is_needed_now};
 use vocabulary::{Abstention, HOLDER_POLL, Observation, Reachability};
 
 const ASSESS_EVERY: Millis = Millis(250);
-/// How long a leader stays after the other members' reports have expired. After a stall of all members, new reports take two rounds.
+/// How long a leader keeps the leadership after the other members' reports have expired. After a stall of all members, new reports take two
+/// rounds to arrive.
 const NO_REPORTS_MAX: Millis = Millis(2 * REPORT_EVERY.0);
-/// How long a commit failure disqualifies a member; only leading would show that it can commit again. Lower: it may be elected with the
-/// same fault.
+/// How long a commit failure disqualifies a member from leading. A timeout is needed because a member can show only as leader that it can
+/// commit again. Lower: the member may be elected while it still has the fault.
 const NO_COMMITS_FOR: Millis = Millis(600_000);
-/// A member that has given up the leadership within [`HANDOVERS_WITHIN`] keeps the next one for this long, doubling each further time.
-/// This stops an intermittent fault from moving the leadership constantly.
+/// A member that has given up the leadership within [`HANDOVERS_WITHIN`] and is elected again stays leader for at least this long. The time
+/// doubles with each further handover. This stops an intermittent fault from moving the leadership constantly.
 const TENURE_MIN: Millis = Millis(10_000);
 const HANDOVERS_WITHIN: Millis = Millis(3_600_000);
 
@@ -44,7 +45,7 @@ pub(super) struct Capability {
     pub(super) capable: Vec<MemberId>,
     pub(super) holder_polled: Option<Mono>,
     pub(super) commit_failed: Option<Mono>,
-    /// The reason that was last output, and since when it applies.
+    /// The reason last sent in `Output::Incapable`, and since when it has applied.
     incapable: Option<(IncapableReason, Mono)>,
     next: Mono,
     /// When this member became the leader.
@@ -105,7 +106,8 @@ impl Engine {
             if receives_heartbeats { Contact::Answered } else { Contact::Failed },
             now,
         );
-        // Members are polled at different moments, so a holder that stops must not look like a difference between them.
+        // Holder processes poll the members at different moments. Record no result for one poll interval, so that a holder that stops does
+        // not look like a difference between the members.
         match self.capability.holder_polled.map(|at| now.since(at).0 / HOLDER_POLL.0) {
             Some(0 | 1) => targets.record(ReachTarget::Holders, Contact::Answered, now),
             Some(2) => targets.forget(&ReachTarget::Holders),
@@ -136,8 +138,8 @@ impl Engine {
         }
     }
 
-    /// The voters that reach a target that this member cannot, and are cut off from fewer targets. Targets that a failover needs now
-    /// count first. A tie is not better, so the leadership does not rotate.
+    /// The voters that reach a target that this member cannot, and are cut off from fewer targets. Targets that a failover needs now count
+    /// first. A voter that only ties is not returned, so the leadership does not rotate.
     fn better_placed(&self, now: Mono) -> Vec<MemberId> {
         let cut_off = |reach: &[(ReachTarget, Reachability)]| {
             let targets = reach.iter().filter(|(_, reach)| *reach == Reachability::CutOff);
@@ -161,7 +163,8 @@ impl Engine {
         let tenure = own.handovers.len().checked_sub(1).map_or(0, |more| TENURE_MIN.0 << more.min(8));
         let Some((reason, since)) = own.incapable.filter(|_| now.since(elected).0 >= tenure) else { return };
         let mut successors = match reason {
-            // No successor can catch up, so the other voters must elect one themselves. With two voters that is impossible.
+            // No successor can catch up with the log, so resign and let the other voters elect a leader. With only two voters, they could
+            // not.
             IncapableReason::NoCommits => {
                 if self.leader_state.voters.len() > 2 && !own.capable.is_empty() && self.may_try_handover(now)
                 {
@@ -174,7 +177,7 @@ impl Engine {
             IncapableReason::NoReports => return,
             IncapableReason::CutOff => better.into_iter().filter(|it| own.capable.contains(it)).collect(),
         };
-        // A member whose node is about to be stopped would hand the leadership back.
+        // Skip a member whose node is about to be stopped: it would hand the leadership back.
         let homes = self.state.member_nodes();
         let is_stopped =
             |node: &&NodeId| self.state.plan_of_node(node).is_some_and(|it| it.decision.from == **node);

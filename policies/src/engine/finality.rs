@@ -1,5 +1,5 @@
-//! Commits that a command can no longer take effect, so that no later leader waits for it again (R5). The leader's own clock
-//! decides, as it does for its own waits.
+//! Records in the log that a device command can no longer take effect, so that no later leader has to wait for that command again (R5). The
+//! leader decides this by its own clock, as it does for its own waits.
 
 use super::*;
 

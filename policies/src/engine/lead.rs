@@ -14,7 +14,7 @@ impl Engine {
         self.leads.filter(|_| self.leader == Some(self.me) && !self.leader_state.voters.is_empty())
     }
 
-    /// Starts the readings that are due and, if `passes`, decides.
+    /// Starts the power readings and checks that are due. If `passes` is true, also runs a decision pass.
     pub(super) fn lead(
         &mut self,
         clocks @ Now { mono: now, .. }: Now,
@@ -194,10 +194,10 @@ impl Engine {
         commands
     }
 
-    /// `None` if the node is not judged until its record changes.
+    /// Judges a node. Returns `None` if the node is exempt from judgement until its record changes.
     pub(super) fn judgement(&self, record: &NodeRecord, now: Mono) -> Option<Judgement> {
         let (node, may_be_off) = (&record.node.name, record.may_be_off());
-        // A drill starts and stops it on purpose.
+        // Do not judge a node during a drill, which starts and stops the node on purpose.
         if record.drilling().is_some() || !may_be_off && !is_expected_alive(&self.state, record) {
             return None;
         }
@@ -219,8 +219,8 @@ impl Engine {
     }
 }
 
-/// The steps for orders that have expired. This uses the wall clock, because operators specify a time of day: a clock that is wrong by
-/// an hour arms the cluster an hour early or late.
+/// The steps for operators' orders that have expired. This uses the wall clock, because operators specify a time of day. So a clock that is
+/// wrong by an hour arms the cluster an hour early or late.
 fn expiry_steps(state: &ClusterState, now: Wall) -> Vec<Step> {
     let armed =
         (!state.armed.armed && state.armed.order.has_expired(now)).then_some(Step::Expire { node: None });

@@ -1,7 +1,7 @@
 //! Updates the engine from the log: an applied entry, or an installed snapshot.
 //!
-//! The state records what was decided. The engine also tracks when, on its own clock, and which effects it still runs. This module
-//! never decides or acts: its only outputs change which nodes the runtime watches.
+//! The state records what was decided. The engine also tracks when each decision was made, on its own clock, and which effects are still
+//! running. This module never decides or acts: its only outputs change which nodes the runtime watches.
 
 use super::*;
 use crate::model::plan::StartMethod;
@@ -10,12 +10,12 @@ use crate::util::records::Indexed;
 
 /// The first power readings are spread at one per millisecond, in groups of this size. Later readings keep that spacing.
 const POLLS_AT_ONCE: u64 = 20;
-/// Above this many intent timestamps, those of removed plans are dropped.
+/// When more intent timestamps than this are stored, the timestamps of removed plans are dropped.
 const INTENTS_REMEMBERED_MAX: usize = 20_000;
 
 impl Engine {
-    /// Shares the store's records. The store applies each entry too, so both would otherwise have a copy of every configured record: 3
-    /// kB per node.
+    /// Makes the engine share the store's records in memory. The store applies each entry too, so engine and store would otherwise each hold
+    /// a copy of every configured record, at 3 kB per node.
     pub fn share_records(&mut self, stored: &ClusterState) {
         self.state.nodes.share(&stored.nodes);
         self.state.instances.share(&stored.instances);
@@ -65,7 +65,7 @@ impl Engine {
         if result.is_err() {
             return;
         }
-        // The instance has one more volume to check.
+        // After a volume was created, the instance has one more volume to check.
         if let Command::Lead { step: Step::Resolve { token, .. }, .. } = &proposal.command
             && self
                 .state
@@ -95,7 +95,7 @@ impl Engine {
             }
             Command::TookOver { .. } => self.stop_leading(),
             Command::Lead { step, .. } => self.remember(now, index, step),
-            // A policy may have changed, and with it how any node is watched.
+            // A policy may have changed, which can change how any node is watched.
             Command::ApplyInventory(_)
             | Command::Chunk { last: true, .. }
             | Command::SetPolicy { .. }
@@ -117,7 +117,7 @@ impl Engine {
                 self.leader_state.alive_since.insert(to.name.clone(), now);
                 self.recheck(now);
             }
-            // The instance's volumes were checked against another node.
+            // Discard the check results: the instance's volumes were checked against its previous node.
             Command::Adopt { .. } => {
                 self.leader_state.checks = Checks::default();
                 self.recheck(now);
@@ -139,7 +139,7 @@ impl Engine {
             Step::Batch(steps) => steps.iter().for_each(|step| self.remember(now, index, step)),
             Step::Begin(_) | Step::Replace { .. } => self.entered(now, PlanId(index.0)),
             Step::Resolve { token, .. } => {
-                // An effect that still runs stays: it is not drained before it ends.
+                // Keep an effect that is still running: it can take effect until it ends.
                 if self.leader_state.in_flight.get(token).is_some_and(Option::is_some) {
                     self.leader_state.in_flight.remove(token);
                 }
@@ -170,7 +170,8 @@ impl Engine {
                 }
             }
             Step::Discover { node, found } => {
-                // A different report stays pending. If it is older than the log's, the agent will report again.
+                // A hardware report that differs from the logged one stays pending. If it is the older of the two, the agent will report
+                // again.
                 self.leader_state.found.retain(|other, reported| other != node || reported != found);
                 self.leader_state.discovered.insert(node.clone(), now);
             }
@@ -310,7 +311,7 @@ impl Engine {
         }
     }
 
-    /// Brings the checks of fence devices and providers in line with the state.
+    /// Updates the checks of fence devices and providers to match the state.
     fn recheck(&mut self, now: Mono) {
         if self.leads.is_some() {
             self.leader_state.fences.sync_inventory(&self.state, now);

@@ -1,28 +1,29 @@
-//! Connects the readings of fence agents (`rules/outlet_checks.rs`) to the engine's inputs and outputs.
+//! Connects the power readings of fence agents (`rules/outlet_checks.rs`) to the engine's inputs and outputs.
 
 use super::*;
 
 impl Engine {
-    /// Handles the end of an effect. An "off" from a fence agent stays in flight until it is known whether it can be trusted.
+    /// Handles the end of an effect. If a fence agent reports "off", the effect stays in flight until it is known whether that result can be
+    /// trusted.
     pub(super) fn effect_ended(&mut self, now: Mono, token: LogIndex, outcome: Outcome) {
         if let Some(outcome) = self.outlets.hold(&self.state, token, outcome, now) {
             self.ended(now, token, outcome);
         }
     }
 
-    /// `outlets` has only those that could be read.
+    /// Records a power reading of a node's outlets. `outlets` contains only the outlets that could be read.
     pub(super) fn outlets_read(&mut self, now: Now, ticket: u64, outlets: Option<&[Power]>, took: Millis) {
         let Some(node) = self.outlets.read(&self.state, ticket, outlets, now) else { return };
         let Some(record) = self.state.nodes.get(&node) else { return };
         let described = record.node.fencing.first().map_or(0, |device| device.agents().len());
         let is_whole = outlets.is_some_and(|outlets| outlets.len() == described);
-        // A reading of only some outlets is no evidence about a node, but is enough to start a spare. A node that is alive while they
-        // read off runs on the other outlets.
+        // A power reading of only some outlets is no evidence about a node, but is enough to start a spare. If those outlets read off while
+        // the node is alive, the node runs on its other outlets, so the reading is discarded.
         let is_spare = matches!(record.state, NodeState::Spare | NodeState::Reserved { .. });
         let is_enough =
             |power| is_spare && (power == Power::On || !self.leader_state.is_seen(&node, now.mono));
         let power = outlets.map(Power::of_outlets).filter(|power| is_whole || is_enough(*power));
-        // One of several devices has disappeared or come back: check why.
+        // One of the node's several fence devices has disappeared or come back, so schedule a fence check to find out why.
         let check = self.leader_state.fences.levels(&node).first();
         if power.is_some() && check.is_some_and(|check| check.power.is_some() != is_whole) {
             self.leader_state.fences.schedule(&node, now.mono);
@@ -30,7 +31,7 @@ impl Engine {
         self.leader_state.record_power(node, power, took, now.mono);
     }
 
-    /// Records a fence check, and adds a finding that the device cannot provide: whether its "off" would count.
+    /// Records a fence check, and adds a finding that the device cannot provide: whether an "off" from this device would be trusted.
     pub(super) fn fence_checked(&mut self, now: Now, node: &NodeId, mut levels: Vec<DeviceCheck>) {
         for (level, check) in levels.iter_mut().enumerate() {
             check

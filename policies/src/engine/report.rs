@@ -1,6 +1,7 @@
 //! This member's own report: updated node by node, and sent as a delta against the last full report.
 //!
-//! Deltas are cumulative until the next full report, so any of them may be lost. A member that missed the full report requests another.
+//! Deltas are cumulative until the next full report, so losing a delta does no harm. A member that missed the full report requests a new
+//! one.
 
 use super::*;
 use crate::detect::abstention::Liveness;
@@ -14,7 +15,7 @@ const FULL_EVERY: Millis = Millis(10_000);
 pub(super) struct ReportState {
     /// When the last full report was sent; `None` if the next one must be full.
     last_full: Option<Mono>,
-    /// The nodes whose observation has changed since then.
+    /// The nodes whose observation has changed since the last full report.
     changed: BTreeSet<NodeId>,
     has_changes: bool,
 }
@@ -66,7 +67,7 @@ impl Engine {
             own.reach.clone_from(&self.capability.reach);
         }
 
-        // Members at level 1 would mistake a delta for a full report.
+        // Members at cluster level 1 would mistake a delta for a full report.
         let is_first_level = self.state.level.is_first();
         let size = if is_first_level { own.observations.len() } else { self.sent.changed.len() };
         let size = size + self.observations.probe_faults.nodes.len();

@@ -4,7 +4,7 @@ use super::*;
 use core::net::IpAddr;
 use vocabulary::SecondSender;
 
-/// The heartbeat receiver repeats its finding every 10 s.
+/// A second sender is forgotten after this long without a new finding. The heartbeat receiver repeats its finding every 10 s.
 const FORGET_AFTER: Millis = Millis(30_000);
 /// Bounds the size of a report.
 const NODES_MAX: usize = 32;
@@ -16,13 +16,13 @@ pub(super) struct SecondSenders(BTreeMap<NodeId, SenderEntry>);
 struct SenderEntry {
     sender: SecondSender,
     boot: BootId,
-    /// The agent key at the time. A new key locks the second sender out.
+    /// The node's agent key when the second sender was found. A new key locks the second sender out.
     key: Option<Sealed>,
     at: Mono,
 }
 
 impl SecondSenders {
-    /// Records that the node's heartbeats come from this boot. If it is the second sender's, the node may be dead but look healthy, so
+    /// Records that the node's heartbeats come from this boot. If the boot is the second sender's, the node may be dead but look healthy, so
     /// the finding lasts as long as that boot.
     pub(super) fn record_boot(&mut self, node: &NodeId, boot: BootId) {
         match self.0.get_mut(node) {

@@ -1,10 +1,11 @@
-//! What the leader learns about services, and commits when it changes: holders' reports, their silence, and `probe.http` of nodes
-//! that have an agent.
+//! What the leader learns about services, and commits when it changes: the reports of the nodes' holder processes, a holder's silence, and
+//! the `probe.http` results of nodes that have an agent.
 
 use super::*;
 use vocabulary::HOLDER_POLL;
 
-/// Five polls. Lower: an upgrade of the agent raises an alert. Higher: a spare that cannot take over counts as available for longer.
+/// A holder process counts as silent after five poll intervals. Lower: an upgrade of the agent raises an alert. Higher: a spare that cannot
+/// take over counts as available for longer.
 const HOLDER_SILENT_AFTER: Millis = Millis(5 * HOLDER_POLL.0);
 /// The interval between HTTP probes. No failover depends on them.
 const HTTP_EVERY: Millis = Millis(5_000);
@@ -50,7 +51,7 @@ impl Engine {
         }
     }
 
-    /// A failure counts once it has lasted for `detection.gray_after`; a success counts at once.
+    /// Records an HTTP probe result. A failure counts once it has lasted for `detection.gray_after`; a success counts at once.
     pub(super) fn http_probed(&mut self, node: NodeId, answers: bool, now: Mono) {
         let record = self.state.nodes.get(&node).filter(|record| self.is_serving(record));
         let Some((record, (_, policy))) = record.zip(self.state.policy_of_node(&node)) else {
@@ -143,7 +144,7 @@ impl Engine {
     }
 }
 
-/// Without an agent, `probe.http` is the node's heartbeat instead.
+/// The URL at which the node's service is probed. A node without an agent has none, because `probe.http` serves as its heartbeat.
 fn service_url(record: &NodeRecord) -> Option<&HttpUrl> {
     let is_watched = record.node.agent_key.is_some() && matches!(record.state, NodeState::Active { .. });
     record.node.probe.http.as_ref().filter(|_| is_watched)

@@ -20,7 +20,7 @@ use vocabulary::{
 pub struct View {
     pub member: MemberId,
     pub at: Wall,
-    /// The leadership under which it acts; `None`: it does not.
+    /// The leadership epoch under which the member acts; `None` if it does not act.
     pub leads: Option<LeaderEpoch>,
     /// Why it does not act.
     pub not_acting: Option<Waiting>,
@@ -35,7 +35,7 @@ pub struct View {
     /// Results of the advance checks of ports, volumes and boot images; known to the leader only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<CheckResult>,
-    /// Nodes whose member the quorum needs, each with the reason; known to the leader only.
+    /// Nodes that run a member which the quorum needs, each with the reason; known to the leader only.
     #[serde(skip)]
     pub needed: BTreeMap<NodeId, Waiting>,
     /// Set if one more silent active node would make this member abstain indefinitely.
@@ -47,12 +47,12 @@ pub struct View {
 }
 
 impl View {
-    /// True for this member, and for one whose last report still counts.
+    /// True for this member, and for any member whose last report has not expired.
     pub fn is_up(&self, member: MemberId) -> bool {
         member == self.member || self.members.get(&member).is_some_and(|it| it.report_age <= REPORT_AGE_MAX)
     }
 
-    /// The nodes outside maintenance whose fence check found something.
+    /// The nodes outside maintenance whose fence check found a problem.
     pub(crate) fn fence_faults(&self, state: &ClusterState) -> BTreeMap<NodeId, FenceReadiness> {
         let faulty = self.nodes.iter().filter_map(|(name, node)| {
             let fence = node.fence.as_ref().filter(|fence| fence.findings().next().is_some())?;
@@ -86,7 +86,7 @@ pub struct MemberView {
 pub struct NodeView {
     #[serde(rename = "sights")]
     pub observations: BTreeMap<MemberId, Observation>,
-    /// Members that cannot use one of its probes, and why.
+    /// Members that cannot use one of the node's probes, and why.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub probe_faults: BTreeMap<MemberId, ProbeFault>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -96,12 +96,12 @@ pub struct NodeView {
     /// Whether it could be fenced; known to the leader only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<FenceReadiness>,
-    /// Why it is not judged, moved, fenced or released.
+    /// Why the node is not judged, moved, fenced or released from quarantine.
     pub waiting: Vec<Waiting>,
 }
 
 impl NodeView {
-    /// One sentence for each fault of its probes, with the members that have it.
+    /// One sentence for each fault of the node's probes, naming the members that have the fault.
     pub fn probe_warnings(&self) -> Vec<String> {
         let mut members: BTreeMap<ProbeFault, Vec<String>> = BTreeMap::new();
         for (member, fault) in &self.probe_faults {
@@ -192,7 +192,7 @@ impl Engine {
     }
 }
 
-/// Looks nodes up in `entries` without searching. Both the entries and the lookups must be in the order of names.
+/// Looks nodes up in `entries` without searching. Both the entries and the lookups must be sorted by node name.
 fn walk<'a, T>(entries: impl Iterator<Item = (&'a NodeId, T)>) -> impl FnMut(&NodeId) -> Option<T> {
     let mut entries = entries.peekable();
     move |node| loop {

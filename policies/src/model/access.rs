@@ -8,9 +8,9 @@ use std::fmt;
 use utoipa::ToSchema;
 use vocabulary::{Level, MemberId, Millis, NodeId, TenantId, UserId, Wall};
 
-/// Maximum number of users, and of revoked names. Each request with a token is compared with all users.
+/// Maximum number of users, and of revoked names. Each request with a bearer token is compared with all users.
 pub const USERS_MAX: usize = 1000;
-/// Anybody who sees a join code can use it, so it must not last long.
+/// Maximum lifetime of a join code. It is short because anybody who sees the code can use it.
 pub const JOIN_CODE_TTL_MAX: Millis = Millis::secs(24 * 3600);
 /// How far in advance a user's expiry is reported. `HaUserExpiring` in docs/alerts.yml uses the same value.
 const WARN_BEFORE: Millis = Millis(7 * 86_400_000);
@@ -65,7 +65,7 @@ impl User {
         self.until.filter(|until| until.since(self.at) >= LONG_TERM_MIN)
     }
 
-    /// Like `long_term_expiry`, but only if the expiry is near or past: expiring does not resolve the problem.
+    /// Like `long_term_expiry`, but only if the expiry is near or past. A past expiry is included because the problem remains.
     pub fn expiry_to_report(&self, now: Wall) -> Option<Wall> {
         self.long_term_expiry().filter(|until| until.since(now) < WARN_BEFORE)
     }
@@ -94,16 +94,16 @@ pub struct Access {
     pub users: BTreeMap<UserId, User>,
     /// Revoked names of CA-issued certificates and of tokens in files, as they appear in the event log.
     pub revoked: BTreeSet<String>,
-    /// Used to seal every web session. A former member has the sealing key, but not this salt.
+    /// The salt with which every web session is sealed. A former member has the sealing key, but not this salt.
     pub session_salt: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub invitations: BTreeMap<MemberId, Invitation>,
-    /// Ids whose invitation was withdrawn or has expired. Nobody can add them.
+    /// Member ids whose invitation was withdrawn or has expired. Nobody can add a member with one of these ids.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub withdrawn: BTreeSet<MemberId>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub join_codes: Vec<JoinCode>,
-    /// Until this time, an unrecorded join code may be valid: codes are recorded only from level 3 on.
+    /// Until this time, an unrecorded join code may be valid: codes are recorded only from cluster level 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrecorded_codes_until: Option<Wall>,
 }

@@ -171,7 +171,7 @@ pub enum Command {
         /// Which policy; created if new.
         name: PolicyId,
         policy: Box<Policy>,
-        /// Compare-and-set: the index of the version that was changed.
+        /// Compare-and-set: the log index of the policy version that the caller edited.
         check: Option<LogIndex>,
         #[serde(default)]
         reason: String,
@@ -188,7 +188,7 @@ pub enum Command {
         what: Object,
         reason: String,
     },
-    /// An order that reduces coverage, given with `--force`.
+    /// An operator's order that reduces coverage, given with `--force`.
     Forced {
         /// The forced order. Only some commands can be forced.
         order: Box<Command>,
@@ -208,7 +208,7 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Wall>,
     },
-    /// No new instance for this node.
+    /// Stop placing new instances on this node.
     Cordon {
         node: NodeId,
         /// True to cordon, false to lift it.
@@ -270,10 +270,10 @@ pub enum Command {
         /// How long its system has to shut down.
         shutdown: Millis,
     },
-    /// Move an instance as a drain does, without the cordon. A held instance is stopped by its holder, and its node stays on.
+    /// Move an instance as a drain does, without the cordon. A held instance is stopped by the node's holder process, and the node stays on.
     Move {
         instance: InstanceId,
-        /// `None`: the best spare.
+        /// The spare to move to; `None` selects the best spare.
         to: Option<NodeId>,
         reason: String,
     },
@@ -299,12 +299,13 @@ pub enum Command {
         instance: InstanceId,
         reason: String,
     },
-    /// Let a quarantined node become a spare again, once every older command against it has drained.
+    /// Let a quarantined node become a spare again, once no older command against the node can take effect.
     Release {
         node: NodeId,
         reason: String,
     },
-    /// Run a manual power action on a node, once. The order is its own intent (R1): its log index is the token.
+    /// Run a manual power action on a node, once. This entry also serves as the write-ahead intent (R1), so its log index is the fencing
+    /// token.
     #[serde(rename = "by_hand")]
     ManualPower {
         node: NodeId,
@@ -338,7 +339,7 @@ pub enum Command {
         repair: bool,
         reason: String,
     },
-    /// A report from the guard of a node's local disk (`disk_copy.rs`).
+    /// A report from a node's disk guard, the process that mirrors its local disk (`disk_copy.rs`).
     Disk {
         node: NodeId,
         report: DiskReport,
@@ -348,7 +349,7 @@ pub enum Command {
         node: NodeId,
         reason: String,
     },
-    /// Withdraw an order that has not begun.
+    /// Withdraw an operator's order that has not begun.
     Withdraw {
         request: Request,
         reason: String,
@@ -362,7 +363,7 @@ pub enum Command {
     Adopt {
         instance: InstanceId,
         node: NodeId,
-        /// What the node's agent reports; 0 if it knows none.
+        /// The epoch that the node's agent reports; 0 if the agent knows none.
         epoch: Epoch,
         reason: String,
     },
@@ -390,11 +391,11 @@ pub enum Command {
 #[serde(rename_all = "snake_case")]
 pub enum Pause {
     ShutDown,
-    /// The leader ends it when the node is up.
+    /// The instance is starting. The leader ends this pause when the node is up.
     Starting,
 }
 
-/// An order that may have to wait.
+/// An operator's order that may have to wait.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
@@ -475,7 +476,7 @@ impl std::fmt::Display for Object {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Every member supports this level: later entries are applied by its rules.
+    /// Raise the cluster level to one that every member supports. Later entries are applied by the rules of that level.
     Raise {
         level: Level,
     },
@@ -492,16 +493,16 @@ pub enum Step {
         node: NodeId,
         why: Waiting,
     },
-    /// Make a plan: reserves the spare (R7).
+    /// Create a plan and reserve its spare atomically (R7).
     Begin(Box<Decision>),
     /// Replace a plan whose takeover failed: fence the abandoned spare and continue with another (R4).
     Replace {
         /// The abandoned plan.
         plan: PlanId,
-        /// The new choice; its `from` is the old plan's spare.
+        /// The new decision; its `from` is the old plan's spare.
         decision: Box<Decision>,
     },
-    /// An operation is about to be carried out (R1). Its log index is the token of the effect.
+    /// The write-ahead intent (R1): an operation is about to be carried out. The entry's log index is the effect's fencing token.
     Operate {
         owner: OperationOwner,
         action: Action,
@@ -511,7 +512,7 @@ pub enum Step {
         token: LogIndex,
         outcome: Outcome,
     },
-    /// The proof is complete: the instance now belongs to the spare, under a new epoch.
+    /// The fence proof is complete: the instance now belongs to the spare, under a new epoch.
     Place {
         plan: PlanId,
         /// How long the power-off has been attempted, on the leader's clock.
@@ -527,7 +528,7 @@ pub enum Step {
         plan: PlanId,
         why: String,
     },
-    /// A holder's report differs from its last.
+    /// The report of a node's holder process differs from its previous report.
     Holder {
         node: NodeId,
         /// See [`vocabulary::HolderReport::seen`].
@@ -549,12 +550,13 @@ pub enum Step {
         /// Exactly what is missing.
         why: Option<String>,
     },
-    /// A deadline has passed: that of a disarm (`None`), of the node's maintenance, or for the start of the node's instance.
+    /// A deadline has passed: the end of a disarm (no node), the end of the node's maintenance, or the time limit for the start of the
+    /// node's instance.
     #[serde(rename = "lapse")]
     Expire {
         node: Option<NodeId>,
     },
-    /// An order that would cut power has waited for too long.
+    /// An operator's order that would cut power has waited for too long.
     #[serde(rename = "expire")]
     ExpireOrder {
         request: Request,
@@ -567,11 +569,11 @@ pub enum Step {
     Started {
         node: NodeId,
     },
-    /// A released node has drained, and was cleaned if it is a cloud's: it is a spare again.
+    /// A node that was released from quarantine is a spare again: no older command can affect it, and its cloud, if any, has cleaned it.
     Cleaned {
         node: NodeId,
     },
-    /// Advance a drill. If the step switches power, its log index is the token of the effect.
+    /// Advance a drill. If the step switches power, its log index is the effect's fencing token.
     Drill {
         node: NodeId,
         step: DrillStep,
@@ -588,7 +590,7 @@ pub enum Step {
         device: Box<FenceDevice>,
         wiring: Wiring,
     },
-    // The level 1 encodings of `Operate` (`level.rs`).
+    // The encodings of `Operate` at cluster level 1 (`level.rs`).
     Intend {
         plan: PlanId,
         action: Action,
@@ -614,7 +616,7 @@ pub enum Step {
 pub enum OperationOwner {
     Failover(PlanId),
     Node(NodeId),
-    /// A backup of this instance; the action names which.
+    /// A backup of this instance; the action names the backup.
     Backup(InstanceId),
 }
 
@@ -670,7 +672,8 @@ pub enum Topic {
 }
 
 impl Step {
-    /// `Some` for steps that only record something about a node. There can be one for every node at once, so they may share an entry.
+    /// `Some` for steps that only record something about a node. Every node may have such a step at the same time, so these steps may share
+    /// a log entry.
     pub fn topic(&self) -> Option<(Topic, &NodeId)> {
         #[expect(clippy::wildcard_enum_match_arm, reason = "an entry of its own is right for any step")]
         match self {
@@ -701,12 +704,12 @@ pub struct Applied {
 pub struct Event {
     /// The entry that caused it.
     pub index: LogIndex,
-    /// When, by the stamp of the entry.
+    /// The entry's timestamp.
     pub at: Wall,
     /// Nodes, instances and failovers that it is about, as `node/n1`, `instance/web`, `failover/f12`.
     pub about: Vec<String>,
     pub text: String,
-    /// What happened, for programs (`docs/events.md`). Empty if release f055d52 recorded it.
+    /// What happened, as a machine-readable code (`docs/events.md`). Empty if software release f055d52 recorded the event.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub code: String,
     /// Structured data for `code`. It reveals nothing to a tenant beyond the text and the tenant's own instances and failovers.

@@ -1,6 +1,6 @@
 //! Removes the console's lines from diagnoses, for callers who may not read consoles.
 //!
-//! A driver puts them last, after a line that begins with `console, `. All releases have stored them in that form.
+//! A driver puts the console's lines last, after a line that begins with `console, `. All software releases have stored them in that form.
 
 use serde_json::Value;
 

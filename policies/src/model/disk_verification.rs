@@ -11,7 +11,7 @@ use vocabulary::{Bytes, VerifyOrder};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PendingVerification {
     pub order: VerifyOrder,
-    /// `None` until the guard has begun.
+    /// The progress; `None` until the disk guard has begun the comparison.
     pub percent: Option<u8>,
 }
 
@@ -20,7 +20,7 @@ pub struct PendingVerification {
 pub struct VerificationResult {
     pub id: LogIndex,
     pub at: Wall,
-    /// `None`: the guard cannot compare.
+    /// How much data differs; `None` if the disk guard cannot compare.
     pub differing: Option<Bytes>,
 }
 

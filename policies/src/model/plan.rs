@@ -33,7 +33,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// For use in a sentence, where `gray` reads "degraded".
+    /// The verdict's name for use in a sentence, with "degraded" in place of `gray`.
     pub(crate) fn prose_name(&self) -> String {
         if *self == Verdict::Degraded { "degraded".to_owned() } else { self.to_string() }
     }
@@ -56,7 +56,7 @@ impl fmt::Display for Verdict {
 pub enum Cause {
     /// Enough members get neither heartbeats nor probe replies.
     Silent,
-    /// Its BMC reads power off while it is silent: positive proof, no waiting.
+    /// The node is silent and its BMC reports the power as off. This proves the failure, so there is no wait.
     PowerOff,
     /// It sent a down report.
     #[serde(rename = "gasped")]
@@ -65,7 +65,7 @@ pub enum Cause {
     DegradedTooLong,
     /// An operator ordered it.
     Ordered,
-    /// It did not start in time when it took over.
+    /// The node did not start in time when it took over as a spare.
     DidNotStart,
     /// The node is healthy, but restarts did not help its service.
     ServiceFailed,
@@ -128,7 +128,7 @@ pub struct Gate {
     pub found: String,
 }
 
-/// The choice that a plan carries out, with all that led to it.
+/// The choice that a plan carries out, and the grounds for that choice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Decision {
     /// The instance to move; `None` if the node is only fenced.
@@ -158,22 +158,22 @@ pub struct Decision {
     /// The instance is stopped: the spare gets everything, but does not start it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stays_stopped: bool,
-    /// The [`crate::Order::id`] of the order that it carries out.
+    /// The [`crate::Order::id`] of the operator's or owner's order that the plan carries out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<LogIndex>,
-    /// Whether the instance's owner gave that order.
+    /// Whether the instance's owner gave the order that the plan carries out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_owner: bool,
-    /// The instance should have been running when that order was carried out, and was not.
+    /// The instance was already down, although it should have been running, when the order was carried out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_down: bool,
 }
 
-/// How [`Cause::Ordered`] reads if the order is an owner's.
+/// The text for [`Cause::Ordered`] if the instance's owner gave the order.
 pub const OWNERS_ORDER: &str = "requested by its owner";
 
 impl Decision {
-    /// True if an order, and no failure, takes the instance down.
+    /// True if the instance goes down because of an operator's or owner's order, not because of a failure.
     pub fn is_planned(&self) -> bool {
         self.cause == Cause::Ordered && !self.was_down
     }
@@ -219,7 +219,7 @@ impl fmt::Display for Rollback {
 pub struct RecoveryPoint {
     /// The state contains every write that was acknowledged until this time.
     pub as_of: Wall,
-    /// `None`: it is on the volume itself.
+    /// The snapshot that holds the state; `None` if the state is on the volume itself.
     pub snapshot: Option<SnapshotName>,
 }
 
@@ -227,16 +227,16 @@ pub struct RecoveryPoint {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StartMethod {
-    /// The spare runs its own system, and its holder is ordered to start the service.
+    /// The spare runs its own system, and its holder process is told to start the service.
     Warm,
     /// The agent of a hot spare starts the instance's kernel. Falls back to `PowerCycle` on a timeout.
     Kexec,
-    /// It is off, and is switched on.
+    /// The spare is off, and is powered on.
     #[default]
     PowerOn,
     /// A hot spare is powered off and on, because nothing else would make it boot the instance.
     PowerCycle,
-    /// Its cloud deploys the instance on it, and switches it on.
+    /// The spare's cloud deploys the instance on the spare, and powers it on.
     Deploy,
 }
 
@@ -252,35 +252,36 @@ impl StartMethod {
 pub struct Plan {
     /// Its name: the log index of the entry that created it.
     pub id: PlanId,
-    /// When, by the leader's stamp.
+    /// When the plan was created, by the leader's clock.
     pub at: Wall,
     /// What was decided, and on what grounds.
     pub decision: Decision,
     /// The epoch that the instance gets with the new placement.
     pub epoch: Epoch,
     pub phase: Phase,
-    /// Exactly what is missing. Set until an operator acts or the external cause clears.
+    /// Exactly what a stuck plan is missing. Set until an operator acts or the external cause clears.
     pub stuck: Option<String>,
     /// The intents of all its steps, oldest first.
     pub intents: Vec<Intent>,
-    /// Why later steps were allowed.
+    /// The proof that the old node is fenced, which allows the later steps.
     pub proof: Option<FenceProof>,
     pub entered: Vec<(Phase, Wall)>,
-    /// The milestones that the spare's holder has reached, and when each was recorded. The check may pass after the plan is done.
+    /// The milestones that the spare's holder process has reached, and when each was recorded. `CheckPassed` may be reached after the plan
+    /// is done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub milestones: Vec<(Milestone, Wall)>,
-    /// The instance's project when the failover began. Only that project may read the console's lines in its diagnosis.
+    /// The instance's project when the failover began. Only that project may read the console's lines in the failover's diagnosis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantId>,
 }
 
 impl Plan {
-    /// The node that it fences, and its spare.
+    /// The node that the plan fences, and the plan's spare.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         std::iter::once(&self.decision.from).chain(self.decision.other_node())
     }
 
-    /// Whether the plan was begun for the move order accepted at this log index. A repeated order has the first one's id.
+    /// Whether the plan was begun for the move order accepted at this log index. A repeated order has the id of the original order.
     pub fn carries_out(&self, order: LogIndex) -> bool {
         let Decision { cause, instance, order: own, .. } = &self.decision;
         self.id.0 > order.0
@@ -289,17 +290,18 @@ impl Plan {
             && own.is_none_or(|own| own <= order)
     }
 
-    /// The step that tells the old node's holder to release the instance.
+    /// The step that tells the old node's holder process to give up the instance.
     pub fn service_stop(&self) -> Option<&Intent> {
         self.intents.first().filter(|intent| matches!(intent.action, Action::StopService { .. }))
     }
 
-    /// The step that tells the spare's holder to take it.
+    /// The step that tells the spare's holder process to take over the instance.
     pub fn service_start(&self) -> Option<&Intent> {
         self.intents.iter().rfind(|intent| matches!(intent.action, Action::StartService { .. }))
     }
 
-    /// True if the old node needs no power-off (R3): its holder has reported the release, and no isolation has ended unproven.
+    /// True if the old node needs no power-off (R3): its holder process has reported that it gave up the instance, and no isolation step has
+    /// ended unproven.
     pub fn is_released(&self) -> bool {
         self.service_stop().is_some_and(Intent::is_done) && !self.intents.iter().any(Intent::is_unproven)
     }
@@ -314,14 +316,14 @@ impl Plan {
             && (self.decision.start == StartMethod::Warm || !self.milestones.is_empty())
     }
 
-    /// True while its spare is being switched off to be switched on again.
+    /// True while the plan's spare is being power-cycled and its power-on has not begun yet.
     pub fn is_restarting(&self) -> bool {
         let newest_first = self.intents.iter().rev().map(|intent| &intent.action);
         let mut on = newest_first.take_while(|action| !self.restarts(action));
         self.restart().is_some() && !on.any(|action| matches!(action, Action::PowerOn { .. }))
     }
 
-    /// The newest command that switches the spare off, for it to boot anew. Not part of any proof.
+    /// The newest command that powers the spare off in order to reboot it. That command is not part of any fence proof.
     pub(crate) fn restart(&self) -> Option<&Intent> {
         self.intents.iter().rev().find(|intent| self.restarts(&intent.action))
     }
@@ -336,7 +338,7 @@ impl Plan {
         matches!(action, Action::PowerOff { node, .. } if self.decision.other_node() == Some(node))
     }
 
-    /// The newest step by which the old node was seen off.
+    /// The newest step that confirmed the old node to be powered off.
     pub(crate) fn powered_off(&self) -> Option<&Intent> {
         let is_off =
             |action: &Action| matches!(action, Action::PowerOff { node, .. } if *node == self.decision.from);
@@ -365,7 +367,7 @@ impl Plan {
 pub enum Phase {
     /// The spare is reserved; nothing was done yet. The only phase that can be cancelled (R6).
     Reserved,
-    /// The old node was asked to shut down, or its holder to stop the service.
+    /// The old node was asked to shut down, or its holder process was asked to stop the service.
     Stopping,
     /// The old node is being cut off.
     Fencing,
@@ -426,10 +428,10 @@ impl fmt::Display for Phase {
     }
 }
 
-/// The committed record that a step is about to be carried out (R1).
+/// The write-ahead record that a step is about to be carried out (R1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Intent {
-    /// Its log index: the token of the effect (R8).
+    /// The intent's log index, which is the effect's fencing token (R8).
     pub token: LogIndex,
     /// The leadership that recorded it.
     pub leader: LeaderEpoch,
@@ -443,7 +445,7 @@ pub struct Intent {
 }
 
 impl Intent {
-    /// False once the intent is final, and for actions that only read or are never sent.
+    /// Whether the command may still take effect. False once `is_final` is set, and for actions that only read or are never sent.
     pub(crate) fn may_take_effect(&self) -> bool {
         !self.is_final
             && !self.action.is_for_holder()
@@ -455,7 +457,7 @@ impl Intent {
         matches!(&self.end, Some((Outcome::Done(seen), _)) if self.action.is_confirmed_by(seen))
     }
 
-    /// True if it is over and proves nothing ([`Confirmation::Asked`]).
+    /// True if the step is done but proves nothing, because its result cannot be verified ([`Confirmation::Asked`]).
     pub fn is_unproven(&self) -> bool {
         self.is_done() && matches!(self.end, Some((Outcome::Done(Confirmation::Asked(_)), _)))
     }
@@ -496,24 +498,25 @@ impl Intent {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProofMethod {
-    /// Power seen off twice, volumes revoked, ports closed.
+    /// Two power readings showed off, volumes were revoked and ports were closed.
     PowerAndIsolation,
-    /// Volumes revoked and ports closed; power was tried for this long and not proven.
+    /// Volumes were revoked and ports were closed; the power-off was attempted for this long but not confirmed.
     IsolationAlone {
-        /// How long power was tried.
+        /// How long the power-off was attempted.
         tried: Millis,
     },
-    /// Power seen off twice; the instance has nothing that could be revoked provably.
+    /// Two power readings showed off; the instance has nothing that could be revoked provably.
     PowerAlone,
     /// An operator confirmed that the node is off; volumes revoked, ports closed.
     OperatorAndIsolation { by: String, reason: String },
-    /// The node's holder reported that it has nothing of the instance; volumes revoked, ports closed. The node stays on.
+    /// The node's holder process reported that it has given up all of the instance; volumes were revoked and ports were closed. The node
+    /// stays on.
     Released,
     /// Nothing is proven: an operator has aborted the failover. No instance is moved on this proof.
     Aborted { by: String },
 }
 
-/// The record that the old node can touch neither network nor volumes. Only [`prove`] makes one that lets an instance move.
+/// The record that the old node can touch neither network nor volumes. Only [`prove`] creates a proof that lets an instance move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceProof {
     accepted: ProofMethod,
@@ -522,7 +525,7 @@ pub struct FenceProof {
     /// Isolations that were requested but cannot be verified.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unproven: Vec<LogIndex>,
-    /// Shared volumes, addresses or a whole instance that the node is kept from only by being off.
+    /// Shared volumes, addresses or a whole instance that the node could use again if it were powered on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unrevoked: Vec<String>,
 }
@@ -542,7 +545,8 @@ impl FenceProof {
     pub(crate) fn note_nothing_isolated(&mut self, instance: &InstanceId) {
         self.unrevoked.push(format!("running {instance}"));
     }
-    /// A later fence of a quarantined node proves nothing about what the earlier one has left open.
+    /// Takes over what the `earlier` fence left unrevoked or unproven, because a later fence of a quarantined node proves nothing about
+    /// that.
     pub(crate) fn inherit(&mut self, earlier: &FenceProof) {
         let aborted = earlier.is_aborted().then(|| "the work of an aborted failover".to_owned());
         let new = earlier.unrevoked.iter().cloned().chain(aborted).filter(|it| !self.unrevoked.contains(it));
@@ -555,7 +559,7 @@ impl FenceProof {
     pub fn accepted(&self) -> &ProofMethod {
         &self.accepted
     }
-    /// False if the node may still run with its mounts and addresses, cut off from the rest.
+    /// False if the node, although isolated, may still be running with the instance's mounts and addresses.
     pub(crate) fn leaves_nothing_held(&self) -> bool {
         !matches!(self.accepted, ProofMethod::IsolationAlone { .. } | ProofMethod::Aborted { .. })
     }
@@ -674,12 +678,12 @@ pub fn prove(
         });
     }
     let unrevoked = instance.map_or(vec![], |instance| unrevocable(providers, instance));
-    // Configuring shared volumes or a holder implies power as the fence.
+    // A power-off alone is also accepted for an instance with shared volumes or a holder process: configuring those implies it.
     let isolated = !required.is_empty()
         || !unrevoked.is_empty()
         || policy.fencing.power_alone
         || instance.is_none_or(Instance::is_held);
-    // If nothing is isolated, or not all of it verifiably, isolation alone never becomes a proof.
+    // Isolation alone is never a proof if nothing is isolated, or if any part of the isolation cannot be verified.
     let is_whole = !isolation.is_empty()
         && unproven.is_empty()
         && unrevoked.is_empty()

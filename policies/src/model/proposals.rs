@@ -10,8 +10,8 @@ use vocabulary::*;
 /// again later.
 const RETRY_AFTER: Millis = Millis(100);
 
-/// Maximum number of open proposals with a topic. Lower: a large cluster gets its verdicts later after startup. Higher: Raft heartbeats
-/// and failover steps queue behind them.
+/// Maximum number of open proposals that only record something about a node (`Step::topic`). Lower: a large cluster gets its verdicts later
+/// after startup. Higher: Raft heartbeats and failover steps queue behind these proposals.
 const OPEN_MAX: usize = 16;
 /// Minimum and maximum steps per batch. Below the minimum each step gets its own entry, so that a rejected one blocks no other. The
 /// maximum is about 50 kB.
@@ -52,8 +52,8 @@ impl Proposals {
         Some(self.last)
     }
 
-    /// Returns the commands that may be proposed now, batching steps with a topic if there are many. The caller must offer the omitted
-    /// ones again.
+    /// Returns the commands that may be proposed now, batching steps with a topic if there are many. The caller must submit the omitted
+    /// commands again.
     pub(crate) fn gather(
         &self,
         mut commands: Vec<Command>,
@@ -107,7 +107,7 @@ impl Proposals {
         self.reached(index);
     }
 
-    /// Closes the proposals up to the applied index, however the state got there.
+    /// Closes the proposals up to the applied index, however the state reached that index.
     pub(crate) fn reached(&mut self, applied: LogIndex) {
         self.open.retain(|_, open| match open.status {
             ProposalStatus::InFlight | ProposalStatus::Failed { .. } => true,
@@ -141,9 +141,9 @@ pub(crate) fn topics(command: &Command) -> impl Iterator<Item = (Topic, &NodeId)
 fn same_subject(a: &Command, b: &Command) -> bool {
     match (a, b) {
         (Command::Lead { step: a, .. }, Command::Lead { step: b, .. }) => match (a, b) {
-            // One plan at a time: the second is decided on the state that the first has left (brakes, spares).
+            // Begin one plan at a time, so that the second is decided on the fencing limits and spares that the first has left.
             (Step::Begin(_) | Step::Replace { .. }, Step::Begin(_) | Step::Replace { .. }) => true,
-            // One at a time, so that policies never begin two drills at once.
+            // Propose one drill step at a time, so that policies never begin two drills at once.
             (Step::Drill { .. }, Step::Drill { .. }) => true,
             // One node at a time is powered on.
             (

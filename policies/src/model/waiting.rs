@@ -37,7 +37,7 @@ pub enum Waiting {
     Disarmed { reason: String },
     /// The node is in maintenance.
     Maintenance { node: NodeId, reason: String },
-    /// Suspected, and not enough members see it dead.
+    /// The node is suspected, but too few members see it as dead.
     MembersDisagree {
         /// Members that see it dead.
         dead: u32,
@@ -53,22 +53,22 @@ pub enum Waiting {
         /// The reason given by one of them.
         why: String,
     },
-    /// Enough members see it dead, but they are in too few failure domains.
+    /// Enough members see the node as dead, but they are in too few failure domains.
     DomainsTooFew {
-        /// Different domains among them.
+        /// Number of distinct failure domains among the members that see the node as dead.
         domains: u32,
         needed: u32,
     },
     /// The node is suspected and is being probed.
     #[serde(rename = "asking_kernel")]
     Probing,
-    /// Silent, and members whose vote is needed cannot probe it. Never enters the log.
+    /// The node is silent, and members whose vote is needed cannot probe it. This reason never enters the log.
     CannotProbe {
         fault: ProbeFault,
-        /// The silence after which it is judged by heartbeats alone; `None`: never.
+        /// How long the node must be silent before it is judged by heartbeats alone; `None`: never.
         after: Option<Millis>,
     },
-    /// No member has seen it alive in its current configuration. It does not count as failed, but is not protected either.
+    /// No member has seen the node alive in its current configuration. The node does not count as failed, but is not protected either.
     NeverHeard,
     /// The instance is new, and its node has not been seen running it.
     NotSeenRunning { node: NodeId },
@@ -77,21 +77,22 @@ pub enum Waiting {
     /// The node is degraded: it is reachable, so the longer timeout applies.
     #[serde(rename = "gray")]
     Degraded { after: Millis },
-    /// Too many nodes have failed. The cause is probably on our side, or something that they share.
+    /// Automatic fencing is suspended because too many nodes have failed. The cause is probably on our side, or in something that those
+    /// nodes share.
     Hold {
         /// Where: `the cluster` or a failure domain.
         place: String,
         /// Failed or just fenced nodes there.
         failed: u32,
         max: u32,
-        /// What they have in common, if anything.
+        /// What the failed nodes have in common, if anything.
         common: Option<String>,
     },
     /// An operator called the failover off before anything was done.
     CalledOff { by: String, reason: String },
-    /// A hold has just ended, and the nodes that are still down may be about to return.
+    /// A suspension of automatic fencing has just ended, and the nodes that are still down may be about to return.
     HoldSettles {
-        /// How long after the hold.
+        /// How long those nodes get to recover after the suspension ends.
         after: Millis,
     },
     /// The limit of concurrent fences is reached.
@@ -102,7 +103,7 @@ pub enum Waiting {
     },
     /// The limit of fences within ten minutes is reached.
     FencesPer10Min {
-        /// Fences begun in that time.
+        /// Fences begun in the last ten minutes.
         now: u32,
         max: u32,
     },
@@ -113,42 +114,42 @@ pub enum Waiting {
         /// Voters that are down, or about to be stopped.
         missing: Vec<MemberId>,
     },
-    /// The leader runs on the node, so it must hand over first.
+    /// The leader runs on the node, so the leader must hand over its leadership first.
     HandsOver {
         node: NodeId,
         member: MemberId,
         /// The members that can succeed it.
         heirs: Vec<MemberId>,
     },
-    /// Decided, but outside the policy's windows, where a stricter mode applies.
+    /// The failover is decided, but the time is outside the policy's windows, so a stricter mode applies.
     OutsideWindow {
         /// When the next window begins.
         begins: Wall,
         /// The reason for waiting until then.
         meanwhile: Box<Waiting>,
     },
-    /// Decided, but the policy is in shadow mode.
+    /// The failover is decided, but the policy is in shadow mode.
     Shadow {
         /// The node that would be fenced.
         node: NodeId,
         /// The spare that would take over.
         spare: NodeId,
     },
-    /// Decided, and waiting for an operator's approval.
+    /// The failover is decided, and waits for an operator's approval.
     Approval {
         /// The instance that would move.
         instance: InstanceId,
         /// The spare that would take over.
         spare: NodeId,
-        /// When it begins without approval.
+        /// When the failover begins even without approval.
         unapproved_after: After,
     },
     /// The policy protects the local disk, and there is no copy that a spare could start from.
     NoDiskCopy {
-        /// False: the node's guard has not reported.
+        /// False if the node's disk guard has not reported yet.
         is_begun: bool,
     },
-    /// The copy of the local disk lacks more than the policy allows to lose.
+    /// The copy of the local disk is so far behind that a failover would lose more data than the policy allows.
     DiskBehind { instance: InstanceId, as_of: Wall },
     /// The copy of the local disk lacks the data of these mount points.
     UnprotectedMounts { instance: InstanceId, mounts: Vec<String> },
@@ -164,7 +165,7 @@ pub enum Waiting {
     },
     /// No fence device of the node passed its check. This is an advance warning and is never logged: a fence is tried regardless.
     Unfenceable { node: NodeId, fault: FenceFault },
-    /// One more failed node would cause a [`Waiting::Hold`]. Only the coverage reports it; it is never logged.
+    /// One more failed node would suspend automatic fencing ([`Waiting::Hold`]). Only the coverage reports this reason; it is never logged.
     WouldHold { place: String, max: u32, failed: Vec<String> },
     /// If the node failed too, so many would be silent that the members would abstain.
     #[serde(rename = "would_doubt")]
@@ -176,12 +177,12 @@ pub enum Waiting {
         node: NodeId,
         /// How the last attempt ended.
         last: Option<String>,
-        /// When isolation alone will do.
+        /// When isolation will be accepted as proof without a confirmed power-off.
         isolation_alone: After,
     },
     /// These steps cannot be verified, so only a confirmed power-off completes the fence.
     IsolationUnproven { steps: Vec<String> },
-    /// Power is proven, but the node has no port and the instance no volume to revoke, and the policy wants more.
+    /// The power-off is confirmed, but the policy also requires isolation, and there is no port to close and no volume to revoke.
     NothingToIsolate { node: NodeId },
     /// An older, contradicting command may still take effect (R5).
     Draining { older: String, token: LogIndex },
@@ -209,16 +210,16 @@ pub enum Waiting {
         /// The time limit that passed.
         after: Millis,
     },
-    /// The spare was started; its first heartbeat of the new epoch is awaited.
+    /// The spare was started, and has not yet sent a heartbeat in the new epoch.
     FirstHeartbeat { node: NodeId, epoch: Epoch },
-    /// The old node's holder has not reported the release yet.
+    /// The old node's holder process has not yet reported that it gave up the instance.
     ServiceStopping {
         node: NodeId,
-        /// How long it has before the node is fenced.
+        /// How long the holder process has before the node is fenced.
         max: Millis,
         trouble: Option<String>,
     },
-    /// The spare's holder has not started the units yet.
+    /// The spare's holder process has not started the service's units yet.
     ServiceStarting { node: NodeId, reached: Option<Milestone>, trouble: Option<String> },
     /// Another node may still have a volume or an address of the instance.
     HeldElsewhere { node: NodeId, what: String },
@@ -228,7 +229,7 @@ pub enum Waiting {
     NothingToMove,
     /// The node is fenced and must not run; it comes back through `hactl node release`.
     Quarantined,
-    /// The node was released, and its cloud could not clean it.
+    /// The node was released from quarantine, but its cloud could not clean it.
     Unclean { why: String },
     /// The node is quarantined but powered on: someone switched it on, or its BMC responds again.
     QuarantinedButOn { node: NodeId },
@@ -244,12 +245,12 @@ pub enum Waiting {
 const SPARES_NAMED_MAX: usize = 10;
 
 impl Waiting {
-    /// True if a move would lose data of the local disk, which an approval accepts.
+    /// True if a move would lose data of the local disk. An operator's approval accepts that loss.
     pub(crate) fn is_data_loss(&self) -> bool {
         matches!(self, Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. })
     }
 
-    /// The same with only the first few spares.
+    /// Returns this reason with its list of spares cut to the first few.
     #[must_use]
     pub fn shortened(&self) -> Waiting {
         let Waiting::NoFittingSpare { missing } = self else { return self.clone() };
@@ -269,7 +270,7 @@ impl Waiting {
         )
     }
 
-    /// True if it is one of the policy's limits on fencing.
+    /// True if this reason is one of the policy's fencing limits.
     pub fn is_limit(&self) -> bool {
         matches!(
             self,
@@ -293,7 +294,7 @@ impl Waiting {
     }
 }
 
-/// Writes the next step, except for `{:#}`: the list of problems gives its own.
+/// Writes advice on the next step. The `{:#}` format omits it, because the list of problems gives its own advice.
 fn advise(f: &mut fmt::Formatter<'_>, step: fmt::Arguments<'_>) -> fmt::Result {
     if f.alternate() { Ok(()) } else { f.write_fmt(step) }
 }

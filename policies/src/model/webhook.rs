@@ -1,4 +1,4 @@
-//! The cluster's webhook, and the alerts that it has been sent as firing.
+//! The cluster's webhook, and the alerts that were sent to it as firing.
 //!
 //! The alerts are in the log so that a new leader continues them without waiting out their delays again.
 
@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use vocabulary::{Sealed, Wall};
 
-/// Maximum number of recorded alerts, about 200 bytes each. More are still sent, but a new leader waits out their delays again.
+/// Maximum number of recorded alerts, about 200 bytes each. Further alerts are still sent, but a new leader waits out their delays again.
 pub(crate) const ALERTS_MAX: usize = 10_000;
-/// Maximum number of alerts that one entry adds or removes. Keeps it small enough to be stored within a Raft heartbeat.
+/// Maximum number of alerts that one log entry adds or removes. This keeps the entry small enough to be stored within a Raft heartbeat.
 pub(crate) const ALERTS_PER_ENTRY_MAX: usize = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct Webhook {
     /// Who set it, and when.
     pub by: String,
     pub at: Wall,
-    /// By [`Alert::key`].
+    /// The firing alerts, keyed by [`Alert::key`].
     pub firing: BTreeMap<String, Alert>,
 }
 
@@ -71,7 +71,7 @@ impl Alert {
 pub enum WebhookChange {
     Set(SealedEndpoint),
     Remove,
-    /// From the leader. `resolved` holds keys of [`Webhook::firing`].
+    /// The leader records which alerts started or stopped firing. `resolved` holds keys of [`Webhook::firing`].
     Alerts {
         firing: Vec<Alert>,
         resolved: Vec<String>,
@@ -79,7 +79,7 @@ pub enum WebhookChange {
 }
 
 impl Webhook {
-    /// The next entry that brings the record closer to these alerts; `None` once it has them.
+    /// The next log entry that brings the recorded alerts closer to `alerts`; `None` once they match.
     pub fn update(&self, alerts: &[Alert]) -> Option<WebhookChange> {
         let alerts = BTreeMap::from_iter(alerts.iter().take(ALERTS_MAX).map(|it| (it.key(), it)));
         let resolved = self.firing.keys().filter(|key| !alerts.contains_key(*key));

@@ -1,18 +1,18 @@
 //! Claims spares that are unallocated in their cloud.
 //!
-//! A spare is only reliable if the cloud cannot give it to anyone else. A claim never rests on a reading older than the last claim, and
-//! concurrency is limited so that the cloud's services keep up.
+//! A spare is only reliable if the cloud cannot give it to anyone else. A new claim is never based on a check result that is older than the
+//! last claim, and concurrency is limited so that the cloud's services keep up.
 
 use super::{PlanContext, PlanOutput};
 use crate::state::NodeRecord;
 use crate::state::apply::steps::node_operation::CLAIM;
 use vocabulary::Millis;
 
-/// Maximum number of concurrent claims. Lower: a new cluster with a thousand spares takes longer to claim them. Higher: more load on a
-/// cloud that has just recovered; Ironic on SQLite failed three of five.
+/// Maximum number of concurrent claims. Lower: a new cluster with a thousand spares takes longer to claim them. Higher: more load on a cloud
+/// that has just recovered; Ironic on SQLite failed three of five claims.
 const CLAIMS_IN_FLIGHT_MAX: usize = 4;
-/// How much the pause grows after each failed claim, and how many times. Lower: a log entry every minute for a faulty spare. Higher: a
-/// repaired spare becomes usable later.
+/// The pause before a retry grows by this much after each failed claim, at most `CLAIM_PAUSES_MAX` times. Lower: a log entry every minute
+/// for a faulty spare. Higher: a repaired spare becomes usable later.
 const CLAIM_RETRY_STEP: Millis = Millis(60_000);
 const CLAIM_PAUSES_MAX: u64 = 10;
 
@@ -33,7 +33,7 @@ impl PlanContext<'_> {
             }
             match record.claims().next_back() {
                 None => self.begin_operation(&CLAIM, record, output),
-                // The reading predates the end of the last claim.
+                // The check result predates the end of the last claim, so wait for a newer one.
                 Some(last) if self.leader_state.ended_ago(last.token, self.now) <= age => {}
                 Some(last) => {
                     let failed = record.claims().rev().take_while(|claim| !claim.is_done()).count() as u64;

@@ -14,15 +14,15 @@ use vocabulary::{FenceFault, Observation, Outcome, Power, ProbeResult};
 
 /// Default for `spares.drill_every`.
 const DRILL_EVERY: Millis = Millis(7 * 24 * 3_600_000);
-/// Delay before an aborted drill is due again. Lower: a lasting obstacle fills the history. Higher: it misses its window.
+/// Delay before an aborted drill is due again. Lower: a lasting obstacle fills the history. Higher: the drill misses its window.
 const ABORTED_RETRY_AFTER: Millis = Millis(3_600_000);
-/// Power-off attempts before the drill fails and leaves the spare to an operator. A leader change can use up one.
+/// Power-off attempts before the drill fails and leaves the spare to an operator. A leader change can use up one attempt.
 const OFF_TRIES_MAX: usize = 3;
 /// Time beyond `suspect_after` for every member to probe a powered-off spare and report it silent.
 const SILENCE_MARGIN: Millis = Millis(10_000);
 
 impl PlanContext<'_> {
-    /// Call this after planning the instances: their wait reasons show whether a spare is needed.
+    /// Plans the drills. Call this after planning the instances, whose wait reasons show whether a spare is needed.
     pub(super) fn drills(&self, nodes: &[&NodeRecord], output: &mut PlanOutput) {
         let is_needed =
             output.waiting.values().flatten().any(|reason| matches!(reason, Waiting::NoFittingSpare { .. }));
@@ -59,7 +59,7 @@ impl PlanContext<'_> {
         }
     }
 
-    /// Checks the fence device first: a wrong address may belong to a machine that is in service or fenced.
+    /// The first step of a drill. Checks the fence device first: a wrong address may belong to a machine that is in service or fenced.
     fn begin_drill(&self, node: &NodeId) -> Option<DrillStep> {
         let check = self.leader_state.fences.levels(node).first()?;
         let shared = [FenceFault::SharedAddress, FenceFault::SharedGuid];
@@ -69,7 +69,7 @@ impl PlanContext<'_> {
         if let Some(fault) = fault.or(is_unreachable.then_some(FenceFault::Unreachable)) {
             return Some(DrillStep::End(Failed(format!("{fault}; run `hactl node check {node}`"))));
         }
-        // The age counts from the response; otherwise a slow BMC's reading would never be fresh.
+        // The power reading's age counts from the response; otherwise a slow BMC's reading would never be fresh.
         let reading =
             self.leader_state.powers.get(node).filter(|it| self.now.since(it.received) <= POWER_AGE_MAX)?;
         Some(match (reading.power?, self.is_responding(node)) {
@@ -88,7 +88,7 @@ impl PlanContext<'_> {
             ))));
         }
         let waited = self.leader_state.age(on.token, self.now);
-        // Outlets can be confirmed only while the spare runs.
+        // Keep the spare on until its outlets are confirmed, which is possible only while it runs.
         let record = self.state.nodes.get(node)?;
         let is_confirmed =
             (0..record.node.fencing.len()).all(|level| record.untrusted_reason(level, self.wall).is_none());
@@ -105,7 +105,7 @@ impl PlanContext<'_> {
         Some(DrillStep::SwitchOff(result))
     }
 
-    /// The drill lasts until the spare is silent for all members; otherwise it would be judged healthy and then failed.
+    /// Ends the drill only once no member sees the spare alive; otherwise the spare would be judged healthy and then failed.
     fn end_drill(&self, record: &NodeRecord, off: &Intent, result: &DrillResult) -> Option<DrillStep> {
         let node = &record.node.name;
         let policy = &self.state.policy_of_node(node)?.1.policy;
@@ -129,7 +129,7 @@ impl PlanContext<'_> {
         }
     }
 
-    /// True if any member receives its heartbeats or a probe reply.
+    /// True if any member receives heartbeats or a probe reply from the node.
     fn is_responding(&self, node: &NodeId) -> bool {
         self.leader_state.fresh_observations(node, self.now).any(|observation| {
             matches!(

@@ -1,8 +1,8 @@
 //! Saves data that a failover would destroy: the diagnosis and crash dump before the power-off, and a volume's snapshot before the
 //! spare gets the volume.
 //!
-//! Each is requested once, has its own time limit, and delays only the step that would destroy it. None of them stops a failover or is
-//! part of a proof.
+//! Each of these is requested once, has its own time limit, and delays only the step that would destroy its data. None of them stops a
+//! failover or is part of a fence proof.
 
 use super::{PlanContext, PlanOutput};
 use crate::model::plan::{Intent, Plan};

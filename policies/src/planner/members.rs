@@ -8,7 +8,8 @@ use crate::rules::quorum::Quorum;
 use vocabulary::*;
 
 impl PlanContext<'_> {
-    /// The other voters must form a quorum, and one of them must be the leader. `None`: no voter runs on the node.
+    /// Checks that the node may be stopped: the voters on other nodes must form a quorum, and the leader must be one of them. Returns `None`
+    /// if no voter runs on the node.
     pub(super) fn may_stop(&self, node: &NodeId) -> Result<Option<Gate>, Waiting> {
         let PlanContext { state, leader_state: memory, leader, now, .. } = *self;
         let Some(left) = (Quorum { state, leader_state: memory, leader, now }).without(node)? else {
@@ -30,7 +31,8 @@ impl PlanOutput {
         }
     }
 
-    /// Without this, if all members must move, each leader would hand over to the next and no move would begin.
+    /// Postpones a handover if this pass begins a failover. Otherwise, if all members must move, each leader would hand over to the next and
+    /// no move would begin.
     pub(super) fn begin_before_handing_over(&mut self) {
         if self.commands.iter().any(|command| matches!(command, Command::Lead { step: Step::Begin(_), .. })) {
             self.successors.clear();

@@ -25,7 +25,7 @@ impl PlanContext<'_> {
         }
     }
 
-    /// Begins the row's operation, if it is due for this node.
+    /// Begins the operation that the rule `row` describes, if it is due for this node.
     pub(super) fn begin_operation(&self, row: &OperationRule, record: &NodeRecord, output: &mut PlanOutput) {
         if let Ok(due) = (row.due)(self.state, record, self.wall) {
             self.propose_operation(OperationOwner::Node(record.node.name.clone()), &due.action, output);
@@ -46,7 +46,8 @@ impl PlanContext<'_> {
         }
     }
 
-    /// R5: a late copy of what fenced the node would switch it off again.
+    /// Makes the power-on that exposes a node's old disk wait for older commands (R5): a late copy of the command that fenced the node would
+    /// switch it off again.
     fn before_offer(&self, record: &NodeRecord) -> Option<Waiting> {
         let on = &record.offered_to().and(record.open_operation())?.intent.action;
         let undoes = |intent: &Intent| contradicts(on, &intent.action, false);
@@ -64,8 +65,7 @@ impl PlanContext<'_> {
         self.drive_intents(backup.intents.iter(), &Subject::Instance(instance.clone()), policy, output);
     }
 
-    /// Executes the open intents that this leader recorded, once. The outcome of another leader's intent is unknown, and it is not
-    /// repeated.
+    /// Executes each open intent that this leader recorded, once. Another leader's intent is not repeated, because its outcome is unknown.
     fn drive_intents<'i>(
         &self,
         intents: impl Iterator<Item = &'i Intent>,
@@ -89,7 +89,8 @@ impl PlanContext<'_> {
         }
     }
 
-    /// Refuses a command that would stop a needed member. If it were queued, it would run when nobody expects it.
+    /// Sends an effect, or refuses it if it would stop a needed member. Such an effect is not queued, because it would then run when nobody
+    /// expects it.
     fn send(&self, effect: Effect, limit: Millis, output: &mut PlanOutput) {
         let node = effect.action.node();
         let serves =

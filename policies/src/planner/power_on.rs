@@ -1,4 +1,5 @@
-//! Automatic power-on: of nodes after a power cut, if the policy enables it, and of a released node that runs a member.
+//! Automatically powers on nodes after a power cut, if the policy enables it, and a node that runs a member and was released from
+//! quarantine.
 
 use super::{PlanContext, PlanOutput};
 use crate::model::plan::{Intent, Verdict};
@@ -39,7 +40,7 @@ impl PlanContext<'_> {
 
     fn is_due(&self, record: &NodeRecord) -> bool {
         let node = &record.node.name;
-        // An operator has switched it off.
+        // Detect a node that an operator has switched off.
         let is_manually_off = record.operations.last().is_some_and(|it| {
             it.is_manual()
                 && it.intent.action.access_effect() == AccessEffect::Removes
@@ -80,7 +81,7 @@ impl PlanContext<'_> {
             .find(|it| matches!(it.action, Action::PowerOn { .. }))
     }
 
-    /// True if the node ran before the members started, none has seen it since, and the policy powers it on again.
+    /// True if the node ran before the members started, no member has seen it since, and the policy powers such nodes on again.
     fn lost_power(&self, record: &NodeRecord) -> bool {
         let node = &record.node.name;
         let mut observations = self.leader_state.fresh_observations(node, self.now).peekable();
@@ -90,7 +91,7 @@ impl PlanContext<'_> {
             && observations.all(|observation| matches!(observation, Observation::Silent { never: true, .. }))
     }
 
-    /// True while a node may still come back from a power cut. Its instance waits for it instead of failing over.
+    /// True while a node may still come back from a power cut. Its instance waits for the node instead of failing over.
     pub(super) fn is_returning(&self, node: &NodeId) -> bool {
         let (Some(record), Some((_, policy))) = (self.state.nodes.get(node), self.state.policy_of_node(node))
         else {

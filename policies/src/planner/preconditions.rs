@@ -21,7 +21,7 @@ impl PlanContext<'_> {
         is_clean: bool,
     ) -> Result<(), Waiting> {
         let node = &from.node.name;
-        // After an election or a rename, its next heartbeat may still be on its way.
+        // After an election or a rename, the node's next heartbeat may still be on its way, so a healthy node counts as up for a while.
         let watched = self
             .leader_state
             .alive_since
@@ -75,8 +75,9 @@ impl PlanContext<'_> {
         output
     }
 
-    /// Detects a failover lost in a rollback of all members: no member has seen the instance's node since the member started, and a
-    /// spare is running. It scans every spare, so call it only when a failover is about to begin.
+    /// Detects a failover that was forgotten because all members' data was rolled back. The signs are that no member has seen the instance's
+    /// node since that member started, and that a spare is running. This scans every spare, so call it only when a failover is about to
+    /// begin.
     pub(super) fn forgotten_failover(&self, record: &InstanceRecord) -> Option<Command> {
         let is_never_seen =
             |observation: &Observation| matches!(observation, Observation::Silent { never: true, .. });
@@ -90,7 +91,7 @@ impl PlanContext<'_> {
         self.add_spare_search_work();
         let may_run_it = |spare: &&NodeRecord| {
             let name = &spare.node.name;
-            // A heartbeat without an epoch only shows that the node runs. That matters if the state records it as off.
+            // A heartbeat without an epoch only shows that the spare runs. That is suspicious only if the state records the spare as off.
             let woke = spare.verdict != Verdict::Healthy
                 || self
                     .leader_state
@@ -101,7 +102,7 @@ impl PlanContext<'_> {
                 Observation::Alive { epoch: Epoch::STANDBY, .. }
                 | Observation::Silent { .. }
                 | Observation::ReportedDown(_) => false,
-                // A holder always reports the epoch.
+                // A holder process always reports the epoch, so a spare that reports none is not running a held instance.
                 Observation::Alive { epoch: Epoch(0), .. } => woke && !record.instance.is_held(),
                 Observation::Alive { epoch, .. } => *epoch > record.epoch,
             })

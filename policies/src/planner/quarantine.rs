@@ -1,4 +1,4 @@
-//! Handles fenced nodes: keeps them off, and cleans them once they are released.
+//! Handles fenced nodes: keeps them off, and cleans them once they are released from quarantine.
 //!
 //! A fence only lasts if it is monitored. This module never grants the node any access.
 
@@ -49,8 +49,9 @@ impl PlanContext<'_> {
                 .any(|token| self.leader_state.ended_within(token, settle_time, self.now))
     }
 
-    /// True if a power reading newer than the last power-off shows a fenced node on. An isolated node is ignored while a failover
-    /// involves it. A node that is not isolated cannot wait, and a heartbeat or an unfinished power-off also counts.
+    /// True if a fenced node is powered on again, according to a power reading newer than the last power-off. An isolated node is ignored
+    /// while a failover involves it. A node that is not isolated is never ignored, and also counts as on if it sends heartbeats or has an
+    /// unconfirmed power-off.
     fn is_on_again(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
         let node = &record.node.name;
         let is_recent = |token| self.leader_state.ended_within(token, POWER_AGE_MAX, self.now);
@@ -64,9 +65,9 @@ impl PlanContext<'_> {
         }
     }
 
-    /// Waits for a former node of the plan's instance that is not isolated and may be on. Any sign counts, however old or soon after
-    /// the fence, because it only delays the failover. So a false BMC reading cannot start a second writer while any member sees the
-    /// node alive.
+    /// Makes the plan wait if a former node of its instance is not isolated and may be on. Any sign of life counts, even an old one or one
+    /// from right after the fence, because a false alarm only delays the failover. So a false BMC reading cannot start a second writer while
+    /// any member sees the node alive.
     pub(super) fn second_writer(&self, plan: &Plan) -> Option<Waiting> {
         let may_be_on = |node: &NodeId| {
             self.leader_state.presence(node, self.now).power == LastPower::Read(Power::On)
@@ -83,7 +84,8 @@ impl PlanContext<'_> {
         Some(if is_fading { Waiting::StillRunning { node } } else { Waiting::OldNodeOn { node } })
     }
 
-    /// Powers a fenced node off again, whoever powered it on. No order prevents this if the node would become a second writer.
+    /// Powers a fenced node off again, whoever powered it on. If the node would become a second writer, neither a disarm nor maintenance
+    /// prevents this.
     fn power_off_again(&self, record: &NodeRecord, output: &mut PlanOutput) {
         let is_suspended =
             (!self.state.armed.armed || record.maintenance.is_some()) && !record.must_stay_off();
@@ -127,13 +129,14 @@ impl PlanContext<'_> {
         output.wait(Subject::Node(record.node.name.clone()), Waiting::Retrying { step, last });
     }
 
-    /// Advances a released node: older commands drain, its cloud cleans it, the cleaning drains. An inconclusive attempt is repeated.
+    /// Advances a node that was released from quarantine: waits for older commands, has the node's cloud clean it, and waits until the
+    /// cleaning can no longer take effect. An inconclusive attempt is repeated.
     pub(super) fn clean(&self, record: &NodeRecord, output: &mut PlanOutput) {
         let node = record.node.name.clone();
         let subject = Subject::Node(node.clone());
         let last = record.cleans().next_back();
         match (record.clean_action(), last) {
-            // It is driven like any other node operation.
+            // The cleaning is still running, and is driven like any other node operation.
             (Some(_), Some(last)) if last.end.is_none() => {}
             (Some(_), Some(last)) if !last.is_done() => {
                 self.retry(record, last, record.cleans().count(), &node_operation::CLEAN, output);
@@ -163,12 +166,12 @@ pub(crate) fn unisolated_and_running(
     })
 }
 
-/// The tokens of the node's fence and of its later power-offs.
+/// The fencing tokens of the node's fence and of its later power-offs.
 fn fence_tokens(record: &NodeRecord, proof: &FenceProof) -> impl Iterator<Item = LogIndex> {
     proof.rests_on().chain(record.power_offs().map(|intent| intent.token))
 }
 
-/// True if another power-off began during this quarantine and is not confirmed. In maintenance, the operator is responsible.
+/// True if another power-off began during this quarantine and is not confirmed. False in maintenance, where the operator is responsible.
 fn has_unconfirmed_power_off(record: &NodeRecord) -> bool {
     let NodeState::Quarantined { plan, .. } = &record.state else { return false };
     let last = record.power_offs().next_back();

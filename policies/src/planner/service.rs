@@ -1,4 +1,4 @@
-//! The steps that a node's holder carries out, and the move of a service that has failed.
+//! The steps that a node's holder process carries out, and the move of a service that has failed.
 //!
 //! These steps send no effect: the holder learns of a step once it is committed, and its report ends the step (`holders.rs`).
 
@@ -17,12 +17,13 @@ impl PlanContext<'_> {
         SHUT_DOWN.ready(self.state, plan).pop().filter(|action| action.is_for_holder() && !plan.ended(action))
     }
 
-    /// The part of a wait that counts against a holder. Without a leader, it can neither receive orders nor report.
+    /// The part of a wait that counts against a holder process. Time without a leader does not count, because the holder can then neither
+    /// receive steps nor report.
     fn holder_wait(&self, waited: Millis) -> Millis {
         waited.min(self.now.since(self.leader_state.orders_since))
     }
 
-    /// Waits for the old holder's report. If its node fails or the time runs out, the step fails and a fence follows.
+    /// Waits for the report of the old node's holder process. If the node fails or the time runs out, the step fails and a fence follows.
     pub(super) fn stop_service(
         &self,
         plan: &Plan,
@@ -57,8 +58,8 @@ impl PlanContext<'_> {
         );
     }
 
-    /// Powers on a cold spare, instructs its holder, and waits for the units. The deadline applies only until the addresses are added:
-    /// recovery time depends on the service's log, and would be the same on the next spare.
+    /// Powers on a cold spare, instructs its holder process, and waits for the service's units. The deadline applies only until the
+    /// addresses are added: the recovery time after that depends on the service's log, and would be the same on the next spare.
     pub(super) fn start_service(
         &self,
         plan: &Plan,

@@ -5,8 +5,8 @@ use crate::rules::judge::is_alive_for_enough;
 use crate::state::apply::steps::failover::{BOOT, POWER_ON, RESTART};
 use vocabulary::{AccessEffect, Observation, Outcome, ProbeResult, UnknownReason};
 
-/// Deployment attempts on one spare before the next spare, if any, is taken. Lower: a cloud service that restarts midway costs a spare.
-/// Higher: a longer outage.
+/// Deployment attempts on one spare before the next spare, if any, is taken. Lower: a spare is given up just because a cloud service
+/// restarted midway. Higher: a longer outage.
 const DEPLOY_TRIES_MAX: usize = 2;
 
 impl PlanContext<'_> {
@@ -67,7 +67,8 @@ impl PlanContext<'_> {
         failed.clone().count() >= DEPLOY_TRIES_MAX && failed.any(has_failed)
     }
 
-    /// Time spent on the spare's cold start. For a hot spare it counts from the power-off, minus that command's drain time.
+    /// Time spent on the spare's cold start. For a hot spare it counts from the power-off, minus the time in which that command may still
+    /// take effect (`power_effect_max`).
     pub(super) fn cold_start_elapsed(&self, plan: &Plan, policy: &Policy) -> Millis {
         if plan.phase != Phase::Starting {
             return Millis(0);
@@ -85,8 +86,8 @@ impl PlanContext<'_> {
         }
     }
 
-    /// The next action that starts the spare. A hot spare is told to kexec. If no heartbeat arrives in time it is powered off, and
-    /// powered on once that is confirmed and the power-off has drained.
+    /// The next action that starts the spare. A hot spare is told to kexec. If no heartbeat arrives in time, the spare is powered off, and
+    /// is powered on again once the power-off is confirmed and no late copy of that command can take effect.
     fn start_step(&self, plan: &Plan, policy: &Policy) -> Option<Action> {
         let is_late = plan.phase == Phase::Starting
             && self.leader_state.in_phase(plan.id, self.now) >= policy.takeover.kexec_max;
@@ -150,8 +151,9 @@ impl PlanContext<'_> {
         })
     }
 
-    /// Such a node gets no config drive, so its agent cannot learn the epoch (Ironic, "Boot From Volume"). The cloud has confirmed this
-    /// epoch's deployment, which reboots the node, so any later heartbeat with the spare's key comes from it.
+    /// True if the cloud deploys the spare to boot from one of the cloud's volumes. Such a node gets no config drive, so its agent cannot
+    /// learn the epoch (Ironic, "Boot From Volume"). The cloud has confirmed this epoch's deployment, which reboots the node, so any later
+    /// heartbeat with the spare's key comes from that deployment.
     fn boots_from_cloud_volume(&self, plan: &Plan) -> bool {
         let instance = self.state.carried(plan).map(|record| &record.instance);
         let sources = instance.and_then(|instance| instance.boot.as_ref().zip(instance.volumes.first()));

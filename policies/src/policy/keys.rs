@@ -98,7 +98,7 @@ pub struct PolicyKey {
     /// `section.key`
     pub name: &'static str,
     pub kind: ValueKind,
-    /// Whether a document may leave the key out without a default taking its place. An empty value then removes it.
+    /// Whether a document may leave the key out without a default taking its place. Setting such a key to an empty value removes the key.
     pub optional: bool,
     /// A short description. The rationale for each value is documented on its field.
     pub meaning: &'static str,

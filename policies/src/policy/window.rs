@@ -11,7 +11,7 @@ use vocabulary::{Millis, Wall};
 
 /// The days of a week, in the order of ISO 8601.
 const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-/// Their full names, which are also accepted.
+/// The days' full names, which are also accepted.
 const DAYS_FULL: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 /// 1970-01-01 was a Thursday.
 const FIRST_DAY: u64 = 3;
@@ -21,7 +21,7 @@ const MINUTE: u64 = 60_000;
 /// Longest text of a window in bytes: all days, one by one, with room to spare.
 const TEXT_MAX: usize = 100;
 
-/// Hours on some days of the week, in UTC. One that ends before it begins lasts until the next day.
+/// Hours on some days of the week, in UTC. A window whose end time is before its start time lasts into the next day.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Window {
@@ -67,7 +67,7 @@ impl Window {
         (0..).zip(self.days).filter(|(_, on)| *on).map(|(day, _)| day * DAY + self.from)
     }
 
-    /// In minutes, at most a day.
+    /// The window's length in minutes, at most a day.
     fn length(&self) -> u64 {
         if self.to > self.from { self.to - self.from } else { self.to + DAY - self.from }
     }
@@ -227,7 +227,7 @@ impl fmt::Display for Window {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let on: Vec<(usize, &str)> =
             DAYS.iter().copied().enumerate().filter(|(day, _)| self.days.get(*day) == Some(&true)).collect();
-        // Days in a row; three and more are written as a range.
+        // Group consecutive days; three or more are written as a range.
         let runs = on.chunk_by(|(one, _), (next, _)| one + 1 == *next);
         let run = |run: &[(usize, &str)]| match run {
             [(_, first), _, .., (_, last)] => format!("{first}..{last}"),
@@ -318,7 +318,7 @@ mod tests {
         let eight = at(8 * 60);
         assert_eq!(minute(eight), "Mon 2026-11-23 08:00 UTC");
         let before = Wall(eight.0 - 1);
-        // Since two on Sunday.
+        // The last window closed on Sunday at 02:00.
         let since = Millis(30 * 60 * MINUTE - 1);
         assert_eq!(hour(before), WindowPosition::Outside { since, begins: eight });
         assert_eq!(hour(eight), WindowPosition::Inside { window: windows[0], since: Millis(0) });

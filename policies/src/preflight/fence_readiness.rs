@@ -19,7 +19,7 @@ use vocabulary::{DeviceCheck, FenceDevice, FenceFault, FenceFinding, Finding, No
 /// Mean time between checks. Lower: more logins in the BMC's audit log. Higher: a change that the power poll cannot see, such as
 /// a new password behind an open session, is found later.
 const CHECK_EVERY: Millis = Millis(300_000);
-/// The time between checks after a finding. The drivers keep their own, longer pause after a wrong password.
+/// The time between checks after a problem was found. After a wrong password, the drivers enforce their own, longer pause.
 const CHECK_AGAIN: Millis = Millis(30_000);
 /// Maximum number of concurrent checks. Lower: dead BMCs hold up the others. Higher: a new leader has a burst of handshakes to compute.
 const IN_FLIGHT_MAX: usize = 32;
@@ -27,7 +27,7 @@ const IN_FLIGHT_MAX: usize = 32;
 const AGENTS_IN_FLIGHT_MAX: usize = 2;
 /// Shortest time between two comparisons of all nodes' results.
 const COMPARE_EVERY: Millis = Millis(250);
-/// Firmware defaults that many machines share: unset (DSP0134 7.2.1), and AMI's.
+/// Default GUIDs that many machines share: the values for "unset" (DSP0134 7.2.1), and the default of AMI firmware.
 const PLACEHOLDER_GUIDS: [&str; 3] = [
     "00000000000000000000000000000000",
     "ffffffffffffffffffffffffffffffff",
@@ -45,7 +45,7 @@ pub struct FenceReadiness {
 }
 
 impl FenceReadiness {
-    /// The first level's fault, if no level would work.
+    /// The fault of the first fencing level, if no fencing level would work.
     pub fn blocker(&self) -> Option<FenceFault> {
         blocker(&self.levels)
     }
@@ -99,9 +99,9 @@ pub(crate) struct FenceChecks {
     nodes: BTreeMap<NodeId, FenceCheckEntry>,
     queue: BTreeSet<(Mono, NodeId)>,
     in_flight: BTreeSet<NodeId>,
-    /// Nodes with no level that works.
+    /// Nodes that have no working fencing level.
     blocked: Vec<NodeId>,
-    /// When the results are next compared; `None`: none has changed.
+    /// When the nodes' results are next compared; `None` if no result has changed.
     compare_at: Option<Mono>,
 }
 
@@ -162,7 +162,7 @@ impl FenceChecks {
         self.compare_at.get_or_insert(now + COMPARE_EVERY);
     }
 
-    /// `hactl node check`: goes to the head of the queue.
+    /// Puts the node at the head of the queue, for `hactl node check`.
     pub(crate) fn order(&mut self, node: &NodeId) {
         let Some(entry) = self.nodes.get_mut(node) else { return };
         entry.progress = CheckProgress::Requested { by_operator: true };
@@ -211,7 +211,7 @@ impl FenceChecks {
         let compare_at = now + COMPARE_EVERY + pause_after(self.nodes.len() * 5);
         let (true, Some(entry)) = (self.in_flight.remove(node), self.nodes.get_mut(node)) else { return };
         match entry.progress {
-            // The check began before the configuration changed, or before the operator's request.
+            // Repeat the check: it began before the configuration changed, or before the operator's request.
             CheckProgress::Requested { .. } => return self.schedule(node, Mono(0)),
             CheckProgress::Running => entry.progress = CheckProgress::AwaitingComparison,
             CheckProgress::AwaitingComparison | CheckProgress::Done => {}
@@ -227,7 +227,7 @@ impl FenceChecks {
         self.schedule(node, now + if rests { spread(node.as_str(), CHECK_EVERY) } else { CHECK_AGAIN });
     }
 
-    /// Finds nodes whose devices lead to one machine or are too slow, and publishes the results.
+    /// Finds nodes whose fence devices control the same machine or are too slow, and publishes the results.
     fn compare(&mut self, state: &ClusterState) {
         let deadlines = speed::Deadlines::of(state);
         let mut owners: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
@@ -256,7 +256,7 @@ impl FenceChecks {
         self.nodes.get(node).map_or(&[], |entry| &entry.levels)
     }
 
-    /// In the order of names.
+    /// Each node's readiness to be fenced, sorted by node name.
     pub(crate) fn readiness(&self, now: Mono) -> impl Iterator<Item = (&NodeId, FenceReadiness)> {
         self.nodes.iter().map(
             move |(node, FenceCheckEntry { levels, result: (_, at), progress: turn, .. })| {
@@ -279,7 +279,8 @@ impl FenceChecks {
     }
 }
 
-/// `other`: another node that has this address or GUID. Equal GUIDs only warn, for two machines can have the same.
+/// Reports a fence device whose address or GUID another node also has; `other` looks that node up. Equal GUIDs cause only a warning, because
+/// two machines can have the same GUID.
 fn shared<'a>(
     node: &Node,
     level: &DeviceCheck,

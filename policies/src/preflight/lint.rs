@@ -1,6 +1,6 @@
 //! Finds policy requirements that providers cannot meet: snapshots, backups, and proof of isolation without a power-off.
 //!
-//! A missing snapshot fails nothing, so it would go unnoticed until it is needed. Findings come from the provider's kind or from the
+//! A missing snapshot causes no failure, so it would go unnoticed until it is needed. Findings come from the provider's kind or from the
 //! leader's checks. An object that was not checked yields no finding.
 
 use crate::policy::After;
@@ -16,10 +16,10 @@ use vocabulary::{Check, Finding, InstanceId, PolicyId, Provider, ProviderKind};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LintFinding {
     pub policy: PolicyId,
-    /// The instance that it protects.
+    /// The instance that the policy protects.
     pub instance: InstanceId,
     pub check: Check,
-    /// Why the provider cannot do it.
+    /// Why the provider cannot meet the requirement.
     pub why: String,
 }
 

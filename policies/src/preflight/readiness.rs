@@ -13,15 +13,14 @@ use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{Check, CloudNode, Finding, INCONCLUSIVE_MAX, Instance, Node, ProviderKind};
 
-/// Mean interval between checks of one object. Each object uses 0.5 to 1.5 times this, which spreads the load. Lower: more load on
-/// storage and switches (10,000 objects are 170 requests a second). Higher: a loss is noticed later; a failover in between finds it by
-/// itself.
+/// Mean interval between checks of one object. Each object uses 0.5 to 1.5 times this, which spreads the load. Lower: more load on storage
+/// and switches (10,000 objects are 170 requests a second). Higher: a lost object is noticed later, possibly only by a failover.
 pub const CHECK_EVERY: Millis = Millis(60_000);
 /// Pause after a negative result. Lower: a provider that has just restarted gets all checks at once. Higher: a repaired or wrongly
 /// reported fault excludes a spare longer.
 const RECHECK_AFTER: Millis = Millis(10_000);
-/// Maximum concurrent checks per provider. Lower: a slow provider is checked too rarely. Higher: it is even slower when a failover
-/// needs it.
+/// Maximum concurrent checks per provider. Lower: a slow provider is checked too rarely. Higher: a slow provider is even slower when a
+/// failover needs it.
 const CHECKS_IN_FLIGHT_MAX: usize = 4;
 /// How often the reasons are recomputed. Lower: an unavailable provider causes repeated passes over all its objects. Higher: the
 /// displayed reasons are staler.
@@ -67,7 +66,7 @@ pub struct CheckResult {
     pub check: Arc<Check>,
     pub finding: Finding,
     pub age: Millis,
-    /// How long the findings have been of this kind.
+    /// How long the object's findings have been of the same kind as the latest one.
     pub lasting: Millis,
 }
 
@@ -89,8 +88,8 @@ impl CheckResult {
 /// Looks up an object's check result, unless it is fine.
 pub(crate) type TroubleLookup<'a> = &'a dyn Fn(&Check) -> Option<CheckResult>;
 
-/// What the instance would lack in a failover: its volumes, its boot source, and ports that could not be closed. A node
-/// without a fencing device also lacks a proof wherever its isolation is not provable.
+/// What the instance would lack in a failover: its volumes, its boot source, and ports that could not be closed. If the node has no fencing
+/// device, any isolation that cannot be proven is reported too.
 pub(crate) fn lacks(instance: &Instance, from: &Node, trouble: TroubleLookup) -> Option<Waiting> {
     let no_proof =
         |checked: &CheckResult| from.fencing.is_empty() && matches!(checked.finding, Finding::Unprovable(_));
@@ -151,7 +150,7 @@ fn claim_checks(node: &Node) -> impl Iterator<Item = Check> {
     })
 }
 
-/// Why a spare cannot be used: someone else has it or could get it, and would be fenced if our start failed.
+/// Why a spare cannot be used: someone else has it or could get it in its cloud. If our start failed, we would fence their machine.
 pub(crate) fn taken(node: &Node, trouble: TroubleLookup) -> Option<Finding> {
     claim_checks(node).find_map(|check| trouble(&check).map(|checked| checked.finding).filter(is_unusable))
 }
@@ -195,7 +194,7 @@ pub(crate) struct Checks {
     objects: BTreeMap<Arc<Check>, CheckedObject>,
     /// The checks whose latest finding is not fine.
     troubled: BTreeSet<Arc<Check>>,
-    /// Those among them that are [`Finding::Unclaimed`].
+    /// The checks in `troubled` whose finding is [`Finding::Unclaimed`].
     unclaimed: BTreeSet<Arc<Check>>,
     /// Cached reasons why spares are unusable and instances not ready, with the time of computation.
     reasons: Option<(Mono, Vec<(Subject, Waiting)>)>,
@@ -292,7 +291,7 @@ impl Checks {
         }
     }
 
-    /// Makes the node's checks due at once, because it was repaired and its results are stale.
+    /// Makes the node's checks due at once, because the node was repaired and its results are stale.
     pub(crate) fn recheck(&mut self, node: &Node, now: Mono) {
         for check in ports(node).chain(claim_checks(node)) {
             let Some(queue) = self.queues.get_mut(check.provider()) else { continue };
@@ -319,7 +318,7 @@ impl Checks {
         due
     }
 
-    /// Records a result. An unexpected one is dropped: its object has been reconfigured since.
+    /// Records a result. An unexpected result is dropped: its object has been reconfigured since the check began.
     pub(crate) fn record_finding(&mut self, check: &Check, finding: Finding, now: Mono) {
         let Some(queue) = self.queues.get_mut(check.provider()) else { return };
         let (Some(check), Some(object)) = (queue.in_flight.take(check), self.objects.get_mut(check)) else {

@@ -8,7 +8,8 @@ use std::fmt;
 use utoipa::ToSchema;
 use vocabulary::{DeviceCheck, FenceFault, NodeId};
 
-/// In the order of preference: a spare may have been repaired since its drill, while a check is at most minutes old.
+/// Risks, from least to most serious. A failed drill is less serious than a failed check: the spare may have been repaired since its drill,
+/// while a check is at most minutes old.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Risk {
@@ -65,7 +66,7 @@ impl fmt::Display for LastResort {
     }
 }
 
-/// The first choice with the least risk. Stops at one that has none.
+/// The first choice with the least risk. The search stops at a choice without any risk.
 pub(crate) fn safest<T>(choices: impl Iterator<Item = T>, risk: impl Fn(&T) -> Option<Risk>) -> Option<T> {
     let mut risky = vec![];
     for choice in choices {

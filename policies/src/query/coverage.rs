@@ -30,16 +30,16 @@ use utoipa::ToSchema;
 use vocabulary::*;
 use vocabulary::{Check, Instance, Power};
 
-/// What would happen to every instance if its node were lost now, and to all of them if a failure domain were.
+/// What would happen to each instance if its node were lost now, and to a failure domain's instances if that domain were lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Coverage {
     pub instances: BTreeMap<InstanceId, Cover>,
     /// Each failure domain in which an instance runs, as `rack/r1`.
     pub losses: BTreeMap<String, Loss>,
-    /// The provider checks needed for failovers that failed or were inconclusive.
+    /// The failed or inconclusive provider checks of objects that failovers need.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<CheckResult>,
-    /// The nodes whose fence check found something, except those in maintenance.
+    /// The nodes whose fence check found a problem, except those in maintenance.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fences: BTreeMap<NodeId, FenceReadiness>,
     /// Covered instances whose only spares might fail to start.
@@ -51,7 +51,7 @@ pub struct Coverage {
     /// Instances whose spare would be powered on, but not configured to run the instance.
     #[serde(rename = "untold", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub power_on_only: BTreeSet<InstanceId>,
-    /// Instances that are stopped on purpose. They need no spare, and are in none of the above.
+    /// Instances that are stopped on purpose. They need no spare, and appear in no other field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped: BTreeSet<InstanceId>,
 }
@@ -62,13 +62,13 @@ pub struct Coverage {
 pub enum Cover {
     /// This spare would take over.
     Spare(NodeId),
-    /// This spare would take over, because none meets all of the policy's preferences.
+    /// No spare meets all of the policy's preferences, so this lesser spare would take over.
     Lesser {
         spare: NodeId,
         /// The preferences that are relaxed.
         gives_up: Vec<Relaxation>,
     },
-    /// It is being moved by this failover.
+    /// The instance is being moved by this failover.
     Moving(PlanId),
     /// The instance would not recover automatically.
     Uncovered(Waiting),
@@ -77,7 +77,8 @@ pub enum Cover {
 /// What would happen if everything in a failure domain were lost at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Loss {
-    /// The spare for each instance in the domain. `None` if no spare is left for it, or if it is uncovered even when it fails alone.
+    /// The spare for each instance in the domain. `None` if no spare is left for the instance, or if the instance is uncovered even when
+    /// only its own node fails.
     #[schema(value_type = BTreeMap<String, Option<String>>)]
     pub spares: BTreeMap<InstanceId, Option<NodeId>>,
     /// The relaxed preferences of each instance that gets a lesser spare.
@@ -91,7 +92,7 @@ pub struct Loss {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldReason {
-    /// A `brakes` limit of this policy would be exceeded.
+    /// One of this policy's fencing limits (`brakes`) would be exceeded.
     Brake {
         policy: PolicyId,
         key: String,
@@ -133,10 +134,10 @@ impl Loss {
 }
 
 impl Coverage {
-    /// Computes the coverage of this state from the leader's latest readings.
+    /// Computes the coverage of this state from the leader's latest power readings and check results.
     pub fn of(state: &ClusterState, view: &View) -> Coverage {
         let is_recent = |intent: &Intent| view.at.since(intent.at) < BRAKE_WINDOW;
-        // Any other silence is judged within moments.
+        // Count only nodes that sent a down report as silent. Any other silent node gets a verdict within moments.
         let has_shut_down = |node: &NodeId| {
             let is_down_report =
                 |observation| matches!(observation, &vocabulary::Observation::ReportedDown(_));
@@ -147,7 +148,8 @@ impl Coverage {
         Coverage::compute(state, view, &counts, view.would_abstain.as_ref())
     }
 
-    /// Like `of`, but as if no node had failed or been fenced: the limits are temporary, and an operator's order does not change them.
+    /// Like `of`, but as if no node had failed or been fenced: the fencing limits block only temporarily, and an operator's order does not
+    /// affect them.
     pub(crate) fn without_limits(state: &ClusterState, view: &View) -> Coverage {
         Coverage::compute(state, view, &FailureCounts::default(), None)
     }
@@ -182,7 +184,7 @@ impl Coverage {
     /// The spare that `hactl instance move` would take now.
     ///
     /// # Errors
-    /// Why the order would have to wait for one.
+    /// Why the move would have to wait for a spare.
     pub fn spare_for_move(
         state: &ClusterState,
         view: &View,
@@ -224,7 +226,7 @@ impl FailedChecks {
         FailedChecks(view.troubles().map(|it| (Arc::clone(&it.check), it.clone())).collect())
     }
 
-    /// All spares, with the leader's readings of them.
+    /// All spares, with the leader's power readings and check results for them.
     pub(crate) fn candidates<'a>(&self, state: &'a ClusterState, view: &View) -> Vec<SpareCandidate<'a>> {
         let presence = |node: &NodeId| {
             let node = view.nodes.get(node);
@@ -318,7 +320,7 @@ impl<'a> CoverageBuilder<'a> {
                         .or_else(|| blocked.get(&record.node).cloned())
                         .or_else(|| gates::failing_step(self.state, record, from, Some(levels), &trouble));
                     let last_resorts = &mut coverage.last_resorts;
-                    // A limit clears by itself, so an obstacle that needs an operator is reported first.
+                    // A fencing limit clears by itself, so an obstacle that needs an operator is reported first.
                     match (
                         obstacle.map_or_else(|| self.cover(record, from, last_resorts), Cover::Uncovered),
                         limit,
@@ -406,7 +408,7 @@ impl<'a> CoverageBuilder<'a> {
         }
     }
 
-    /// Places the instances of a lost domain one after the other, as a leader would in the order of their names.
+    /// Places the instances of a lost domain one after the other, sorted by name, as a leader would.
     fn place_all(
         &mut self,
         (kind, domain): Domain,
@@ -488,8 +490,8 @@ impl<'a> CoverageBuilder<'a> {
     }
 }
 
-/// Why no failover would start if the domain were lost. In a real loss, nodes fenced in the last ten minutes count too; they are
-/// ignored here because that is temporary.
+/// Why no failover would start if the domain were lost. In a real loss, nodes fenced in the last ten minutes count too; they are ignored
+/// here because they count only temporarily.
 fn hold_reason(
     state: &ClusterState,
     domain: Domain,
@@ -648,7 +650,8 @@ pub(crate) mod tests {
     fn a_loss_that_the_brakes_hold_is_not_covered_however_many_spares_there_are() {
         let mut text = PROVIDER.to_owned();
         for i in 1..=9 {
-            // Five of nine in one rack: quick holds above three. In the other rack, most of a small cluster.
+            // Rack r1 has five of the nine instances, which is most of a small cluster. Rack r2 has four, and `quick` stops fencing above
+            // three.
             text += &node(&format!("n{i}"), if i <= 5 { "r1" } else { "r2" });
             text += &node(&format!("s{i}"), "r3");
             text += &instance(&format!("i{i}"), &format!("n{i}"), "");

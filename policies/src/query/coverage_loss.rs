@@ -1,4 +1,4 @@
-//! Predicts the coverage that an order would remove.
+//! Predicts the coverage that an operator's order would remove.
 //!
 //! A cordon, maintenance, drain or deletion takes a spare away, and the operator may not think of the instances that it protects.
 //! Coverage is computed twice, on copies of the state: without the order and with it. This module never rejects an order: the operator
@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(loss_messages(&state, described(&[moved])), [""; 0]);
         let elsewhere = [node("n3", "r3"), instance("app", "n3", "")];
         assert_eq!(loss_messages(&state, described(&elsewhere)), [""; 0]);
-        // In the same rack, it takes the spare that another instance relied on.
+        // A new instance in the same rack takes the spare that another instance relied on.
         let mut state = ClusterState::default();
         let nodes = [node("n1", "r1"), node("s1", "r2")].concat();
         apply(&mut state, described(&[PROVIDER.to_owned(), nodes, instance("web", "n1", "")]));

@@ -240,7 +240,7 @@ impl<'a> DriftScan<'a> {
             // The order matters: the instance boots from the first volume.
             volumes: theirs.volumes.iter().chain(others).cloned().collect(),
             tenant: theirs.tenant.clone().or_else(|| ours.tenant.clone()),
-            // With a local disk, what the cloud has deployed only starts the copy.
+            // For an instance with a local disk, keep our boot source: what the cloud has deployed only serves to start the disk's copy.
             boot: theirs.boot.clone().filter(|_| ours.disk.is_none()).or_else(|| ours.boot.clone()),
             ..(**ours).clone()
         };

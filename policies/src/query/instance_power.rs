@@ -1,12 +1,13 @@
 //! The commands that shut an instance down, start it or send it an NMI, and the reasons for refusing that.
 //!
-//! From cluster level 3, a stop or start is one command that the state machine validates. Below that it takes two log entries: a power
-//! command and a maintenance of the node. If only the first is committed, the instance runs in maintenance until a start ends that.
+//! From cluster level 3, a stop or start is one command that the state machine validates. Below that level it takes two log entries: a power
+//! command, and an entry that changes the node's maintenance. If only the first entry is committed, the instance runs with its node in
+//! maintenance until a start order ends the maintenance.
 
 use crate::{ClusterState, Command, InstanceRecord, Millis, NodeRecord, Pause, PowerAction, Verdict, Wall};
 
-/// Maximum number of an owner's orders for one instance within [`ORDERS_WITHIN`], enough for three restarts. Each uses a BMC session,
-/// which a fence needs too.
+/// Maximum number of an owner's power orders for one instance within [`ORDERS_WITHIN`], enough for three restarts. Orders are limited
+/// because each uses a BMC session, which a fence needs too.
 const ORDERS_MAX: usize = 6;
 const ORDERS_WITHIN: Millis = Millis(600_000);
 

@@ -1,4 +1,4 @@
-//! The progress or result of the order in a log entry, as reported by `--wait` and `/v1/orders/INDEX`.
+//! The progress or result of the operator's order in a log entry, as reported by `--wait` and `/v1/orders/INDEX`.
 //!
 //! The state alone is not enough, because it may reflect a later order. So the order is tracked through the events that follow it.
 
@@ -13,13 +13,13 @@ use vocabulary::{Action, Outcome};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderStatus {
-    /// Nothing has been done for it yet.
+    /// Nothing has been done for the order yet.
     Waiting,
     Running,
     Done,
-    /// It was withdrawn, expired, was cancelled or aborted, or has failed: the text of the event that says so.
+    /// The order was withdrawn, expired, was cancelled or aborted, or has failed. Holds the text of the event that says so.
     Ended(String),
-    /// The state no longer has it, and no event has ended it. Either events are missing, or the order was dropped, which is a bug.
+    /// The order is no longer in the state, and no event has ended it. Either events are missing, or the order was dropped, which is a bug.
     Lost,
 }
 
@@ -32,13 +32,13 @@ pub struct OrderTracker {
     node: Option<NodeId>,
     failovers: Vec<PlanId>,
     end: Option<OrderStatus>,
-    /// The entry that has last withdrawn another order on the same node.
+    /// The last log entry that withdrew another order on the same node.
     other_withdrawn: Option<LogIndex>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// It took effect with its entry.
+    /// The order took effect when its log entry was applied.
     Immediate,
     /// Evacuate, move, drain or restore. `details` distinguishes a repeat from a different order.
     Move {
@@ -53,7 +53,7 @@ pub enum Goal {
     Backup,
     Drill,
     Stop,
-    /// A held instance has started when its service runs, any other when its node has power.
+    /// Start an instance. A held instance has started when its service runs; any other instance has started when its node has power.
     Start {
         is_held: bool,
     },
@@ -63,7 +63,7 @@ fn value<T: DeserializeOwned>(event: &Event, key: &str) -> Option<T> {
     serde_json::from_value(event.values.get(key)?).ok()
 }
 
-/// What the event orders, if anything.
+/// The goal of the order that this event records, if any.
 fn goal_of(event: &Event) -> Option<Goal> {
     let to_move = |request: Option<Request>| {
         let details = ["backup", "in_place", "to"].map(|key| event.values.get(key));
@@ -89,7 +89,7 @@ fn goal_of(event: &Event) -> Option<Goal> {
 }
 
 impl OrderTracker {
-    /// `events`: those of the order's own entry.
+    /// Starts tracking the order at `index`. `events` are the events of the order's own log entry.
     pub fn new(index: LogIndex, events: &[Event]) -> OrderTracker {
         let mut tracker = OrderTracker {
             index,
@@ -100,7 +100,7 @@ impl OrderTracker {
             end: Some(OrderStatus::Done),
             other_withdrawn: None,
         };
-        // A stop or start follows its power command.
+        // Use the last event that has a goal: the event of a stop or start comes after the event of its power command.
         let Some((event, goal)) = events.iter().rev().find_map(|it| Some((it, goal_of(it)?))) else {
             return tracker;
         };
@@ -143,7 +143,7 @@ impl OrderTracker {
         self.end.is_none() && event.index > self.index && keys.into_iter().any(|it| event.about.contains(&it))
     }
 
-    /// Takes the later events, oldest first.
+    /// Processes one of the events that follow the order. Pass the events oldest first.
     pub fn observe(&mut self, event: &Event) {
         if !self.concerns(event) {
             return;
@@ -171,11 +171,12 @@ impl OrderTracker {
         }
     }
 
-    /// `Some(true)` if the event completes the order, `Some(false)` if it ends it otherwise.
+    /// `Some(true)` if the event completes the order, `Some(false)` if the event ends the order unfinished.
     fn end_by_failover(&mut self, event: &Event) -> Option<bool> {
         self.failovers.last().filter(|id| value(event, "failover") == Some(**id))?;
         let is_fence = self.goal == Goal::Fence;
-        // A clean move leaves the node on, and a withdrawal ends only its own order.
+        // A fence order goes back to waiting if a clean move has left the node on, or if the failover was cancelled because another order
+        // was withdrawn.
         let fence_waits_again = event.code == "node_vacated"
             || event.code == "failover_cancelled" && self.other_withdrawn == Some(event.index);
         if is_fence && fence_waits_again {
@@ -215,7 +216,7 @@ impl OrderTracker {
             }
             (Goal::Immediate | Goal::Backup | Goal::Power, _) => None,
             _ if is_gone => Some(false),
-            // Only below level 3 does one order take the place of another.
+            // One order replaces another only below cluster level 3.
             (Goal::Move { .. }, _) => goal_of(event)
                 .filter(|other| matches!(other, Goal::Move { .. }) && *other != self.goal && is_waiting)
                 .filter(|_| value(event, "instance") == self.instance)
@@ -264,7 +265,7 @@ impl OrderTracker {
         }
     }
 
-    /// `state` must be as of the last observed event.
+    /// The order's status. `state` must be the state as of the last observed event.
     pub fn status(&self, state: &ClusterState) -> OrderStatus {
         use OrderStatus::{Done, Lost, Running, Waiting};
         if let Some(end) = &self.end {
@@ -293,7 +294,7 @@ impl OrderTracker {
                 open(instance.and_then(|it| it.backing_up()).map(|it| it.id.0 == self.index.0), Running)
             }
             Goal::Drill => open(node.and_then(|it| it.drilling()).map(|it| it.id == self.index), Running),
-            // A holder that went down with its node reports no stop.
+            // A holder process that went down with its node reports no stop.
             Goal::Stop if !state.is_open(self.index) => {
                 match instance.and_then(|it| state.service_health(it)).map(|it| it.condition) {
                     Some(ServiceCondition::Stopped) if instance.is_some_and(|it| it.instance.is_held()) => {
@@ -302,7 +303,7 @@ impl OrderTracker {
                     condition => open(condition.map(|it| it == ServiceCondition::Stopping), Running),
                 }
             }
-            // A node that was up before its power-on had ended has not booted, so its holder has no change to report.
+            // A node that was already up before its power-on ended has not rebooted, so its holder process has no change to report.
             Goal::Start { is_held: true }
                 if let Some((_, ended)) =
                     state.operation(self.index).and_then(|it| it.intent.end.as_ref())

@@ -29,12 +29,12 @@ pub struct BeforeAfter<T> {
 /// What would change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Preview {
-    /// The version that it would replace; 0: none, or an untouched preset.
+    /// The policy version that would be replaced; 0 if there is none, or if the policy is an unchanged preset.
     pub version: LogIndex,
     /// True if there is no policy of this name yet.
     pub new: bool,
     pub changes: Vec<PolicyChange>,
-    /// Instances that it protects.
+    /// Number of instances that the policy protects.
     pub instances: u64,
     /// Instances whose policy would change.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -58,12 +58,12 @@ pub struct Preview {
 pub enum FenceDecision {
     /// Nothing is to be done.
     LeftAlone,
-    /// It is fenced; its instance moves to this spare.
+    /// The node is fenced, and its instance moves to this spare.
     Fenced {
         /// The spare; absent where nothing moves.
         spare: Option<NodeId>,
     },
-    /// It should be fenced, but the fence is withheld.
+    /// The node should be fenced, but the fence is withheld.
     Withheld(Waiting),
 }
 
@@ -95,7 +95,7 @@ impl Preview {
 /// call it on request and outside the main loop.
 ///
 /// # Errors
-/// [`Rejected::Ambiguous`]: it would apply to an instance as specifically as another policy does.
+/// [`Rejected::Ambiguous`] if the policy would apply to an instance as specifically as another policy does.
 pub fn preview(engine: &Engine, now: Now, name: &PolicyId, policy: &Policy) -> Result<Preview, Rejected> {
     let before = project(engine.clone(), now);
     let mut tried = engine.clone();
@@ -126,7 +126,7 @@ pub fn preview(engine: &Engine, now: Now, name: &PolicyId, policy: &Policy) -> R
     })
 }
 
-/// Judges and plans as a leader would, and commits its verdicts in this copy.
+/// Judges and plans as a leader would, and commits the verdicts in this copy of the engine.
 fn project(mut engine: Engine, now: Now) -> Projection {
     for command in engine.judge_now(now.mono) {
         let Command::Lead { step: Step::Judge { node, verdict, evidence }, .. } = command else {
@@ -255,7 +255,7 @@ pub(crate) mod tests {
         engine.handle(now, Input::Report(report));
     }
 
-    /// A leader of three; `web` runs on n1 by `quick`, and n1 was healthy.
+    /// The leader of three members. `web` runs on n1 under the policy `quick`, and n1 was healthy.
     fn leader() -> Engine {
         let mut engine = Engine::new(ME, BootId(1), "room");
         let text =
@@ -296,7 +296,7 @@ pub(crate) mod tests {
         })
     }
 
-    /// The decision's gates other than the brakes, or why nothing is decided.
+    /// The decision's gates other than the fencing limits, or why nothing is decided.
     pub(crate) fn gates(engine: &Engine, now: Now) -> Vec<String> {
         let of_the_policy =
             |gate: &crate::model::plan::Gate| ["wishes", "window", "approval"].contains(&&*gate.name);

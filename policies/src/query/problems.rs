@@ -35,10 +35,10 @@ pub struct Problem {
     /// What is wrong, without the subject and the next step. It may quote people and devices.
     pub text: String,
     pub next: Option<Advice>,
-    /// The instance and the node that it concerns, whatever the subject is.
+    /// The instance and the node that the problem concerns, whatever its subject is.
     pub instance: Option<InstanceId>,
     pub node: Option<NodeId>,
-    /// What it means for `instance`.
+    /// What the problem means for `instance`.
     pub impact: Option<Impact>,
     /// What the cluster waits for.
     pub reason: Option<Waiting>,
@@ -105,7 +105,7 @@ pub enum ProblemCode {
 }
 
 impl ProblemCode {
-    /// True if it makes `hactl status` exit with 1. Scripts rely on this set, which is older than the severities.
+    /// True if this problem makes `hactl status` exit with 1. Scripts rely on this set of problem codes, which predates the severities.
     pub fn is_fault(self) -> bool {
         !matches!(
             self,
@@ -131,11 +131,11 @@ impl ProblemCode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Impact {
-    /// It runs nowhere.
+    /// The instance runs nowhere.
     Down,
-    /// Its node works and would fail over, but its service does not work.
+    /// The instance's node works and a failover is possible, but the instance's service does not work.
     ServiceDown,
-    /// It would not fail over now.
+    /// The instance would not fail over if its node failed now.
     Unprotected,
 }
 
@@ -193,7 +193,7 @@ struct ProblemContext<'a> {
     state: &'a ClusterState,
     view: &'a View,
     coverage: &'a Coverage,
-    /// The running failovers, by each of their nodes.
+    /// The running failovers, indexed by each node that they involve.
     plans: BTreeMap<&'a NodeId, &'a Plan>,
 }
 

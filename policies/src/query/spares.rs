@@ -19,11 +19,11 @@ const REASONS_MAX: usize = 3;
 /// What a spare is good for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpareUse {
-    /// Instances that would move to it if their node were lost now.
+    /// Instances that would move to this spare if their node were lost now.
     pub covers: Vec<InstanceId>,
     /// Number of instances that it fits.
     pub fits: u64,
-    /// Why it does not fit the others; truncated if there are many reasons.
+    /// Why the spare does not fit the remaining instances; truncated if there are many reasons.
     pub misses: Vec<String>,
 }
 

@@ -4,7 +4,7 @@ use crate::query::problems::expected_agents;
 use crate::{ClusterState, MemberId, NodeId, Observation, View};
 use std::collections::BTreeMap;
 
-/// Returns, for each member, the instances' nodes from which it has never received a heartbeat although another member does.
+/// Returns, for each member, the nodes that run an instance and send heartbeats to another member, but have never reached this one.
 pub fn unseen_nodes<'a>(state: &'a ClusterState, view: &View) -> BTreeMap<MemberId, Vec<&'a NodeId>> {
     let mut unseen: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in expected_agents(state) {
@@ -21,7 +21,7 @@ pub fn unseen_nodes<'a>(state: &'a ClusterState, view: &View) -> BTreeMap<Member
     unseen
 }
 
-/// Returns the live nodes from which no majority of `voters` has ever received a heartbeat.
+/// Returns the live nodes whose heartbeats have not reached a majority of `voters`.
 pub fn would_appear_dead<'a>(state: &'a ClusterState, view: &View, voters: &[MemberId]) -> Vec<&'a NodeId> {
     let mut never_seen: BTreeMap<&NodeId, usize> = BTreeMap::new();
     for (_, nodes) in unseen_nodes(state, view).into_iter().filter(|(id, _)| voters.contains(id)) {

@@ -9,7 +9,8 @@ use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeMap;
 use vocabulary::*;
 
-/// The suffix for the message if the end is known. It is a time of day, because `--watch` would print every tick of a countdown.
+/// The message suffix that gives the expected end of the wait, if known. It shows a time of day, because `--watch` would print every tick of
+/// a countdown.
 pub fn end_text(reason: &Waiting, state: &ClusterState, node: Option<&NodeRecord>, now: Wall) -> String {
     match expected_end(reason, state, node, now).map(crate::policy::window::utc) {
         Some(end) if matches!(reason, Waiting::Degraded { .. }) => format!(" (at about {end})"),
@@ -18,7 +19,8 @@ pub fn end_text(reason: &Waiting, state: &ClusterState, node: Option<&NodeRecord
     }
 }
 
-/// `node` is the node that waits. `None` if the wait is not timed, its start is not in `state`, or the estimate has passed.
+/// When the wait is expected to end. `node` is the node that waits. Returns `None` if the wait is not timed, its start is not in `state`, or
+/// the estimate has passed.
 pub fn expected_end(
     reason: &Waiting,
     state: &ClusterState,
@@ -37,13 +39,13 @@ pub fn expected_end(
     Some(Wall(start.0.saturating_add(length.0))).filter(|end| *end > now)
 }
 
-/// The start of the fence that must leave the window before another may begin.
+/// The start time of the fence that must leave the ten-minute window of the fencing limit before another fence may begin.
 fn blocking_fence(state: &ClusterState, begun: u32, max: u32, now: Wall) -> Option<Wall> {
     let fences = state.plans.values().filter(|plan| !plan.is_released());
     let fences = fences.filter_map(|plan| Some((&plan.decision.from, plan.intents.first()?.at)));
     let latest: BTreeMap<_, _> = fences.filter(|(_, at)| now.since(*at) < BRAKE_WINDOW).collect();
     let mut starts: Vec<Wall> = latest.into_values().collect();
-    // The planner counted different fences; for example, a tenant sees only its own failovers.
+    // Give no estimate if the planner counted different fences; for example, a tenant sees only its own failovers.
     if starts.len() != begun as usize {
         return None;
     }

@@ -1,7 +1,7 @@
-//! The gates before a failover. The planner enforces them, and the coverage forecast evaluates them.
+//! The gates: conditions for starting a failover. The planner enforces them, and the coverage forecast evaluates them.
 //!
-//! The planner checks them in order and commits only the first closed one. So in the record of a refusal, earlier gates are open, and
-//! later gates show only what the state alone determines.
+//! The planner checks the gates in sequence, and commits the reason of only the first closed gate. So in the record of a refusal, earlier
+//! gates are open, and later gates show only what the replicated state alone determines.
 
 use crate::model::plan::{Cause, Gate, OWNERS_ORDER, unrevocable};
 use crate::model::waiting::Waiting;
@@ -44,12 +44,12 @@ pub(crate) struct GateInput<'a> {
     pub(crate) state: &'a ClusterState,
     pub(crate) counts: &'a FailureCounts<'a>,
     pub(crate) trigger: Trigger,
-    /// `None`: the node is only fenced.
+    /// The instance to move; `None` if the node is only to be fenced.
     pub(crate) instance: Option<&'a InstanceRecord>,
     pub(crate) from: &'a NodeRecord,
     pub(crate) brakes: &'a Brakes,
-    /// Whether the node has not failed yet. A forecast ignores short-lived conditions, and arming is reported once for the whole
-    /// cluster.
+    /// True for a forecast, in which the node has not failed yet. A forecast ignores short-lived conditions. It also ignores whether the
+    /// cluster is armed, which is reported once for the whole cluster.
     pub(crate) is_forecast: bool,
 }
 
@@ -164,7 +164,7 @@ enum GateName {
 #[derive(Debug, Serialize)]
 pub(crate) struct GateStatus {
     name: GateName,
-    /// `None` if only the leader could evaluate the gate, and it stopped at an earlier one.
+    /// Whether the gate is open. `None` if only the leader could evaluate this gate, and the leader stopped at an earlier gate.
     open: Option<bool>,
     /// The policy's limit, if the gate has one.
     #[serde(skip_serializing_if = "Option::is_none")]

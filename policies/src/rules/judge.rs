@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 use vocabulary::*;
 use vocabulary::{DownReport, Observation, ObservedHealth, Power, ProbeFault, Report};
 
-/// Whether some member has an observation that `counts` as a sign of life, and too few have none to judge the node failed. Otherwise
-/// the node could be abandoned just as it starts to serve. An abstaining member's sign of life counts; its silence does not.
+/// True if at least one member has an observation that `counts` as a sign of life, and the members without one are too few to judge the node
+/// failed. Without the second condition, the node could be abandoned just as it starts to serve. An abstaining member's sign of life counts;
+/// its silence does not.
 pub(crate) fn is_alive_for_enough(
     node: &NodeId,
     counts: impl Fn(&Observation) -> bool,
@@ -29,8 +30,8 @@ pub(crate) fn is_alive_for_enough(
     alive > 0 && blind < rules.members_min.unwrap_or(leader_state.majority())
 }
 
-/// Whether a starting node is up. Its verdict and the members' reports may date from before it was off, so they count only once that
-/// silence would have been reported. For an unwatched node, only the power state is known.
+/// Whether a starting node is up. Its verdict and the members' reports may date from before the node was off, so they count only once the
+/// silence of the powered-off node would have been reported. For an unwatched node, only the power state is known.
 pub(crate) fn has_started(
     state: &ClusterState,
     record: &NodeRecord,
@@ -55,7 +56,7 @@ pub(crate) fn has_started(
 /// The conclusion from the members' observations of one node.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Judgement {
-    /// The new verdict; `None`: the old one stands.
+    /// The new verdict; `None` if the previous verdict stands.
     pub(crate) verdict: Option<Verdict>,
     /// Why the node is not (yet) failed, if something is wrong with it.
     pub(crate) waiting: Option<Waiting>,
@@ -75,8 +76,9 @@ impl Judgement {
     }
 }
 
-/// How much silence it takes to judge a node by heartbeats alone when its probe is broken. It gets as long as if its kernel replied,
-/// because only its agent may be down. Without an agent, the broken probe is the only signal, so silence proves nothing.
+/// How long a node with a broken probe must be silent before it is judged by heartbeats alone. The node gets the same long timeout as if its
+/// kernel had replied, because only its agent may be down. For a node without an agent, the broken probe is the only signal, so silence
+/// proves nothing and the result is `None`.
 pub(crate) fn without_probe_after(
     record: &NodeRecord,
     rules: &Detection,
@@ -117,8 +119,8 @@ pub(crate) fn is_settled(record: &NodeRecord, leader_state: &LeaderState, now: M
         && !leader_state.degraded_since.contains_key(node)
 }
 
-/// Judges one node that is expected to be alive. `colocated` is the member that runs on it. In any epoch other than `expected`, the
-/// node is degraded.
+/// Judges one node that is expected to be alive. `colocated` is the member that runs on the node. A node that reports any epoch other than
+/// `expected` is degraded.
 pub(crate) fn judge(
     record: &NodeRecord,
     colocated: Option<MemberId>,
@@ -131,13 +133,14 @@ pub(crate) fn judge(
     // A node that has ever had a verdict counts as known, even to a member that has just started.
     let known = !matches!(record.verdict, Verdict::Unknown);
     let needed = rules.members_min.unwrap_or(leader_state.majority());
-    // A member that is silent with its node cannot vote on it, so neither its vote nor its failure domain is waited for.
+    // A member that went silent together with its node cannot vote on that node, so the verdict waits for neither its vote nor its failure
+    // domain.
     let is_silent =
         |member: &MemberId| leader_state.fresh_reports(now).all(|report| report.member != *member);
     let lost = colocated.filter(|member| leader_state.voters.contains(member)).filter(is_silent);
     let others = u32::try_from(leader_state.voters.len().saturating_sub(1)).unwrap_or(u32::MAX);
     let needed = if lost.is_some() { needed.min(others.max(leader_state.majority())) } else { needed };
-    // A power state from a database is no evidence.
+    // A cached power state, read from a database instead of the BMC, is no evidence.
     let power = leader_state.power(node).filter(|_| !record.node.is_power_cached());
     let power =
         power.filter(|power| *power == Power::On || record.is_off_evidence(leader_state.is_seen(node, now)));
@@ -165,7 +168,8 @@ pub(crate) fn judge(
         }
         let Some(observation) = report.observations.get(node) else { continue };
         evidence.members.insert(*member, observation.clone());
-        // Another member sees the node, so its agent may just not know this member's address.
+        // Skip a member that has never heard the node while another member sees it: the node's agent may just not know this member's
+        // address.
         if known
             && matches!(observation, Observation::Silent { never: true, .. })
             && leader_state.is_seen(node, now)
@@ -174,7 +178,7 @@ pub(crate) fn judge(
         }
         let counts_from = leader_state.counts_from(node, observation, rules);
         let mut meaning = observation.health(known);
-        // The report is from before the node's current run began, or too soon after.
+        // A report is no evidence of death if it was written before the node was last found alive, or too soon afterwards.
         if meaning == ObservedHealth::Dead && *at < counts_from {
             meaning = ObservedHealth::Unclear;
         }
@@ -220,7 +224,7 @@ pub(crate) fn judge(
     } else if let Some(why) = abstention.filter(|_| lives == 0 && dead + degraded + unclear < needed) {
         (None, Some(Waiting::MembersAbstain { abstaining, needed, why }))
     } else if dead + degraded > 0 {
-        // Too few members miss the node. If a majority sees it, it is healthy, whatever its previous verdict.
+        // Too few members see the node as dead or degraded. If a majority sees it alive, it is healthy, whatever its previous verdict.
         let seen = (lives >= leader_state.majority()).then_some(Verdict::Healthy);
         (seen, Some(Waiting::MembersDisagree { dead: dead + degraded, needed }))
     } else if lives > 0 {
@@ -228,12 +232,12 @@ pub(crate) fn judge(
     } else {
         (None, (unclear > 0).then(|| unclear_reason(record, rules, leader_state, now)))
     };
-    // A failed node stays failed for the reason that was found first: readings come and go.
+    // A failed node keeps the cause that was found first, because power readings come and go.
     let is_change = |verdict: &Verdict| match (&record.verdict, verdict) {
         (Verdict::Failed(_), Verdict::Failed(_)) => false,
-        // Only happens on a new leader, whose timers for degraded nodes start again.
+        // Stay failed. This case arises only on a new leader, whose timers for degraded nodes start again.
         (Verdict::Failed(Cause::DegradedTooLong), Verdict::Degraded) => false,
-        // The down report predates the power-off reading, which has merely expired.
+        // Stay failed if the only evidence is the node's down report: it predates the power reading "off", which has merely expired.
         (Verdict::Failed(Cause::PowerOff), Verdict::Degraded) => {
             !evidence.members.values().all(|observation| matches!(observation, Observation::ReportedDown(_)))
         }

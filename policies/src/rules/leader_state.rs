@@ -1,5 +1,5 @@
-//! The leader's volatile state: reports, readings, and timestamps on its own clock. All of it may be lost: a new leader starts empty
-//! and is only slower (R5), never less safe.
+//! The leader's volatile state: members' reports, power readings, and timestamps on the leader's own clock. All of it may be lost. A new
+//! leader starts empty and must wait for older commands again (R5), so it is slower but never less safe.
 
 use crate::model::command::Step;
 use crate::model::plan::{Intent, Phase, Verdict};
@@ -16,7 +16,7 @@ use vocabulary::{Action, Capabilities, FenceFault, Level, Observation, Outcome, 
 pub const REPORT_AGE_MAX: Millis = Millis(3000);
 /// A BMC reading older than this is no evidence.
 pub(crate) const POWER_AGE_MAX: Millis = Millis(2000);
-/// The window of the brake `fences_per_10min_max`, and of counting fenced nodes as failed.
+/// The window of the fencing limit `fences_per_10min_max`. A fenced node also counts as failed for this long.
 pub(crate) const BRAKE_WINDOW: Millis = Millis(600_000);
 
 /// Minimum time between two commits of one node's hardware. Lower: a flapping link or a faulty agent fills the log. Higher: a repaired
@@ -41,8 +41,8 @@ pub(crate) struct PowerReading {
 }
 
 impl PowerReading {
-    /// The power state, if it is fresh enough to act on. "Off" helps to judge a node failed, so its age counts from the request. "On"
-    /// only gets a fenced node powered off again, which must work with a slow BMC too.
+    /// The power state, if it is fresh enough to act on. "Off" helps to judge a node failed, so its age counts from the request. The age of
+    /// "on" counts from the response: "on" only causes a fenced node to be powered off again, which must work with a slow BMC too.
     fn fresh(&self, now: Mono) -> Option<Power> {
         let since = match self.power? {
             Power::Off => self.requested,
@@ -56,7 +56,7 @@ impl PowerReading {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Presence {
     pub(crate) power: LastPower,
-    /// Whether some member sees it waiting as a hot spare. One is enough: if that is wrong, the spare is started cold.
+    /// Whether some member sees the node waiting as a hot spare. One member is enough: if that member is wrong, the spare is started cold.
     pub(crate) waits_hot: bool,
     /// Whether some member sees it alive.
     pub(crate) is_seen: bool,
@@ -77,23 +77,24 @@ impl LastPower {
 pub(crate) struct LeaderState {
     /// The voters of the Raft cluster.
     pub(crate) voters: BTreeSet<MemberId>,
-    /// Members that report, but whose data is out of date: they are part of no quorum.
+    /// Members that report, but whose data is out of date. They do not count toward any quorum.
     pub(crate) unfit: BTreeSet<MemberId>,
-    /// The highest level that every member supports.
+    /// The highest cluster level that every member supports.
     pub(crate) supported: Level,
-    /// The newest report of each member, including this one, and a local time after which it was written.
+    /// The newest report of each member, including this member, with a local time that is known to precede the writing of the report.
     pub(crate) reports: BTreeMap<MemberId, (Report, Mono)>,
-    /// The stamp of each other member's newest report, which is echoed back to it.
+    /// The timestamp of each other member's newest report, which is echoed back to that member.
     pub(crate) last_received: BTreeMap<MemberId, Stamp>,
     /// Members that send deltas against a full report that this member does not have.
     pub(crate) missed: BTreeSet<MemberId>,
-    /// Nodes that have changed, and those whose judgement can change as time passes. All others are settled.
+    /// Nodes to judge in the next pass: those that have changed, and those whose judgement can change as time passes. All other nodes are
+    /// settled.
     pub(crate) unjudged: BTreeSet<NodeId>,
     /// The members whose reports counted at the last pass, each with whether it abstained.
     pub(crate) last_reporters: Vec<(MemberId, bool)>,
     /// The newest reading from each BMC.
     pub(crate) powers: BTreeMap<NodeId, PowerReading>,
-    /// The nodes that last read off under this leadership.
+    /// The nodes whose latest power reading under this leadership was "off".
     pub(crate) off: BTreeSet<NodeId>,
     /// The moment of the last pass, from which [`LeaderState::power`] counts the age of a reading.
     pub(crate) judged_at: Mono,
@@ -103,33 +104,34 @@ pub(crate) struct LeaderState {
     pub(crate) failed_since: BTreeMap<NodeId, Mono>,
     /// Since when enough members have seen each node as degraded.
     pub(crate) degraded_since: BTreeMap<NodeId, Mono>,
-    /// When each intent was applied here, and when its end was.
+    /// For each intent: when this member applied it, and when this member applied its outcome.
     pub(crate) intents: BTreeMap<LogIndex, (Mono, Option<Mono>)>,
-    /// Operations that the log may not have marked final yet. `finalize_at` is the time of the next check.
+    /// Operations that the log may not yet have marked final (no longer able to take effect). `finalize_at` is the time of the next check.
     pub(crate) not_final: BTreeSet<LogIndex>,
     pub(crate) finalize_at: Mono,
-    /// Shutdowns that were not sent, each with when it is sent again. Until then they count as in flight.
+    /// Shutdown commands that were not sent, each with the time of its next attempt. Until then they count as in flight.
     pub(crate) unsent: BTreeMap<LogIndex, Mono>,
-    /// The present phase of each plan, and when it was entered, as applied here.
+    /// The current phase of each plan, and when this member applied the entry that began the phase.
     pub(crate) phases: BTreeMap<PlanId, (Phase, Mono)>,
     /// Effects that this process is executing (`None`), or whose outcome is not in the log yet. They outlast a leadership: a re-elected
     /// leader must not send a duplicate of one that still runs.
     pub(crate) in_flight: BTreeMap<LogIndex, Option<Outcome>>,
     /// Hardware that agents have reported and that may not be in the log yet.
     pub(crate) found: BTreeMap<NodeId, Box<Capabilities>>,
-    /// When a node's hardware was last committed, as applied here.
+    /// When this member last applied an entry that recorded each node's hardware.
     pub(crate) discovered: BTreeMap<NodeId, Mono>,
     /// Results of the advance checks of providers. Lost with the leadership.
     pub(crate) checks: Checks,
     /// Results of the advance checks of fence devices. Also lost with the leadership.
     pub(crate) fences: FenceChecks,
-    /// The last moment at which a hold kept this leader from acting.
+    /// The last moment at which a fencing hold (too many failed nodes) kept this leader from acting.
     pub(crate) held: Option<Mono>,
     /// When this member last tried to hand its leadership over, and to whom.
     pub(crate) handed_over: Option<(Mono, MemberId)>,
-    /// When this member took over; older intents may be in flight until then and longer.
+    /// When this member became leader. Intents of earlier leaders may be in flight until this time, and for a while afterwards.
     pub(crate) took_over: Mono,
-    /// Since when holders have had orders from this leader: it took over, or the data was verified.
+    /// Since when the nodes' holder processes have been getting orders from this leader: since it took over, or since the cluster's data was
+    /// verified.
     pub(crate) orders_since: Mono,
 }
 
@@ -151,8 +153,8 @@ impl LeaderState {
         }
     }
 
-    /// Records another member's report. Its age is bounded only by the local stamp that it echoes; a report without one may be
-    /// arbitrarily old, and is ignored.
+    /// Records another member's report. The only bound on the report's age is the timestamp of this member that the report echoes. A report
+    /// without such an echo may be arbitrarily old, and is ignored.
     pub(crate) fn record_report(&mut self, report: Report, me: MemberId, boot: BootId, now: Mono) {
         let (member, written) = (report.member, report.written);
         let overtaken = |known: &Stamp| known.boot == written.boot && known.moment > written.moment;
@@ -182,7 +184,7 @@ impl LeaderState {
         self.reports.insert(report.member, (report, after));
     }
 
-    /// Applies a delta. Without the full report of its series, it counts as lost.
+    /// Applies a partial report. It counts as lost if this member does not have the full report of its series.
     fn record_partial(&mut self, mut report: Report, after: Mono) {
         let series = |it: &Report| (it.written.boot, it.series.number);
         let known = self.reports.get_mut(&report.member).filter(|(old, _)| series(old) == series(&report));
@@ -211,7 +213,7 @@ impl LeaderState {
         std::mem::take(&mut self.unjudged)
     }
 
-    /// Drops the data of nodes that `keep` rejects, except `alive_since`, because old reports may still arrive.
+    /// Drops the data of nodes that `keep` rejects. Their `alive_since` entries stay, because old reports may still arrive.
     pub(crate) fn retain_nodes(&mut self, keep: impl Fn(&NodeId) -> bool) {
         for (report, _) in self.reports.values_mut() {
             report.observations.retain(|node, _| keep(node));
@@ -236,7 +238,7 @@ impl LeaderState {
         }
     }
 
-    /// How long the node has been judged failed, as known here.
+    /// How long ago this member learned that the node was judged failed.
     pub(crate) fn failed_for(&self, node: &NodeId, now: Mono) -> Millis {
         self.failed_since.get(node).map_or(Millis(0), |since| now.since(*since))
     }
@@ -273,8 +275,8 @@ impl LeaderState {
         self.powers.get(node)?.fresh(self.judged_at)
     }
 
-    /// The time from which a report with this observation is evidence of death. Reports from before the node was last found alive do
-    /// not count, and a silence must have lasted the full `suspect_after` since then.
+    /// The time from which a report with this observation is evidence of death. Reports from before the node was last found alive do not
+    /// count, and a silence must have lasted the full `suspect_after` since the node was found alive.
     pub(crate) fn counts_from(&self, node: &NodeId, observation: &Observation, rules: &Detection) -> Mono {
         match (self.alive_since.get(node), observation) {
             (None, _) => Mono(0),
@@ -316,9 +318,9 @@ impl LeaderState {
         self.fresh_reports(now).filter_map(|report| report.observations.get(node))
     }
 
-    /// Whether no duplicate of this intent's effect can still take effect: more than its device class's `effect_max` has passed since
-    /// it ended, or since its leader lost the right to send (R5). Even an effect that was confirmed, or that the device refused, may
-    /// have a late duplicate in flight.
+    /// True if no duplicate of this intent's command can still take effect, so that later steps need not wait for it (R5). That is the case
+    /// once its device class's `effect_max` has passed since the intent ended, or since its leader lost the right to send. Even a command
+    /// that was confirmed, or that the device refused, may have a late duplicate in flight.
     pub(crate) fn is_drained(
         &self,
         intent: &Intent,
@@ -329,7 +331,7 @@ impl LeaderState {
         if self.in_flight.contains_key(&intent.token) {
             return false;
         }
-        // What was not sent under this leadership may still have been sent under the one before.
+        // "Not sent" counts only for this leadership's own intents: an earlier leader may have sent an older intent.
         let unsent = matches!(&intent.end, Some((Outcome::Refused(refusal), _)) if refusal.is_unsent());
         if intent.is_final || intent.leader == leader && unsent {
             return true;
@@ -338,38 +340,38 @@ impl LeaderState {
         let sent_until = match (ended, intent.leader == leader) {
             (Some(ended), true) => *ended,
             (Some(ended), false) => (*ended).max(self.took_over),
-            // Not in flight and never ended under this leadership: it was not sent and will not be.
+            // This leader's intent is not in flight and has no outcome, so its command was not sent and will not be.
             (None, true) => *began,
             (None, false) => (*began).max(self.took_over),
         };
         now.since(sent_until) >= effect_max(&intent.action, policy)
     }
 
-    /// Whether a step is within the window of the limits. A step of an earlier leadership may be much older than this member's record
-    /// of it, so its wall-clock stamp is checked too.
+    /// Whether a step is within the time window of the fencing limits. This member may have applied a step of an earlier leadership long
+    /// after it happened, so the wall-clock timestamp of such a step is checked too.
     pub(crate) fn is_recent(&self, intent: &Intent, leader: LeaderEpoch, now: Now) -> bool {
         self.age(intent.token, now.mono) < BRAKE_WINDOW
             && (intent.leader == leader || now.wall.since(intent.at) < BRAKE_WINDOW)
     }
 
-    /// How long ago the intent was applied here.
+    /// How long ago this member applied the intent.
     pub(crate) fn age(&self, token: LogIndex, now: Mono) -> Millis {
         self.intents.get(&token).map_or(Millis(0), |(began, _)| now.since(*began))
     }
 
-    /// How long ago the intent's end was applied here.
+    /// How long ago this member applied the intent's outcome.
     pub(crate) fn ended_ago(&self, token: LogIndex, now: Mono) -> Millis {
         let ended = self.intents.get(&token).and_then(|(_, ended)| *ended);
         ended.map_or(Millis(0), |ended| now.since(ended))
     }
 
-    /// True if the intent's end was applied here less than `length` ago.
+    /// True if this member applied the intent's outcome less than `length` ago.
     pub(crate) fn ended_within(&self, token: LogIndex, length: Millis, now: Mono) -> bool {
         let ended = self.intents.get(&token).and_then(|(_, ended)| *ended);
         ended.is_some_and(|ended| now.since(ended) < length)
     }
 
-    /// How long ago the plan entered its phase, as applied here.
+    /// How long ago this member applied the entry that began the plan's current phase.
     pub(crate) fn in_phase(&self, plan: PlanId, now: Mono) -> Millis {
         self.phases.get(&plan).map_or(Millis(0), |(_, since)| now.since(*since))
     }
@@ -383,11 +385,12 @@ impl LeaderState {
     }
 }
 
-/// The latest that an action may take effect after it was sent, by device class.
+/// The longest time after sending at which an action may still take effect, by device class.
 pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
     match action {
         Action::Diagnose { .. } | Action::Snapshot { .. } => Millis(0),
-        // A holder ignores a superseded order, and a holder that has not received the newer one is fenced.
+        // These cannot take effect late: a node's holder process ignores a superseded order, and a node whose holder has not received the
+        // newer order is fenced.
         Action::StopService { .. } | Action::StartService { .. } => Millis(0),
         Action::ShutDown { .. }
         | Action::PowerOff { .. }

@@ -13,12 +13,12 @@ use vocabulary::*;
 /// Maximum number of failed nodes named in a reason; the rest are only counted.
 const NAMED_MAX: usize = 8;
 
-/// Whether a step is within the window of the limits.
+/// Whether a step is within the time window of the fencing limits.
 type IsRecent<'a> = &'a dyn Fn(&Intent) -> bool;
 
-/// What the limits are checked against, by the planner, the coverage forecast and the replay alike.
+/// The counts that the planner, the coverage forecast and the replay all check against the fencing limits.
 pub(crate) struct Limits {
-    /// The result of [`hold_above`]. `None` if the failover is exempt from the hold.
+    /// The result of [`hold_above`]. `None` if the failover is exempt from the hold, which suspends fencing when too many nodes fail.
     pub(crate) hold: Option<Result<String, Waiting>>,
     /// Whether a hold has just ended.
     pub(crate) settles: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Returns each limit's finding, or the reason of the first one that is reached.
+    /// Returns each limit's finding, or the reason of the first limit that is reached.
     pub(crate) fn pass(self, brakes: &Brakes) -> Result<Vec<Gate>, Waiting> {
         let gate = |name: &str, found| Gate { name: name.to_owned(), found };
         let mut gates = Vec::from_iter(self.hold.transpose()?.map(|found| gate("hold", found)));
@@ -70,8 +70,8 @@ pub(crate) struct FailureCounts<'a> {
 }
 
 impl<'a> FailureCounts<'a> {
-    /// Silent nodes count before they are judged: when a switch dies, the first node to be judged must not be fenced before the
-    /// others are.
+    /// Counts the failures among `nodes`. A silent node counts even before it is judged: when a switch dies, the first node to be judged
+    /// must not be fenced before the other nodes are judged.
     pub(crate) fn among(
         nodes: impl Iterator<Item = &'a NodeRecord>,
         state: &'a ClusterState,
@@ -100,7 +100,7 @@ impl<'a> FailureCounts<'a> {
         }
     }
 
-    /// Sets `settles`, which only the leader knows.
+    /// Sets `settles` (whether a fencing hold has just ended), which only the leader knows.
     pub(crate) fn settling(self, state: &ClusterState, leader_state: &LeaderState, now: Mono) -> Self {
         FailureCounts { settles: settles(state, leader_state, now), ..self }
     }
@@ -126,11 +126,11 @@ impl<'a> FailureCounts<'a> {
     }
 }
 
-/// How long no failover begins after a hold ends. The nodes come back one by one, and the last ones must not be fenced just because the
-/// others are back. Higher: a node that really died in the incident waits longer.
+/// How long failovers stay blocked after a hold (a suspension of fencing) ends. The nodes come back one by one, and the last ones must not
+/// be fenced just because the others are back. Higher: a node that really died in the incident waits longer.
 pub(crate) const HOLD_SETTLES: Millis = Millis(30_000);
 
-/// Whether a hold ended recently. A new leader infers this from the refusals that the old leader committed.
+/// Whether a fencing hold ended recently. A new leader infers this from the refusals that the old leader committed.
 fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mono) -> bool {
     let held = |record: &NodeRecord| {
         matches!(record.withheld, Some(Waiting::Hold { .. } | Waiting::HoldSettles { .. }))
@@ -140,7 +140,7 @@ fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mono) -> bool 
     since.is_some_and(|since| now.since(since) < HOLD_SETTLES)
 }
 
-/// Checks the numbers of failed nodes, in the cluster and in each failure domain, against the hold thresholds.
+/// Checks the numbers of failed nodes, in the cluster and in each failure domain, against the thresholds above which fencing is suspended.
 pub(crate) fn hold_above<T: AsRef<str>>(
     all: u32,
     domains: &BTreeMap<(T, T), u32>,
@@ -167,7 +167,7 @@ fn counts_as_failed(
     is_recent: IsRecent,
     fell_silent: &dyn Fn(&NodeId) -> bool,
 ) -> bool {
-    // An expected silence is no evidence about the other nodes.
+    // A node that may be off on purpose does not count: its silence says nothing about the other nodes.
     if state.may_be_silent(record) {
         return false;
     }

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use vocabulary::*;
 use vocabulary::{Action, Confirmation, FenceDevice, Outcome, Power, Refusal, UnknownReason, Wiring};
 
-/// Interval between readings of one level. Each costs a Python process and a login per outlet.
+/// Interval between outlet readings of one fencing level. Each reading costs a Python process and a login per outlet.
 const READ_EVERY: Millis = Millis(30_000);
 /// Minimum and maximum pause after a failed reading. It doubles, because the password may be wrong and devices lock users out.
 const RETRY: (Millis, Millis) = (Millis(10_000), Millis(300_000));
-/// Maximum number of levels read concurrently. Higher: the agents starve the member of CPU.
+/// Maximum number of fencing levels read concurrently. Higher: the fence agents starve the member of CPU.
 const READINGS_MAX: usize = 4;
-/// A confirmation is dropped if the node is alive this long without a reading: the device may have been replaced.
+/// A wiring confirmation is dropped if the node is alive this long without an outlet reading, because the device may have been replaced.
 const UNREAD_MAX: Millis = Millis(600_000);
 /// Age at which a confirmation is written to the log again.
 const RENEW_AFTER: Millis = Millis(6 * 3_600_000);
@@ -38,7 +38,7 @@ struct OutletCheck {
     in_flight: Option<(u64, bool)>,
     /// Since when the node has been alive without a reading; `None` while it is silent.
     alive_since: Option<Mono>,
-    /// What the last reading suggests. The node has been alive ever since.
+    /// The wiring fault that the last outlet reading suggests. Cleared unless the node has been alive ever since that reading.
     suspected: Option<Wiring>,
     /// A result that is not committed yet.
     uncommitted: Option<Wiring>,
@@ -50,10 +50,10 @@ fn settle_time(state: &ClusterState, node: &NodeId) -> Millis {
     Millis(silence.saturating_mul(2).saturating_add(REPORT_AGE_MAX.0))
 }
 
-/// The node and level of a power-off through an agent.
+/// The node and fencing level of a power-off through a fence agent.
 fn agent_power_off(state: &ClusterState, token: LogIndex) -> Option<(&NodeRecord, usize)> {
     let action = &state.operation(token)?.intent.action;
-    // A shutdown uses the first level.
+    // A shutdown uses the first fencing level.
     let level = if let Action::PowerOff { level, .. } = action { *level } else { 0 };
     let record = state.nodes.get(action.node())?;
     record.node.fencing.get(level)?.is_agent().then_some((record, level))
@@ -78,7 +78,8 @@ impl OutletCheck {
             (false, None) => {}
             (true, None) | (false, Some(_)) => {
                 (self.alive_since, self.suspected) = (is_alive.then_some(now), None);
-                // Read it first: the judge needs a silent node's power state, and a drill runs a spare only briefly.
+                // Read these outlets before all others: the verdict needs a silent node's power state, and a drill runs a spare only
+                // briefly.
                 if self.retry.is_none() {
                     self.due = Mono(0);
                 }
@@ -109,7 +110,7 @@ impl OutletCheck {
         }
     }
 
-    /// Many PDUs allow one session at a time.
+    /// True if both checks use the same device. They are then not read concurrently, because many PDUs allow only one session at a time.
     fn shares_a_device(&self, other: &OutletCheck) -> bool {
         let (ours, theirs) = (self.device.agents(), other.device.agents());
         ours.iter().any(|one| theirs.iter().any(|another| one.address() == another.address()))
@@ -117,7 +118,7 @@ impl OutletCheck {
 }
 
 impl OutletChecks {
-    /// Updates the checks to match the node's configuration; `None`: it was deleted.
+    /// Updates the checks to match the node's configuration. `record` is `None` if the node was deleted.
     pub(crate) fn sync_node(&mut self, node: &NodeId, record: Option<&NodeRecord>, now: Mono) {
         let devices = record.map_or(&[][..], |record| &record.node.fencing);
         let known = self.levels.range((node.clone(), 0)..=(node.clone(), usize::MAX));
@@ -153,12 +154,12 @@ impl OutletChecks {
         self.levels.iter_mut().filter_map(step).collect()
     }
 
-    /// The level to read next, with a ticket for the response.
+    /// The fencing level to read next, with a ticket that identifies the response.
     pub(crate) fn due(&mut self, now: Mono) -> Option<(NodeId, usize, u64)> {
         let busy: Vec<&OutletCheck> =
             self.levels.values().filter(|check| check.in_flight.is_some()).collect();
         let waiting = self.levels.iter().filter(|((_, level), check)| {
-            // The first level also shows whether a spare or a fenced node is off.
+            // The first fencing level is read even while the node is silent, because it also shows whether a spare or a fenced node is off.
             let is_wanted = (*level == 0 || check.alive_since.is_some()) && now >= check.due;
             is_wanted && busy.len() < READINGS_MAX && !busy.iter().any(|other| check.shares_a_device(other))
         });
@@ -169,7 +170,8 @@ impl OutletChecks {
         Some((key.0, key.1, self.tickets))
     }
 
-    /// Records a reading; one that lacks an outlet counts as failed. Returns the node if that was its first level.
+    /// Records an outlet reading; a reading that lacks an outlet counts as failed. Returns the node if the reading was of its first fencing
+    /// level.
     pub(crate) fn read(
         &mut self,
         state: &ClusterState,
@@ -184,7 +186,8 @@ impl OutletChecks {
         if let Some(outlets) = outlets.filter(|outlets| outlets.len() == check.device.agents().len()) {
             (check.retry, check.alive_since) = (None, check.alive_since.map(|_| now.mono));
             let known = check.uncommitted.unwrap_or(record.wiring(*level));
-            // A wrong outlet does not become right because somebody switches it on.
+            // Wiring that is known to be wrong is checked again only in maintenance: a wrong outlet does not become right because somebody
+            // switches it on.
             if was_alive && (known != Wiring::Wrong || record.maintenance.is_some()) {
                 check.compare(outlets, known, settle_time(state, node), now);
             }
@@ -195,7 +198,7 @@ impl OutletChecks {
         (*level == 0).then(|| node.clone())
     }
 
-    /// Holds back an agent's "off" for [`OutletChecks::release`]. Returns any other outcome unchanged.
+    /// Holds back a fence agent's "off" until [`OutletChecks::release`] decides whether to trust it. Returns any other outcome unchanged.
     pub(crate) fn hold(
         &mut self,
         state: &ClusterState,
@@ -212,7 +215,8 @@ impl OutletChecks {
         None
     }
 
-    /// Returns the held outcomes that can now be decided. One is done only if the level is confirmed and the node is silent.
+    /// Returns the held-back power-off outcomes that can now be decided. A power-off counts as done only if the fencing level's wiring is
+    /// confirmed and the node is silent.
     pub(crate) fn release(
         &mut self,
         state: &ClusterState,
@@ -264,7 +268,7 @@ impl OutletChecks {
         is_alive || check.uncommitted.is_some()
     }
 
-    /// Called when this member is not the leader. Returns the held power-offs with an unknown outcome.
+    /// Called when this member is not the leader. Returns the held-back power-offs, each with its outcome set to unknown.
     pub(crate) fn abandon(&mut self) -> Vec<(LogIndex, Outcome)> {
         self.levels.clear();
         let held = std::mem::take(&mut self.held).into_keys();

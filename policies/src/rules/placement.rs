@@ -25,17 +25,17 @@ const MISFITS_MAX: usize = 20;
 /// A chosen spare.
 pub(crate) struct Choice {
     pub(crate) spare: NodeId,
-    /// How it is made to run the instance.
+    /// How the spare is made to run the instance.
     pub(crate) start: StartMethod,
     pub(crate) risk: Option<Risk>,
     /// The preferences that were relaxed because no spare fit otherwise.
     pub(crate) gives_up: Vec<Relaxation>,
-    /// The others, best first, each with the reason why it was not taken.
+    /// The other spares, best first, each with the reason why it was not chosen.
     pub(crate) runners_up: Vec<(NodeId, String)>,
 }
 
 impl Choice {
-    /// The node is off after its fence, like a cold spare.
+    /// Chooses the instance's own node. That node is off after its fence, so it starts like a cold spare.
     pub(crate) fn in_place(home: &NodeRecord) -> Choice {
         let spare = home.node.name.clone();
         Choice { spare, start: StartMethod::PowerOn, risk: None, gives_up: vec![], runners_up: vec![] }
@@ -46,7 +46,7 @@ impl Choice {
 pub(crate) struct SpareCandidate<'a> {
     pub(crate) record: &'a NodeRecord,
     pub(crate) presence: Presence,
-    /// A failover that it takes part in although it is a spare.
+    /// A running failover that involves the node although it is a spare.
     plan: Option<PlanId>,
     /// Its hardware. `mismatch` is what it lacks compared with the declared hardware.
     capabilities: Cow<'a, Capabilities>,
@@ -62,12 +62,12 @@ pub(crate) struct SpareCandidate<'a> {
 }
 
 impl SpareCandidate<'_> {
-    /// True if it runs its own system, with a holder.
+    /// True if the spare runs its own operating system, with a holder process.
     fn is_warm(&self) -> bool {
         self.presence.is_seen && self.record.holder.is_some()
     }
 
-    /// What its holder has found out about the instance.
+    /// What the spare's holder process found when it checked whether it could run the instance.
     fn prepared(&self, instance: &Instance) -> Option<&SpareReadiness> {
         self.record.holder.as_ref()?.status.prepared.get(&instance.name)
     }
@@ -78,7 +78,7 @@ impl SpareCandidate<'_> {
 pub(crate) struct PlacementRequest<'a> {
     pub(crate) instance: &'a Instance,
     pub(crate) spares: &'a Spares,
-    /// The node that it leaves.
+    /// The node that the instance leaves.
     pub(crate) from: &'a NodeRecord,
     /// Whether a hot spare can kexec into the instance's kernel.
     pub(crate) kexecs: bool,
@@ -110,7 +110,7 @@ pub(crate) fn candidates<'a>(
 /// A requirement that does not depend on the instance's current node. Returns what the spare lacks.
 type Need = fn(&Instance, &Spares, &SpareCandidate) -> Option<String>;
 
-/// Every need, in the order in which a misfit is reported.
+/// Every requirement on a spare, in the sequence in which unmet requirements are reported.
 const NEEDS: [Need; 21] = [
     cordoned,
     maintenance,
@@ -161,7 +161,8 @@ fn healthy(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     }
 }
 
-/// A node that has failed repeatedly is likely to fail again, however healthy it looks now.
+/// Rejects a spare that was fenced too often recently. A node that has failed repeatedly is likely to fail again, however healthy it looks
+/// now.
 fn strikes(_: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<String> {
     let (max, within) = (spares.strikes_max?, spares.strikes_within);
     let count = spare.record.strikes.iter().filter(|at| spare.now.since(**at) < within).count();
@@ -176,8 +177,8 @@ fn fenceable(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String>
     fencing.is_empty().then(|| "no fence device, so it cannot be powered on or fenced".to_owned())
 }
 
-/// A power-on has no effect on a running node: it would keep its current system, with the instance's volumes attached. Exceptions: a
-/// hot spare is ordered to start the instance, and a cloud can deploy to a node that is on.
+/// Rejects a spare that is already powered on. A power-on would have no effect: the node would keep its current system, with the instance's
+/// volumes attached. Exceptions: a hot spare is ordered to start the instance, and a cloud can deploy to a node that is on.
 fn is_off(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     let Presence { power, waits_hot, is_seen: is_heard, .. } = spare.presence;
     let (is_ready, reason) = match instance.is_held() {
@@ -241,20 +242,22 @@ pub(crate) fn port_mismatch(
     })
 }
 
-/// Ironic sets the MAC address of a port to that of the NIC.
+/// Rejects the spare if the instance must keep its MAC address but has a Neutron port: Ironic sets the port's MAC address to that of the
+/// spare's NIC.
 fn keeps_mac(instance: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<String> {
     let mut networks = instance.networks.iter().zip(&spare.record.node.ports);
     let (_, port) = networks.find(|(network, _)| spares.mac == MacRule::Keep && network.vif().is_some())?;
     Some(format!("port {} would change the instance's MAC address, and spares.mac is `keep`", port.port))
 }
 
-/// True if a cloud deploys the instance, whatever the spare's power is before.
+/// True if a cloud deploys the instance. A deployment works whether the spare is on or off.
 fn deploys(instance: &Instance, spare: &SpareCandidate) -> bool {
     let provider = instance.boot_on(&spare.record.node).and_then(|boot| spare.providers.get(&boot.provider));
     provider.is_some_and(|provider| matches!(provider.kind, ProviderKind::Openstack { .. }))
 }
 
-/// A missing port counts even if no network needs it: it could not be closed if the spare failed.
+/// Rejects a spare with a missing or faulty switch port. A missing port counts even if no network needs it, because it could not be closed
+/// if the spare failed.
 fn ports_work(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     let counts = |(at, finding): &&(usize, Finding)| match finding {
         Finding::Absent(_) => true,
@@ -293,14 +296,15 @@ fn boot_mac(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<S
     missing.then(|| format!("it has no boot_macs, so {} cannot identify it", provider.name))
 }
 
-/// A spare with unknown disks is accepted: without a disk that fits, it serves from the volume alone.
+/// Checks that the spare can take over the instance's local disk. A spare with unknown disks is accepted: if no disk fits, it serves from
+/// the copy's volume alone.
 fn takes_disk(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     let needed = instance.disk.as_ref()?.size;
     if spare.record.node.standby.is_none() {
         return Some("it has no `standby` image, which it needs to start from the copy of a disk".to_owned());
     }
     let largest = spare.capabilities.disks.iter().map(|disks| disks.size).max()?;
-    // Declared sizes are rounded.
+    // Allow 2 % less, because declared sizes are rounded.
     (largest.0 < needed.0 / 100 * 98).then(|| format!("its largest disk has {largest}, {needed} needed"))
 }
 
@@ -332,7 +336,7 @@ fn capabilities(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Opti
 
 /// Checks the agent key and the failure domains. If the domains must differ, a spare whose domain is unknown does not fit.
 pub(crate) fn location_misfit(request: &PlacementRequest, spare: &SpareCandidate) -> Option<String> {
-    // Not in `NEEDS`: those are checked once for all instances with the same requirements, whatever their project.
+    // This check is not in `NEEDS`, which is evaluated once for all instances with the same requirements, whatever their project.
     if let Some(reason) = spare.record.needs_new_key(request.instance) {
         return Some(reason);
     }
@@ -355,17 +359,18 @@ pub(crate) fn misfit(instance: &Instance, spares: &Spares, spare: &SpareCandidat
     NEEDS.iter().find_map(|need| need(instance, spares, spare))
 }
 
-/// Rejects a node that was released and cleaned while the failover away from it still runs, unless that failover is being replaced.
+/// Rejects a node that became a spare again (released from quarantine and cleaned) while the failover away from it still runs, unless that
+/// failover is being replaced.
 pub(crate) fn in_other_failover(spare: &SpareCandidate, own: Option<PlanId>) -> Option<String> {
     let plan = spare.plan?;
     let replaced = own == Some(plan);
     (!replaced).then(|| format!("failover {plan} from this node is still in progress"))
 }
 
-/// Chooses a spare. If none fits, relaxes the policy's preferences level by level.
+/// Chooses a spare. If none fits, relaxes the policy's preferences step by step.
 ///
 /// # Errors
-/// What each spare lacks even at the last level.
+/// What each spare lacks even after the last relaxation.
 pub(crate) fn choose(
     state: &ClusterState,
     candidates: &[SpareCandidate],
@@ -417,7 +422,7 @@ fn choose_by(
                 fitting.push(preference);
             }
         }
-        // Candidates are sorted hot first, then by name, so no later one is better than these.
+        // Stop early: candidates are sorted hot first, then by name, so no later candidate is better than those already found.
         if far > RUNNERS_UP_MAX {
             break;
         }
@@ -458,9 +463,9 @@ pub(crate) struct Preference<'a> {
     pub(crate) risk: Option<Risk>,
     /// The number of failure domains shared with the failed node. Fewer is better: the fault may reach its neighbours.
     shared: usize,
-    /// The quickest first. A hot spare is also known to work.
+    /// Quicker start methods rank first. A hot spare is also known to work.
     start: StartMethod,
-    /// If a spare with a member failed too, the cluster would lose a vote.
+    /// A spare that runs a member ranks lower: if it failed too, the cluster would lose a vote.
     has_member: bool,
     pub(crate) node: &'a NodeId,
 }

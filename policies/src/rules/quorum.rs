@@ -1,7 +1,7 @@
 //! Whether the cluster can do without the member that runs on a node.
 //!
-//! Checked before a failover begins, before each step of its fence, and before an operator's power command is sent. It depends on
-//! members' reports, so `apply` cannot check it again.
+//! This is checked before a failover begins, before each step of its fence, and before an operator's power command is sent. The check
+//! depends on members' reports, so `apply` cannot repeat it.
 
 use crate::model::plan::{Intent, Phase, Plan};
 use crate::model::waiting::Waiting;
@@ -28,7 +28,7 @@ impl Quorum<'_> {
             return Ok(None);
         };
         let (homes, own) = (self.state.member_nodes(), self.state.plan_of_node(node));
-        // If two members must be stopped, the older failover goes first. A member that is already down does not wait.
+        // If two failovers would each stop a member, the older failover goes first. A failover whose member is already down does not wait.
         let is_up = self.leader_state.takes_part(member, self.now);
         let goes_first = |plan: &Plan| is_up && own.is_none_or(|own| plan.id < own.id);
         let is_leaving = |home: &&NodeId| {
@@ -46,7 +46,8 @@ impl Quorum<'_> {
         }
     }
 
-    /// A member on a node's own system keeps running if the node is the spare or has released its instance.
+    /// Whether the failover may stop the member on `home`. A member on a node's own system keeps running if the node is the failover's
+    /// spare, or if its holder process has released the instance.
     fn may_stop_member(&self, plan: &Plan, home: &NodeId) -> bool {
         let is_in_instance = self.state.nodes.get(home).is_none_or(|record| record.node.member.is_none());
         is_in_instance || plan.decision.from == *home && plan.phase <= Phase::Fencing && !plan.is_released()
@@ -61,7 +62,8 @@ impl Quorum<'_> {
         let planned = self.state.plan_of_node(node).into_iter().filter(|plan| !plan.is_released());
         let planned = planned.flat_map(|plan| &plan.intents).filter(|intent| !intent.action.is_for_holder());
         planned.chain(record.operation_intents()).any(|intent: &Intent| {
-            // A new leader drains even the oldest commands again. They must not delay the failover of the previous leader's node.
+            // A new leader waits again for even the oldest commands to drain. Skip commands that ended long ago, so that they do not delay
+            // the failover of the previous leader's node.
             let lingers = effect_max(&intent.action, &policy.policy);
             intent.action.node() == node
                 && (intent.end.is_none() || self.leader_state.ended_within(intent.token, lingers, self.now))

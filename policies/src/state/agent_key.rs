@@ -7,7 +7,7 @@
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use vocabulary::{Instance, InstanceId, Level, NodeId, TenantId};
 
-/// Two are enough: at least one of them then differs from any instance's project.
+/// Maximum number of projects recorded per key. Two are enough, because at least one of two projects differs from any instance's project.
 const PROJECTS_MAX: usize = 2;
 
 impl NodeRecord {
@@ -16,7 +16,7 @@ impl NodeRecord {
         self.key_known_to.iter().any(|project| Some(project) != instance.tenant.as_ref())
     }
 
-    /// The reason that the node may not get this instance. It names no project, because owners read it.
+    /// The reason that the node may not get this instance. The text names no project, because instance owners can read it.
     pub(crate) fn needs_new_key(&self, instance: &Instance) -> Option<String> {
         let name = &self.node.name;
         self.exposes_key(instance).then(|| {
@@ -26,8 +26,8 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// Initializes `key_known_to` on the upgrade to level 3. Nodes that are spares again are skipped: it is unknown whether their key
-    /// has changed since.
+    /// Initializes `key_known_to` on the upgrade to cluster level 3. Nodes that have become spares again are skipped, because it is unknown
+    /// whether their key has changed since they had an instance.
     pub(crate) fn note_keys_known_so_far(&mut self) {
         let instance_of = |record: &NodeRecord| match &record.state {
             NodeState::Quarantined { plan, .. } => {
@@ -45,7 +45,8 @@ impl ClusterState {
         }
     }
 
-    /// Call it when the instance gets a node or a project, and when its node gets a key.
+    /// Records that the instance's project knows the agent key of the instance's node. Call this when the instance gets a node or a project,
+    /// and when its node gets a key.
     pub(crate) fn note_key_known(&mut self, instance: &InstanceId) {
         let Some(record) = self.instances.get(instance).filter(|_| self.level >= Level::SERVICES) else {
             return;

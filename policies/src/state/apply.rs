@@ -98,7 +98,7 @@ impl ClusterState {
         applied
     }
 
-    /// Brings the indexes up to date. Returns the nodes that were written to, or whose instance or plan was.
+    /// Brings the indexes up to date. Returns each node whose own record, instance or plan was written to.
     pub(crate) fn settle(&mut self) -> BTreeSet<NodeId> {
         let (mut nodes, instances, plans) =
             (self.nodes.reindex(), self.instances.reindex(), self.plans.reindex());
@@ -342,7 +342,7 @@ impl ClusterState {
                     json!({ "by": by, "reason": reason }),
                     format!("the cluster is armed again: the disarm by {by} expired ({reason})"),
                 );
-                // Replicated state: every release must write the same bytes.
+                // Do not reword this text: it is replicated state, so every software release must write the same bytes.
                 let reason = format!("the time is over for which {by} disarmed it ({reason})");
                 self.armed = Armed { armed: true, order: Order::own(&reason, events.at) };
             }
@@ -411,7 +411,8 @@ impl ClusterState {
     }
 
     fn apply_batch(&mut self, events: &mut Events, steps: &[Step]) -> Result<(), Rejected> {
-        // Check everything that could reject a step first. Working on a copy of the state would cost a pointer per node.
+        // Before changing anything, check everything that could reject a step. Working on a copy of the state instead would cost a pointer
+        // per node.
         for step in steps {
             let why = || "one of its steps needs an entry of its own".to_owned();
             let (_, node) = step
@@ -476,7 +477,7 @@ impl ClusterState {
             );
         }
         self.note_running(node);
-        // No action has been taken yet, so cancel a failover whose cause is gone (R6).
+        // Cancel a failover whose cause is gone, as long as it has taken no action and so is before its point of no return (R6).
         let by_health = |plan: &&Plan| match plan.decision.cause {
             Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong => true,
             Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed => false,

@@ -125,7 +125,8 @@ impl ClusterState {
         }
     }
 
-    /// The role of a node that offers its old disk. Without a standby image, the guard in that disk's RAM disk serves it.
+    /// The boot role of a node that offers its old disk for reading. If the node has no standby image, it boots locally, and the disk guard
+    /// in the old disk's initial RAM disk serves the disk.
     fn offer_role(&self, node: &Node) -> BootRole {
         match self.standby_role(node) {
             BootRole::Stands { name, image, .. } => BootRole::Offers { name, image },

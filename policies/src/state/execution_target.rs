@@ -10,7 +10,7 @@ use vocabulary::{Action, Initiators, Instance, Node, Provider, Refusal, Wiring};
 pub struct FenceLevel {
     pub node: Arc<Node>,
     pub level: usize,
-    /// The cloud through which it is switched, if any.
+    /// The cloud through which the node's power is switched, if any.
     pub cloud: Option<Box<Provider>>,
 }
 
@@ -45,7 +45,7 @@ impl ClusterState {
     pub(crate) fn execution_target(&self, action: &Action, now: Wall) -> Result<ExecutionTarget, Refusal> {
         let name = action.node();
         let record = self.nodes.get(name).ok_or_else(|| Refusal::NotConfigured(format!("node {name}")))?;
-        // Outlets that are known not to power this node may power another.
+        // Refuse to switch outlets that are known not to power this node: they may power another machine.
         let switch = |level| match record.untrusted_reason(level, now) {
             Some(reason) if record.wiring(level) == Wiring::Wrong => Err(Refusal::NotConfigured(reason)),
             Some(_) | None => Ok(ExecutionTarget::Power(self.fence_level(&record.node, level))),
@@ -77,7 +77,7 @@ impl ClusterState {
         }
     }
 
-    /// The initiators that the inventory expects at the instance's volumes. None while a failover moves them.
+    /// The initiators that the inventory expects at the instance's volumes. Empty while a failover moves the volumes.
     pub(crate) fn initiators(&self, record: &InstanceRecord, provider: &Provider) -> Initiators {
         let active = self.nodes.get(&record.node).filter(|it| matches!(it.state, NodeState::Active { .. }));
         let Some(active) = active else { return Initiators::default() };

@@ -1,5 +1,5 @@
-//! Which policy protects an instance, and why: the one that it names, else the most specific one that applies to it, else
-//! the default.
+//! Which policy protects an instance, and why: the policy that the instance names, else the most specific policy that applies to the
+//! instance, else the default policy.
 //!
 //! With hundreds of instances, operators set a policy once per tier or tenant. A change that makes two matching policies equally
 //! specific is rejected.
@@ -37,7 +37,7 @@ impl fmt::Display for SelectionReason {
     }
 }
 
-/// The policy of an instance, why it is that one, and which others apply to the instance, the most specific first.
+/// The policy of an instance, why it was selected, and which other policies apply to the instance, the most specific first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     pub policy: PolicyId,
@@ -251,7 +251,7 @@ mod tests {
     }
 
     proptest! {
-        /// For any policies and instances, the record matches the selection rule or the change was rejected.
+        /// For any policies and instances, either each instance's recorded policy follows the selection rule, or the change was rejected.
         #[test]
         fn the_record_is_the_rule(
             policies in vec((btree_set("[tu]", 0..2), any_labels()), 0..6),

@@ -53,7 +53,8 @@ pub struct ServiceHealth {
     /// Since when it is in this condition, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Wall>,
-    /// What is wrong with the service or its holder. Also `None` if its node is down, which is reported separately.
+    /// What is wrong with the service or its holder process. `None` if nothing is wrong, or if the node is down, which is reported
+    /// separately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
     /// Issues that do no harm now, but would in a failover.
@@ -79,7 +80,7 @@ fn stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -> Ser
     let may_run = matches!(home.state, NodeState::Active { .. } | NodeState::Fencing { earlier: None, .. })
         && !matches!(home.verdict, Verdict::Failed(_));
     let stopping = if record.instance.is_held() {
-        // In any epoch: after a restore, the record may be older than what runs.
+        // Match the instance in any epoch: after a restore, the instance's record may be older than what runs on the node.
         home.holding().filter(|it| may_run && it.instance == record.instance.name).map(|holding| {
             let is_stopping = matches!(holding.state, ServiceState::Stopping { .. });
             holding.state.trouble().filter(|_| is_stopping).map(str::to_owned)
@@ -94,7 +95,8 @@ fn stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -> Ser
 }
 
 impl ClusterState {
-    /// `None` for an instance that is not held, unless it is stopped or its node's `probe.http` fails.
+    /// The health of the instance's service. `None` for an instance that is not held, unless the instance is stopped or its node's
+    /// `probe.http` fails.
     pub fn service_health(&self, record: &InstanceRecord) -> Option<ServiceHealth> {
         let home = self.nodes.get(&record.node)?;
         if let Some(order) = self.pause_of(record).filter(|order| !order.is_start()) {
@@ -148,8 +150,8 @@ impl ClusterState {
         ServiceHealth { condition, since: Some(holder.since), trouble, warnings: holding.warnings.clone() }
     }
 
-    /// The epoch that the node's heartbeats must carry, if they are the only sign that it still runs its instance: its holder ran the
-    /// service and is now silent. After a reboot they carry no epoch.
+    /// The epoch that the node's heartbeats must carry, if they are the only sign that the node still runs its instance. That is the case
+    /// when its holder process ran the service and is now silent. After a reboot, the heartbeats carry no epoch.
     pub(crate) fn expected_epoch(&self, home: &NodeRecord) -> Option<Epoch> {
         let record = self
             .instance_on(&home.node.name)

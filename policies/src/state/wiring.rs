@@ -1,16 +1,16 @@
 //! Decides whether an "off" from a fencing level with the driver `agent` can be trusted.
 //!
-//! A fence agent does not know which machine it switches, and reports a nonexistent outlet as "off". So its "off" counts only after
-//! every outlet of the level has read on while the node was alive. The result is stored in the log, because a new leader cannot repeat
-//! the test on a dead node. It is dropped when the device's parameters change.
+//! A fence agent does not know which machine it switches, and reports a nonexistent outlet as "off". So its "off" counts only after every
+//! outlet of the fencing level has reported "on" while the node was alive. This wiring confirmation is stored in the log, because a new
+//! leader cannot repeat the test on a dead node. It is dropped when the device's parameters change.
 
 use crate::model::command::Rejected;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use vocabulary::*;
 use vocabulary::{AgentDevice, FenceDevice, FenceFault, FenceFinding, Node, Wiring};
 
-/// How long a confirmation stays valid once the node is silent; a weekly drill renews a cold spare's. Longer: outlets may have been
-/// recabled since.
+/// How long a wiring confirmation stays valid once the node is silent. A weekly drill renews the confirmation of a cold spare. Longer: the
+/// outlets may have been recabled in the meantime.
 const CONFIRMED_MAX: Millis = Millis(8 * 86_400_000);
 
 impl NodeRecord {
@@ -18,7 +18,7 @@ impl NodeRecord {
         self.wirings.get(level).copied().unwrap_or_default()
     }
 
-    /// Why "off" at this level proves nothing, and what to do about it. `None` for every driver but `agent`.
+    /// Why "off" at this fencing level proves nothing, and what to do about it. `None` for every driver but `agent`.
     pub fn untrusted_reason(&self, level: usize, now: Wall) -> Option<String> {
         let device = self.node.fencing.get(level).filter(|device| device.is_agent())?;
         let node = &self.node.name;
@@ -41,7 +41,8 @@ impl NodeRecord {
         })
     }
 
-    /// The same as a fence check finding. It must not block the start of a cold spare, which is how its wiring gets confirmed.
+    /// Returns `untrusted_reason` as the finding of a fence check. Unconfirmed wiring must not block the start of a cold spare, because
+    /// starting the spare is how its wiring gets confirmed.
     pub(crate) fn wiring_finding(&self, level: usize, now: Wall) -> Option<FenceFinding> {
         let reason = self.untrusted_reason(level, now)?;
         Some(match matches!(self.state, NodeState::Active { .. }) || self.wiring(level) == Wiring::Wrong {
@@ -50,7 +51,7 @@ impl NodeRecord {
         })
     }
 
-    /// True if the judge may take "off" from the first level as a sign of death.
+    /// True if a verdict may take "off" from the first fencing level as evidence that the node is dead.
     pub(crate) fn is_off_evidence(&self, is_alive: bool) -> bool {
         !self.node.fencing.first().is_some_and(FenceDevice::is_agent)
             || !is_alive && matches!(self.wiring(0), Wiring::Confirmed { .. })

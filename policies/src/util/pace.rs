@@ -1,10 +1,10 @@
-//! Keeps work that grows with the cluster from filling the loop: the more there is of it, the less often it is done.
+//! Keeps work that grows with the cluster size from saturating the control loop: the larger the work, the less often it runs.
 
 use vocabulary::Millis;
 
 /// Work on up to this many items is not paced. Lower: small failures are handled later. Higher: each input can cost more.
 const UNPACED_MAX: usize = 100;
-/// Items for each millisecond of pause. One takes a few microseconds, so paced work takes about a tenth of a core.
+/// Number of items that add one millisecond of pause. An item takes a few microseconds, so paced work takes about a tenth of a core.
 const ITEMS_PER_MS: usize = 25;
 
 /// The pause after work on this many nodes.

@@ -11,17 +11,17 @@ use vocabulary::{LogIndex, NodeId};
 
 /// A value that [`Records`] can index.
 pub trait Indexed: Clone {
-    /// True if the planner or the brakes may have to examine it.
+    /// True if the planner or the fencing limits may have to examine this record.
     fn needs_reconcile(&self) -> bool;
 
     fn is_spare(&self) -> bool {
         false
     }
 
-    /// The tokens of its operations.
+    /// The fencing tokens of the record's operations.
     fn tokens(&self) -> impl Iterator<Item = LogIndex>;
 
-    /// The node by which [`Records::on`] finds it. No two records have the same.
+    /// The node by which [`Records::on`] finds this record. No two records have the same node.
     fn home(&self) -> Option<&NodeId> {
         None
     }
@@ -123,7 +123,7 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
         inner.all.values_mut().map(Arc::make_mut)
     }
 
-    /// Shares each record that is equal in `other`, to save memory.
+    /// Shares the allocation of each record that is equal to its counterpart in `other`, to save memory.
     pub(crate) fn share(&mut self, other: &Self)
     where
         V: Eq,

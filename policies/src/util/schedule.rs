@@ -1,4 +1,4 @@
-//! One deadline for each node, kept in order, so that finding what is due costs nothing while nothing is.
+//! One deadline for each node, sorted by time, so that looking for due nodes costs nothing while none is due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::{Mono, NodeId};

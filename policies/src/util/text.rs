@@ -10,7 +10,7 @@ pub fn is_unsafe_char(char: char) -> bool {
     char.is_control() || matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Returns one line, with those characters escaped: `\n`, `\u{1b}`.
+/// Returns the text as one line, with unsafe characters escaped: `\n`, `\u{1b}`.
 pub fn printable(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for char in text.chars() {
@@ -23,7 +23,8 @@ pub fn printable(text: &str) -> String {
     line
 }
 
-/// Shortens the text to `bytes_max` bytes by replacing the middle with `...`. The end of an error often says what was expected.
+/// Shortens the text to `bytes_max` bytes by replacing the middle with `...`. The end is kept because the end of an error often says what
+/// was expected.
 pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         return text.into();

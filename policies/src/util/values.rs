@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A JSON object, stored as text. As a tree, a verdict's values take 6 kB, and thousands can be queued for the history.
+/// A JSON object, stored as text to save memory. As a parsed tree, a verdict's values take 6 kB, and thousands of events can be queued for
+/// the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Value", into = "Value")]
 pub struct Values(Box<str>);

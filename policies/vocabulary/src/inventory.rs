@@ -146,8 +146,8 @@ pub struct Probe {
     /// proves that its kernel is alive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpUrl>,
-    /// Read the watchdog of the BMC at the first fencing level. If it was fed after the node fell silent, the node is alive. Only for
-    /// nodes with an agent, since the agent feeds it.
+    /// Read the watchdog of the BMC at the first fencing level. If the watchdog was fed after the node fell silent, the node is alive. Only
+    /// for nodes with an agent, since the agent feeds the watchdog.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bmc_watchdog: bool,
 }
@@ -166,7 +166,7 @@ pub struct Instance {
     pub name: InstanceId,
     /// The node that it runs on when first configured. After that, the cluster's own record applies.
     pub node: NodeId,
-    /// The policy that protects it; absent: the most specific one that applies to it, or the default.
+    /// The policy that protects the instance; absent: the most specific policy that applies to the instance, or the default policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<PolicyId>,
     /// Its owner. Policies can select instances by tenant.
@@ -190,7 +190,7 @@ pub struct Instance {
     /// The minimum hardware of a spare.
     #[serde(default, skip_serializing_if = "Requirements::is_empty")]
     pub requires: Requirements,
-    /// The member that runs inside it, with its directory on one of the volumes.
+    /// The member that runs inside the instance. The member's directory is on one of the instance's volumes.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "one_member")]
     pub member: Option<MemberId>,
     /// The copy of its local disk. The cluster sets this; in a document it is ignored.
@@ -213,7 +213,7 @@ fn one_member<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Member
 }
 
 impl Instance {
-    /// True if it runs on its node's own system, where the holder sets it up.
+    /// True if the instance runs on its node's own system, where the node's holder process sets it up.
     pub fn is_held(&self) -> bool {
         !(self.addresses.is_empty() && self.mounts.is_empty() && self.units.is_empty())
     }
@@ -228,7 +228,7 @@ impl Instance {
         self.boot.is_some() || self.disk.is_some() || self.member.is_some()
     }
 
-    /// Its label `start-order`, by which instances start after a power cut; 0 without it.
+    /// The instance's label `start-order`, which sets the sequence in which instances start after a power cut; 0 if the label is absent.
     ///
     /// # Errors
     /// If the label is not a number.
@@ -241,7 +241,8 @@ impl Instance {
         self.volumes.iter().chain(self.disk.as_ref().map(|disk| &disk.volume))
     }
 
-    /// What a node boots to run it. One that starts from the copy of its disk goes through the node's standby image.
+    /// The boot source from which a node runs this instance. An instance that starts from the copy of its local disk uses the node's standby
+    /// image.
     pub fn boot_on<'a>(&'a self, node: &'a Node) -> Option<&'a Boot> {
         if self.disk.is_some() { node.standby.as_ref() } else { self.boot.as_ref() }
     }
@@ -262,7 +263,7 @@ impl Instance {
             boot,
             needs,
             requires,
-            // Each spare is checked for each held instance.
+            // These are not compared, because each spare is checked separately for each held instance.
             addresses: _,
             mounts: _,
             units: _,

@@ -81,7 +81,8 @@ async fn check(config: &Config) -> Result<()> {
 
 async fn run(config: Config) -> Result<()> {
     let lines = tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false);
-    // The journal adds its own time. `JOURNAL_STREAM` is inherited, so it must name our standard error (systemd.exec(5)).
+    // Omit timestamps when logging to the journal, which adds its own. `JOURNAL_STREAM` is inherited, so check that it names our standard
+    // error (systemd.exec(5)).
     let stream = nix::sys::stat::fstat(std::io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
     match stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream)) {
         true => lines.without_time().init(),

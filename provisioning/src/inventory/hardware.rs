@@ -8,9 +8,9 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use vocabulary::{BootMode, Bytes, Capabilities, DiskKind, Disks, Nics, Rdma, Speed, Trait};
 
-/// In a NIC's `extra`, by a convention of ours (Ironic has no place for it): its speed, as in `25Gbps`.
+/// Key in a NIC's `extra` for its speed, as in `25Gbps`. This is our own convention, because Ironic has no field for the speed.
 const SPEED: &str = "ha_speed";
-/// Likewise for its RDMA type: `roce`. (InfiniBand is recognized by Ironic's own `client-id`.)
+/// Key in a NIC's `extra` for its RDMA type: `roce`. (InfiniBand is recognized by Ironic's own `client-id`.)
 const RDMA: &str = "ha_rdma";
 
 /// The node's capabilities. Ignored properties are passed to `report` with the reason.

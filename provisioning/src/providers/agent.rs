@@ -1,8 +1,8 @@
 //! The provider `agent`: ports of an Ethernet or Fibre Channel switch, enabled and disabled by a fence agent.
 //!
-//! Why it exists: a disabled port proves isolation, not power, so these agents are no fencing devices.
-//! What it never does: change a VLAN, or take "off" as proof for a port that it has not seen on: `fence_ifmib` and `fence_cisco_mds`
-//! report "off" for any port they cannot read.
+//! Why it exists: a disabled port proves that a node is isolated, not that it is powered off, so these agents are not fence devices.
+//! What it never does: change a VLAN, or accept "off" as proof for a port that it has not seen enabled. `fence_ifmib` and `fence_cisco_mds`
+//! report "off" for any port that they cannot read.
 
 use crate::{DesiredState, Provider, ProviderError, ProviderReading};
 use fence_agents::{Agent, Error};
@@ -29,7 +29,7 @@ pub struct AgentPorts {
 enum PortReading {
     Enabled,
     Disabled,
-    /// The port reads "off" but was not seen on.
+    /// The agent reports the port as "off", but the port has not been seen enabled, so the report proves nothing.
     Unverified,
 }
 
@@ -64,7 +64,8 @@ impl AgentPorts {
         Ok(match (reading?, self.switch.vlan) {
             (PortReading::Enabled, _) | (PortReading::Disabled, Some(_)) => Finding::Fine,
             (PortReading::Unverified, Some(_)) => Finding::Unprovable(NOT_SEEN_ON.to_owned()),
-            // No failover opens a port that carries no network, so a spare would start without it.
+            // A disabled port that carries no instance network is a problem: no failover opens such a port, so a spare would start without
+            // it.
             (PortReading::Disabled | PortReading::Unverified, None) => Finding::Absent(
                 "it is disabled; enable it at the switch once the node is released".to_owned(),
             ),
@@ -137,7 +138,7 @@ impl Provider for AgentPorts {
         let (port, wanted) = self.wanted(desired)?;
         let agent = self.agent.with_plug(port).map_err(|error| failed(desired, error))?;
         let switched = agent.switch(wanted, permit, deadline).await;
-        // Log the agent's message, because the outcome of an unanswered change cannot carry it.
+        // Log the fence agent's error here, because the outcome "no answer" has no field for the message.
         switched
             .inspect_err(|error| tracing::warn!(%error, "{desired}"))
             .map_err(|error| failed(desired, error))

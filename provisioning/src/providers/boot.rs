@@ -31,7 +31,7 @@ pub struct BootProvider {
 struct BootHealthResponse {}
 
 impl BootProvider {
-    /// A client of these members' services, which serve images of these names.
+    /// Creates a client for the boot services of these members. `images` names the images that they serve.
     ///
     /// # Errors
     /// [`ProviderError::Configuration`] if the client cannot be set up.
@@ -83,7 +83,7 @@ impl BootProvider {
         }
     }
 
-    /// There is nothing to send: the placement that was committed before is the change.
+    /// Always refuses, because there is nothing to send: only a committed placement changes what a node boots.
     #[expect(clippy::unused_self, reason = "a provider's method")]
     pub(crate) fn act(&self, desired: &DesiredState) -> Result<(), ProviderError> {
         let reason =

@@ -109,9 +109,9 @@ enum ExecDesiredState<'a> {
 struct ExecLookResponse {
     holds: bool,
     reading: String,
-    /// Why it would read the same if the old node still had access.
+    /// Set if the reading proves nothing: the reason why it would be the same if the old node still had access.
     unprovable: Option<String>,
-    /// The newest token that the device has seen for the object.
+    /// The newest fencing token that the device has seen for the object.
     newest: Option<LogIndex>,
 }
 
@@ -180,7 +180,7 @@ impl Exec {
         let secret = std::str::from_utf8(secret).map_err(|_| {
             ProviderError::Configuration(format!("{program}: its secret must be valid UTF-8"))
         })?;
-        // It runs in `/`, where a relative path would lead elsewhere.
+        // Make the path absolute: the program runs in `/`, where a relative path would lead elsewhere.
         let program = std::path::absolute(programs.join(program.as_str()))
             .map_err(|error| ProviderError::Configuration(format!("cannot find {program}: {error}")))?;
         Ok(Exec {

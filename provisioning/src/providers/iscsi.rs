@@ -2,7 +2,7 @@
 //!
 //! What this is: a [`StorageClient`] over TLS with the provider's own CA.
 //! Why it exists: tgt can only be configured on its own host; `ha-storage` does that and reads the result back (`storage`).
-//! What it never does: open ports, boot nodes, or send its token to a server that its CA did not sign.
+//! What it never does: open ports, boot nodes, or send its bearer token to a server whose certificate the provider's CA did not sign.
 
 use crate::storage::StorageClient;
 use crate::{Initiators, ProviderError};
@@ -15,7 +15,7 @@ use vocabulary::{Check, Finding};
 /// HTTP on loopback.
 ///
 /// # Errors
-/// [`ProviderError::Configuration`] if one of them cannot be used.
+/// [`ProviderError::Configuration`] if the URL, the CA or the bearer token cannot be used.
 pub(crate) fn client(url: &str, ca: Option<&str>, token: &[u8]) -> Result<StorageClient, ProviderError> {
     let unusable = |reason: String| ProviderError::Configuration(format!("storage host at {url}: {reason}"));
     let base = Url::parse(url).map_err(|error| unusable(error.to_string()))?;

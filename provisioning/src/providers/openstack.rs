@@ -2,8 +2,8 @@
 //!
 //! What this is: the mapping of desired states to calls of those services (docs/adr/0025).
 //! Why it exists: where Ironic owns the nodes, their resources must be assigned and removed through OpenStack.
-//! What it never does: wait for an Ironic lock when taking something from a node, take a volume or port from any other node, or deploy
-//! on a node that runs something else. If a change takes several calls and one is refused, all earlier ones were answered, so none is
+//! What it never does: wait for an Ironic lock when taking something from a node, take a volume or port from any other node, or deploy on a
+//! node that runs something else. If a change takes several calls and one call is refused, all earlier calls were answered, so no call is
 //! still in flight.
 
 use crate::inventory::CloudInventory;
@@ -36,8 +36,8 @@ pub(crate) use claim::Claimant;
 /// Key in a node's `extra`: the instance and epoch that we deployed on it.
 pub(crate) const MARK: &str = "ha_boots";
 
-/// Maximum time reserved for the final read-back of a snapshot or claim. Lower: a slow service responds too late to report its last
-/// state. Higher: a snapshot that uses all of its time leaves one surplus snapshot until the next.
+/// Maximum time reserved for the last read-back of a snapshot or claim. Lower: a slow service responds too late to report its last state.
+/// Higher: a snapshot that uses all of its time leaves one surplus snapshot behind until the next snapshot is taken.
 const FINAL_READ_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
@@ -260,7 +260,8 @@ impl Openstack {
         }
     }
 
-    /// Waits for the snapshot and returns all of ours; `None` on timeout. Deletes the snapshot if Cinder failed to create it.
+    /// Waits for the snapshot and returns all of our snapshots of the volume; `None` on timeout. Deletes the snapshot if Cinder failed to
+    /// create it.
     async fn wait_for_snapshot(
         &self,
         desired: &DesiredState,
@@ -317,7 +318,7 @@ impl Openstack {
         let is_ours = mark_of(node) == Some(mark.as_str());
         match &node.provision_state {
             ProvisionState::Available | ProvisionState::DeployFailed if !node.maintenance => {}
-            // It is under way, or done.
+            // Our deployment is already under way, or done.
             ProvisionState::Deploying | ProvisionState::DeployWait | ProvisionState::Active if is_ours => {
                 return Ok(());
             }
@@ -350,7 +351,7 @@ impl DeployRequest<'_> {
         text.replace("{epoch}", &self.epoch.0.to_string())
     }
 
-    /// The config drive. The node's agent reads from it which instance it runs, and cloud-init its setup.
+    /// The config drive. It tells the node's agent which instance the node runs, and gives cloud-init its setup.
     fn config_drive(&self, deployment: &Deployment, network_data: BTreeMap<String, Value>) -> ConfigDrive {
         let ha = json!({ "instance": self.instance, "epoch": self.epoch, "node": self.node });
         let meta_data = [("name".to_owned(), json!(self.instance)), ("ha".to_owned(), ha)].into();
@@ -363,12 +364,12 @@ fn mark(instance: &InstanceId, epoch: Epoch) -> String {
     format!("{instance} {epoch}")
 }
 
-/// Our mark on the node, if it has one.
+/// Our mark on the node (the instance and epoch that we deployed), if it has one.
 fn mark_of(node: &Node) -> Option<&str> {
     node.extra.get(MARK).and_then(Value::as_str)
 }
 
-/// Why it is in maintenance.
+/// Why the node is in maintenance.
 fn maintenance_reason(node: &Node) -> &str {
     node.maintenance_reason.as_deref().unwrap_or("no reason given")
 }
@@ -396,7 +397,7 @@ async fn wait_for_next_poll(started: Instant, until: Instant) -> bool {
     true
 }
 
-/// The state of an isolation that reads as desired: proven, unless there is a caveat.
+/// The result for a node that the provider reports as isolated: the isolation is proven, unless there is a caveat.
 fn isolated(reading: String, caveat: Option<String>) -> ProviderReading {
     match caveat {
         Some(reason) => ProviderReading::unprovable(reading, reason),
@@ -413,7 +414,7 @@ fn refused(desired: &DesiredState, reason: String) -> ProviderError {
     ProviderError::Refused { doing: desired.to_string(), reason: Refusal::DeviceRefused(reason) }
 }
 
-/// For a reading that failed before any change was sent: there is no result to wait for.
+/// Converts the error of a read that failed before any change was sent into a refusal, because there is no result to wait for.
 fn unsent(desired: &DesiredState) -> impl FnOnce(ProviderError) -> ProviderError {
     move |error| ProviderError::Refused { doing: desired.to_string(), reason: error.into_refusal() }
 }

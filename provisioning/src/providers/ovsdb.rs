@@ -30,12 +30,12 @@ use wire::{OvsdbConnection, Stream, map, rows, set, uuid};
 
 /// Longest time for a connection, TLS included. A database on the management network answers in a millisecond.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// Key in `external_ids` of a port: the newest token that was written (R8).
+/// Key in `external_ids` of a port: the newest fencing token that was written (R8).
 const TOKEN_KEY: &str = "ha-token";
 /// Key in `external_ids` of a port that we have ever blocked. Only OpenFlow can confirm that such a port is open.
 const OPENFLOW_KEY: &str = "ha-openflow";
-/// Longest time to read a port over OpenFlow; it takes milliseconds. Longer: a listener behind a firewall delays every fence.
-/// Shorter: a busy switch costs the proof.
+/// Longest time to read a port over OpenFlow; it takes milliseconds. Longer: a listener behind a firewall delays every fence. Shorter: a
+/// busy switch times out, and the isolation is then not proven.
 const OPENFLOW_MAX: Duration = Duration::from_secs(3);
 
 /// `vlan_mode` of a port that passes one VLAN, untagged (ovs-vswitchd.conf.db(5)).
@@ -156,7 +156,7 @@ impl Ovsdb {
         Ok(state.with_token(port.token()))
     }
 
-    /// A missing link is not a fault, because the node may just be off.
+    /// Checks the switch port. A missing link is not a fault, because the node may just be off.
     pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
         let doing = format!("check {check}");
         let port = match check {
@@ -202,7 +202,8 @@ impl Ovsdb {
             Err(reason) if !wanted.protected && port.may_be_blocked() => {
                 return Err(refused(Refusal::Unreachable(reason)));
             }
-            // The port is parked anyway; the next reading reports why that is not proof.
+            // Without an OpenFlow channel, the port is still moved to the park VLAN. The next reading reports why that alone does not prove
+            // isolation.
             channel => channel.ok(),
         };
         let operations = change(name, &port, &wanted, token, wanted.protected && channel.is_some(), &doing);
@@ -227,7 +228,8 @@ impl Ovsdb {
             }
             Err(error) => return Err(error),
         }
-        // OpenFlow has no tokens, so it runs after the database accepted ours. From here on, no failure is a refusal.
+        // OpenFlow has no fencing tokens, so change the port over OpenFlow only after the database has accepted our token. The database has
+        // now changed, so no later failure counts as a refusal.
         let Some(channel) = channel else { return Ok(()) };
         let half_done =
             |reason: crate::Cause| ProviderError::NoAnswer { doing: doing.clone(), source: Some(reason) };
@@ -342,8 +344,8 @@ fn unsent(error: ProviderError) -> ProviderError {
     }
 }
 
-/// The transaction that configures a port. It fails as a whole if the row's token has changed since it was read (§5.2.6), and
-/// increments `next_cfg` so that the switch reports when it has applied the change.
+/// The transaction that configures a port. It fails as a whole if the row's fencing token has changed since the row was read (RFC 7047
+/// §5.2.6). It increments `next_cfg` so that the switch reports when it has applied the change.
 fn change(
     name: &str,
     port: &PortRow,

@@ -62,7 +62,7 @@ pub struct PortChange {
 pub struct RackBootAssignment {
     pub instance: InstanceId,
     pub image: String,
-    /// The placement for which it is valid.
+    /// The placement for which this assignment is valid.
     pub epoch: Epoch,
 }
 

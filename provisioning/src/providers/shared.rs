@@ -3,7 +3,8 @@
 use crate::{DesiredState, ProviderError};
 use vocabulary::{Check, Finding};
 
-/// A failover has no step for such a volume, so nothing is unprovable here. Coverage reports that it needs a confirmed power-off.
+/// Checks a shared volume. A failover has no step for such a volume, so the check never reports it as unprovable. The coverage reports
+/// instead that the failover needs a confirmed power-off.
 pub(crate) fn check(check: &Check) -> Finding {
     match check {
         Check::Volume(_) => Finding::Fine,

@@ -1,6 +1,6 @@
 //! The members' client of the storage protocol.
 //!
-//! What it never does: trust an acknowledgement, follow a redirect, or reveal its token.
+//! What it never does: trust an acknowledgement, follow a redirect, or reveal its bearer token.
 
 use super::protocol::{
     Conflict, NewVolume, NotFoundResponse, RestoreChange, RestoreState, SnapshotChange, SnapshotState,
@@ -274,8 +274,8 @@ fn not_ok(doing: &str, token: LogIndex, status: StatusCode, body: &[u8]) -> Prov
     ProviderError::Refused { doing, reason }
 }
 
-/// Revoked means that no initiator has the volume, since any other name may be the old node's real one. It may also belong to a healthy
-/// machine, so its access is not revoked.
+/// A volume counts as revoked only if no initiator has it, because any other initiator name may be the old node's real name. That other name
+/// may also belong to a healthy machine, so its access is not revoked.
 fn revoked(state: &VolumeState, initiator: &String) -> Result<ProviderReading, Refusal> {
     let (users, reading) = (state.users(), describe_volume(state));
     let read = match (users.first(), &state.unprovable) {

@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 use vocabulary::VolumeId;
 use zeroize::Zeroizing;
 
-/// Longest configuration, key or token that is read, in bytes. A thousand volumes have a fifth of it.
+/// Longest configuration, key or bearer token file that is read, in bytes. A configuration with a thousand volumes takes a fifth of this
+/// limit.
 const FILE_MAX: u64 = 1024 * 1024;
 /// Longest iSCSI name, in bytes (RFC 7143 §4.2.7.2).
 const NAME_MAX: usize = 223;
@@ -25,14 +26,14 @@ const VOLUME_NAME_MAX: usize = 36;
 const CHAP_SECRET_MIN: usize = 12;
 /// Shortest bearer token, in bytes: 96 bits of base64.
 const TOKEN_MIN: usize = 16;
-/// Longest of either, in bytes; tgt cuts longer ones off.
+/// Longest CHAP secret or bearer token, in bytes; tgt truncates longer secrets.
 const SECRET_MAX: usize = 255;
 
 /// The contents of `/etc/ha-storage.toml`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Where members reach it.
+    /// The address at which members reach `ha-storage`.
     pub listen: SocketAddr,
     /// Its certificate chain, PEM; absent only on loopback.
     pub certificate: Option<PathBuf>,
@@ -80,7 +81,7 @@ pub struct VolumeConfig {
     /// tgt's backing store type.
     #[serde(default)]
     pub backing_type: BackingType,
-    /// Each write is durable when it is answered. For copies of local disks: the kernel's mirror ignores a flush that fails.
+    /// Each write is durable when it is acknowledged. Copies of local disks need this, because the kernel's mirror ignores a failed flush.
     #[serde(skip)]
     pub is_synchronous: bool,
 }
@@ -124,7 +125,7 @@ fn tgtadm() -> PathBuf {
 }
 
 impl Config {
-    /// From a file.
+    /// Loads the configuration from a file.
     ///
     /// # Errors
     /// [`ConfigError`] that says where and why.

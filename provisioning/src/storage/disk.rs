@@ -1,7 +1,7 @@
 //! Resolves a path to a byte range on a medium, using stat(2) and sysfs.
 //!
-//! Why it exists: one disk has many names (links, `/dev/mapper`, loop devices, partitions), and two of them must never be
-//! given to two nodes. What it never does: open a disk, or take a path that it cannot resolve for a different disk.
+//! Why it exists: one disk has many names (links, `/dev/mapper`, loop devices, partitions), and two names of one disk must never be given to
+//! two nodes. What it never does: open a disk, or assume that a path that it cannot resolve is a different disk.
 
 use nix::sys::stat::{major, minor};
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ enum BackingMedium {
         device: u64,
         inode: u64,
     },
-    /// By its world-wide id, which all paths to a SAN disk share, or else by its device number.
+    /// A block device, identified by its world-wide id, which all paths to a SAN disk share, or else by its device number.
     Block(String),
 }
 
@@ -50,7 +50,8 @@ enum BackingMedium {
 struct DiskExtent {
     medium: BackingMedium,
     bytes: Range<u64>,
-    /// The devices under its file system, LVM or RAID. Its offsets there are unknown, but siblings on them do not overlap.
+    /// The devices below this extent's file system, LVM or RAID. The extent's offsets on those devices are unknown, but sibling extents on
+    /// the same devices do not overlap.
     below: Vec<DiskExtent>,
 }
 
@@ -96,7 +97,7 @@ impl DiskExtent {
         let below = slaves
             .map(|slave| DiskExtent::block(sys, &slave?.path(), depth + 1))
             .collect::<Result<_, _>>()?;
-        // Ids of other forms are made of model names and need not be unique.
+        // Trust only `naa.` and `eui.` ids. Other forms are made of model names and need not be unique.
         let is_unique = |id: &String| id.starts_with("naa.") || id.starts_with("eui.");
         let wwid = ["wwid", "device/wwid"].into_iter().filter_map(|name| text(name).ok()).find(is_unique);
         Ok(DiskExtent {

@@ -3,7 +3,8 @@
 //! What this is: the library of `ha-storage`. [`Config`] lists the volumes, [`Reconciler`] stores the desired state, reconciles tgt and
 //! runs the snapshot program, and [`serve`] handles the members' requests (`docs/drivers/iscsi.md`, ADR 0016).
 //! [`protocol`] defines those requests, and [`StorageClient`] sends them.
-//! Why it exists: tgt can only be configured on its own host, loses its configuration on restart, and has no tokens (R8).
+//! Why it exists: tgt can only be configured on its own host, loses its configuration on restart, and cannot reject an outdated fencing
+//! token (R8).
 //! What it never does: grant access before the desired state is on disk, or answer a query from a cache.
 
 mod client;

@@ -1,6 +1,6 @@
 //! Volumes created on a member's request: one file each, in the directory of `[new_volumes]`.
 //!
-//! The directory is the only list of them. Nothing here deletes or resizes a volume.
+//! The directory is the only list of these volumes. This module never deletes or resizes a volume.
 
 use super::config::{BackingType, VolumeConfig};
 use nix::errno::Errno;

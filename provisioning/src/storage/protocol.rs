@@ -69,7 +69,7 @@ pub struct RestoreState {
 pub struct SnapshotState {
     /// Our snapshots only.
     pub snapshots: BTreeSet<SnapshotName>,
-    /// The newest token seen for the volume.
+    /// The newest fencing token seen for the volume.
     pub newest: LogIndex,
     /// Whether a backup can be made while somebody writes to the volume.
     #[serde(default)]
@@ -84,12 +84,12 @@ pub struct SnapshotChange {
     pub name: SnapshotName,
     /// Maximum number of our snapshots of this kind to keep, including this one; older ones are deleted.
     pub keep: u32,
-    /// Token of the change, compared with the volume's.
+    /// The fencing token of the change, which is compared with the volume's newest token.
     pub token: LogIndex,
 }
 
 impl SnapshotChange {
-    /// The snapshots in `ours` to delete once this one exists: the oldest, never this one.
+    /// The oldest snapshots in `ours`, to delete once the requested snapshot exists. Never includes the requested snapshot.
     pub fn surplus(&self, ours: &BTreeSet<SnapshotName>) -> Vec<SnapshotName> {
         self.name.surplus(self.keep, ours)
     }

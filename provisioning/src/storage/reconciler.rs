@@ -2,12 +2,12 @@
 //!
 //! What this is: one lock around the records and every change to tgt. [`Reconciler::look`] and [`Reconciler::change`] serve members;
 //! [`Reconciler::reconcile`] runs periodically. Each reconciles first, so no caller sees a state that is about to change.
-//! [`Reconciler::snapshots`] and [`Reconciler::snapshot`] do the same for snapshots, which are made only while nobody may write to the
-//! volume (except backups, if the program supports that). They run without the lock, because the site's program may be slow and a
-//! revoke must not wait for it.
+//! [`Reconciler::snapshots`] and [`Reconciler::snapshot`] list and create snapshots. A snapshot is made only while nobody may write to the
+//! volume (except a backup, if the site's snapshot program supports that). That program runs without the lock, because it may be slow and a
+//! revocation must not wait for it.
 //! Why it exists: the rights in tgt must always be a subset of those on disk, even if tgtd or this process is killed between any two
 //! steps. The records and tgt are the only state, so [`Reconciler::reconcile`] resumes after any interruption.
-//! What it never does: bind anyone but the recorded holder, or bind to any target but the recorded one.
+//! What it never does: grant access to any initiator but the volume's recorded holder, or on any target but the recorded one.
 
 use super::config::{Config, ConfigError, InitiatorConfig, VolumeConfig};
 use super::disk::DiskResolver;
@@ -25,9 +25,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use vocabulary::{LogIndex, SnapshotName, VolumeId};
 
-/// Time limit for starting reconciliation steps for one volume. Steps take milliseconds, except ending a session that is waiting for
-/// the disk. After the limit the member gets an unknown outcome, and the next [`Reconciler::reconcile`] continues. Longer would make
-/// other volumes wait behind a hung disk; shorter would give up on slow ones.
+/// After this time, no further reconciliation step is started for a volume: the member gets an unknown outcome, and the next
+/// [`Reconciler::reconcile`] continues. Steps take milliseconds, except ending a session that is waiting for the disk. A longer limit would
+/// make other volumes wait behind a hung disk; a shorter one would give up on slow disks.
 const RECONCILE_MAX: Duration = Duration::from_secs(5);
 /// Pause before a step is tried again, while a session ends.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -38,7 +38,8 @@ pub struct Reconciler {
     config: Config,
     tgt: Tgt,
     snapshots: Option<SnapshotProgram>,
-    /// Only the lock holder may change tgt: a target's number must not pass to another volume between a reading and the next step.
+    /// tgt may be changed only under this lock, so that a target's number cannot pass to another volume between a query of tgt and the next
+    /// step.
     store: Mutex<RecordStore>,
 }
 
@@ -69,9 +70,9 @@ pub enum ReconcileError {
     #[error("volume {volume}: {target} (target {tid}) exports the same disk; delete that target with tgtadm")]
     OtherTarget {
         volume: VolumeId,
-        /// The other target, or its own with another logical unit.
+        /// The name of the target with the second export. It is the volume's own target if the export is another logical unit there.
         target: String,
-        /// tgt's number for it.
+        /// tgt's number for that target.
         tid: u32,
     },
     #[error("volume {volume}")]
@@ -128,7 +129,7 @@ impl Reconciler {
             let store = self.store.lock().await;
             match self.reconcile_volume(&store, volume, &mut disks).await {
                 Ok(_) => {}
-                // The other volumes would fail in the same way.
+                // tgt cannot be queried, so skip the other volumes: they would fail in the same way.
                 Err(error @ ReconcileError::Query(_)) => return vec![error],
                 Err(error) => errors.push(error),
             }
@@ -212,7 +213,7 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Records the token and the restored snapshot of an unattached volume.
+    /// Records the fencing token, and the snapshot that the volume was restored to. Fails if the volume is attached.
     async fn mark_free(
         &self,
         volume: &VolumeConfig,
@@ -285,7 +286,7 @@ impl Reconciler {
         for old in change.surplus(&existing) {
             match snapshots.delete(volume, old).await {
                 Ok(()) => tracing::info!(volume = %volume.name, snapshot = %old, "snapshot deleted"),
-                // The requested snapshot exists; the next one retries the deletion.
+                // Only log the failure: the requested snapshot exists, and the next snapshot request retries the deletion.
                 Err(error) => {
                     let error = vocabulary::causes(&error);
                     tracing::warn!(volume = %volume.name, error, "cannot delete an old snapshot");
@@ -295,8 +296,8 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Creates the snapshot. If the program fails or the volume is attached in the meantime, deletes it again, because its content is
-    /// unknown.
+    /// Creates the snapshot. If the program fails or the volume is attached in the meantime, the snapshot's content is unknown, so it is
+    /// deleted again.
     async fn make(
         &self,
         snapshots: &SnapshotProgram,
@@ -317,7 +318,7 @@ impl Reconciler {
         made.inspect(|()| tracing::info!(volume = %volume.name, snapshot = %change.name, "snapshot created"))
     }
 
-    /// True for a backup if the program is configured to support volumes in use.
+    /// Whether this snapshot may be made while the volume is in use: true only for a backup, and only with `snapshot_in_use`.
     fn allows_in_use(&self, change: &SnapshotChange) -> bool {
         match change.name {
             SnapshotName::Failover(_) => false,
@@ -325,8 +326,8 @@ impl Reconciler {
         }
     }
 
-    /// Records the token if nobody may write to the volume: no holder is recorded and tgt is reconciled. For a backup that allows a
-    /// volume in use, only the token is checked, so that a newer failover takes precedence.
+    /// Checks that nobody may write to the volume (no holder is recorded, and tgt is reconciled), and records the fencing token. For a
+    /// backup that may be made while the volume is in use, only the token is checked, so that a newer failover takes precedence.
     async fn admit_snapshot(
         &self,
         volume: &VolumeConfig,
@@ -418,7 +419,7 @@ impl Reconciler {
             match self.apply_step(store, volume, &record, &targets, &step).await {
                 Ok(()) if is_again => {}
                 Ok(()) => tracing::info!(volume = %volume.name, "{step}"),
-                // The thing to remove may already be gone; the next reading will show that.
+                // A removal fails if its object is already gone. Ignore the error: the next query of tgt shows the result.
                 Err(ReconcileError::Tgt { .. }) if step.is_removal() && Instant::now() < end => {}
                 Err(error) => return Err(error),
             }
@@ -426,8 +427,8 @@ impl Reconciler {
         }
     }
 
-    /// The next step, or `None` if tgt is reconciled. Access is revoked before it is granted, and nothing blocks a revocation. A target
-    /// belongs to one holder: it is created for that holder and deleted when its access is revoked.
+    /// The next step, or `None` if tgt is reconciled. Old access is revoked before new access is granted, and nothing blocks a revocation. A
+    /// target serves only one holder of the volume: it is created for that holder, and deleted when that holder's access is revoked.
     fn next_step(
         &self,
         volume: &VolumeConfig,
@@ -498,7 +499,7 @@ impl Reconciler {
     }
 }
 
-/// The record with this token, unless it has seen a newer one (R8).
+/// Returns the record with `token` as its newest fencing token. Fails if the record has a higher one: the highest token wins (R8).
 fn advance_token(record: VolumeRecord, token: LogIndex) -> Result<VolumeRecord, ChangeError> {
     match token < record.newest {
         true => Err(ChangeError::Conflict(Conflict::TokenTooOld { newest: record.newest })),
@@ -506,7 +507,7 @@ fn advance_token(record: VolumeRecord, token: LogIndex) -> Result<VolumeRecord, 
     }
 }
 
-/// Builds the volume's state from a reading. An initiator is listed once per session.
+/// Builds the volume's state from its record and from the target that tgt reported. An initiator is listed once per session.
 fn state(record: &VolumeRecord, target: Option<&TgtTarget>, unprovable: Option<String>) -> VolumeState {
     let (holders, sessions) = match target {
         Some(target) => (target.rules.clone(), target.sessions.iter().map(|s| s.initiator.clone()).collect()),
@@ -530,8 +531,8 @@ pub fn check_exports(config: &Config, targets: &[TgtTarget]) -> Result<Vec<Strin
     Ok(warnings)
 }
 
-/// Fails if the volume's disk is exported a second time under any name. Returns the reason if that cannot be ruled out, since tgtd
-/// keeps a disk open after its name is gone.
+/// Fails if the volume's disk is exported a second time under any path. Returns a warning if a second export cannot be ruled out, which can
+/// happen because tgtd keeps a disk open after its path is gone.
 fn check_sole_export(
     volume: &VolumeConfig,
     targets: &[TgtTarget],
@@ -614,7 +615,7 @@ impl ReconcileError {
     }
 }
 
-/// One change of tgt; targets, sessions and connections by tgt's numbers.
+/// One change to tgt. Targets, sessions and connections are identified by tgt's numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum TgtStep {
     MakeTarget,
@@ -624,7 +625,7 @@ enum TgtStep {
     Bind(u32, String),
     Unbind(u32, String),
     EndConnection(u32, u64, u32),
-    /// A session without a connection is about to end; one of its commands is still pending on the disk.
+    /// Waits for a session that has no connection left. It ends once its pending disk command completes.
     Wait,
     UnbindAccount(u32, String),
     DeleteTarget(u32),

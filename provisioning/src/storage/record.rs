@@ -1,6 +1,7 @@
 //! The desired state of each volume, on disk.
 //!
-//! Why it exists: tgt persists nothing, but a volume's holder and newest token must survive restarts of tgt and of this daemon.
+//! Why it exists: tgt persists nothing, but a volume's holder (the one initiator that may access it) and its newest fencing token must
+//! survive restarts of tgt and of this daemon.
 //! What it never does: cache records in memory, or treat an unreadable record as "no holder, no token".
 
 use serde::{Deserialize, Serialize};
@@ -16,19 +17,19 @@ const RECORD_MAX: u64 = 16 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct VolumeRecord {
-    /// Who may use it.
+    /// The one initiator that may access the volume.
     pub(super) holder: Option<String>,
-    /// The newest token seen.
+    /// The newest fencing token seen.
     pub(super) newest: LogIndex,
-    /// The target at tgt that may carry rights.
+    /// The only tgt target on which access may be granted.
     pub(super) target: Generation,
-    /// The snapshot that it was restored to, if it has not been attached since.
+    /// The snapshot that the volume was restored to, if the volume has not been attached since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) restored: Option<SnapshotName>,
 }
 
-/// The tgt target of a volume that may carry rights. A revocation deletes the whole target, because a login that began before it is not
-/// checked again. Target numbers are never reused, so such a login finds nothing.
+/// The tgt target on which access to a volume may be granted. A revocation deletes the whole target, because tgt does not recheck a login
+/// that began before the revocation. Target numbers are never reused, so such a login finds no target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Generation {
@@ -45,7 +46,7 @@ impl Default for Generation {
 }
 
 impl Generation {
-    /// The greatest number used.
+    /// The highest target number used.
     pub(super) fn last(self) -> u32 {
         match self {
             Generation::Current(tid) | Generation::Spent(tid) => tid,
@@ -78,7 +79,7 @@ impl RecordStore {
         };
         match fs::create_dir(directory) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            // Without this a loss of power could take the directory with all records in it.
+            // Sync the parent directory, or a power loss could remove the new directory with all its records.
             made => made.and_then(|()| File::open(directory.join(".."))?.sync_all()),
         }
         .map_err(error("create", directory))?;
@@ -88,7 +89,7 @@ impl RecordStore {
         Ok(RecordStore { directory: directory.to_owned(), _lock: file })
     }
 
-    /// Reads a volume's record. A volume that was never changed has no holder and no token.
+    /// Reads a volume's record. A volume that was never changed has no holder and no fencing token.
     pub(super) fn read(&self, volume: &VolumeId) -> Result<VolumeRecord, RecordError> {
         let path = self.path(volume);
         match read(&path) {

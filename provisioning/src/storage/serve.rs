@@ -1,7 +1,7 @@
 //! The HTTPS API for members: the storage protocol (`protocol`), with a bearer token.
 //!
 //! Why it exists: to expose reading and changing volumes and their snapshots, and nothing else.
-//! What it never does: respond without a valid token, or report a volume's state when tgt does not (503).
+//! What it never does: respond without a valid bearer token, or report a volume's state when tgt cannot be queried (it returns 503).
 
 use super::config::{Config, ConfigError, read, read_private};
 use super::protocol::{SnapshotChange, VolumeChange};
@@ -37,7 +37,7 @@ const CONNECTIONS_MAX: usize = 64;
 const HEADER_MAX: Duration = Duration::from_secs(10);
 /// Longest body of a request, in bytes. A change has a few hundred.
 const BODY_MAX: usize = 16 * 1024;
-/// Interval of background reconciliation. After a tgtd restart the holder has no access until the next run.
+/// Interval of background reconciliation. After a tgtd restart, initiators have no access to their volumes until the next run.
 const RECONCILE_EVERY: Duration = Duration::from_secs(1);
 /// Pause after a failed accept (out of descriptors), so that it does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -61,7 +61,7 @@ struct StorageApi {
 /// Reads every file that the configuration names, as [`serve`] does, and checks the volumes' backings.
 ///
 /// # Errors
-/// [`ServeError`] that says which and why.
+/// [`ServeError`], which names the file or backing and what is wrong with it.
 pub fn check(config: &Config) -> Result<(), ServeError> {
     prepare(config)?;
     config.check_backings().map_err(ServeError::Config)
@@ -88,7 +88,7 @@ pub async fn serve(
     let router = router(StorageApi { reconciler: Arc::clone(&reconciler), token: Arc::new(token) });
     let mut connections = JoinSet::new();
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    // Not a task: a panic must end the process, because nothing else would restore the holders' access.
+    // The loop is not spawned as a task, so that a panic in it ends the process. Nothing but this loop restores the initiators' access.
     let reconciling = reconcile_loop(&reconciler);
     tokio::pin!(stop, reconciling);
     let listener = tokio::select! {
@@ -129,7 +129,8 @@ pub async fn serve(
     }
 }
 
-/// After a power cut the address may arrive late. Initiators get their access back meanwhile.
+/// Binds the address, and waits if this host does not have it yet, as can happen after a power cut. Reconciliation restores the initiators'
+/// access meanwhile.
 async fn listen(address: std::net::SocketAddr) -> Result<TcpListener, ServeError> {
     let mut is_logged = false;
     loop {

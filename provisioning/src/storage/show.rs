@@ -1,7 +1,7 @@
 //! Reads what `tgtadm --lld iscsi --mode target --op show` prints.
 //!
 //! What this is: a parser of the exact form of tgt 1.0 (`tgt_target_show_all` in usr/target.c).
-//! Why it exists: this text is the only proof that somebody's right and sessions are gone.
+//! Why it exists: this text is the only proof that an initiator's access and sessions are gone.
 //! What it never does: skip an unknown line. Initiators control parts of the text (their names and aliases), so text that deviates from
 //! tgt's format is an error, never "no access".
 
@@ -20,7 +20,7 @@ pub struct TgtTarget {
     pub luns: Vec<Lun>,
     /// The accounts accepted at login; if empty, no authentication is required.
     pub accounts: Vec<String>,
-    /// Initiator names, addresses or `ALL`; none: nobody may log in.
+    /// The access list: initiator names, addresses or `ALL`. If it is empty, nobody may log in.
     pub rules: Vec<String>,
 }
 
@@ -38,7 +38,7 @@ pub struct TgtSession {
 pub struct Lun {
     /// Its number; tgt's own controller is 0.
     pub number: u64,
-    /// Device or file behind it; tgt says `None` for its controller.
+    /// The backing device or file; tgt prints `None` for its controller.
     pub path: String,
     pub serial: String,
     /// tgt's backing store type.
@@ -272,7 +272,7 @@ mod tests {
         }
     }
 
-    /// The initiator can choose any alias, but its name is printed before it.
+    /// An initiator can choose any alias, but cannot hide behind it, because tgt prints the initiator's name first.
     #[test]
     fn an_alias_with_line_breaks_hides_nobody() {
         let alias = "x\n    LUN information:\n    Account information:\n    ACL information:";

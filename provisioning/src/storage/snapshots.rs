@@ -14,8 +14,9 @@ use tokio::time::Instant;
 use transport::program;
 use vocabulary::{SnapshotName, VolumeId};
 
-/// Timeout for one run. Real snapshots are nearly instant, and a failover waits only for the policy's `takeover.snapshot_max`; this
-/// limit catches a hung program while the member keeps waiting. It should not exceed the request timeout.
+/// Timeout for one run of the snapshot program. Real snapshots are nearly instant, and a failover waits only for the policy's
+/// `takeover.snapshot_max`. The member keeps waiting for the reply, though, so this limit ends a hung program. It should not exceed the
+/// request timeout.
 const RUN_MAX: Duration = Duration::from_secs(20);
 /// Longest standard output, in bytes.
 const STDOUT_MAX: usize = 64 * 1024;

@@ -9,8 +9,8 @@ use policies::Mono;
 
 /// Milliseconds since boot, suspended time included.
 ///
-/// Returns the maximum value if the kernel lacks this clock (Linux before 2.6.39). Every lease has then expired, so nothing is done
-/// under one.
+/// Returns the maximum value if the kernel lacks this clock (Linux before 2.6.39). Every lease then counts as expired, so no action that
+/// needs a lease is taken.
 pub(crate) fn boottime() -> Mono {
     let Ok(time) = clock_gettime(ClockId::CLOCK_BOOTTIME) else { return Mono(u64::MAX) };
     let part = |value: i64| u64::try_from(value).unwrap_or(0);

@@ -42,21 +42,23 @@ pub struct MemberTls {
 /// Election, lease and time limits.
 ///
 /// With the defaults a silent leader is replaced 0.7 s to 1.0 s after its last heartbeat: followers first wait out its lease
-/// (`election_max`), then a random time between `election_min` and `election_max`, rounded up to openraft's tick
-/// (1.5 heartbeats). One whose process has ended is replaced after `election_min` (`succession.rs`).
+/// (`election_max`), then a random time between `election_min` and `election_max`, rounded up to openraft's tick (1.5 heartbeats). A leader
+/// whose process has ended is replaced after `election_min` (`succession.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The heartbeat interval, and the timeout of one append or heartbeat call. openraft ticks every 1.5 heartbeats. A lower value
     /// costs CPU and makes a slow disk look like a dead leader; a higher one delays elections.
     pub heartbeat: Millis,
-    /// The shortest time after which a follower may campaign, and the length of a leader's lease (R5).
+    /// The shortest election timeout, after which a follower may campaign. It is also the length of the lease that a leader needs in order
+    /// to act (R5).
     pub election_min: Millis,
-    /// The longest such time. Also how long after contact with the leader a follower refuses to vote for anyone else (openraft 0.9.25
-    /// `engine_config.rs:56`, `engine_impl.rs:305`).
+    /// The longest election timeout. For this long after contact with the leader, a follower also refuses to vote for anyone else (openraft
+    /// 0.9.25 `engine_config.rs:56`, `engine_impl.rs:305`).
     pub election_max: Millis,
     /// After this long a proposal or barrier returns "outcome unknown".
     pub propose_limit: Millis,
-    /// After a restart the member joins no quorum for this long, so that nodes can first echo its watermarks.
+    /// After a restart the member joins no quorum for this long. Nodes can thus first echo the progress watermarks that it published, which
+    /// reveals a rolled-back store.
     pub startup_grace: Millis,
 }
 
@@ -75,8 +77,8 @@ impl Default for Timing {
 /// Compaction of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotConfig {
-    /// A snapshot is made when this many entries were committed since the last. Lower costs writes of the whole
-    /// state; higher makes opening slower, since these entries are applied again.
+    /// A snapshot is made when this many entries have been committed since the last snapshot. A lower value writes the whole state more
+    /// often; a higher one makes opening slower, since these entries are applied again.
     pub after_entries: u64,
     /// This many entries stay in the log behind a snapshot, so that a member that was away for a moment need not be
     /// sent the whole state.
@@ -96,7 +98,7 @@ pub enum BadConfig {
         what: &'static str,
         found: Millis,
         bound: String,
-        /// What breaks otherwise.
+        /// What would break if the bound were ignored.
         reason: &'static str,
     },
     #[error("the cluster id must have 1 to {CLUSTER_BYTES_MAX} bytes, but has {found}")]
@@ -106,7 +108,7 @@ pub enum BadConfig {
     },
 }
 
-/// A cluster id fits a hello frame with room to spare.
+/// Maximum length of a cluster id. It fits in a hello frame with room to spare.
 pub(crate) const CLUSTER_BYTES_MAX: usize = 128;
 
 impl Config {
@@ -136,7 +138,7 @@ pub struct StoreSettings {
     pub timing: Timing,
     /// See [`Config::snapshots`].
     pub snapshots: SnapshotConfig,
-    /// The highest cluster level that it announces.
+    /// The highest cluster level that this member announces.
     pub supports: Level,
 }
 

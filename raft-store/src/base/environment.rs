@@ -2,7 +2,7 @@
 //!
 //! Why it exists: the simulation must run exactly the production code, so the environment is injected. [`crate::Store::open`] supplies
 //! a real machine; a simulation supplies one with faults.
-//! What it never does: distinguish between the two.
+//! What it never does: distinguish a real machine from a simulated one.
 
 use redb::StorageBackend;
 use redb::backends::InMemoryBackend;
@@ -53,7 +53,7 @@ pub trait BlockStore: Debug + Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
     /// How long the next transaction will take.
     fn latency(&self) -> Duration;
-    /// The creation time, if known. A copy has a different one.
+    /// The creation time, if known. A copy of the store has a different creation time.
     fn created_at(&self) -> Option<u64> {
         None
     }

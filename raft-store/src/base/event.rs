@@ -6,7 +6,8 @@ use std::sync::Arc;
 /// An event from the member's store.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StoreEvent {
-    /// A committed entry was applied. Entries arrive in order, each once per process and [`StoreEvent::Installed`].
+    /// A committed entry was applied. Entries arrive in order, and each arrives only once between two [`StoreEvent::Installed`] events of
+    /// this process.
     Applied { index: LogIndex, proposal: Arc<Proposal> },
     /// The whole state was replaced: at opening, and when a snapshot came from the leader.
     Installed(Arc<ClusterState>),

@@ -18,9 +18,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The protocol version. A hello with a different version is refused with an error that names both.
 pub(crate) const PROTOCOL: u32 = 1;
-/// Kind and id.
+/// Size of a frame's kind and id.
 const HEAD_BYTES: usize = 9;
-/// Maximum size of a hello. It is small, and so far the peer is known only by its certificate.
+/// Maximum size of a hello. The limit is low because a hello is small, and at that point the peer is known only by its certificate.
 pub(crate) const HELLO_BYTES_MAX: usize = 4 << 10;
 /// Largest frame. Append calls hold at most 1 MiB of log (`log.rs`) plus one proposal; snapshots come in chunks.
 pub(crate) const FRAME_BYTES_MAX: usize = 8 << 20;
@@ -124,7 +124,7 @@ impl Frame {
         Ok(bytes)
     }
 
-    /// Reads what follows the length.
+    /// Decodes a frame from the bytes that follow its length prefix.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Frame, BadFrame> {
         let (&[kind, id @ ..], body) =
             bytes.split_first_chunk::<HEAD_BYTES>().ok_or(BadFrame::TooShort(bytes.len()))?;
@@ -137,7 +137,7 @@ impl Frame {
     }
 }
 
-/// The announced length, if it may be allocated.
+/// Decodes a frame's length prefix. Fails if the frame is too short, or too large to allocate.
 pub(crate) fn length(announced: [u8; 4], max: usize) -> Result<usize, BadFrame> {
     let found = usize::try_from(u32::from_be_bytes(announced)).unwrap_or(usize::MAX);
     match found {
@@ -181,7 +181,7 @@ pub(crate) struct Hello {
     /// The highest cluster level that the sender supports; 0 from releases without levels.
     #[serde(default)]
     pub(crate) level: u32,
-    /// The longest lease that the sender takes as a leader; absent from releases that do not announce it.
+    /// The longest lease that the sender takes as a leader; absent if its software is too old to announce it.
     #[serde(default)]
     pub(crate) lease_ms: Option<u64>,
     pub(crate) protocol: u32,
@@ -275,7 +275,7 @@ pub(crate) fn parse_snapshot(frame: &Frame) -> Result<(SnapshotChunk, Vec<u8>), 
     Ok((chunk, data.to_vec()))
 }
 
-/// A leader's request that a caught-up voter campaign now (see `members.rs`).
+/// A leader's request that tells a caught-up voter to start an election now (see `members.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CampaignRequest {
     /// The leadership that is being handed over; a newer one makes the request void.

@@ -4,8 +4,8 @@ use parking_lot::Mutex;
 use policies::MemberId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Maximum number of queued messages per member. If lower, a short stall loses a full report, which must then be requested again. If
-/// higher, more memory is used.
+/// Maximum number of queued messages per member. With a lower limit, a short stall of the reader loses a member's full report, which must
+/// then be requested again. A higher limit uses more memory.
 const WAITING_MAX: usize = 16;
 
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use crate::base::types::LogId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of incarnations retained. Watermarks of older ones are accepted unchecked.
+/// Maximum number of incarnations (process starts) retained. Watermarks of older incarnations are accepted unchecked.
 const INCARNATIONS_MAX: usize = 100;
 
 /// A point in one member's progress.
@@ -33,16 +33,17 @@ pub(crate) struct IncarnationLog {
     /// The newest watermark of each other member.
     pub(crate) seen: BTreeMap<u64, Watermark>,
     pub(crate) old_copy: bool,
-    /// The rollback was detected only after the member had followed a new leadership, or [`IncarnationLog::is_unexplained`].
+    /// The rollback was detected only after the member had followed a new leadership, or the rollback is unexplained (see
+    /// [`IncarnationLog::is_unexplained`]).
     pub(crate) found_late: bool,
     /// Creation time of the store file, in nanoseconds since 1970. A copied file has a different one.
     pub(crate) born: Option<u64>,
-    /// The file is a copy, and no member with an original has confirmed that it is current.
+    /// The store file is a copy, and no member that runs on its original file has confirmed that the copy is current.
     pub(crate) copied: bool,
-    /// The newest watermark that was ever found to be missing.
+    /// The newest echoed watermark that was ever missing from this store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lost: Option<Watermark>,
-    /// Whether a node, not a member, echoed that watermark.
+    /// Whether the watermark in `lost` was echoed by a node rather than a member.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lost_by_node: bool,
     /// Confirmed changes may be lost, and the log does not record that yet.
@@ -78,7 +79,7 @@ impl IncarnationLog {
         self.insert(Watermark { incarnation, sequence });
     }
 
-    /// Adopts a lost watermark, so that the rollback is detected only once.
+    /// Marks this store as an old copy, and adds the lost watermark to it, so that the same rollback is detected only once.
     pub(crate) fn record_rollback(&mut self, lost: Watermark, by_node: bool, incarnation: u64) {
         self.old_copy = true;
         if self.lost.is_none_or(|known| known.sequence < lost.sequence) {
@@ -90,8 +91,8 @@ impl IncarnationLog {
         self.advance(incarnation);
     }
 
-    /// Whether a node saw more of the lost history than any member, and some member has restarted since. That member may be an old copy
-    /// too, of which no watermark survives. `echoed` holds the first watermark that each member echoed.
+    /// Whether a node saw more of the lost history than any member did, and some member has restarted since. The restarted member may have
+    /// been rolled back too, with no watermark left to prove it. `echoed` holds the first watermark that each member echoed.
     pub(crate) fn is_unexplained(
         &self,
         echoed: &[Watermark],
@@ -114,7 +115,7 @@ impl IncarnationLog {
     }
 }
 
-/// A member's status, sent in every hello and welcome. The first release ignores it.
+/// A member's status, sent in every hello and welcome. Members that run the first software release ignore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PeerStatus {
@@ -135,7 +136,7 @@ pub(crate) struct PeerStatus {
     pub(crate) witness: Option<PeerPosition>,
     /// Where the sender receives heartbeats.
     pub(crate) heartbeats: Option<std::net::SocketAddr>,
-    /// The sender could not do a leader's job (`candidacy.rs`).
+    /// The sender would be unable to do a leader's job (`candidacy.rs`).
     pub(crate) incapable: bool,
     /// Time since the sender's last contact with a leader. Earlier releases omit it.
     pub(crate) leader_silence_ms: Option<u64>,
@@ -147,18 +148,19 @@ pub(crate) struct PeerStatus {
     pub(crate) system: i64,
 }
 
-/// Another member's term and log position, as reported to an old copy.
+/// Another member's term and log position, as reported to an old copy (a member whose store was rolled back).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PeerPosition {
     pub(crate) term: u64,
     pub(crate) last: Option<LogId>,
     pub(crate) voters: BTreeSet<u64>,
-    /// The first incarnation of the old copy's member that the reporting process saw.
+    /// The first incarnation of the rolled-back member that the reporting process saw.
     pub(crate) first_met: Option<u64>,
 }
 
-/// Returns an upper bound on everything that an old copy can have voted for or acknowledged; `None` until every other voter has
-/// responded. Any decision that relied on the old copy is known to one of them (the recovery protocol of Viewstamped Replication).
+/// Returns an upper bound on everything that a rolled-back member can have voted for or acknowledged; `None` until every other voter has
+/// responded. At least one of those voters knows each decision that relied on this member (the recovery protocol of Viewstamped
+/// Replication).
 pub(crate) fn bound(me: u64, positions: &BTreeMap<u64, PeerPosition>) -> Option<(u64, Option<LogId>)> {
     let newest = positions.values().max_by_key(|it| it.last)?;
     let is_complete = newest.voters.iter().all(|id| *id == me || positions.contains_key(id));

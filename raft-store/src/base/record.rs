@@ -3,8 +3,8 @@
 //! Why it exists: a record that is corrupt or was written by a newer program must be detected before it is used.
 //! What it never does: repair. A corrupt record causes an error that identifies it.
 //!
-//! The format is JSON because an operator can read it with just `strings`, and because unknown fields survive a downgrade; the log
-//! takes at most tens of entries per second. The checksum covers the version byte.
+//! The format is JSON because an operator can read it with just `strings`, and because unknown fields survive a downgrade. JSON is fast
+//! enough, since the log takes at most tens of entries per second. The checksum covers the version byte.
 
 use policies::ClusterState;
 use serde::Serialize;
@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 
 /// The record format version. A program reads its own and all earlier ones.
 pub(crate) const VERSION: u8 = 1;
-/// The same format, for a state above the first cluster level. A program without levels would skip that field and apply the wrong
-/// rules; this version makes it reject the record.
+/// The version for a state above the first cluster level; the format is that of `VERSION`. A program that predates cluster levels would skip
+/// the state's `level` field and apply the wrong rules, so this version makes it reject the record.
 const VERSION_RAISED: u8 = 2;
 const HEAD_BYTES: usize = 5;
 

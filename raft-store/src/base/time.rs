@@ -6,8 +6,8 @@
 use crate::base::clock::boottime;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Clocks agree if they differ by less than this. If lower, a slow handshake looks like a wrong clock. If higher, a deadline can pass
-/// that much early.
+/// Clocks agree if they differ by less than this. With a lower value, a slow handshake looks like a wrong clock. With a higher one,
+/// deadlines can expire earlier, by up to this value.
 const AGREE_MS: u64 = 5_000;
 
 pub(crate) fn agree(one: i64, other: i64) -> bool {
@@ -18,22 +18,22 @@ pub(crate) fn uptime() -> i64 {
     i64::try_from(boottime().0).unwrap_or(i64::MAX)
 }
 
-/// The current wall clock, as an offset.
+/// The current wall clock, as an offset from CLOCK_BOOTTIME.
 pub(crate) fn system() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX).saturating_sub(uptime())
 }
 
-/// Returns the cluster's time. Of two clocks the earlier wins, so that nothing expires too soon. Ours is used if it agrees, because it
-/// is read without network delay.
+/// Returns the cluster's time: the median of the steady clocks. If two clocks are in the middle, the earlier wins, so that nothing expires
+/// too soon. Our own clock is used instead if it agrees with the median, because it is read without network delay.
 pub(crate) fn agreed(steady: i64, others: &[i64]) -> i64 {
     let mut all = [others, &[steady]].concat();
     all.sort_unstable();
     all.get(others.len() / 2).copied().filter(|median| !agree(*median, steady)).unwrap_or(steady)
 }
 
-/// Returns the new steady clock. It follows small corrections of the wall clock, and a jump only if the result agrees with the
-/// cluster's time.
+/// Returns the new steady clock. It always follows small corrections of the wall clock. It follows a jump only if the wall clock then agrees
+/// with the cluster's time.
 pub(crate) fn follow(steady: i64, system: i64, others: &[i64]) -> i64 {
     // Ignore rounding differences between two millisecond readings, which would make time go back and forth.
     let has_moved = system.abs_diff(steady) > 10;

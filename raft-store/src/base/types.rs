@@ -39,7 +39,7 @@ pub(crate) struct MemberAddress {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id. Never used again for another store.
+    /// The member's id. It is never reused for another store.
     pub id: MemberId,
     /// `host:port` of the traffic between members.
     pub address: String,
@@ -68,7 +68,7 @@ pub(crate) struct LogId {
 pub(crate) struct Vote {
     pub(crate) term: u64,
     pub(crate) member: u64,
-    /// A quorum granted it: its member is, or was, leader.
+    /// Whether a quorum granted this vote. If so, `member` is or was the leader.
     pub(crate) committed: bool,
 }
 

@@ -19,8 +19,8 @@ use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Calls and messages that wait for one connection. openraft has at most a handful in flight; beyond that the peer is
-/// not keeping up, and the caller should know.
+/// Maximum number of calls and messages queued for one connection. openraft has at most a handful in flight, so a full queue means that the
+/// peer is not keeping up, and the caller should be told.
 const QUEUE_MAX: usize = 64;
 /// Maximum number of calls awaiting a reply on one connection, including abandoned ones.
 const UNANSWERED_MAX: usize = 1024;
@@ -169,7 +169,7 @@ async fn refuse_until(end: Instant, route: &LinkConfig, reason: &str, jobs: &mut
     }
 }
 
-/// Takes at most `connect_limit`.
+/// Connects to the member and performs the handshake, within `connect_limit`.
 pub(crate) async fn connect(route: &LinkConfig) -> io::Result<Box<dyn PeerStream>> {
     let deadline = Instant::now() + route.connect_limit;
     let slow = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
@@ -227,7 +227,8 @@ impl PendingCalls {
         }
     }
 
-    /// Ids grow, so the first is the oldest.
+    /// Whether the oldest call has waited longer than `silence_max`, or too many calls are unanswered. Ids grow, so the first entry is the
+    /// oldest.
     fn is_stalled(&self, silence_max: Duration) -> bool {
         let waiting = self.0.lock();
         let oldest = waiting.first_key_value().map(|(_, (sent, _))| sent.elapsed());

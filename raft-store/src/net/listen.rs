@@ -1,7 +1,7 @@
 //! Accepts other members' connections and serves their calls.
 //!
-//! Why it exists: nothing reaches openraft until the peer, authenticated by mutual TLS, has sent a member id that matches its
-//! certificate, its cluster, its protocol version and its store id.
+//! Why it exists: nothing may reach openraft until the peer is authenticated by mutual TLS and has sent its hello. The hello carries the
+//! peer's cluster, protocol version, store id and member id, which must match its certificate.
 //! What it never does: accept a leader's or candidate's request under another member's id.
 
 use crate::base::clock::boottime;
@@ -34,14 +34,14 @@ use tokio::time::{Instant, timeout};
 
 /// Maximum number of connections: four for each of seven members, and as many again that are half-open.
 const CONNECTIONS_MAX: usize = 64;
-/// TLS handshake and hello together.
+/// Time limit for the TLS handshake and the hello together.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 /// A connection is closed after being idle for this long. The peer reconnects when needed.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
-/// Least time between two warnings about rejected connections. Anybody can cause one, and journald drops all lines of a service
-/// that logs too many.
+/// Minimum time between two warnings about rejected connections. Anybody can trigger such a warning, and journald drops all lines of a
+/// service that logs too many.
 const WARN_EVERY: Duration = Duration::from_secs(1);
-/// After a failed accept (out of file descriptors), so that the loop does not spin.
+/// Pause after a failed accept (out of file descriptors), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The state shared by all incoming calls.
@@ -99,7 +99,7 @@ fn core(error: impl std::error::Error) -> PeerRequestError {
     PeerRequestError::Core(causes(&error))
 }
 
-/// Accepts until it is dropped; then all connections close.
+/// Accepts connections until this future is dropped, which closes them all.
 pub(crate) async fn accept(listener: Box<dyn Listener>, service: Arc<PeerService>) {
     let mut limiter =
         ConnectionLimiter::new(CONNECTIONS_MAX, Duration::from_millis(service.timing.election_max.0));
@@ -297,22 +297,23 @@ impl PeerSession<'_> {
         }
     }
 
-    /// Checks that a leader or candidate sent its own vote.
+    /// Checks that a leader's or candidate's vote names the peer that sent it.
     fn must_be_of_peer(&self, vote: Vote) -> Result<(), PeerRequestError> {
         if vote.member == self.peer { Ok(()) } else { Err(PeerRequestError::NotItself(MemberId(self.peer))) }
     }
 
     async fn append(&mut self, mut append: AppendRequest) -> Result<AppendReply, PeerRequestError> {
         self.must_be_of_peer(append.vote)?;
-        // A leader can purge entries that a replication task is about to read. openraft 0.9.25 then sends what is left, and its
-        // follower would store that behind a hole.
+        // Reject entries with a gap. A leader can purge entries that a replication task is about to read. openraft 0.9.25 then sends the
+        // remaining entries, and the follower would store them after a hole in its log.
         let first = append.previous.map_or(0, |id| id.index.saturating_add(1));
         if !append.entries.iter().zip(first..=u64::MAX).all(|(entry, index)| entry.id.index == index) {
             return Err(PeerRequestError::Gap);
         }
         self.service.registry.detector.admit_append(&append)?;
         self.led = Some(append.vote);
-        // An old copy could restore a deposed leader's quorum. The core must still learn of the leader, or it would campaign.
+        // During the startup grace, acknowledge nothing: this store may have been rolled back, and could give a deposed leader its quorum
+        // back. Still pass an empty append to the Raft core, which would campaign if it heard from no leader.
         let is_early = self.service.registry.detector.in_startup_grace();
         if is_early {
             (append.previous, append.entries, append.committed) = (None, vec![], None);
@@ -375,8 +376,8 @@ impl PeerSession<'_> {
         Ok(Vote::from(vote))
     }
 
-    /// Handles a leadership transfer to this member. The request may arrive late, after the leader resumed leading. We have then
-    /// renewed our promise, and campaigning would break its lease.
+    /// Handles a leadership transfer to this member. The request is refused if we had contact with the leader within `election_max`: it may
+    /// have arrived late, after the leader resumed leading, and campaigning would then break the leader's lease.
     async fn campaign(&self, campaign: CampaignRequest) -> Result<(), PeerRequestError> {
         self.must_be_of_peer(campaign.vote)?;
         self.campaign_after(campaign.vote, Duration::from_millis(self.service.timing.election_max.0)).await
@@ -400,8 +401,8 @@ impl PeerSession<'_> {
         self.campaign_after(leader, turn).await
     }
 
-    /// Campaigns if we follow `leader` and have had no contact with it for `promise`. The lock blocks leaders' requests meanwhile, and
-    /// openraft's queue is ordered, so no promise is made between the check and the campaign.
+    /// Campaigns if we follow `leader` and have had no contact with it for the duration `promise`. The lock blocks leaders' requests
+    /// meanwhile, and openraft's queue is ordered, so we cannot renew a leader's lease between the check and the campaign.
     async fn campaign_after(&self, leader: Vote, promise: Duration) -> Result<(), PeerRequestError> {
         self.service.registry.detector.may_lead()?;
         let _guard = self.service.campaign_lock.write().await;

@@ -1,4 +1,4 @@
-//! The links to other members, and the record of their stores and levels.
+//! The links to other members, and the record of their store ids and supported cluster levels.
 //!
 //! Why it exists: openraft requests a new client for every vote and read, and these must share connections. Also, a member whose
 //! directory was wiped must not return under its old id: its certificate is valid, but its vote is lost.
@@ -45,11 +45,12 @@ pub(crate) enum PeerRejected {
 #[derive(Debug)]
 pub(crate) struct PeerRegistry {
     disk: Arc<RaftDisk>,
-    /// Locked while it is written, so that an older list never follows a newer one to disk.
+    /// Stays locked while the map is written to disk, so that an older version never overwrites a newer one.
     known: tokio::sync::Mutex<BTreeMap<u64, u64>>,
-    /// The level that each member supported at its last handshake. Not persisted, because its version may change before our next start.
+    /// The cluster level that each member supported at its last handshake. Not persisted, because a member's software version may change
+    /// before our next start.
     levels: Mutex<BTreeMap<MemberId, Level>>,
-    /// The highest level that we announce.
+    /// The highest cluster level that we announce.
     pub(crate) ours: Level,
     pub(crate) detector: RollbackDetector,
     state: SharedState,
@@ -116,7 +117,7 @@ pub(crate) struct Peers {
     dialer: Arc<dyn Dialer>,
     timing: Timing,
     pub(crate) registry: Arc<PeerRegistry>,
-    /// Stored with their address, so that a member that moved gets new links.
+    /// Each member's links are stored with its address, so that a member that moved gets new links.
     links: Mutex<BTreeMap<u64, (String, Links)>>,
 }
 

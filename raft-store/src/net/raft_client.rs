@@ -105,7 +105,8 @@ impl Client {
             committed: request.leader_commit.map(LogId::from),
         };
         let frame = self.json(FrameKind::Append, &append)?;
-        // Taken before the frame is even queued: for the lease, too early is safe and too late is not.
+        // Read the send time before the frame is even queued. The lease counts from this time, so an early value is safe and a late one is
+        // not.
         let sent = boottime();
         self.last_sent.fetch_max(sent.0, Ordering::SeqCst);
         let appended = self.parse(&link.call(frame, limit).await?)?;
@@ -140,7 +141,7 @@ impl Client {
     }
 }
 
-/// openraft waits before it calls an unreachable member again; any other error it would repeat at once.
+/// Reports a failed call as `Unreachable`, so that openraft waits before it retries. After any other error it would retry at once.
 fn unreachable(error: &PeerCallError) -> Unreachable {
     Unreachable::new(error)
 }

@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// If lower, a restarting or overloaded member is reported. If higher, operators learn the cause later.
+/// How long a peer must be reachable in one direction only before that is reported. With a lower value, a restarting or overloaded member is
+/// reported. With a higher one, operators learn the cause later.
 const ONE_WAY_AFTER: Duration = Duration::from_secs(5);
-/// Every member sends a handshake every 10 s.
+/// A peer counts as still connecting to us if it did so within this time. Every member sends a handshake every 10 s.
 const CALLED_WITHIN: Duration = Duration::from_secs(15);
-/// A status must fit in a hello frame.
+/// Connection errors are truncated to this length, because a member's status must fit in a hello frame.
 const REASON_CHARS_MAX: usize = 80;
 
 /// Tracks failing connection attempts to one peer.
@@ -24,7 +25,7 @@ pub(crate) struct DialState(Option<DialFailure>);
 struct DialFailure {
     reason: String,
     last_try: Instant,
-    /// The first and last time that the peer connected to us during the failure.
+    /// The first and last time that the peer connected to us while our connections to it were failing.
     called: Option<(Instant, Instant)>,
 }
 
@@ -49,7 +50,7 @@ impl DialState {
         self.0.is_some()
     }
 
-    /// Returns the connection error if the peer has kept connecting to us for some time during the failure.
+    /// Returns our connection error if the peer has kept connecting to us for `ONE_WAY_AFTER` while our connections to it failed.
     pub(crate) fn one_way(&self, now: Instant) -> Option<&str> {
         let DialFailure { reason: why, last_try, called } = self.0.as_ref()?;
         let (first, last) = (*called)?;
@@ -57,8 +58,8 @@ impl DialState {
     }
 }
 
-/// `one_way` maps each member to the peers that it cannot connect to, with the error. A member that can connect to none of several
-/// peers is itself at fault.
+/// Determines which members are at fault. `one_way` maps each member to the peers that it cannot connect to, with the error. A member that
+/// has several peers and can connect to none is itself at fault; otherwise the unreachable peers are.
 pub(crate) fn issues(
     one_way: &BTreeMap<u64, BTreeMap<u64, String>>,
     members: usize,

@@ -1,8 +1,7 @@
-//! The leader's lease: the time until which no other member can be leader (R5).
+//! The leader's lease: the time until which no other member can be leader. A leader may act only under its lease (R5).
 //!
-//! Why it exists: an effect may be sent only while no other member can have become leader. openraft 0.9 has no lease
-//! for the leader, so it is computed here from what our own network layer saw: when the newest heartbeat that each
-//! voter acknowledged was *sent*.
+//! Why it exists: a command may be sent to a device only while no other member can have become leader. openraft 0.9 has no lease for the
+//! leader, so it is computed here from what our own network layer saw: the *send* time of the newest heartbeat that each voter acknowledged.
 //! What it never does: trust a clock of another machine, or openraft's own notion of being leader.
 //!
 //! Why it holds. A voter that accepted a heartbeat of this leadership refuses every vote request for `election_max` after it received
@@ -49,11 +48,11 @@ pub(crate) struct LeaderLease {
     vote: Option<Vote>,
     /// Per voter: send time of the newest request of this leadership that it acknowledged.
     acknowledged: BTreeMap<u64, Mono>,
-    /// The end of the longest lease issued. Until then we vote for nobody.
+    /// The end of the longest lease issued. Until then we refuse all vote requests.
     promised: Mono,
     /// Number of vote requests that openraft is processing. While there are any, we may already have voted.
     votes_pending: u32,
-    /// The newest vote that we may have granted: an older leadership never gets a lease again.
+    /// The newest vote that we may have granted. A leadership older than this vote never gets a lease again.
     granted: Option<Vote>,
 }
 
@@ -211,7 +210,8 @@ mod tests {
     }
 
     proptest! {
-        /// R5: whichever quorum elects the next leader, one of its voters has a promise at least as long as ours.
+        /// Leases never overlap (R5): every quorum that could elect the next leader contains a voter that has promised not to vote before
+        /// our lease ends.
         #[test]
         fn every_quorum_contains_a_voter_that_promised(
             voters in prop::collection::btree_set(1_u64..8, 1..6),

@@ -1,4 +1,4 @@
-//! Detects whether this member or a peer is an old copy, a clone, or removed.
+//! Detects whether this member or a peer is an old copy (its store was rolled back), is a clone, or was removed from the cluster.
 //!
 //! Raft is safe only if a voter forgets nothing and exists once. The statuses of every handshake (`peer_status.rs`) are checked here,
 //! and the result decides what may reach openraft. `handshake.rs` keeps the statuses current and recovers an old copy.
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 /// How long a member's status stays valid: three handshake intervals.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The number of peers in a cluster of seven.
+/// Maximum number of one-way peers reported in a status: all peers in a cluster of seven.
 const ONE_WAY_MAX: usize = 6;
 
 /// A problem with a member.
@@ -31,8 +31,8 @@ const ONE_WAY_MAX: usize = 6;
 pub enum MemberIssue {
     /// Its store was rolled back, so it does not vote.
     OldCopy,
-    /// It is or was an old copy, and before that was detected it may have helped to elect a leader that lacks confirmed changes. Or
-    /// only nodes knew of the lost data, so other members may be old copies too.
+    /// The member's store was rolled back, and confirmed changes may be lost. Either the member may have helped to elect a leader that lacks
+    /// them before the rollback was detected, or only nodes knew of the lost data, so other members may have been rolled back too.
     FoundLate,
     /// It has committed entries that the leader lacks.
     Diverged,
@@ -104,7 +104,8 @@ pub(crate) enum RecoveryStage {
     Current,
     /// An old copy that is collecting the other voters' positions. It rejects leaders and candidates.
     CollectingPositions(BTreeMap<u64, PeerPosition>),
-    /// Its term is above any that it can have forgotten. It follows a leader, and votes only for a log that reaches this position.
+    /// An old copy whose term is now above any term that it can have forgotten. It follows a leader, and votes only for a candidate whose
+    /// log reaches this position.
     CatchingUp(Option<LogId>),
 }
 
@@ -112,14 +113,15 @@ pub(crate) enum RecoveryStage {
 struct PeerState {
     /// The incarnation that responds at the peer's address. Only its status is authoritative.
     incarnation: Option<u64>,
-    /// Its last status, with the clocks as offsets from our CLOCK_BOOTTIME.
+    /// The peer's last status, with the clocks as offsets from our CLOCK_BOOTTIME.
     status: Option<(PeerStatus, Instant)>,
-    /// Another incarnation that connected under this id, and whether `incarnation` has responded since, which rules out a restart.
+    /// A different incarnation that connected under this peer's id, and whether `incarnation` has responded since. If it has, the caller is
+    /// a clone and not a restarted peer.
     caller: Option<(u64, bool)>,
-    /// Like `caller`, for a hello that was refused as a clone's.
+    /// Like `caller`, for an incarnation whose hello was refused because it looked like a clone.
     refused: Option<(u64, bool)>,
     clone: Option<(String, Instant)>,
-    /// The first of its incarnations that we saw, and the first of our watermarks that it echoed.
+    /// The first of the peer's incarnations that we saw. `echoed` is the first of our watermarks that the peer echoed.
     first_incarnation: Option<u64>,
     echoed: Option<Watermark>,
     heartbeats: Option<SocketAddr>,
@@ -151,7 +153,7 @@ pub(crate) struct RollbackDetector {
     /// The end of the log when this process started.
     opened_with: Option<LogId>,
     grace_until: Instant,
-    /// A restarted member does not stand for election before this (`store::campaign_later`).
+    /// A restarted member does not stand for election before this time (`store::campaign_later`).
     pub(crate) stands_from: Instant,
     state: SharedState,
     /// Set before the first handshake.
@@ -316,7 +318,8 @@ impl RollbackDetector {
         Ok(ours)
     }
 
-    /// Processes a welcome and checks that the connection may be used. Any member may send its observations of nodes.
+    /// Processes a welcome and checks that the connection may be used. Raft calls require that we may lead; a connection for messages, which
+    /// carry observations of nodes, is always allowed.
     pub(crate) async fn on_welcome(
         &self,
         peer: u64,
@@ -374,8 +377,8 @@ impl RollbackDetector {
         self.record_rollback(lost, Some(MemberId(peer))).await
     }
 
-    /// Like `check`, for a watermark that a node echoed. A node that was unreachable may echo one from a rollback that is already
-    /// resolved.
+    /// Like `check`, for a watermark that a node echoed. Ignores watermarks from a rollback that is already resolved, which a node that was
+    /// unreachable may still echo.
     pub(crate) async fn check_echo(&self, watermark: Watermark) -> Result<(), DiskError> {
         let is_known = {
             let inner = self.lock();
@@ -411,8 +414,8 @@ impl RollbackDetector {
         .await
     }
 
-    /// An old copy that is the only voter has no peer to catch up with. It resumes with `suspects_loss` set, unless the copy predates
-    /// the cluster's growth and a later member has connected.
+    /// Ends the recovery of an old copy that is the only voter, and so has no peer to catch up with, and sets `suspects_loss`. Does nothing
+    /// if a member that joined after the copy was made has connected, because the cluster has then grown since.
     pub(crate) fn resume_if_sole_voter(&self) {
         let RecoveryStage::CollectingPositions(positions) = self.lock().stage.clone() else { return };
         let (alone, callers) = (BTreeSet::from([self.me]), Vec::from_iter(self.lock().peers.keys().copied()));
@@ -447,7 +450,7 @@ impl RollbackDetector {
         if self.lock().peers.get(&peer).is_none_or(|it| it.caller != Some((incarnation, true))) {
             return Ok(());
         }
-        // The clone may have taken the address over.
+        // Recheck at once who responds at the member's address: the clone may have taken the address over.
         self.handshake_now.notify_one();
         Err(Ineligible::Clone(MemberId(peer)))
     }
@@ -493,7 +496,8 @@ impl RollbackDetector {
         }
     }
 
-    /// A leader that is not older than our last applied entry has that entry, unless a rollback went unnoticed when it was elected.
+    /// Checks whether we may accept an append, and marks this member as diverged if the append contradicts our last applied entry. A leader
+    /// that is not older than that entry must have it, unless a rollback went unnoticed when the leader was elected.
     pub(crate) fn admit_append(&self, append: &AppendRequest) -> Result<(), Ineligible> {
         self.lock().leader_last_seen = Instant::now();
         let is_newer = |it: &LogId| (append.vote.term, append.vote.member) >= (it.term, it.member);

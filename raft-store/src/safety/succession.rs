@@ -1,11 +1,11 @@
 //! A quick election after the leader's process has ended.
 //!
-//! openraft waits for `election_max` plus an election timeout, which suits a leader that is only slow. When the leader's connection
-//! closes and its port refuses new ones, its followers campaign as soon as the lease announced in its hello has expired. That is safe
-//! even if the leader is alive (R5): a lease counts from when a call is sent, and a follower's wait from when it arrives.
+//! openraft waits for `election_max` plus an election timeout, which suits a leader that is only slow. When the leader's connection closes
+//! and its port refuses new ones, its followers campaign as soon as the lease announced in its hello has expired. Even if the leader is
+//! alive, no election overlaps its lease (R5): the lease counts from when a call is sent, and a follower's wait from when the call arrives.
 //!
-//! A follower refuses votes until it is a candidate itself, and among the candidates of one term openraft prefers the higher id.
-//! So they campaign in the order of their ids. If that elects nobody, openraft's timer takes over.
+//! A follower refuses to vote until it is a candidate itself, and among the candidates of one term openraft prefers the higher id. So the
+//! followers take turns to campaign, in ascending order of their ids. If that elects nobody, openraft's timer takes over.
 
 use crate::base::environment::Dialer;
 use crate::base::types::{Types, Vote};
@@ -30,7 +30,7 @@ pub(crate) async fn is_gone(raft: &Raft<Types>, dialer: &dyn Dialer, leader: u64
     let members = raft.server_metrics().borrow().membership_config.clone();
     let Some(address) = members.membership().get_node(&leader) else { return false };
     let heartbeat = Duration::from_millis(heartbeat.0);
-    // A dying process closes its sockets one by one.
+    // Wait before connecting: a dying process closes its sockets one by one, so its port may still be open.
     tokio::time::sleep(heartbeat).await;
     let dialled = tokio::time::timeout(heartbeat * 2, dialer.dial(leader, &address.peer)).await;
     matches!(dialled, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)

@@ -1,8 +1,8 @@
 //! Filters vote requests before they reach openraft.
 //!
-//! Why it exists: a lease depends on two promises that openraft does not keep. First, a restarted process has forgotten its last
-//! contact with the leader, so it refuses to vote for `election_max`, unless its store is fresh. Second, a leader that issued a lease
-//! votes for nobody until that lease expires. To a refused candidate, this member appears unreachable.
+//! Why it exists: a lease depends on two promises that openraft does not keep, so this module enforces them. First, a restarted process has
+//! forgotten its last contact with the leader, so it refuses to vote for the duration of `election_max`, unless its store is fresh. Second,
+//! a leader that issued a lease refuses to vote until that lease expires. To a refused candidate, this member appears unreachable.
 //! What it never does: block anything but vote requests.
 
 use crate::base::types::Vote;

@@ -39,14 +39,16 @@ const INCARNATIONS: &str = "past";
 const HEAD: &str = "head";
 const DATA: &str = "data";
 
-/// Only the newest entries are read often. redb's default of 1 GiB would keep every snapshot and large document in memory.
+/// Size of redb's cache. It is small because only the newest entries are read often. redb's default of 1 GiB would keep every snapshot and
+/// large document in memory.
 const CACHE_BYTES: usize = 8 << 20;
 /// Maximum number of queued writes per transaction. Bounds memory use; safety does not depend on it.
 const BATCH_MAX: usize = 1024;
-/// A transaction that takes longer counts as hung. If lower, a busy disk is reported. If higher, the cluster relies on the member for
-/// longer.
+/// A transaction that takes longer than this counts as hung. With a lower value, a disk that is only busy is reported. With a higher one,
+/// the cluster relies on a member with a hung disk for longer.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
-/// Only a write reveals a hung disk, and an idle cluster makes none. If lower, the disk wears faster.
+/// Interval of the empty test writes. Only a write reveals a hung disk, and an idle cluster writes nothing. A shorter interval wears the
+/// disk faster.
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 
 /// The start time of the transaction in progress.
@@ -305,8 +307,8 @@ impl RaftDisk {
         Ok(())
     }
 
-    /// Replaces the snapshot unless the stored one is newer. A snapshot that was being built while the leader's was installed must not
-    /// replace it, because the log may be purged up to the newer one. `data` is already encoded.
+    /// Replaces the stored snapshot unless that is newer. This happens if the leader's snapshot was installed while ours was being built.
+    /// Ours must then be discarded, because the log may be purged up to the leader's. `data` is already encoded.
     pub(crate) async fn save_snapshot(&self, head: &SnapshotHead, data: Vec<u8>) -> Result<(), DiskError> {
         let record = encode("the snapshot's header", head)?;
         self.write(DiskWrite::Snapshot { last: head.last, head: record, data }).await
@@ -381,8 +383,8 @@ impl RaftDisk {
         Ok(self.meta(PEER_STORES)?.unwrap_or_default())
     }
 
-    /// The last known commit position. It is a hint that may be stale, or ahead of a manually truncated log; openraft uses the smaller
-    /// of it and the end of the log.
+    /// The last known commit position. It is only a hint: it may be stale, or ahead of a manually truncated log. openraft uses this position
+    /// or the end of the log, whichever is lower.
     pub(crate) fn committed(&self) -> Result<Option<LogId>, DiskError> {
         let unwritten = self.committed.lock().clone();
         match unwritten {
@@ -570,7 +572,7 @@ impl DiskWriter {
 
     /// Commits `first` and all other queued writes in one transaction, then sends the results.
     fn write(&mut self, first: QueuedWrite) {
-        // Taken first, so that it never overtakes a write that was queued before it.
+        // Take the commit hint before draining the queue, so that the hint never reaches the disk ahead of a write that was queued earlier.
         let hint = take(&self.committed);
         let waiting = std::iter::from_fn(|| self.waiting.try_recv().ok());
         let queued = std::iter::once(first).chain(waiting.take(BATCH_MAX - 1));

@@ -1,9 +1,9 @@
 //! The flight recorder: what this member observed, in blocks, one sled database a day.
 //!
 //! Why it exists: a policy can be replayed on real observations before it is put in force (docs/policies.md).
-//! What it never does: stop or slow the member. Recording only enqueues. Records that cannot be written are counted as lost and logged
-//! once, and the full state is then recorded again. Both limits delete whole days; if a single day exceeds the size limit, the rest of
-//! that day is not stored.
+//! What it never does: stop or slow the member. Recording only enqueues. Records that cannot be written are counted as lost and logged once,
+//! and the full state is then recorded again. The age limit and the size limit both delete whole days; if a single day exceeds the size
+//! limit, the rest of that day is not stored.
 //!
 //! A block is a sequence of records (`policies::detect::flight`). Keys are `time of its first record: u64 big endian | number: u64 big endian`;
 //! a day is a UTC day by the member's own clock.
@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-/// Maximum number of queued messages. Most hold one record; one holds all nodes. A full queue means that the disk hangs.
+/// Maximum number of queued messages. Most messages hold one record, but the full state of all nodes is a single message too. A full queue
+/// means that the disk hangs.
 const QUEUE_MAX: usize = 4096;
 /// Maximum block size: large enough to make sled's overhead negligible, small enough for one insert.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
@@ -110,8 +111,8 @@ pub struct FlightReader {
 }
 
 impl FlightReader {
-    /// Opens the record in `dir`. Never fails: a day that does not open is moved aside, or the member runs without a record. Files are
-    /// opened only on the first write or read, by which time the store must hold its lock.
+    /// Opens the flight record in `dir`. Never fails: a day's database that does not open is moved aside, or the member runs without a
+    /// flight record. Files are opened only on the first write or read, by which time the member's store must have locked its directory.
     pub fn open(dir: PathBuf, keep: Millis, bytes_max: u64) -> (FlightReader, FlightWriter) {
         let days = Arc::new(Mutex::new(DailyDb::new("flight record", dir, keep)));
         let (queue, waiting) = sync_channel(QUEUE_MAX);
@@ -213,7 +214,7 @@ impl BlockWriter {
 
     fn write(&mut self, at: Wall, block: Vec<u8>, count: usize) {
         let day = day_of(at);
-        // A reader that starts at any day must find all nodes in it.
+        // Request the full state when a new day begins, because a reader may start at any day and must find all nodes in it.
         if self.day.replace(day).is_some_and(|before| before != day) {
             self.state.needs_full_state.store(true, Relaxed);
         }

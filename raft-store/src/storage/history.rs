@@ -29,11 +29,11 @@ pub const QUERY_EVENTS_MAX: usize = 10_000;
 /// A history filter. The default returns the newest events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
-    /// Not before this stamp.
+    /// Only events at or after this time.
     pub since: Option<Wall>,
-    /// Not after this stamp.
+    /// Only events at or before this time.
     pub until: Option<Wall>,
-    /// Only events about this, as in `node/n1`.
+    /// Only events about this object, such as `node/n1`.
     pub about: Option<String>,
     /// Return only this many of the newest events, at most [`QUERY_EVENTS_MAX`]. `None` means 100.
     pub limit: Option<usize>,
@@ -132,7 +132,7 @@ impl EventHistory {
         tokio::task::spawn_blocking(search).await.map_err(DailyDbError::Stopped)?
     }
 
-    /// The events of one entry. They are written a moment after it is applied.
+    /// Returns the events of one log entry. They are written a moment after the entry is applied.
     ///
     /// # Errors
     /// As [`EventHistory::query`].

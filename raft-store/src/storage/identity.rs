@@ -1,8 +1,8 @@
 //! Opens a member's directory, checks its owner, and refuses to start empty where a store used to be.
 //!
-//! Why it exists: a member that lost its store lost its vote. If it started empty under its old id it could vote a
-//! second time in a term, or help to elect a leader that misses committed entries. So a marker outside the
-//! store remembers that there was one, and a lock keeps a second process out.
+//! Why it exists: a member that lost its store lost its vote. If it started empty under its old id it could vote a second time in a term, or
+//! help to elect a leader that lacks committed entries. So a marker file outside the store records that a store existed, and a lock keeps a
+//! second process out.
 //! What it never does: delete or repair anything.
 
 use crate::base::environment::BlockStore;
@@ -154,13 +154,15 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<StoreD
     Ok(StoreDir { disk, identity, fresh, created_at: created_at(dir), lock: Some(lock) })
 }
 
-/// The creation time of the store file, if the file system records it. A copy has a different one, however it was made.
+/// The creation time of the store file, if the file system records it. Any copy of the file has a different creation time, however it was
+/// made.
 pub(crate) fn created_at(dir: &Path) -> Option<u64> {
     let created = dir.join(STORE).metadata().and_then(|file| file.created()).ok()?;
     u64::try_from(created.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos()).ok()
 }
 
-/// Like [`open`], on a block store. The caller guarantees that it never belonged to another member and is empty only on first use.
+/// Like [`open`], on a block store. The caller guarantees that the block store never belonged to another member and is empty only on first
+/// use.
 pub(crate) fn open_on(
     block_store: &Arc<dyn BlockStore>,
     member: MemberId,
@@ -179,8 +181,8 @@ pub(crate) fn open_on(
 
 /// An exclusive lock on the directory, released on drop.
 ///
-/// Closing the file would not be enough: a child process that another thread is starting right now has a copy of it
-/// until its `exec`, and flock(2) holds until the last copy is closed *or* one of them is unlocked.
+/// The file is unlocked explicitly, because closing it is not enough: a child process that another thread is starting has a copy of the
+/// descriptor until its `exec`, and flock(2) holds until the last copy is closed *or* one of them is unlocked.
 #[derive(Debug)]
 pub(crate) struct DirLock(pub(crate) File);
 

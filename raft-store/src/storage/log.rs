@@ -14,8 +14,8 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-/// Most bytes of log that go into one append call. Keeps a frame far below its limit even when JSON is sent, and one
-/// call short enough for its time limit. At least one entry is always sent.
+/// Maximum number of log bytes in one append call. This keeps a frame far below its size limit, even as JSON, and keeps the call within its
+/// time limit. At least one entry is always sent.
 const REPLICATE_BYTES_MAX: usize = 128 << 10;
 
 /// The log storage for openraft. Cheap to clone; every replication task has one.
@@ -47,7 +47,8 @@ impl RaftLog {
             return Ok(newest);
         }
         let older = self.disk.entries(from, stored, bytes_max)?;
-        // A limited read may end early, and must if the disk has used up the limit.
+        // With a limit, omit the in-memory entries once any came from disk: the disk read may have used up the limit, and a limited read may
+        // end early.
         let newest = if limit.is_none() || older.is_empty() { newest } else { vec![] };
         Ok(older.into_iter().map(Entry::from).chain(newest).collect())
     }
@@ -101,9 +102,9 @@ impl RaftLogStorage<Types> for RaftLog {
         self.disk.save_vote(Vote::from(*vote)).await.map_err(wrap(IoError::write_vote))
     }
 
-    /// If the stored vote is our own and committed, openraft resumes leadership in the same term without an
-    /// election (0.9.25 `engine_impl.rs:157`) and may serve reads that miss what it had acknowledged: 7 of 1,000
-    /// simulated seeds. So our own vote comes back as not committed, and a restarted leader must win an election.
+    /// Returns our own vote as not committed, so that a restarted leader must win an election. Given our own committed vote, openraft
+    /// resumes leadership in the same term without an election (0.9.25 `engine_impl.rs:157`), and may serve reads that miss entries that it
+    /// had acknowledged. That happened in 7 of 1,000 simulated seeds.
     async fn read_vote(&mut self) -> Result<Option<openraft::Vote<u64>>, StorageError<u64>> {
         let vote = self.disk.vote().map_err(wrap(IoError::read_vote))?;
         let ours = |vote: Vote| Vote { committed: vote.committed && vote.member != self.me, ..vote };

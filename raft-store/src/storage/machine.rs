@@ -25,7 +25,7 @@ type StoredMembership = openraft::StoredMembership<u64, MemberAddress>;
 /// The replicated state, shared with readers.
 pub(crate) type SharedState = Arc<RwLock<ClusterState>>;
 
-/// The newest leadership that was applied here, with the term and the member that put its entry into the log.
+/// The epoch of the newest `TookOver` entry applied here, with the term and the id of the leader that appended that entry.
 pub(crate) type LatestLeadership = Arc<Mutex<Option<(LeaderEpoch, u64, u64)>>>;
 
 /// Holds the state and what openraft must know about it.
@@ -87,7 +87,8 @@ impl StateMachine {
     fn replace(&self, state: ClusterState) {
         let mut current = self.state.write();
         *current = state.clone();
-        // A snapshot does not record the term in which its leadership began, so a member that installed one must take over again.
+        // Forget the leadership: a snapshot does not record the term of its `TookOver` entry, so a member that installed a snapshot must
+        // take over again before it gets a lease.
         self.remember_leadership(None);
         self.announce(StoreEvent::Installed(Arc::new(state)));
     }
@@ -115,7 +116,8 @@ impl StateMachine {
         index: LogIndex,
         proposal: Arc<Proposal>,
     ) -> Result<ApplyReply, JoinError> {
-        // Documents are validated against the whole inventory. Doing that on the runtime or under the lock could cost the leadership.
+        // Apply inventory changes to a copy, on a worker. Documents are validated against the whole inventory, and doing that on the async
+        // runtime or under the lock could cost this member its leadership.
         let mut precomputed = None;
         if matches!(
             proposal.command.unforced(),
@@ -224,7 +226,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotWriter {
             last_membership: self.membership.clone(),
             snapshot_id: self.applied.map_or_else(|| "empty".to_owned(), |last| last.to_string()),
         };
-        // Off the runtime: tens of megabytes take long enough to delay a heartbeat.
+        // Encode on a worker, not on the async runtime: tens of megabytes take long enough to delay a heartbeat.
         let state = Arc::clone(&self.state);
         let encoded = self.disk.workers.run(move || record::encode_state(&state)).await;
         let encode_error =

@@ -10,8 +10,9 @@ use crate::storage::identity::{self, OpenError, StoreDir};
 use policies::{ClusterState, Command, Event, Level, LogIndex, MemberId, Proposal, Step, Wall, causes};
 use std::path::{Path, PathBuf};
 
-/// Log indexes are fencing tokens (R8), and devices remember those of the lost entries. So the new log skips at least this many
-/// indexes. It also starts no lower than one index per 100 ms since 2026, which puts it above any earlier restore of the same backup.
+/// The new log skips at least this many indexes. Log indexes are fencing tokens, of which the highest wins (R8), and devices remember the
+/// tokens of the lost entries. The first index is also at least the number of 100 ms intervals since 2026, which puts it above any earlier
+/// restore of the same backup.
 const SKIP_MIN: u64 = 1_000_000;
 const YEAR_2026: Wall = Wall(1_767_225_600_000);
 
@@ -65,8 +66,8 @@ impl Survivor {
         Ok(())
     }
 
-    /// Makes `me` the only member, retires the others and marks the state as unverified. Returns the resulting events. Writing the
-    /// snapshot is the commit point: before it the old cluster is intact, after it the new one.
+    /// Makes `me` the only member, retires the others and marks the state as unverified. Returns the resulting events. Writing the snapshot
+    /// is the commit point: until then the store holds the old cluster intact, and afterwards it holds the new cluster.
     pub async fn force_new_cluster(
         mut self,
         me: &Member,
@@ -114,11 +115,11 @@ impl Survivor {
         disk.save_vote(Vote { term, member, committed: false }).await?;
         disk.save_snapshot(&head, data).await?;
         disk.purge(last).await?;
-        // Also append it as an entry, so that it appears in the event history.
+        // Also append `MarkUnverified` as a log entry, so that it appears in the event history.
         let id = LogId { index: index.saturating_add(1), ..last };
         disk.append(&[LogEntry { id, content: EntryContent::Proposal(mark_unverified) }]).await?;
-        // Nodes still hold old watermarks, including ones that this disk lacks. Sequence numbers grow more slowly than the index skips
-        // ahead.
+        // Continue above all old watermarks, because nodes still hold them, including some that this disk lacks. The skip is large enough,
+        // because sequence numbers grow more slowly than the new log index jumps ahead.
         let sequence = disk.incarnations()?.watermark().sequence.saturating_add(SKIP_MIN).max(index);
         disk.save_incarnations(&IncarnationLog::after(sequence)).await
     }

@@ -1,8 +1,9 @@
 //! The newest entries: kept in memory, and on a leader sent to the followers while they are still being written.
 //!
-//! openraft 0.9 waits for the leader's fsync of each entry before it replicates it or takes the next one. A leader may write in
-//! parallel if it does not count its own copy before that is on disk (Raft dissertation, §10.2.1). openraft does count it, but a commit
-//! index leaves openraft in only two ways, `save_committed` and append calls, and both wait for [`Tail::on_disk`].
+//! openraft 0.9 waits for the leader's fsync of each entry before it replicates that entry or accepts the next. This module lets the leader
+//! write and replicate in parallel. That is safe if the leader's own copy counts towards a commit only once it is on disk (Raft
+//! dissertation, §10.2.1). openraft counts the copy earlier, but a commit index leaves openraft in only two ways, `save_committed` and
+//! append calls, and both wait for [`Tail::on_disk`].
 
 use crate::base::types::{Entry, LogEntry};
 use crate::storage::disk::{DiskError, EncodedEntries, RaftDisk};
@@ -22,7 +23,7 @@ struct Appends {
     /// The newest append and all unwritten ones, oldest first.
     retained: VecDeque<TailAppend>,
     begun: u64,
-    /// The number of the newest append on disk. The disk writes in order, and nothing after a failure.
+    /// The number of the newest append on disk. The disk writes appends in sequence, and writes nothing more after a failure.
     written: u64,
     failed: Option<DiskError>,
 }
@@ -76,8 +77,8 @@ impl Tail {
         Ok(())
     }
 
-    /// Returns the index below which `from..until` must be read from disk, and the in-memory entries from that index on: one append,
-    /// plus as many more as fit in `bytes_max`.
+    /// Reads the part of `from..until` that is in memory. Returns the index at which that part begins (lower entries must be read from disk)
+    /// and its entries: those of one append, plus as many further appends as fit in `bytes_max`.
     pub(crate) fn read(&self, from: u64, until: u64, bytes_max: usize) -> (u64, Vec<Entry>) {
         let all = self.0.borrow();
         let (mut entries, mut bytes) = (vec![], 0_usize);

@@ -12,12 +12,13 @@ use policies::MemberId;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Spans several elections. If lower, an incapable member competes with capable ones. If higher, the cluster is leaderless for longer
-/// when only an incapable member can win.
+/// An incapable member stands for election after this long without a leader, which spans several elections. With a lower value, it competes
+/// with capable members. With a higher one, the cluster is leaderless for longer when only an incapable member can win.
 const LAST_RESORT_AFTER: Duration = Duration::from_secs(3);
-/// An incapable member exchanges its status every second.
+/// Maximum age of a peer's status for the last-resort decision. An incapable member exchanges statuses every second.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
-/// If lower, a large entry on a slow link costs the leader its leadership. If higher, a failover waits longer.
+/// How long entries may wait for a majority before the leader counts as unable to commit. With a lower value, a large entry on a slow link
+/// costs the leader its leadership. With a higher one, a failover waits longer.
 const COMMIT_MAX: Duration = Duration::from_secs(3);
 
 /// Enables or disables openraft's election timer.
@@ -30,7 +31,7 @@ pub(crate) fn update(raft: &Raft<Types>, detector: &RollbackDetector) {
 fn is_last_resort(detector: &RollbackDetector) -> bool {
     let voters = detector.voters();
     let has_no_leader = |silence_ms: u64| Duration::from_millis(silence_ms) >= LAST_RESORT_AFTER;
-    // Earlier releases do not report `leader_silence_ms`.
+    // Earlier releases do not report `leader_silence_ms`; such members count as having no leader.
     let others = voters.iter().filter_map(|id| detector.status_of(*id, STATUS_AGE_MAX));
     let others = others.filter(|status| status.leader_silence_ms.is_none_or(has_no_leader)).count();
     voters.len() == 1 || has_no_leader(detector.leader_silence_ms()) && (others + 1) * 2 > voters.len()
@@ -62,7 +63,8 @@ impl Store {
         let mut waiting = self.inner.uncommitted.lock();
         *waiting = waiting.filter(|(index, _)| waits && *index == committed);
         let since = waits.then(|| waiting.get_or_insert((committed, Instant::now())).1);
-        // Followers with slow disks do not acknowledge heartbeats either.
+        // Require a majority of recent heartbeat acknowledgements. This excludes followers with slow disks, which acknowledge neither
+        // entries nor heartbeats.
         let recently = |id: &&MemberId| {
             self.inner
                 .gate

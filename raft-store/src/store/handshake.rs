@@ -1,6 +1,6 @@
-//! Keeps the members' statuses current, and brings an old copy back into the cluster.
+//! Keeps the members' statuses current, and brings an old copy (a member whose store was rolled back) back into the cluster.
 //!
-//! Statuses are exchanged on connections that only perform a handshake. An idle member does so every 10 s.
+//! Statuses are exchanged on connections that only perform a handshake. An idle member opens such connections every 10 s.
 
 use crate::base::event::StoreEvent;
 use crate::base::frame::Purpose;
@@ -25,12 +25,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How often a watermark is recorded for the other members. If lower, there are more fsyncs and handshakes.
 const WATERMARK_EVERY: Duration = Duration::from_secs(1);
-/// Minimum interval between watermarks for the nodes. A rollback by less than this plus a heartbeat can go unnoticed. If lower, there
-/// are more fsyncs while the log grows, and sequence numbers could overtake the range that `survivor.rs` skips.
+/// Minimum interval between two watermarks published to the nodes. A rollback can go unnoticed if it is shorter than this interval plus one
+/// heartbeat. A lower value causes more fsyncs while the log grows, and sequence numbers could overtake the range that `survivor.rs` skips.
 const PROMPT_WATERMARK_PAUSE: Duration = Duration::from_millis(200);
 /// The handshake interval when nothing changes. Bounds the age of other members' clock readings.
 const HANDSHAKE_EVERY: Duration = Duration::from_secs(10);
-/// Minimum interval between two rounds, whatever triggers them.
+/// Minimum interval between two rounds of handshakes, whatever triggers them.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs until it is dropped, or until it reports a fatal error.
@@ -55,7 +55,7 @@ async fn exchange_loop(raft: &Raft<Types>, peers: &Peers) -> Result<(), Ineligib
         }
         abstains = fit.is_err();
         candidacy::update(raft, detector);
-        // openraft cannot be made to step down, so exit; after the restart this member is a follower.
+        // A leader that may no longer lead exits, because openraft cannot be made to step down. After the restart this member is a follower.
         if metrics.state == ServerState::Leader {
             fit?;
         }
@@ -74,14 +74,14 @@ async fn exchange_loop(raft: &Raft<Types>, peers: &Peers) -> Result<(), Ineligib
         let own: Vec<_> = own.map(|(_, issue)| discriminant(&issue)).collect();
         let own = (own, Vec::from_iter(detector.one_way().into_keys()));
         let is_old = detector.lock().stage != RecoveryStage::Current;
-        // An incapable member may be unreachable, so it must connect to learn who leads and who could.
+        // Other members may be unable to reach an incapable member, so it connects to them itself to learn who leads and who could lead.
         let must_connect = is_requested || !detector.lock().is_capable;
         if must_connect || has_moved || is_old || own != announced || last_round.elapsed() >= HANDSHAKE_EVERY
         {
             (announced, last_round) = (own, Instant::now());
             for (id, address) in metrics.membership_config.nodes().filter(|(id, _)| **id != detector.me) {
                 let route = peers.route(*id, &address.peer, Purpose::Message, Duration::ZERO);
-                // The links report a member that cannot be reached.
+                // Ignore errors here: the regular links report a member that cannot be reached.
                 handshakes.spawn(async move { drop(link::connect(&route).await) });
             }
         }
@@ -174,8 +174,8 @@ impl Store {
         }
     }
 
-    /// Sets whether confirmed changes may be lost without the log recording that yet. While set, there is no lease. It survives a
-    /// restart.
+    /// Sets the flag that means: confirmed changes may be lost, and the log does not record that yet. While the flag is set, no lease is
+    /// issued. The flag survives a restart.
     pub fn set_suspects_loss(&self, suspects_loss: bool) {
         self.detector().lock().suspects_loss = suspects_loss;
         self.detector().handshake_now.notify_one();

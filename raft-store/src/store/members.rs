@@ -2,8 +2,8 @@
 //!
 //! Why it exists: members join and leave while the cluster runs. A new member starts as a learner and votes later, and a leader hands
 //! over before a planned restart.
-//! What it never does: make two changes at once, or propose voters of which no majority responds. Raft counts the new voters as soon as
-//! the change is in the log, so such a change could be neither committed nor undone.
+//! What it never does: make two changes at once, or propose a set of voters without a responding majority. Raft counts the new voters as
+//! soon as the change is in the log, so such a change could be neither committed nor undone.
 
 use crate::base::clock::boottime;
 use crate::base::frame::Purpose;
@@ -28,7 +28,7 @@ pub enum MemberError {
     NotLeader(ProposeError),
     #[error("{0} is not a member")]
     NotAMember(MemberId),
-    /// The id is taken, with another address. Ids are never used again.
+    /// A member with another address already has this id. Ids are never reused.
     #[error("{0} is already a member, with different addresses")]
     Taken(MemberId),
     #[error("{0} is a learner; make it a voter with `hactl member add` first")]
@@ -108,7 +108,7 @@ impl Store {
         membership.nodes().map(|(id, _)| self.supports(MemberId(*id))).min().flatten().unwrap_or_default()
     }
 
-    /// Checks that this member of this cluster completes a handshake at its address. Proposes nothing.
+    /// Checks that `member` completes a handshake at its address, under its id and as part of this cluster. Proposes nothing.
     ///
     /// # Errors
     /// [`MemberError::Unreachable`].
@@ -151,7 +151,7 @@ impl Store {
         }
     }
 
-    /// Adds a member that receives the log and does not vote. Adding it again with the same addresses is success.
+    /// Adds a member that receives the log and does not vote. Adding it again with the same addresses also succeeds.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -165,7 +165,7 @@ impl Store {
         self.change(ChangeMembers::AddNodes(nodes), true).await
     }
 
-    /// Lets a learner vote once it answers and has caught up. Promoting a voter is success.
+    /// Lets a learner vote once it answers and has caught up. Also succeeds if the member is already a voter.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -181,8 +181,8 @@ impl Store {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id.0])), true).await
     }
 
-    /// Finishes a change of the voters that a timeout or a new leader interrupted between its two log entries. Until then, every
-    /// commit needs a majority of the old voters too. Does nothing if there is none.
+    /// Finishes a change of the voters that a timeout or a new leader interrupted between its two log entries. Until it is finished, every
+    /// commit needs a majority of the old voters too. Does nothing if no change is pending.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -194,8 +194,8 @@ impl Store {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
     }
 
-    /// Removes a member. Its id is never used again. A leader that removes itself steps down afterwards; better hand
-    /// over first.
+    /// Removes a member. Its id is never reused. A leader that removes itself steps down afterwards, so it is better to transfer leadership
+    /// first.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -215,11 +215,11 @@ impl Store {
         self.change(ChangeMembers::RemoveVoters(ids), false).await
     }
 
-    /// Hands leadership over to `to`. Takes `election_max` and a little; nothing can be proposed meanwhile.
+    /// Hands leadership over to `to`. Takes slightly longer than `election_max`; nothing can be proposed meanwhile.
     ///
-    /// openraft 0.9 has no transfer, so this stops proposals, lets `to` catch up, stops heartbeats until our lease and every follower's
-    /// promise have expired, and only then requests that `to` campaign. It campaigns before any other follower would. If it is not
-    /// elected in time and we still lead, we resume.
+    /// openraft 0.9 has no leadership transfer. So this function stops proposals, lets `to` catch up, and stops heartbeats until our lease
+    /// has expired and every follower may vote again. Only then does it ask `to` to campaign, which is before any other follower would. If
+    /// `to` is not elected in time and we still lead, we resume leading.
     ///
     /// # Errors
     /// [`MemberError`].

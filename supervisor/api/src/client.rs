@@ -1,7 +1,7 @@
 //! The API client: finds a member that can respond, and reports whether a request may have taken effect.
 //!
-//! It never resends a change that may have arrived, follows a redirect away from TLS, trusts a certificate from another CA,
-//! or sends two kinds of token at once.
+//! It never resends a change that may have arrived, never follows a redirect away from TLS, never trusts a certificate from another CA, and
+//! never sends two kinds of token at once.
 
 pub mod context;
 mod quorum_check;
@@ -410,7 +410,8 @@ impl Client {
                     }
                 }
             }
-            // Require more untrusted endpoints than unreachable ones: a few may be stale addresses that another cluster now uses.
+            // Report an authentication error only if more endpoints are untrusted than unreachable: a few may be stale addresses that
+            // another cluster now uses.
             let is_foreign = refused.is_none() && untrusted.len() > failures.len();
             if let Some(reason) = untrusted.first().filter(|_| is_foreign) {
                 let error = format!("cannot authenticate with {reason}");
@@ -424,7 +425,7 @@ impl Client {
                 });
             }
             let no_quorum = refused.is_some_and(|problem| problem.code == ErrorCode::NoQuorum);
-            // Between attempts, so that no change is in flight when we give up.
+            // Check the quorum between attempts, so that no change is in flight when we give up.
             if self.fails_fast && no_quorum && surveyed.elapsed() >= QUORUM_CHECK_AFTER {
                 self.check_quorum().await?;
                 surveyed = Instant::now();

@@ -1,4 +1,4 @@
-//! The progress of an order: under way, done, or ended without success, with its steps so far.
+//! The progress of an operator's or owner's order: under way, done, or ended without success, with its steps so far.
 //!
 //! `--wait` and `/v1/orders/INDEX` use it to decide whether an order has really finished. These are pure functions of API responses:
 //! they make no requests, never wait and read no clock.
@@ -39,8 +39,8 @@ pub fn evacuation(order: LogIndex, detail: &InstanceDetail, plans: &[FailoverDet
 
 /// Progress of `failover approve`, committed at `order`. `plans` is as for [`evacuation`].
 ///
-/// `node` is the instance's node. Read it before `detail`, so that a consumed approval always has a visible failover unless it was
-/// withdrawn. It is `None` if the caller may not see the node; such a caller waits until its timeout.
+/// `node` is the instance's node. Read it before `detail`: if the approval is gone from the node, its failover is then visible, unless the
+/// approval was withdrawn. `node` is `None` if the caller may not see the node; such a caller waits until its timeout.
 pub fn approval(
     order: LogIndex,
     node: Option<&NodeDetail>,
@@ -125,13 +125,13 @@ fn move_progress(
     })
 }
 
-/// Progress after a finished failover. The failover is done when the units have started, but the order only when the service check
+/// Progress after a finished failover. The failover is done when the units have started, but the order is done only when the service check
 /// passes.
 fn service_check_progress(plan: &Plan, detail: &InstanceDetail, lines: Vec<String>) -> OrderProgress {
     let (record, name) = (&detail.record, &detail.record.instance.name);
     let has_passed = plan.service_start().is_none() || plan.reached() == Some(Milestone::CheckPassed);
     let Some(check) = record.instance.check.as_ref().filter(|_| !has_passed) else {
-        // Use the plan, which may be newer than the record.
+        // Take the new node from the plan, which may be newer than the instance's record.
         let spare = plan.decision.spare.as_ref();
         let how = if plan.decision.stays_stopped { "stays stopped, now" } else { "runs" };
         return Done(with(lines, spare.map(|spare| format!("{name} {how} on {spare}"))));
@@ -154,7 +154,7 @@ fn service_check_progress(plan: &Plan, detail: &InstanceDetail, lines: Vec<Strin
 /// The phases and milestones that a failover has reached, oldest first.
 pub fn timeline(plan: &Plan) -> Vec<(Wall, String)> {
     let phase = |(phase, at): &(Phase, Wall)| match phase {
-        // Volumes and ports are revoked, but the node stays on.
+        // In a clean move, volumes and ports are revoked but the node stays on, so the phase is shown as "isolating".
         Phase::Fencing if plan.is_released() => (*at, "isolating".to_owned()),
         phase => (*at, phase.to_string()),
     };
@@ -174,7 +174,7 @@ pub fn timeline(plan: &Plan) -> Vec<(Wall, String)> {
 /// the fence is proven; it does not wait for the instance to move.
 pub fn fence(order: LogIndex, detail: &NodeDetail, plans: &[FailoverDetail]) -> OrderProgress {
     let name = &detail.record.node.name;
-    // A clean move leaves the node on, and the order pending.
+    // Ignore clean moves: they leave the node on, so the fence order stays pending.
     let plans = Vec::from_iter(plans.iter().filter(|it| !it.plan.is_released()).cloned());
     let Some((last, lines)) = failovers_after(order, &plans) else {
         return match &detail.record.fence_order {
@@ -203,7 +203,7 @@ pub fn release(detail: &NodeDetail) -> OrderProgress {
             waiting_lines(name.as_str(), &reasons(detail)),
         )),
         NodeState::Spare => Done(vec![format!("{name} is a spare")]),
-        // It became a spare and is already in use again.
+        // The node became a spare and is already in use again.
         NodeState::Reserved { .. } | NodeState::Active { .. } => {
             Done(vec![format!("{name} is {}", detail.record.state)])
         }
@@ -307,7 +307,7 @@ fn under_way(last: &FailoverDetail, lines: Vec<String>) -> OrderProgress {
     }
 }
 
-/// Returns the node's reasons for waiting, except quarantine, which does not block a fence and is outdated after a release.
+/// Returns the node's reasons for waiting, except quarantine: that reason does not block a fence, and is outdated after `node release`.
 fn reasons(detail: &NodeDetail) -> Vec<String> {
     let counts = |waiting: &&Waiting| !matches!(waiting, Waiting::Quarantined | Waiting::Unclean { .. });
     detail.view.waiting.iter().filter(counts).map(ToString::to_string).collect()

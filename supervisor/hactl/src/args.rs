@@ -62,7 +62,7 @@ pub(crate) struct Cli {
         hide_default_value = true
     )]
     pub(crate) context: PathBuf,
-    /// Use this context of the file instead of the current one.
+    /// Use this cluster from the context file instead of the current one.
     #[arg(long, global = true, help_heading = GLOBAL, env = "HACTL_CLUSTER", value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     #[command(flatten)]
@@ -96,7 +96,7 @@ pub(crate) struct Watch {
 /// The `--wait` option.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Wait {
-    /// Wait until it is done (default: 10m), with progress on standard error. Exits with 1 if it is stuck, refused or
+    /// Wait until the operation is done (default limit: 10m), with progress on standard error. Exits with 1 if it is stuck, refused or
     /// cancelled, and with 5 on timeout.
     #[arg(
         long,
@@ -181,7 +181,7 @@ pub(crate) enum Verb {
     /// List, approve or cancel failovers.
     #[command(subcommand)]
     Failover(FailoverVerb),
-    /// List or cancel orders that have not begun.
+    /// List or cancel orders, such as drains and fences, that have not begun.
     #[command(subcommand)]
     Order(OrderVerb),
     /// Manage who may use the cluster.
@@ -197,7 +197,7 @@ pub(crate) enum Verb {
         after_help = "Example:\n  hactl backup prod.backup\n  hactl backup /var/lib/ha-backup --keep 30"
     )]
     Backup {
-        /// A file, or a directory in which to create one with the time in its name.
+        /// The backup file, or a directory in which to create a file with a timestamp in its name.
         path: PathBuf,
         /// In a directory, delete all but this many backups.
         #[arg(long, value_name = "COUNT")]
@@ -263,7 +263,7 @@ pub(crate) enum Verb {
         /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
-        /// After a restore or recovery, arm although `hactl verify` finds differences. This is logged.
+        /// After a restore or recovery, arm even if `hactl verify` finds differences. This is logged.
         #[arg(long)]
         force: bool,
     },

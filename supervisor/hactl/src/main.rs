@@ -53,14 +53,15 @@ fn main() -> ExitCode {
     }
 }
 
-/// Reports UNKNOWN as a monitoring plug-in: prints the reason to standard output, and exits with 3 even if that is closed.
+/// Reports UNKNOWN as a monitoring plug-in: prints the reason to standard output, and exits with 3 even if printing fails.
 fn unknown(reason: &str) -> ExitCode {
     let code = ExitCode::from(3);
     writeln!(std::io::stdout(), "UNKNOWN - {}", render::sanitize(reason).replace('|', "/"))
         .map_or(code, |()| code)
 }
 
-/// Parses again without environment variables, because clap's usage line shows options set by them as required.
+/// Parses the command line again without environment variables, because clap's usage line shows an option as required if a variable has set
+/// it.
 fn without_environment(error: clap::Error) -> clap::Error {
     let again = Cli::command().mut_args(|arg| arg.env(None)).try_get_matches();
     again.err().filter(|it| it.get(clap::error::ContextKind::Usage).is_some()).unwrap_or(error)

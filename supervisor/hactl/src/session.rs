@@ -158,7 +158,7 @@ impl Session {
         };
         let context = file.show(cluster)?;
         let printer = Printer::new(cli);
-        // A tenant may not read the status, which shows whether the quorum is lost.
+        // Tenants never fail fast: that requires the cluster status, which shows whether the quorum is lost, and tenants may not read it.
         let fail_fast = printer.is_human_readable() && cli.timeout <= DEFAULT_TIMEOUT && os_cloud.is_none();
         Ok(Session {
             client: client.fail_fast(fail_fast),
@@ -322,7 +322,7 @@ impl Session {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Like `order`, for a route that older releases lack: adds an upgrade hint to the error.
+    /// Like `order`, for a route that older software releases lack: adds an upgrade hint to the error.
     pub(crate) async fn order_with_upgrade_hint(&self, path: &str, body: &impl Serialize) -> CliResult {
         let committed = self.client.order::<Committed>(Method::POST, path, body).await;
         self.print(&committed.map_err(inventory::with_upgrade_hint)?, render::committed)

@@ -126,8 +126,8 @@ async fn require_leader(State(state): State<ApiState>, mut request: Request, nex
     if !state.store.is_leader() {
         return redirect(&state, request).await;
     }
-    // A change logged by a partitioned leader would take effect whenever the quorum returns. A valid lease shows that this leader is
-    // not partitioned.
+    // A change logged by a partitioned leader would take effect whenever the quorum returns. A valid lease shows that this leader is not
+    // partitioned, so a change may then skip the quorum check below.
     if !reads && state.store.lease_end() > Some(clock::mono()) {
         return next.run(request).await;
     }
@@ -160,7 +160,7 @@ fn to_leader(state: &ApiState, uri: &Uri) -> Response {
 }
 
 async fn respond_after_body(state: &ApiState, request: Request, response: impl IntoResponse) -> Response {
-    // With HTTP/1.1, an unread body closes the connection before the client has read the response.
+    // Read the request body first: with HTTP/1.1, an unread body closes the connection before the client has read the response.
     if axum::body::to_bytes(request.into_body(), state.config.api.body_bytes_max).await.is_err() {
         return Problem::new(
             ErrorCode::TooLarge,
@@ -213,7 +213,8 @@ async fn authenticate(
 }
 
 async fn refuse(request: Request, response: impl IntoResponse) -> Response {
-    // An unread body resets the HTTP/2 stream, and curl 7.88 then drops the response. The response is the same if reading fails.
+    // Read the request body first: an unread body resets the HTTP/2 stream, and curl 7.88 then drops the response. A read error does not
+    // change the response.
     let (bytes, time) = REFUSED_BODY_MAX;
     drop(tokio::time::timeout(time, axum::body::to_bytes(request.into_body(), bytes)).await);
     response.into_response()

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// Generated clients name their methods and types after these.
+    /// Routes and schemas are pinned because generated clients name their methods and types after them.
     #[test]
     fn routes_and_schemas_are_pinned() {
         let description = serde_json::to_value(description()).unwrap();

@@ -1,7 +1,7 @@
 //! The clocks of this process, read in one place.
 //!
-//! Leases and deadlines use CLOCK_BOOTTIME, which keeps running during suspend and is never set (R5). The wall clock is for people.
-//! Newtypes keep the two apart. Clocks of two machines are never compared here.
+//! Leases and deadlines use CLOCK_BOOTTIME, which keeps running during suspend and is never set: a leader may act only within its lease
+//! (R5). The wall clock is for people. Newtypes keep the two apart. Clocks of two machines are never compared here.
 
 use ha_api::base::time::system_now;
 use nix::time::{ClockId, clock_gettime};

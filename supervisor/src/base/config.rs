@@ -171,7 +171,7 @@ pub struct Member {
     pub member_addr: String,
     /// `host:port` where operators and members reach its HTTPS API.
     pub api_addr: String,
-    /// `host:port` where agents send heartbeats (UDP) and holders fetch orders (TCP).
+    /// `host:port` where agents send heartbeats (UDP) and the nodes' holder processes fetch their orders (TCP).
     pub heartbeat_addr: String,
     /// Where it listens for members, if not at `member_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -191,12 +191,12 @@ fn default_domain() -> String {
     "default".to_owned()
 }
 
-/// Raft timing. Must be the same on every member, or the lease (R5) is not safe.
+/// Raft timing. Must be the same on every member, or the lease that permits a leader to act (R5) is not safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Raft {
-    /// The leader's heartbeat interval. Lower: more packets; higher: later detection of a dead leader. 80 ms because openraft ticks
-    /// every 1.5 heartbeats, and a new leader has to act within 1.5 s.
+    /// The leader's heartbeat interval. Lower: more packets; higher: later detection of a dead leader. The default is 80 ms because openraft
+    /// ticks every 1.5 heartbeats, and a new leader has to act within 1.5 s.
     pub heartbeat: Millis,
     /// Minimum election timeout. Below 3 heartbeats, one lost packet triggers an election.
     pub election_min: Millis,
@@ -224,7 +224,7 @@ impl Default for History {
     }
 }
 
-/// The flight record: what this member observed, for `hactl policy replay`. Both bounds drop whole days.
+/// The flight record: what this member observed, for `hactl policy replay`. The age limit and the size limit both drop whole days.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Flight {

@@ -1,14 +1,14 @@
 //! Thread pools for externally driven load: API requests, and responses from devices.
 //!
-//! Each kind has its own runtime, so it can fill only its own queues. The store, the heartbeat receiver and the loop use the main
-//! runtime.
+//! Each kind of load has its own runtime, so it can fill only its own queues. The store, the heartbeat receiver and the engine's loop use
+//! the main runtime.
 
 use std::io;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Maximum number of concurrent long computations, such as coverage or a backup. Further ones wait.
 const BLOCKING_THREADS_MAX: usize = 16;
-/// More would let one kind of work outweigh the main runtime on a small machine.
+/// Maximum number of worker threads in a pool. More would let one kind of work outweigh the main runtime on a small machine.
 const WORKERS_MAX: usize = 4;
 
 /// A separate tokio runtime. Dropping it ends its tasks.

@@ -11,10 +11,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How soon a new name is resolved.
+/// Interval between prefetches, and so how soon a new host name is resolved.
 const PREFETCH_EVERY: Duration = Duration::from_secs(5);
 
-/// Runs for as long as the member does.
+/// Resolves the host names of the inventory and the members in advance, for as long as this member runs.
 pub(crate) async fn prefetch(store: Store) {
     let (mut applied, mut configured) = (None, BTreeSet::new());
     loop {
@@ -56,7 +56,7 @@ impl InventoryAddresses {
     }
 }
 
-/// Fence agents and `exec` programs resolve their own names.
+/// Returns the node's addresses that need resolving. Fence agents and `exec` programs resolve host names themselves.
 fn node_addresses(node: &Node) -> impl Iterator<Item = &str> {
     let bmcs = node.fencing.iter().filter_map(|device| match device.bmc()? {
         FenceDevice::Ipmi { address, .. } | FenceDevice::Redfish { url: address, .. } => {
@@ -81,7 +81,7 @@ fn provider_addresses(kind: &ProviderKind) -> Vec<&str> {
     }
 }
 
-/// The host of a URL, of `host:port` or of `host`, unless it is an address.
+/// Returns the host name in a URL, `host:port` or `host`; `None` if the host is an IP address.
 fn name_in(address: &str) -> Option<String> {
     let host = match address.contains("://") {
         true => Url::parse(address).ok()?.host_str()?.to_owned(),

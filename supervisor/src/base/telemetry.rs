@@ -49,7 +49,8 @@ pub fn start(log: &Log) -> Result<(), TelemetryError> {
     .map_err(TelemetryError::Twice)
 }
 
-/// systemd.exec(5): `JOURNAL_STREAM` is inherited, so it counts only if it names our standard error.
+/// Whether standard error goes to the journal. `JOURNAL_STREAM` is inherited, so it counts only if it names our standard error
+/// (systemd.exec(5)).
 fn is_journal() -> bool {
     let stream = nix::sys::stat::fstat(std::io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
     stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
@@ -69,7 +70,8 @@ impl<'w> FormatFields<'w> for Printable {
     }
 }
 
-/// Lines without a time, which the journal adds, and with the priority prefix of sd-daemon(3), for `journalctl -p`.
+/// Formats lines for the journal: without a time, which the journal adds, and with the priority prefix of sd-daemon(3), which `journalctl
+/// -p` uses.
 struct Journal;
 
 impl<S, N> FormatEvent<S, N> for Journal

@@ -48,7 +48,7 @@ pub(super) enum Verb {
         id: u64,
         #[command(flatten)]
         addrs: Addrs,
-        /// Time within which it must join, e.g. 2h or 7d. `hactl member remove ID` withdraws it earlier.
+        /// Time within which the new member must join, e.g. 2h or 7d. `hactl member remove ID` withdraws the invitation earlier.
         #[arg(long, default_value_t = invitation::TTL_DEFAULT)]
         ttl: Millis,
         /// File to write (default: standard output). It contains keys: copy it securely and delete it afterwards.
@@ -109,9 +109,9 @@ pub(super) enum Verb {
         #[arg(long, default_value = SERVICE_USER)]
         user: String,
     },
-    /// Renew this member's certificates for ten years. A running member does that by itself in their last year.
+    /// Renew this member's certificates for ten years. A running member renews them by itself in their last year.
     ///
-    /// It needs ca.key in this directory, or in that of another member while both run.
+    /// Needs ca.key in this directory, or in another member's directory while both members are running.
     Renew {
         #[command(flatten)]
         dir: Dir,
@@ -215,7 +215,7 @@ pub(super) struct Addrs {
     /// host:port for the HTTPS API (TCP).
     #[arg(long, required_unless_present = "host")]
     api_addr: Option<String>,
-    /// host:port for heartbeats (UDP) and for the nodes' holders (TCP).
+    /// host:port for heartbeats (UDP) and for the nodes' holder processes (TCP).
     #[arg(long, required_unless_present = "host")]
     heartbeat_addr: Option<String>,
     /// The member's failure domain (a site, a room, a rack).

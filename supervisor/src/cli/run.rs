@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 pub(super) fn run(home: &Home) -> Result<()> {
     let warnings = inspect::warnings(home, clock::wall());
-    // The warnings may explain why the member cannot start.
+    // Add the warnings to the error: they may explain why the member cannot start.
     let config = load(home).map_err(|error| warnings.iter().cloned().fold(error, anyhow::Error::context))?;
     telemetry::start(&config.log)?;
     for warning in warnings {
@@ -38,7 +38,7 @@ pub(super) fn run(home: &Home) -> Result<()> {
     })
 }
 
-/// After a power cut the switch or the DHCP server may come up after this machine.
+/// Waits until this machine has its listen addresses. After a power cut the switch or the DHCP server may come up after this machine.
 fn wait_for_addresses(config: &Config) {
     let Some(address) = service::missing_address(config) else { return };
     tracing::warn!(

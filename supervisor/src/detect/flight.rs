@@ -17,7 +17,7 @@ pub struct Recorder {
     domain: String,
     nodes: BTreeMap<NodeId, RecordedNode>,
     abstains: bool,
-    /// When the loop last wrote a record; determines when the next mark is due.
+    /// When the loop last wrote a record; determines when the next mark (a record that only shows that recording continues) is due.
     last_write: Option<Mono>,
     /// When the last full snapshot was written.
     last_snapshot: Option<Mono>,
@@ -32,7 +32,7 @@ pub struct Recorder {
 struct RecordedNode {
     standing: Option<NodeProfile>,
     last: Option<LastHeartbeat>,
-    /// Its last acknowledged write, if that is stale.
+    /// The time of the node's last acknowledged write, if its writes are stale.
     stale: Option<Mono>,
     probed: Option<Option<bool>>,
     power: Option<Option<Power>>,
@@ -77,7 +77,8 @@ impl RecordedNode {
         })
     }
 
-    /// Resets the probe and power results: the first ones of each silence are recorded, even if they equal those of the previous one.
+    /// Resets the probe and power results, so that the first results of each silence are recorded even if they equal those of the previous
+    /// silence.
     fn went_silent(&mut self, last: LastHeartbeat) {
         (self.last, self.probed, self.power) = (Some(last), None, None);
     }

@@ -1,15 +1,15 @@
 //! The ingest: one UDP socket and one task for the heartbeats of all nodes.
 //!
-//! Heartbeats never enter the log or the engine. They are read in batches, authenticated and folded into the watch table here, at less
-//! than 1 µs of CPU time each, and only changes are passed on. The ingest makes no verdicts and has no per-node tasks. It replies only
-//! to a valid heartbeat that requests it ([`answer`]), and occasionally sends the member list (`roster.rs`) or a watermark
-//! (`detect/ingest/watermarks.rs`). An invalid datagram only increments a counter, except that the first few may get a watermark query (`detect/ingest/watermarks.rs`).
+//! Heartbeats never enter the log or the engine. They are read in batches, authenticated and folded into the watch table here, at less than
+//! 1 µs of CPU time each, and only changes are passed on. The ingest makes no verdicts and has no per-node tasks. It replies only to a valid
+//! heartbeat that requests a reply (`reply.rs`), and occasionally sends the member list (`roster.rs`) or a watermark
+//! (`detect/ingest/watermarks.rs`). An invalid datagram only increments a counter, except that the first few may get a watermark query.
 //!
-//! Replay protection: a heartbeat counts only if its sequence is above the newest of its boot. All paths share one sequence, so the
-//! copy on a second path has the *same* sequence (an expected duplicate, which only shows that this path works). Anything older was
-//! replayed or reordered, and adds nothing to a newer heartbeat. One case cannot be detected here: a member that has just started knows
-//! no sequences, so recorded datagrams can fake a live node, or the clean shutdown of a node that it has not seen yet. A verdict needs
-//! a majority of the members.
+//! Replay protection: a heartbeat counts only if its sequence number is above the newest one from the same boot. All network paths share one
+//! sequence, so the copy on a second path has the *same* number (an expected duplicate, which only shows that this path works). Anything
+//! older was replayed or reordered, and adds nothing to a newer heartbeat. One case cannot be detected here: a member that has just started
+//! knows no sequence numbers, so recorded datagrams can fake a live node, or the clean shutdown of a node that the member has not seen yet.
+//! However, a verdict needs a majority of the members.
 
 pub(crate) mod join;
 mod reply;
@@ -43,7 +43,7 @@ use tokio::time::{Instant, sleep};
 use tracing::error;
 pub use watermarks::Echoes;
 
-/// Capacity of the command queue: two for each node of the largest cluster.
+/// Capacity of the command queue: two commands for each node of the largest cluster.
 const COMMANDS_MAX: usize = 2 * policies::OBJECTS_MAX;
 /// Capacity of the batch queue to the loop; the ingest buffers further batches.
 const BATCHES_MAX: usize = 64;
@@ -79,7 +79,7 @@ pub struct Batch {
     pub at: Mono,
     /// In the order in which they happened.
     pub changes: Vec<(NodeId, WatchChange)>,
-    /// The hardware that nodes reported, in the same order.
+    /// The hardware that nodes reported, in the order of the reports.
     pub found: Vec<(NodeId, Box<Capabilities>)>,
     pub second_senders: Vec<second_sender::SecondSenderFinding>,
 }
@@ -177,7 +177,7 @@ impl Ingest {
         })
     }
 
-    /// Records heartbeat gaps that are too short to report in the flight record.
+    /// Enables writing heartbeat gaps to the flight record if they are too short to report as a change.
     pub fn recording(mut self, flight_writer: FlightWriter) -> Self {
         self.table.gaps = flight_writer.is_enabled().then(Vec::new);
         self.flight_writer = flight_writer;
@@ -247,11 +247,11 @@ struct EnrolledNode {
     key: Key,
     /// Boot id and sequence of the newest accepted heartbeat.
     newest: Option<(policies::BootId, u64)>,
-    /// The same for the newest accepted inventory.
+    /// Boot id and sequence of the newest accepted inventory.
     newest_inventory: Option<(policies::BootId, u64)>,
-    /// The same for the newest heartbeat that got a reply.
+    /// Boot id and sequence of the newest heartbeat that got a reply.
     replied: Option<(policies::BootId, u64)>,
-    /// Heartbeats since it booted or the members changed.
+    /// Number of heartbeats since the node booted or the member list changed.
     beats: u64,
     /// Sequence of the last watermark sent to it.
     watermark_sent: Option<u64>,
@@ -262,7 +262,7 @@ struct EnrolledNode {
 /// The enrolled nodes and the watch table. No I/O: time and datagrams are arguments.
 pub struct IngestTable {
     watch: Watch,
-    /// By slot; `None` is free.
+    /// The enrolled nodes, indexed by watch slot; `None` is a free slot.
     peers: Vec<Option<EnrolledNode>>,
     free: Vec<WatchSlot>,
     slots: HashMap<NodeTag, WatchSlot>,
@@ -365,7 +365,7 @@ impl IngestTable {
         let Some(place) = self.peers.get_mut(slot.0 as usize) else { return };
         match place {
             Some(peer) if peer.node != node => {
-                // The chance is 2^-64 per pair of names, and renaming fixes it. It must not go unreported.
+                // Two names have the same tag with a chance of 2^-64 per pair, and renaming fixes it. The collision must not go unreported.
                 error!(%node, other = %peer.node, %tag, "cannot monitor node: two node names have the same tag; rename one");
                 return;
             }
@@ -469,8 +469,8 @@ impl IngestTable {
         self.replies.take()
     }
 
-    /// Authenticates an inventory and accepts it once, if it is from the current boot. Replays from an older boot are ignored. So is an
-    /// inventory before the first heartbeat: the agent repeats it within minutes, which is soon enough.
+    /// Authenticates a node's hardware inventory and accepts it once, if it is from the current boot. Ignores replays from an older boot.
+    /// Also ignores an inventory that arrives before the first heartbeat: the agent repeats it within minutes, which is soon enough.
     fn inventory(&mut self, datagram: &[u8], now: Mono) {
         let count = |counter: &AtomicU64| {
             counter.fetch_add(1, Relaxed);

@@ -26,7 +26,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use transport::resolver;
 
-/// Tolerance: a BMC counts in tenths of a second, and is read after the silence was measured.
+/// Tolerance for comparing a watchdog's age with the node's silence: a BMC counts in tenths of a second, and is read after the silence was
+/// measured.
 const WATCHDOG_TOLERANCE: Millis = Millis(200);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -217,8 +218,8 @@ impl Prober {
     }
 }
 
-/// Combines a kernel probe with the node's watchdog, read from its BMC within `limit`. A watchdog that was fed after the node fell
-/// silent proves that it is alive. An unfed or unreadable one proves nothing: it is fed once a second, and only while members receive
+/// Combines a kernel probe with the node's watchdog, read from its BMC within `limit`. A watchdog that was fed after the node fell silent
+/// proves that the node is alive. An unfed or unreadable watchdog proves nothing: it is fed once a second, and only while members receive
 /// the node's heartbeats.
 pub async fn with_watchdog(
     kernel: impl Future<Output = ProbeResponse>,

@@ -8,9 +8,9 @@ use raft_store::Store;
 use std::cmp::Reverse;
 use tokio::sync::mpsc;
 
-/// The value of [`raft_store::Timing::hearing`]: how long a restarted member waits for echoes. At the default interval a node is
-/// queried within 250 ms and replies within another 250. Lower: a rolled-back member may be elected before it is detected. Higher: a
-/// cluster whose members all restart is leaderless for longer.
+/// The value of [`raft_store::Timing::startup_grace`]: how long a restarted member waits for nodes to echo its watermarks. At the default
+/// heartbeat interval a node is queried within 250 ms and replies within another 250. Lower: a rolled-back member may be elected before it
+/// is detected. Higher: a cluster whose members all restart is leaderless for longer.
 pub const WITNESS_WAIT: Millis = Millis(1000);
 
 /// Runs until the store or the ingest is gone.
@@ -41,7 +41,7 @@ async fn distribute(store: &Store, ingest_tx: &mpsc::Sender<Command>) {
 async fn collect_echoes(store: &Store, mut echoes: Echoes) {
     while echoes.changed().await.is_ok() {
         let mut watermarks = Vec::from_iter(echoes.borrow_and_update().clone());
-        // The newest watermark covers all older ones.
+        // Check the newest watermark first: it covers all older ones.
         watermarks.sort_by_key(|(_, step)| Reverse(*step));
         for (run, step) in watermarks {
             store.check_echoed_watermark(raft_store::Watermark { incarnation: run, sequence: step }).await;

@@ -1,6 +1,6 @@
 //! Builds the fence agents of nodes and providers, decrypting their secrets.
 //!
-//! Shared, so that `hactl apply` refuses exactly what a fence would fail on later. Never contacts a device.
+//! `hactl apply` and fencing share this code, so that `apply` refuses exactly what a fence would fail on later. Never contacts a device.
 
 use crate::security::seal::{Seal, Secret};
 use fence_agents::{Agent, InstalledAgents};
@@ -42,7 +42,7 @@ impl Agents {
         })
     }
 
-    /// Checks sealed documents against the metadata of this member's agents.
+    /// Checks sealed documents against the metadata of this member's fence agents.
     pub(crate) async fn validate(&self, documents: &Documents) -> Result<(), String> {
         let mut all = vec![];
         for node in &documents.nodes {

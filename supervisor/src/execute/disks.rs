@@ -1,4 +1,4 @@
-//! The leader's side of local disks: replies to guards (`docs/local-disks.md`).
+//! The leader's side of local disks: replies to the disk guards on the nodes (`docs/local-disks.md`).
 
 use crate::base::clock;
 use policies::{Command, DiskReport, DiskResponse, Level, NodeId, Proposal, causes};
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Time limit for a storage call while a request waits.
 pub(crate) const STORAGE_MAX: Duration = Duration::from_secs(8);
 
-/// Commits the changes in a report, and returns the resulting disk state.
+/// Commits the changes in a disk guard's report, and returns the resulting disk state.
 ///
 /// # Errors
 /// The reason why this member cannot reply: only a leader with a quorum can.

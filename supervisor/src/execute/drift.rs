@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// Interval between two scans of a cloud. Scanning 1,000 nodes loads Ironic's database for a few seconds, and manual changes happen a
 /// few times a day. Lower: needless load. Higher: a failover is more likely to use stale data.
 const SCAN_EVERY: Duration = Duration::from_secs(300);
-/// Delay of a new leader's first scan, so that its failovers do not compete with it for the network and the cloud.
+/// Delay of a new leader's first scan, so that the scan does not compete with failovers for the network and the cloud.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
 /// Maximum backoff; the pause doubles after each failure. A cloud that stays down is queried once an hour.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);

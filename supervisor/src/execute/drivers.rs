@@ -73,7 +73,7 @@ pub struct Devices {
 
 /// Each BMC driver with the configuration that it was built from; it is rebuilt when that changes.
 type Bmcs = BTreeMap<(NodeId, usize), (FenceDevice, Arc<Bmc>)>;
-/// The same for providers.
+/// Each provider client with the configuration that it was built from; it is rebuilt when that changes.
 type Backends = BTreeMap<ProviderId, (ProviderKind, Backend)>;
 
 impl Devices {

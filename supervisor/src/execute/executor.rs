@@ -22,9 +22,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{Instrument, info_span};
 
-/// Margin from the last lease check until the request reaches the device: a socket write and a LAN. Lower: a scheduling pause after the
-/// check is not covered. Higher: a leader whose heartbeats are slow cannot act. Draining (`power_effect_max`, `provider_effect_max`)
-/// covers requests that arrive even later.
+/// Lease time that must remain at the last lease check, so that the request reaches the device in time: a socket write and a trip across a
+/// LAN. Lower: a scheduling pause after the check is not covered. Higher: a leader whose heartbeats are slow cannot act. Waiting for older
+/// commands (`power_effect_max`, `provider_effect_max`) covers requests that arrive even later.
 const SEND_MAX: Millis = Millis(50);
 
 /// Time limit for one advance check at a provider. Longer: a hung provider is reported late and delays the checks behind it. Shorter: a
@@ -106,7 +106,7 @@ impl<O: Drivers> Executor<O> {
         self.current_epoch.store(leadership.map_or(NOT_LEADING, |epoch| epoch.0), Ordering::SeqCst);
     }
 
-    /// Executes the effect within its time limit, in a log span that carries its token.
+    /// Executes the effect within its time limit, in a log span that carries its fencing token.
     pub async fn execute(job: Job<O>) -> Outcome {
         let span = info_span!("effect", token = %job.lease.effect.token);
         Self::execute_inner(job).instrument(span).await
@@ -143,7 +143,7 @@ impl<O: Drivers> Executor<O> {
         Ok(async move { Ok(driver.look(Instant::now() + driver.look_max()).await?.power) })
     }
 
-    /// Returns a future that reads the outlets of one fencing level. It skips those that do not respond, and fails if none does.
+    /// Returns a future that reads the outlets of one fencing level. It skips outlets that do not respond, and fails if none responds.
     pub fn outlet_reader(
         &self,
         at: &FenceLevel,
@@ -222,7 +222,7 @@ impl<O: Drivers> Executor<O> {
         async move { provider?.inventory(deadline).await.map_err(|error| policies::causes(&error)) }
     }
 
-    /// Queries the storage for a holder's login to a volume. Read-only.
+    /// Asks the storage how a node's holder process logs in to a volume. Read-only.
     pub fn login(
         &self,
         storage: Result<Box<Provider>, Refusal>,

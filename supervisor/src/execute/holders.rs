@@ -1,7 +1,7 @@
-//! Handles a holder's long poll.
+//! Handles the long poll of a node's holder process.
 //!
-//! Only a leader with a lease replies, so no order is older than a committed change. A holder polls all members at once; followers keep
-//! its request open, so that the next leader can reply as soon as it has taken over.
+//! Only a leader with a lease replies, so an order sent to a holder reflects every committed change. A holder polls all members at once;
+//! followers keep its request open, so that the next leader can reply as soon as it has taken over.
 
 use crate::base::clock;
 use policies::{HOLDER_POLL, HolderReport, HolderResponse, Input, LeaderEpoch, NodeId};
@@ -19,8 +19,8 @@ pub(crate) fn leadership(store: &Store) -> Option<LeaderEpoch> {
     store.lease_end_of(leader).filter(|end| clock::mono() < *end).map(|_| leader)
 }
 
-/// Forwards the report, and waits for an order other than `known`. `events` signals state changes. Returns `None` if this member does
-/// not lead.
+/// Forwards the holder's report to the engine, and waits for an order whose tag differs from `known`. `events` signals state changes.
+/// Returns `None` if this member does not lead.
 pub async fn poll(
     store: &Store,
     reports: &mpsc::Sender<Input>,
@@ -35,13 +35,14 @@ pub async fn poll(
         let is_over = Instant::now() >= until;
         let wake = match leadership(store) {
             None if is_over || known.is_none() => {
-                // One poll of many is enough, so this one may be dropped if the queue is full.
+                // The engine needs to hear of only one of the many polls, so this input may be dropped if the queue is full.
                 reports.try_send(Input::HolderPolled).ok();
                 return None;
             }
             None => until.min(Instant::now() + LEASE_POLL),
             Some(leader) => {
-                // Do not await: the state must be read right after the lease check. The next poll repeats the report.
+                // Do not wait for room in the queue: the state must be read right after the lease check. The next poll repeats a dropped
+                // report.
                 if let Some(input) = unsent.take()
                     && let Err(error) = reports.try_send(input)
                 {
@@ -57,7 +58,7 @@ pub async fn poll(
                 until
             }
         };
-        // Check again after an event, a lagged receiver or a timeout alike.
+        // Ignore the result: an event, a lagged receiver and a timeout all lead to another check.
         timeout_at(wake, events.recv()).await.ok();
     }
 }

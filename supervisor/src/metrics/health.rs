@@ -53,7 +53,7 @@ pub(super) fn describe(r: &Registry, context: ScrapeContext<'_>) -> Result<(), M
     for node in expected_agents(state) {
         silent.with_label_values(&[node.as_str()]).set(i64::from(is_silent(view, node, me)));
     }
-    // Not `instance`: Prometheus puts the scraped address into that label.
+    // The label is not named `instance`, because Prometheus puts the scraped address into that label.
     let placed = gauges(
         r,
         "ha_instance_info",

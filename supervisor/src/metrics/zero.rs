@@ -35,7 +35,8 @@ impl Metrics {
         self
     }
 
-    /// Creates the series of every node, not only quarantined ones: the fence and the event may fall between two scrapes.
+    /// Creates the `ha_quarantine_power_off_total` series of every node, not only of quarantined ones: a node may be fenced and powered off
+    /// again between two scrapes.
     pub(super) fn zero_nodes(&self, state: &ClusterState) {
         for node in state.nodes.keys() {
             self.cut_again.with_label_values(&[node.as_str()]);

@@ -29,7 +29,8 @@ fn contact(target: ReachTarget, contact: Contact) -> TaskResult {
     TaskResult::Input(Input::Contact { target, contact })
 }
 
-/// A refusal is a response, so another member would do no better. A missing program is this member's own fault.
+/// Classifies a refusal as a failed or an answered contact. If the device itself refused, it has answered, and another member would do no
+/// better. A missing program is this member's own fault, and counts as failed.
 fn contact_of(refusal: &Refusal) -> Contact {
     match matches!(refusal, Refusal::Unreachable(_) | Refusal::NotConfigured(_)) {
         true => Contact::Failed,
@@ -133,7 +134,8 @@ impl<O: Drivers> Loop<O> {
     }
 
     fn propose(&mut self, ticket: u64, command: Command) {
-        // The entry that disarms the cluster must be committed first (`tasks/member_issues.rs`).
+        // Begin no failover while the state may be out of date: the entry that disarms the cluster must be committed first
+        // (`tasks/member_issues.rs`).
         if matches!(command, Command::Lead { step: Step::Begin(_), .. })
             && (self.store.suspects_loss() || self.store.is_copy())
         {
@@ -179,7 +181,7 @@ impl<O: Drivers> Loop<O> {
         let job = self.executor.prepare(effect.clone(), execution_target, limit);
         let (metrics, results) = (self.metrics.clone(), self.results.clone());
         self.spawn_device_task(async move {
-            // A long step may be normal; the engine then checks the provider. BMCs are read anyway.
+            // Report a delay only for a provider. A long step may be normal, so the engine then checks the provider; it reads BMCs anyway.
             let provider = target.clone().filter(|it| matches!(it, ReachTarget::Provider(_)));
             let began = clock::mono();
             let outcome = reporting_delay(provider, results, Executor::execute(job)).await;
@@ -203,7 +205,8 @@ impl<O: Drivers> Loop<O> {
         self.spawn_device_task(async move {
             let (started, target) = (clock::mono(), ReachTarget::FenceDevice(node.clone()));
             let power = reporting_delay(Some(target.clone()), results, async { reader?.await }).await;
-            // The fence check reports the cause. The previous reading must still be invalidated.
+            // Only log the cause of a failure, because the fence check reports it. Still send the engine a result, to invalidate the
+            // previous power reading.
             let failed = power
                 .as_ref()
                 .err()
@@ -221,7 +224,7 @@ impl<O: Drivers> Loop<O> {
         self.spawn_device_task(async move {
             let started = clock::mono();
             let outlets = reader.await.inspect_err(|error| tracing::debug!(%error, "cannot read outlets"));
-            // A fence needs all of them.
+            // A fence needs all outlets, so a partial read counts as failed.
             let of_all = |read: &Vec<_>| if read.len() < count { Contact::Failed } else { Contact::Answered };
             let result = target.map(|it| contact(it, outlets.as_ref().map_or_else(contact_of, of_all)));
             let read =

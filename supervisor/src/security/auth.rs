@@ -1,7 +1,7 @@
 //! Authentication: identifies the caller of a request and its permissions.
 //!
-//! The caller's name is logged with each command. This module never accepts a request without a certificate or token, stores a token,
-//! or reveals why one was refused.
+//! The caller's name is logged with each command. This module never accepts a request without a certificate or bearer token, never stores a
+//! token, and never reveals why a token was refused.
 //!
 //! Tokens are 256 random bits, so a plain hash protects them at rest; BLAKE3's key-derivation mode makes the hash useless elsewhere.
 //! Comparison timing can leak at most information about a hash.

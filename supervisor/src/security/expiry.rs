@@ -7,7 +7,8 @@ use policies::{Millis, Wall};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Leaves enough time to fetch the CA's key from a safe. `HaCertificateExpiring` in docs/alerts.yml uses the same value.
+/// How long before expiry warnings begin: enough time to fetch the CA's key from a safe. `HaCertificateExpiring` in docs/alerts.yml uses the
+/// same value.
 const WARN_BEFORE: Millis = Millis(30 * 86_400_000);
 
 pub(crate) const CONSOLE: &str = "console";

@@ -21,7 +21,8 @@ use std::time::Duration;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 use zeroize::Zeroizing;
 
-/// Apple's systems refuse a server's certificate that lasts longer, also from a private CA (<https://support.apple.com/en-za/103769>).
+/// Apple's systems refuse a server certificate that is valid for more days than this, even from a private CA
+/// (<https://support.apple.com/en-za/103769>).
 const APPLE_DAYS_MAX: u64 = 825;
 /// Lifetime of the certificate that the CA issues for a web console.
 const CONSOLE_LIFE: Duration = Duration::from_secs((APPLE_DAYS_MAX - 5) * 86_400);
@@ -160,7 +161,7 @@ pub(crate) fn make_console(
         }
     }
     params.not_after = params.not_before + CONSOLE_LIFE;
-    // The default serial is derived from the key, and would equal that of the member's certificate.
+    // Use a random serial: the default is derived from the key, and would equal the serial of the member's certificate.
     params.serial_number = Some(rand::random::<u64>().into());
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let key = SubjectPublicKeyInfo::from_der(member.public_key().raw).map_err(failed("read a public key"))?;

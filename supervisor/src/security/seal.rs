@@ -3,9 +3,10 @@
 //! The log, its snapshots, the history and API responses are widely stored and read, so they may contain only sealed secrets. Neither a
 //! secret nor the key ever appears in an error, in `Debug` or in a log line.
 //!
-//! Each record uses XChaCha20-Poly1305 with a 192-bit nonce (draft-irtf-cfrg-xchacha-03). 128 of those bits are random, so nonces do
-//! not collide; the rest is a keyed hash of them and of the secret's destination. The associated data are the cluster's id, the kind of
-//! the secret and its owner's name, so a record that is copied to another node, field or cluster cannot be decrypted.
+//! Each record uses XChaCha20-Poly1305 with a 192-bit nonce (draft-irtf-cfrg-xchacha-03). 128 of those bits are random, so nonces do not
+//! collide; the rest is a keyed hash of the random bits and of the secret's destination (the settings that decide who receives it). The
+//! associated data are the cluster's id, the kind of the secret and its owner's name, so a record that is copied to another node, field or
+//! cluster cannot be decrypted.
 
 mod fields;
 
@@ -140,7 +141,7 @@ impl Seal {
         &self.watermark_key
     }
 
-    /// The same key, for records that can be decrypted only with this salt.
+    /// Returns a `Seal` with the same key, whose records can be decrypted only with this salt.
     pub(crate) fn salted(&self, salt: &str) -> Seal {
         Seal { cluster_id: format!("{}/{salt}", self.cluster_id), ..self.clone() }
     }
@@ -185,7 +186,8 @@ impl Seal {
         Ok(Sealed(format!("{SEALED_V1}{}{}", hex(&nonce), hex(&sealed))))
     }
 
-    /// The destination is bound through the nonce and not the associated data, so that earlier releases can decrypt the record too.
+    /// Builds a nonce that binds the record to its destination. The associated data are not used for this, so that earlier releases can
+    /// decrypt the record too.
     fn nonce(&self, random_part: &[u8], destination: &str) -> Vec<u8> {
         let mut hasher = blake3::Hasher::new_keyed(&self.destination_key);
         let hash = hasher.update(random_part).update(destination.as_bytes()).finalize();
@@ -290,7 +292,7 @@ impl Seal {
             let mut places = stored.iter().filter(|it| *it.value == *value).peekable();
             let stays = match places.peek() {
                 Some(_) => places.any(|it| it.destination == destination),
-                // The value comes from an earlier export, perhaps of a deleted object.
+                // No stored field has this sealed value, so it comes from an earlier export, perhaps of a deleted object.
                 None => self.was_sealed_for(value, &destination),
             };
             if !(is_plain || stays || role == Role::Admin) {

@@ -86,7 +86,8 @@ impl Tenants {
         token: &Zeroizing<String>,
         now: Wall,
     ) -> Result<Caller, TenantAuthError> {
-        // Tokens are base64 with dots. Malformed input must not cost a request, nor look as if our own token were refused.
+        // Keystone tokens are base64 with dots. Reject malformed input here: it must not cost a request to Keystone, nor look as if our own
+        // token were refused.
         let is_well_formed =
             (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic());
         if !is_well_formed {
@@ -211,7 +212,7 @@ fn caller(subject: &TokenSubject, requested_at: Instant, now: Wall) -> Result<Ca
     Ok(Caller { name, role, scope: Scope::Tenant { tenant, until } })
 }
 
-/// User names are free text, so a logged one must not be mistakable for something else.
+/// Whether a user name is safe to log. Names are free text, and a logged one must not be mistakable for something else.
 fn is_plain(name: &str) -> bool {
     (1..=USER_BYTES_MAX).contains(&name.len())
         && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')

@@ -57,7 +57,8 @@ struct Bundle {
 
 /// The bundle format that this program reads.
 const BUNDLE_FORMAT: u32 = 1;
-/// Prefix of a line with a member's API endpoint. It is a TOML comment because the first release rejects unknown keys.
+/// Prefix of a bundle line that holds a member's API endpoint. The line is a TOML comment because the first software release rejects unknown
+/// keys.
 const ENDPOINT: &str = "# endpoint: ";
 
 impl Drop for Bundle {
@@ -264,7 +265,7 @@ pub fn join_from(home: &Home, source: &str, text: &str) -> Result<Config, InitEr
     refuse_existing(home)?;
     let mut bundle: Bundle = document::read(source, text).map_err(InitError::Document)?;
     let others = text.lines().filter_map(|line| line.strip_prefix(ENDPOINT)).map(str::to_owned);
-    // Its own endpoint comes last: until the member is added, it has no cluster state.
+    // The new member's own endpoint comes last: until the member is added, it has no cluster state.
     let endpoints = others.chain([format!("https://{}", bundle.member.api_addr)]).collect();
     let context = Context::with_certificate("member", endpoints);
     if bundle.format != BUNDLE_FORMAT {

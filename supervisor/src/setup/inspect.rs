@@ -28,7 +28,7 @@ pub fn warnings(home: &Home, now: Wall) -> Vec<String> {
     warnings
 }
 
-/// Ignores an unreadable file, which the check of its dates reports.
+/// Returns a warning if Safari would refuse `console.pem`. Ignores an unreadable file, which the check of certificate dates reports.
 fn refused_by_safari(home: &Home) -> Option<String> {
     let reason = crate::security::pki::refused_by_safari(
         &ha_api::security::client_tls::read_cert(&home.console_cert()).ok()?,
@@ -44,7 +44,8 @@ fn exposed_keys(home: &Home) -> impl Iterator<Item = String> {
     keys.into_iter().filter_map(|path| ha_agent::protocol::key::exposure(&path))
 }
 
-/// Ignores unreadable files, which the code that needs them reports.
+/// Returns a warning if the member's certificate is not valid for its API host. Ignores unreadable files, which are reported by the code
+/// that needs them.
 fn uncertified_address(home: &Home) -> Option<String> {
     let (config, der) =
         (Config::load(home).ok()?, ha_api::security::client_tls::read_cert(&home.member_cert()).ok()?);
@@ -58,7 +59,8 @@ fn uncertified_address(home: &Home) -> Option<String> {
     })
 }
 
-/// Files that root can use and the service cannot. Outside the unit's directory, the member runs as the directory's owner.
+/// Returns warnings about files that root can use and the service cannot. If `home` is not the systemd unit's directory, the member is
+/// assumed to run as the directory's owner.
 fn unusable_files(home: &Home) -> Vec<String> {
     let service = match service::owner_of(home) {
         Ok(service) => service,

@@ -14,9 +14,9 @@ use reqwest::Method;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Long enough to copy a bundle to its machine manually.
+/// Default lifetime of an invitation: long enough to copy a bundle to its machine manually.
 pub const TTL_DEFAULT: Millis = Millis::secs(24 * 3600);
-/// Outlasts an election. `invite` takes this long while the cluster is down.
+/// Time limit for recording an invitation; it outlasts an election. `invite` takes this long while the cluster is down.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 const FILE_PREFIX: &str = "invitation-";
 #[derive(Debug, thiserror::Error)]

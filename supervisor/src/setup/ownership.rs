@@ -48,8 +48,8 @@ pub fn prepare(home: &Home, owner: FileOwner) -> Result<(), FileError> {
         .map_err(failed(home.dir()))
 }
 
-/// Makes `owner` own the directory, the member's files, and everything owned by another non-root user. Root keeps its other files:
-/// `ca.key` if it owns that, bundles, `lost+found`. Returns the number of changed files.
+/// Makes `owner` own the directory, the member's files, and everything owned by another non-root user. Root keeps the other files that it
+/// owns, such as `ca.key`, bundles and `lost+found`. Returns the number of changed files.
 pub fn fix(home: &Home, owner: FileOwner) -> Result<usize, FileError> {
     let needed = needed(home);
     let keeps = |path: &Path| path == home.ca_key() || !needed.iter().any(|it| path.starts_with(it));
@@ -58,7 +58,7 @@ pub fn fix(home: &Home, owner: FileOwner) -> Result<usize, FileError> {
     chown_tree(&dir, home.dir(), owner, &root_keeps, DEPTH_MAX)
 }
 
-/// Works on open descriptors, so that replacing a path meanwhile cannot redirect it.
+/// Changes ownership through open descriptors, so that replacing a path meanwhile cannot redirect the change.
 fn chown_tree(
     file: &File,
     path: &Path,
@@ -84,7 +84,7 @@ fn chown_tree(
         let path = path.join(entry.file_name());
         match File::options().read(true).custom_flags(O_PATH | O_NOFOLLOW).open(entry.path()) {
             Ok(file) => changed += chown_tree(&file, &path, owner, root_keeps, depth - 1)?,
-            // A running member has removed it.
+            // A running member has removed the file meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(failed(&path)(error)),
         }

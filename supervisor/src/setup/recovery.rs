@@ -79,7 +79,7 @@ async fn ensure_gone(members: &[Member], confirm: Confirm<'_>) -> Result<(), Rec
             return Err(RecoveryError::Unconfirmed(member.id));
         }
     }
-    // The operator may have taken a while.
+    // Check again, because the operator may have taken a while to confirm.
     ensure_unreachable(members).await
 }
 
@@ -136,7 +136,7 @@ pub async fn restore(
     let config = init::first_member(home, id, &cluster, addresses, &seal_key, jiff::Timestamp::now())?;
     let mut survivor = Survivor::open(&home.store(), id, &cluster.id)?;
     (survivor.state, survivor.members) = (state, members);
-    // Certificates of the old CA are invalid anyway, and the new CA has just issued an `admin`.
+    // Lift any revocation of `admin`: certificates of the old CA are invalid anyway, and the new CA has just issued an `admin` certificate.
     Arc::make_mut(&mut survivor.state.access).revoked.remove("admin");
     let events =
         bootstrap(survivor, &config, "restore", &format!("restored from the backup of {}", time::utc(taken)))

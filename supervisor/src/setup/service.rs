@@ -15,8 +15,8 @@ pub const START: &str = "systemctl enable --now ha-supervisord";
 /// The user that the systemd unit runs as.
 pub const SERVICE_USER: &str = "ha";
 
-/// How long one start waits for an address. The unit gives up after five starts within 60 s. With a shorter
-/// wait than 12 s, a late address would reach that limit, which is meant for a broken store.
+/// How long one start of the member waits for its listen address. The unit gives up after five starts within 60 s, a limit that is meant for
+/// a broken store. With a wait shorter than 12 s, a late address would reach that limit.
 pub const ADDRESS_WAIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,8 @@ pub fn member_add(id: u64, member_addr: &str, api_addr: &str) -> String {
     format!("hactl member add {id} --member-addr {member_addr} --api-addr {api_addr}")
 }
 
-/// Starts the unit, then runs `add`: a new member adds itself with [`member_add`], so it votes only once it has caught up.
+/// Starts the unit, then runs the command `add`, if any. A new member passes [`member_add`] to add itself, so that it votes only once it has
+/// caught up.
 pub fn start(add: Option<&str>) -> Result<(), ServiceStartError> {
     let commands: Vec<&str> = [START].into_iter().chain(add).collect();
     for command in &commands {

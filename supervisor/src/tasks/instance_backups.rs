@@ -1,4 +1,4 @@
-//! Orders the backups that policies schedule (`backups.every`).
+//! Requests the backups that policies schedule (`backups.every`).
 //!
 //! A backup neither grants nor revokes access, so it is proposed outside the loop, like an operator's order.
 
@@ -15,7 +15,7 @@ pub(crate) async fn run(store: Store) {
     let due = || store.read(Clone::clone).backups_due(clock::wall());
     loop {
         tokio::time::sleep(POLL_EVERY).await;
-        // A new leader may not have applied the last leader's orders yet.
+        // Wait for a read barrier: a new leader may not have applied the previous leader's backup orders yet.
         if !store.is_leader() || due().is_empty() || store.barrier().await.is_err() {
             continue;
         }

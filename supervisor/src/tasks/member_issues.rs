@@ -9,10 +9,11 @@ use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How often a member that must disarm the cluster checks whether it leads. It has no lease until then, so this only affects refused
-/// attempts.
+/// How often a member that must disarm the cluster checks whether it leads. It has no lease until it has disarmed the cluster, so a longer
+/// interval only means more refused attempts to act.
 const LEADERSHIP_POLL_EVERY: Duration = Duration::from_millis(50);
-/// How long a follower retains an event in case it becomes the leader: the return of a rolled-back member causes an election.
+/// How long a follower keeps an unlogged event, so that it can log the event if it becomes the leader: the return of a rolled-back member
+/// causes an election.
 const NOTE_RETENTION: Duration = Duration::from_secs(10);
 
 /// Runs until the store shuts down.
@@ -21,7 +22,8 @@ pub async fn run(store: Store) {
     let mut reported: Vec<(MemberId, Discriminant<MemberIssue>)> = vec![];
     let mut old_copies = OldCopies::default();
     let mut entries: Vec<(Instant, Command)> = vec![];
-    // Forward only changes, so as not to overwrite a suspicion of data loss that the store raises meanwhile.
+    // Pass `suspects_loss` to the store only when it changes, so as not to overwrite a suspicion of data loss that the store raises
+    // meanwhile.
     let mut suspects_loss = false;
     let mut forward = |entries: &[(Instant, Command)]| {
         if std::mem::replace(&mut suspects_loss, disarms(entries)) != suspects_loss {
@@ -72,12 +74,13 @@ fn disarms(entries: &[(Instant, Command)]) -> bool {
     entries.iter().any(|(_, entry)| !matches!(entry, Command::Note { .. }))
 }
 
-/// When each member was last seen to be rolled back. One may have caught up by the time the next is detected.
+/// When each member was last seen to be rolled back. This is remembered because one member may have caught up by the time the next is
+/// detected.
 #[derive(Default)]
 struct OldCopies(BTreeMap<MemberId, Instant>);
 
 impl OldCopies {
-    /// Returns true once, when they become a majority: entries that only they had confirmed are then lost.
+    /// Returns true once, when the rolled-back members become a majority: entries that only they had confirmed are then lost.
     fn become_majority(
         &mut self,
         issues: &[(MemberId, MemberIssue)],
@@ -93,7 +96,8 @@ impl OldCopies {
     }
 }
 
-/// Falls back to a plain disarm, which is all that members of the first release support.
+/// Returns the command that marks the state as unverified. At the first cluster level it returns a plain disarm, which is all that members
+/// of the first software release support.
 fn mark_unverified(store: &Store, reason: String) -> Command {
     match store.read(|state| state.level.is_first()) {
         true => Command::Disarm { reason, until: None },

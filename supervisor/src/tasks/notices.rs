@@ -25,9 +25,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Bounds the delay of a notice. No phase is missed, because a plan records every phase that it entered.
+/// Polling interval, which bounds the delay of a notice. No failover phase is missed, because a plan records every phase that it entered.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// Computing the coverage runs placement for every instance.
+/// How often the coverage is computed. Each computation runs placement for every instance.
 const COVERAGE_EVERY: Duration = Duration::from_secs(60);
 /// Finding the cluster's problems scans all nodes, so the pause between two scans grows by this per node (20 s at 10,000).
 const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
@@ -37,14 +37,14 @@ const QUEUE_MAX: usize = 1024;
 /// The problems that this member reports as firing, or has recently resolved.
 #[derive(Default, PartialEq)]
 struct Alerts {
-    /// The cluster's webhook. Replacing it counts as a change, because the new one has received no alerts.
+    /// The cluster's webhook. Replacing it counts as a change of the alerts, because the new webhook has received none yet.
     endpoint: Option<SealedEndpoint>,
     own: Vec<Notice>,
-    /// `None` unless this member leads.
+    /// The alerts about the whole cluster; `None` unless this member leads.
     cluster: Option<Vec<Notice>>,
 }
 
-/// A leader's state of the cluster's problems. They are not resolved when it steps down: the next leader inherits them.
+/// The cluster's problems as the leader tracks them. Their alerts are not resolved when it steps down: the next leader inherits them.
 struct LeaderAlerts {
     epoch: LeaderEpoch,
     problems: AlertTracker,
@@ -135,7 +135,7 @@ fn own_problems(member: &ApiState) -> problems::ActiveProblems {
     let is_leaderless = leader.is_none() && store.members().iter().any(|it| it.id == me);
     let mut found = problems::of_member(me, is_leaderless, &member.certificates.of(me), time::system_now());
     let has_own = member.cache.own_webhooks().clone();
-    // A leader without a webhook cannot send this itself.
+    // A leader without a webhook cannot report that fault itself, so members with their own webhook report it.
     if has_own.get(&me) == Some(&true) {
         let faults = store.read(|state| policies::query::problems::webhook_faults(state, &has_own));
         found.extend(faults.iter().filter(|it| Some(it.id) == leader).map(problems::of_leader));

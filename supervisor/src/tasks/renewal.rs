@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::time::Duration;
 
-/// Leaves enough time to distribute the new ca.pem to every client.
+/// How long before expiry certificates are renewed: enough time to distribute the new ca.pem to every client.
 const RENEW_BEFORE: Millis = Millis(365 * 86_400_000);
 /// Seconds between checks of the files and the other members.
 const CHECK_EVERY_S: u32 = 60;
@@ -54,7 +54,7 @@ pub(crate) async fn run(member: ApiState) {
                 }
             }
         }
-        // Wake early if the members change: one that has just joined can only now get its console's certificate.
+        // Wake early if the member list changes: a member that has just joined could not get its console's certificate before.
         for _ in (0..CHECK_EVERY_S).take_while(|_| other_members().len() == others.len()) {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
@@ -124,7 +124,7 @@ async fn request_from_signer<A: DeserializeOwned>(
     Err(RenewalError::NoSigner(errors))
 }
 
-/// Installs a renewed certificate, unless the signer's clock is so far behind that it would expire before the old one.
+/// Installs a renewed certificate, unless the signer's clock is so far behind that the new certificate would expire before the old one.
 fn install(path: &Path, new: &str) -> Result<(), RenewalError> {
     if pki::is_renewal(&client_tls::read_cert(path)?, new)? {
         files::replace(path, new.as_bytes(), Access::Public)?;

@@ -142,7 +142,7 @@ fn format_of(url: &Url) -> WebhookFormat {
 
 /// Blocks while it reads the system's CA certificates.
 fn client(is_plain: bool) -> Result<Client, WebhookError> {
-    // Fails only if it is installed already.
+    // This fails only if a crypto provider is installed already.
     drop(rustls::crypto::ring::default_provider().install_default());
     let client = Client::builder().timeout(REQUEST_TIME_MAX).redirect(reqwest::redirect::Policy::none());
     // Plain HTTP is for on-site receivers: no proxy may see the URL, and no CA certificates are needed.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// Maximum number of notices in one chat message: about a screenful.
 pub(crate) const BATCH_MAX: usize = 20;
-/// A batch of such lines is smaller than Google Chat's limit of 32,000 bytes.
+/// Maximum length of one notice's line. A full batch of such lines is smaller than Google Chat's limit of 32,000 bytes.
 const LINE_BYTES_MAX: usize = 1000;
 
 pub(crate) fn body(format: WebhookFormat, cluster: &str, member: MemberId, notices: &[Notice]) -> Value {
@@ -32,7 +32,7 @@ pub(crate) fn body(format: WebhookFormat, cluster: &str, member: MemberId, notic
     }
 }
 
-/// Workflows take only Adaptive Cards (Microsoft Teams, "Create and send messages").
+/// Builds an Adaptive Card, the only format that Teams workflows accept (Microsoft Teams, "Create and send messages").
 fn adaptive_card(lines: &[String]) -> Value {
     let blocks =
         Vec::from_iter(lines.iter().map(|text| json!({ "type": "TextBlock", "text": text, "wrap": true })));
@@ -47,10 +47,10 @@ fn adaptive_card(lines: &[String]) -> Value {
     json!({ "type": "message", "attachments": [attachment] })
 }
 
-/// Alertmanager identifies an alert by its labels, so only a member's own alerts carry the `member` label.
+/// Formats a notice as an alert. Alertmanager identifies an alert by its labels, so only a member's own alerts carry the `member` label.
 ///
-/// A firing alert has no `endsAt`, and lasts for `resolve_timeout` (Alertmanager's docs/alerts_api.md). An explicit end would outlive
-/// the resolution if our clock is ahead of Alertmanager's (its `Alert.Merge`).
+/// A firing alert has no `endsAt`, and lasts for `resolve_timeout` (Alertmanager's docs/alerts_api.md). With an explicit end, the alert
+/// would keep firing after it is resolved if our clock is ahead of Alertmanager's (see its `Alert.Merge`).
 pub(crate) fn alert(cluster: &str, member: Option<MemberId>, notice: &Notice) -> Value {
     let mut labels = vec![
         ("alertname", json!(notice.name)),

@@ -1,4 +1,5 @@
-//! The iSCSI session to the copy's volume. It uses a private `iscsid`, because the system's would stall together with the system disk.
+//! The iSCSI session to the volume that holds the disk's copy. It uses a private `iscsid`, because the system's `iscsid` would stall
+//! together with the system disk.
 
 use super::layout::Disk;
 use crate::config::disk::{DiskConfig, is_word};
@@ -9,7 +10,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use vocabulary::{Chap, VolumeLogin, VolumeUrl};
 
-/// A lost volume fails its requests after about 4 s; the mirror's multipath device then holds them.
+/// The session's timeouts. Requests to a lost volume fail after about 4 s; the mirror's multipath device then queues them.
 const TIMES: &str = "\
 node.session.timeo.replacement_timeout = 1
 node.conn[0].timeo.noop_out_interval = 1
@@ -28,7 +29,7 @@ pub(crate) const MODULES: [&str; 2] = ["iscsi_tcp", "sd_mod"];
 fn parts(address: &str) -> io::Result<(String, String, u32)> {
     let read = || {
         let VolumeUrl::Iscsi { host, port, target, lun } = address.parse().ok()? else { return None };
-        // No host name: resolving one may need the disk that waits for this volume.
+        // Accept only an IP address: resolving a host name may need the disk, which is waiting for this volume.
         Some((std::net::SocketAddr::new(host.parse().ok()?, port).to_string(), target, lun))
     };
     read().ok_or_else(|| io::Error::other(format!("{address:?} is not the address of an iSCSI volume")))
@@ -77,11 +78,11 @@ fn settings(chap: Option<&Chap>) -> io::Result<String> {
     }
 }
 
-/// Keeps the daemon running, and logs in whenever there is no session.
+/// Keeps `iscsid` running, and logs in whenever there is no session.
 pub(crate) struct Initiator {
     daemon: Option<Child>,
     login: Option<Child>,
-    /// From the node's configuration.
+    /// The CHAP credentials from the node's configuration.
     chap: Option<Chap>,
     pub(crate) address: Option<String>,
     /// Why the last login failed.
@@ -89,7 +90,7 @@ pub(crate) struct Initiator {
 }
 
 impl Initiator {
-    /// Overwrites open-iscsi's configuration: only for a root directory in memory.
+    /// Overwrites open-iscsi's configuration, so call it only while the root directory is in memory.
     pub(crate) fn configure(config: &DiskConfig) -> io::Result<Initiator> {
         let chap =
             config.chap_user.clone().zip(config.chap_secret()?).map(|(user, secret)| Chap { user, secret });

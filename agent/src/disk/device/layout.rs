@@ -32,7 +32,7 @@ pub(crate) struct Layout {
     /// The sectors of each disk after the system disk.
     #[serde(default)]
     pub(crate) further: Vec<u64>,
-    /// Unused. A standby image of release 1a15dda cannot read a layout without it.
+    /// Unused, but a standby image built from release 1a15dda cannot read a layout that lacks this field.
     partitions: Vec<Partition>,
 }
 
@@ -64,7 +64,7 @@ impl Disk {
         entries("/sys/block").into_iter().map(Disk).filter(|disk| disk.is_local() && !disk.is_removable())
     }
 
-    /// Some controllers report their hot-swap bays as removable.
+    /// Whether the kernel reports the disk as removable. Some controllers do so for their hot-swap bays.
     pub(crate) fn is_removable(&self) -> bool {
         !number(self.0.join("removable")).is_ok_and(|removable| removable == 0)
     }
@@ -73,7 +73,7 @@ impl Disk {
     pub(crate) fn is_local(&self) -> bool {
         self.0.join("device").exists()
             && !self.name().starts_with("sr")
-            // One path to an NVMe namespace, which has no device file.
+            // A hidden device is one path to an NVMe namespace, and has no device file.
             && !number(self.0.join("hidden")).is_ok_and(|hidden| hidden == 1)
             && self.0.canonicalize().is_ok_and(|path| !path.to_string_lossy().contains("/session"))
     }
@@ -101,7 +101,7 @@ impl Disk {
         number(self.0.join("size"))
     }
 
-    /// A file system on 512-byte sectors cannot be mounted from larger ones.
+    /// Whether the disk has 512-byte sectors. A file system made on such sectors cannot be mounted from a disk with larger ones.
     pub(crate) fn has_small_sectors(&self) -> bool {
         number(self.0.join("queue/logical_block_size")).is_ok_and(|size| size == SECTOR)
     }

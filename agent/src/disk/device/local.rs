@@ -6,11 +6,11 @@ use crate::disk::spare::SpareIdentity;
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// The setup stored next to the label of the system disk. Release 1a15dda did not write it.
+/// The setup stored next to the label of the system disk. Agents built from release 1a15dda did not write it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Setup {
     pub(crate) layout: Layout,
-    /// The WWID of each further disk, and the sectors that the mirror uses of it.
+    /// For each additional disk: its WWID, and how many of its sectors the mirror uses.
     further: Vec<(String, u64)>,
     /// Set on a former spare.
     pub(crate) identity: Option<SpareIdentity>,
@@ -38,7 +38,8 @@ impl LocalHalf {
         Ok(LocalHalf { system, further })
     }
 
-    /// Chooses the disks to fill, among blank ones and those that were mirrored together with the system disk `before`.
+    /// Chooses the local disks to fill from the volume. The candidates are blank disks, the previous system disk `before`, and the disks
+    /// that were mirrored together with it.
     pub(crate) fn choose(layout: &Layout, before: Option<&Disk>) -> io::Result<Option<LocalHalf>> {
         let setup = before.map(read_setup).transpose()?.flatten();
         let further = setup.iter().flat_map(|setup| &setup.further).filter_map(|(wwid, _)| by_wwid(wwid));
@@ -88,7 +89,7 @@ fn assign(layout: &Layout, mut free: Vec<CandidateDisk>) -> Option<LocalHalf> {
         Some((left.remove(at).disk, *sectors))
     };
     let further = layout.further.iter().map(smallest).collect::<Option<_>>().or_else(|| {
-        // In whole MiB, so that what follows stays aligned.
+        // Round down to whole MiB, so that the data on the next disk stays aligned.
         let usable = |it: &CandidateDisk| it.sectors / DATA * DATA;
         let (mut missing, mut further) = (layout.sectors.saturating_sub(usable(&system)), vec![]);
         while missing > 0 {

@@ -14,7 +14,7 @@ const CONTROL: &str = "/dev/mapper/control";
 /// The sizes of `struct dm_ioctl` and `struct dm_target_spec`.
 const HEADER: usize = 312;
 const SPEC: usize = 40;
-/// Buffer size for a request and its response. The longest has a line of less than 80 bytes per disk.
+/// Buffer size for a request and its response. The longest request is a table with one line of less than 80 bytes per disk.
 const BUFFER: usize = 2048;
 /// Offsets of `data_start`, `dev` and `uuid` in `struct dm_ioctl`.
 const DATA_START: usize = 16;
@@ -23,7 +23,7 @@ const UUID: usize = 176;
 
 const CREATE: u8 = 3;
 const REMOVE: u8 = 4;
-/// Resumes the device unless [`SUSPEND_FLAG`] is set.
+/// Despite its name, this command resumes the device unless [`SUSPEND_FLAG`] is set.
 const SUSPEND: u8 = 6;
 const DEV_STATUS: u8 = 7;
 const TABLE_LOAD: u8 = 9;
@@ -151,7 +151,7 @@ pub(crate) fn ensure(name: &str, table: &[DmTarget]) -> io::Result<String> {
     find(name)?.map_or_else(|| create(name, table, UsedBy::Guard), Ok)
 }
 
-/// On failure, removes the empty device so that [`find`] does not return it.
+/// Creates a device. On failure, removes the empty device so that [`find`] does not return it.
 fn create(name: &str, table: &[DmTarget], used_by: UsedBy) -> io::Result<String> {
     let uuid = if let UsedBy::System { uuid } = used_by { uuid } else { "" };
     DmRequest { uuid, ..request(CREATE, name) }.send_to("create")?;

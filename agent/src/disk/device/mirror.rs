@@ -11,8 +11,8 @@
 //!
 //! The mirror must never see a write to the volume fail, or the kernel would drop the volume without the leader's permission. Multipath
 //! queues only errors that look like a lost path, and passes on others such as "no space" or "write protected" (`blk_path_error` in
-//! linux/blk_types.h). A RAID 1 with a single half reports every failure as a plain I/O error (`call_bio_endio` in drivers/md/raid1.c),
-//! so one sits between multipath and the volume.
+//! linux/blk_types.h). A RAID 1 with a single half reports every failure as a plain I/O error (`call_bio_endio` in drivers/md/raid1.c), so
+//! such a RAID 1 (`ha-mirror-errors`) sits between multipath and the volume.
 
 use super::layout::label;
 use super::layout::{DATA, Disk, Layout, METADATA, SETUP};
@@ -32,9 +32,10 @@ const LOCAL: &str = "ha-mirror-local";
 const VOLUME: &str = "ha-mirror-volume";
 const PATH: &str = "ha-mirror-path";
 const ERRORS: &str = "ha-mirror-errors";
-/// The kernel's limit on regions. Their bitmap fits before the label.
+/// The kernel's limit on the number of regions in a mirror. A bitmap of that many regions fits before the disk's label.
 const REGIONS_MAX: u64 = 1 << 21;
-/// In KiB/s. Without it the kernel copies at most 200 MB/s (`speed_limit_max`). Copying still yields to the system's own I/O.
+/// Raises the copy rate limit, in KiB/s. By default the kernel copies at most 200 MB/s (`speed_limit_max`). Copying still yields to the
+/// system's own I/O.
 const FULL_SPEED: &str = "max_recovery_rate 100000000";
 /// How long to wait for requests to a stalled volume to fail; longer than the session's timeouts. Writes continue meanwhile.
 const FAILURE_WAIT: Duration = Duration::from_secs(10);
@@ -46,11 +47,11 @@ pub(crate) enum MirrorTable {
     Local,
     /// The local disk; the bitmap records what the volume misses.
     Tracking,
-    /// Both; the kernel copies the regions marked in the bitmap.
+    /// The local disk and the volume; the kernel copies the regions marked in the bitmap.
     Both,
-    /// Both; all of the volume is overwritten.
+    /// The local disk and the volume; the whole volume is overwritten.
     ToVolume,
-    /// Both; all of the local disk is overwritten.
+    /// The local disk and the volume; the whole local disk is overwritten.
     ToLocal,
     Volume,
 }
@@ -90,11 +91,11 @@ pub(crate) enum MirrorHealth {
     InSync,
     /// After a start, the regions where writes may have been under way are copied. Neither half lacks an acknowledged write.
     Resyncing,
-    /// The volume is being copied to.
+    /// The kernel is copying data to the volume.
     VolumeBehind {
         percent: u8,
     },
-    /// The local disk is being copied to: it is new, or had dropped out.
+    /// The kernel is copying data to the local disk, which is new or had dropped out.
     LocalBehind {
         percent: u8,
     },
@@ -114,7 +115,7 @@ pub(crate) enum Scrub {
     },
 }
 
-/// `raid1 2 Aa 32768/260096 recover 0 0 -`
+/// Parses a dm-raid status line such as `raid1 2 Aa 32768/260096 recover 0 0 -`.
 fn status(line: &str) -> Option<(MirrorHealth, Scrub)> {
     let mut words = line.split_whitespace().skip(2);
     let (halves, (done, all), action) = (words.next()?, words.next()?.split_once('/')?, words.next()?);
@@ -126,7 +127,7 @@ fn status(line: &str) -> Option<(MirrorHealth, Scrub)> {
         [_, b'D'] => MirrorHealth::VolumeFailed,
         b"AA" if is_scrubbing || done == all && action == "idle" => MirrorHealth::InSync,
         b"AA" if action == "resync" => MirrorHealth::Resyncing,
-        // Also for a moment before the kernel has chosen what to do (`rs_get_progress` in drivers/md/dm-raid.c).
+        // The kernel also reports `aa` briefly before it has chosen what to do (`rs_get_progress` in drivers/md/dm-raid.c).
         b"aa" => MirrorHealth::Resyncing,
         [b'A', _] => MirrorHealth::VolumeBehind { percent },
         _ => MirrorHealth::LocalBehind { percent },
@@ -168,8 +169,8 @@ impl MirrorDevices {
             data.push(DmTarget::linear(*used, &disk.id()?, 0));
         }
         self.local = half(LOCAL, &system.id()?, &data)?;
-        // A page that changes while it is written reaches the halves in different states. With this flag, which the devices
-        // above inherit, file systems and swap wait instead. Linux has it from 5.10 on.
+        // A page that changes while it is written reaches the two halves with different contents. With `stable_writes`, which the devices
+        // above inherit, file systems and swap wait for the write before they change the page. Linux has this flag from 5.10 on.
         let flag = format!("/sys/dev/block/{}/queue/stable_writes", self.local[1]);
         if Path::new(&flag).exists() { put(flag, "1") } else { Ok(()) }
     }
@@ -196,8 +197,8 @@ impl MirrorDevices {
         let (source, below) = local.or_else(|| self.path.clone()).ok_or(io::ErrorKind::NotFound)?;
         self.head_source = source;
         self.head = set(HEAD, &[DmTarget::linear(METADATA, &below, 0)], UsedBy::Guard)?;
-        // Each flush of the system disk would come here too, and fail with the local disk. This makes the kernel skip it
-        // (`submit_bio_noacct`); the mirror flushes the same disk anyway.
+        // Each flush of the system disk would also reach the head device, and fail if the local disk fails. "write through" makes the kernel
+        // skip that flush (`submit_bio_noacct`); the mirror flushes the same disk anyway.
         put(format!("/sys/dev/block/{}/queue/write_cache", self.head), "write through")
     }
 
@@ -215,9 +216,9 @@ impl MirrorDevices {
         Ok(())
     }
 
-    /// Switches to `table`. Afterwards writes wait for the volume if the table includes it. During the switch they do not, or a lost
-    /// volume would hang the guard. So call it only while the replicated log does not rely on the volume, or before anything is
-    /// mounted.
+    /// Switches to `table`. Afterwards writes wait for the volume if the table includes the volume. During the switch writes do not wait,
+    /// because a lost volume would hang the disk guard. So call this only while the replicated log does not rely on the volume, or before
+    /// anything is mounted.
     pub(crate) fn switch(&mut self, table: MirrorTable) -> io::Result<()> {
         self.wait_for_volume(false)?;
         let mirror = set(MIRROR, &self.target(table), UsedBy::Guard)?;
@@ -261,7 +262,7 @@ impl MirrorDevices {
         let target = self.target(MirrorTable::Tracking);
         mapper::load(MIRROR, &target)?;
         Self::freeze()?;
-        // The volume failed after the superblock was read.
+        // If the volume failed after the superblock was read above, reset the superblock and load the table again.
         if !is_recorded && Self::status()?.0 == MirrorHealth::VolumeFailed {
             superblock::reset(local, &[SuperblockReset::Cleared])?;
             mapper::load(MIRROR, &target)?;
@@ -275,7 +276,7 @@ impl MirrorDevices {
         [table.target(self.layout.sectors, &self.local, &self.volume)]
     }
 
-    /// Stops all I/O until the next table.
+    /// Stops all I/O until the next table is activated.
     pub(crate) fn freeze() -> io::Result<()> {
         mapper::suspend(MIRROR)
     }
@@ -290,14 +291,15 @@ impl MirrorDevices {
         mapper::message(MIRROR, action)
     }
 
-    /// Returns the number of requests waiting for the volume, and a counter that grows as requests complete. A test read could not be
-    /// interrupted.
+    /// Returns the number of requests waiting for the volume, and a counter that grows as requests complete. It uses the kernel's
+    /// statistics, because a test read of the volume could not be interrupted.
     pub(crate) fn traffic(&self) -> io::Result<(u64, u64)> {
         let (mut waiting, mut completed) = (0, 0);
         for id in &self.volume {
             let counts = text(format!("/sys/dev/block/{id}/stat"))?;
             let counts = Vec::from_iter(counts.split_whitespace().map(|it| it.parse().unwrap_or(0)));
-            // The kernel's `block/stat.rst`; the time spent on reads and writes grows only when one ends.
+            // The fields are described in the kernel's `block/stat.rst`. The time spent on reads and writes grows only when a request
+            // completes.
             if let [_, _, _, read_time, _, _, _, write_time, in_flight, ..] = counts[..] {
                 (waiting, completed) = (waiting + in_flight, completed + read_time + write_time);
             }

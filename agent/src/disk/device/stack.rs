@@ -13,7 +13,7 @@ pub(crate) struct SystemMount {
 }
 
 impl SystemMount {
-    /// Such a file system finds its devices by itself, and sysfs does not lead to them.
+    /// Whether the file system manages its own pool of devices. sysfs does not lead to those devices.
     pub(crate) fn is_pooled(&self) -> bool {
         ["btrfs", "zfs", "bcachefs"].contains(&self.kind.as_str())
     }
@@ -45,7 +45,7 @@ pub(crate) fn lacking(device: &Path, has: &dyn Fn(&Path) -> bool) -> BTreeSet<Di
         return lacking(disk, has);
     }
     let below = Vec::from_iter(entries(device.join("slaves")).iter().filter_map(|it| it.canonicalize().ok()));
-    // A RAID 1 acknowledges only what all of its working members have, so one of them is enough.
+    // A RAID 1 acknowledges a write only once all of its working members have it, so a spare needs only one of these members.
     let is_complete = |member: &&PathBuf| {
         let state = text(device.join(format!("md/dev-{}/state", Disk(member.to_path_buf()).name())));
         // A write-mostly member may lag behind (`--write-behind` in mdadm(8)).

@@ -20,7 +20,7 @@ struct Superblock {
     events: u64,
     /// A bit for each half; the local disk's is the lowest.
     failed_halves: u64,
-    /// How far this half has been copied to; all ones if it is complete.
+    /// How far the copy onto this half has progressed; `u64::MAX` if the half is complete.
     recovered: u64,
 }
 
@@ -46,7 +46,7 @@ fn compare(local: &[u8], volume: &[u8]) -> Freshness {
     let Some(volume) = Superblock::parse(volume).filter(|it| it.recovered == u64::MAX) else {
         return Freshness::Current;
     };
-    // A crash between the two updates leaves a difference of one.
+    // A crash between the updates of the two superblocks leaves their event counts one apart.
     let keeps_up =
         |local: Superblock| local.recovered == u64::MAX && volume.events.saturating_sub(local.events) <= 1;
     match volume.failed_halves & 1 == 0 && Superblock::parse(local).is_some_and(keeps_up) {
@@ -63,9 +63,10 @@ pub(crate) fn has_dropped_volume(local: &Disk) -> io::Result<bool> {
 /// Conditions under which the kernel would skip regions that the bitmap marks. Each is fixed by zeroing a field of one half.
 #[derive(Clone, Copy)]
 pub(crate) enum SuperblockReset {
-    /// If `events_cleared` equals the event count, the marks are dropped although a half is missing (`bitmap_load` in md-bitmap.c).
+    /// If `events_cleared` equals the event count, the kernel drops the bitmap's marks even though a half is missing (`bitmap_load` in
+    /// md-bitmap.c).
     Cleared,
-    /// Unlike md's own superblocks, this one says "clean" even while writes are under way (`super_sync` in dm-raid.c).
+    /// Unlike md's own superblocks, dm-raid's superblock says "clean" even while writes are under way (`super_sync` in dm-raid.c).
     Clean,
     /// A copy resumes where it was interrupted, but regions before that place may have been marked again.
     PartialCopy,

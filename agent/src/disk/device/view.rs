@@ -5,8 +5,8 @@
 //! ha-disk                    ha-data1 ...         the system disk, with zeros for the guard's sectors; each further disk
 //! ```
 //!
-//! A kernel upgrade may put this program into a RAM disk using the hook of release 1a15dda, which adds neither `partx` nor `dm_zero`.
-//! The server must boot without them.
+//! A kernel upgrade may put this program into a RAM disk using the hook from release 1a15dda, which adds neither `partx` nor `dm_zero`. The
+//! server must boot without them.
 
 use super::layout::label;
 use super::layout::{DATA, Disk, Layout, METADATA, Partition};
@@ -34,7 +34,7 @@ impl ViewDevice {
         mapper::set(&self.name, &self.table, UsedBy::System { uuid: &self.uuid })
     }
 
-    /// Loads its table again. A partition keeps the size that an operator may have given it since.
+    /// Loads the device's table again. A partition keeps its current size, which an operator may have changed.
     pub(crate) fn reload(&self) -> io::Result<()> {
         let used_by = UsedBy::System { uuid: &self.uuid };
         match self.uuid.starts_with("part") {
@@ -54,8 +54,8 @@ pub(crate) fn is_mirrored(device: &Path) -> bool {
 pub(crate) fn disks(layout: &Layout, head: &str, mirror: &str, has_zero: bool) -> Vec<ViewDevice> {
     let mut end = layout.system().saturating_sub(DATA);
     let table = vec![
-        // One stripe maps as `linear` does. GRUB would follow a first target that is linear, and take `head` for the disk
-        // (`grub_util_get_dm_node_linear_info`).
+        // Use a single stripe, which maps exactly like `linear`. If the first target were linear, GRUB would follow it and mistake `head`
+        // for the disk (`grub_util_get_dm_node_linear_info`).
         DmTarget { sectors: METADATA, kind: "striped", parameters: format!("1 8 {head} 0") },
         DmTarget {
             sectors: DATA - METADATA,
@@ -82,7 +82,7 @@ pub(crate) fn partitions(disk: &ViewDevice, id: &str, source: &Disk) -> io::Resu
     let (node, is_system) = (mapper::node(id)?, disk.name == SYSTEM);
     let found =
         if program("partx").is_some() { read_table(&node, is_system)? } else { source.partitions()? };
-    // As kpartx and parted name them. GRUB and libblkid recognise a partition by such a UUID.
+    // Name the partitions as kpartx and parted do. GRUB and libblkid recognise a partition by a UUID of this form.
     let device = |Partition { number, start, sectors }| ViewDevice {
         name: format!("{}{}{number}", disk.name, if is_system { "" } else { "p" }),
         uuid: format!("part{number}-{}", disk.uuid),
@@ -93,7 +93,7 @@ pub(crate) fn partitions(disk: &ViewDevice, id: &str, source: &Disk) -> io::Resu
 }
 
 fn read_table(node: &Path, is_system: bool) -> io::Result<Vec<Partition>> {
-    // partx fails in the same way for a disk that cannot be read and for one without a table.
+    // Test that the disk is readable first: partx fails in the same way for an unreadable disk and for a disk without a partition table.
     label::read(node, 0..METADATA)?;
     let columns = ["--show", "--noheadings", "--output", "NR,START,SECTORS,TYPE"];
     let listed = match run(Command::new("partx").args(columns).arg(node).env("LC_ALL", "C")) {

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 #[cfg(test)]
 mod tests;
 
-/// The first that is mounted decides which disk is the system disk: a spare's firmware must find the boot loader on it.
+/// The first of these paths that is a mount point decides which disk is the system disk: a spare's firmware must find the boot loader on
+/// that disk.
 const SYSTEM_MOUNTS: [&str; 4] = ["/boot/efi", "/efi", "/boot", "/"];
 /// Names below /dev that refer to the same device on a spare, as /dev/GROUP/VOLUME does.
 const STABLE_NAMES: [&str; 11] = [
@@ -166,7 +167,7 @@ impl SystemInspector<'_> {
                 names([system])
             ));
         }
-        // Proxmox puts a BIOS boot partition there, which UEFI does not use.
+        // Under UEFI, allow a partition that lies entirely before `DATA`: Proxmox puts a BIOS boot partition there, which UEFI does not use.
         let is_uefi = self.root.join("sys/firmware/efi").exists();
         let partitions = system.partitions().map_err(|error| error.to_string())?;
         if let Some(it) =
@@ -240,7 +241,8 @@ impl SystemInspector<'_> {
                 }
                 continue;
             }
-            // A binding may be recorded only in the header. If that is unreadable, assume a passphrase.
+            // A binding of the key to Tang or a TPM may be recorded only in the LUKS header. If the header is unreadable, assume a
+            // passphrase.
             let node = device.map(|it| names([&Disk(it)])).unwrap_or_default();
             let output_of = |command: &[&str]| (self.run)(command).and_then(Result::ok).unwrap_or_default();
             let (header, clevis) = (

@@ -12,11 +12,12 @@ use std::process::Command;
 pub(crate) struct InitrdGenerator {
     /// The command that regenerates all RAM disks.
     pub(crate) command: &'static [&'static str],
-    /// The hook comes first.
+    /// The path and content of each file to install. The first file is the hook.
     files: &'static [(&'static str, &'static str)],
 }
 
-/// A system with both uses initramfs-tools: Debian's package `dracut` removes it.
+/// The generators in order of preference. A system that has both uses initramfs-tools, because Debian's package `dracut` would have removed
+/// initramfs-tools.
 const GENERATORS: [InitrdGenerator; 2] = [
     InitrdGenerator {
         command: &["update-initramfs", "-u", "-k", "all"],
@@ -50,14 +51,15 @@ const GENERATORS: [InitrdGenerator; 2] = [
 ];
 
 pub(crate) const UNIT: &str = "ha-agent-disk.service";
-/// Files that stay after `disable`: the guard needs them until the restart, and they do nothing without it.
+/// Files that stay after `disable`: the disk guard needs them until the next reboot, and they have no effect without the guard.
 const COMMON: [(&str, &str); 3] = [
     ("/etc/udev/rules.d/56-ha-agent-disk.rules", include_str!("../../../initrd/udev.rules")),
     ("/etc/udev/rules.d/62-ha-agent-hide.rules", include_str!("../../../initrd/hide.rules")),
     ("/etc/systemd/system/ha-agent-disk.service", include_str!("../../../initrd/ha-agent-disk.service")),
 ];
 
-/// Hooks for programs that would remove the guard's address: a path that exists if the program is installed, our file, and its content.
+/// Hooks for programs that would remove the disk guard's IP address. Each entry has a path that exists if the program is installed, the
+/// hook's path, and the hook's content.
 const NETWORK_HOOKS: [(&str, &str, &str); 2] = [
     (
         "/etc/dhcp/dhclient-enter-hooks.d",
@@ -139,12 +141,13 @@ fn lvm_file() -> Result<Option<(PathBuf, String)>, String> {
     Ok(lvm_local(&local, &settings)?.map(|text| (LVM_LOCAL.into(), text)))
 }
 
-/// Returns `local` with an added filter that rejects the halves of the mirror, or `None` if the active `settings` have it.
+/// Returns `local`, the text of `lvmlocal.conf`, with an added filter that rejects the halves of the mirror. `None` if LVM's active
+/// `settings` already have that filter.
 fn lvm_local(local: &str, settings: &str) -> Result<Option<String>, String> {
     let value =
         |key: &str| settings.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));
     let (filter, devices_file) = (value("global_filter").unwrap_or_default(), value("use_devicesfile"));
-    // A device is used if any of its names is accepted, so a pattern that accepts all would undo ours.
+    // Drop any pattern that accepts all devices: LVM uses a device if any of its names is accepted, so such a pattern would undo our filter.
     let specific = |filter: &str| filter.trim_matches(['[', ']']).replace("\"a|.*|\"", "");
     let patterns = specific(filter);
     if [&patterns, &specific(value("filter").unwrap_or_default())]
@@ -166,7 +169,7 @@ fn lvm_local(local: &str, settings: &str) -> Result<Option<String>, String> {
     let filter =
         Vec::from_iter([LVM_HIDDEN, patterns.trim_matches(',')].into_iter().filter(|it| !it.is_empty()))
             .join(",");
-    // The devices file of RHEL 9 names each physical volume by the first server's disk.
+    // Turn off LVM's devices file: on RHEL 9 it identifies each physical volume by the original server's disk.
     let devices_file = devices_file.map_or("", |_| "\tuse_devicesfile = 0\n");
     Ok(Some(format!(
         "{local}\n# Added by `ha-agent disk enable`: LVM must see the mirror, and not its halves.\n\

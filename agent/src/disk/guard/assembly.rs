@@ -22,9 +22,10 @@ use vocabulary::{DiskOrders, DiskReport, DiskResponse, Mirror};
 
 /// Delay before a retry.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a boot waits for the volume before it reports that it is missing.
+/// How long a boot waits for the volume before reporting the volume as missing.
 const VOLUME_WAIT: Duration = Duration::from_secs(10);
-/// Throttled fill rate in KiB/s. The kernel copies at least at the lower limit, regardless of the upper one.
+/// Throttled fill rate in KiB/s. Both of the kernel's speed limits are set to it, because the kernel keeps up the minimum rate regardless of
+/// the maximum.
 const SLOW_FILL: &str = "100";
 
 impl Guard {
@@ -157,7 +158,7 @@ impl Guard {
             }
             StartMode::Fill => self.prepare_to_fill(disk.as_ref(), settled)?,
         };
-        // A spare's other disks may hold anything, such as a member of the same RAID 1 with a higher event count.
+        // On a spare, hide all local disks: they may hold anything, such as a member of the same RAID 1 with a higher event count.
         let is_hidden = |disk: &Disk| {
             settled.identity.is_some() || self.local.iter().flat_map(LocalHalf::disks).any(|it| it == disk)
         };
@@ -189,7 +190,7 @@ impl Guard {
     fn prepare_to_fill(&mut self, before: Option<&Disk>, settled: &GuardSettings) -> io::Result<MirrorTable> {
         let volume =
             self.wait_for_volume()?.ok_or_else(|| io::Error::other(self.initiator.unreachable_reason()))?;
-        // Read the layout from the volume: a standby image of release 1a15dda passes it on without the additional disks.
+        // Read the layout from the volume: a standby image built from release 1a15dda passes the layout on without the additional disks.
         self.devices.layout = boot_files::layout(&volume.node(), volume.sectors()?)?;
         self.devices.use_volume(&volume)?;
         self.local = LocalHalf::choose(&self.devices.layout, before)?;
@@ -197,7 +198,7 @@ impl Guard {
         let Some(local) = &self.local else { return Ok(MirrorTable::Volume) };
         local.record(&self.devices.layout, settled.identity.clone())?;
         label::zero(&local.system.node(), 0..METADATA)?;
-        // An old disk's superblock may count as newer than the volume's.
+        // Erase both superblocks: that of a previously used disk may count as newer than the volume's.
         local.system.forget_mirror()?;
         volume.forget_mirror()?;
         if self.slowed.is_none() {

@@ -1,4 +1,5 @@
-//! Keeps the kernel, RAM disk and partition table on the volume up to date, in a thread of its own: saving may hang with either disk.
+//! Keeps the kernel, RAM disk and partition table on the volume up to date. This runs in its own thread, because saving may hang if the
+//! local disk or the volume does.
 //!
 //! It saves only while the mirror has the volume. Otherwise a spare would get a kernel whose modules the copy lacks.
 
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// Interval between checks for a new kernel.
 const SAVE_EVERY: Duration = Duration::from_secs(30);
-/// Interval between attempts while the copy waits for the save.
+/// Interval between attempts while the boot files on the volume are not current.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Delay before a failure is reported. At each start, /boot may be mounted some time after the root file system.
 const FAILURE_GRACE: Duration = Duration::from_secs(60);
@@ -53,7 +54,7 @@ impl BootSaver {
         (state.address, state.head) = (address, head);
     }
 
-    /// Call it before the volume leaves the mirror.
+    /// Stops saving. Call it before the volume leaves the mirror.
     pub(crate) fn detach(&self) {
         let mut state = self.state();
         (state.address, state.detachments) = (None, state.detachments + 1);
@@ -70,7 +71,7 @@ impl BootSaver {
         (since.elapsed() >= FAILURE_GRACE).then_some(reason)
     }
 
-    /// The failure, or why the files were never saved.
+    /// The reported failure to save, or else the reason why the files have never been saved.
     pub(crate) fn obstacle(&self) -> Option<String> {
         self.failure()
             .or_else(|| self.state().saved.is_none().then(|| "the system has not started yet".to_owned()))
@@ -92,7 +93,7 @@ impl BootSaver {
                 let state = self.state();
                 (state.address.clone(), state.head.clone(), state.detachments)
             };
-            // A RAM disk without the hook would start a spare from whatever disk it finds.
+            // Save only while the hooks are installed: a RAM disk without them would start a spare from whatever disk it finds.
             let Some(volume) =
                 address.and_then(|it| iscsi::device(&it)).filter(|_| hooks::are_installed(SYSTEM))
             else {

@@ -1,4 +1,4 @@
-//! Makes the kernel compare the halves of the mirror, once per order.
+//! Makes the kernel compare the halves of the mirror, once for each `VerifyOrder` from the leader.
 
 use crate::disk::device::layout::SECTOR;
 use crate::disk::device::mirror::Scrub;
@@ -7,7 +7,7 @@ use vocabulary::{Bytes, DiskComparison, LogIndex, VerifyOrder};
 
 #[derive(Clone, Copy)]
 enum ComparisonPhase {
-    /// The kernel counts differences only in a check, so one follows.
+    /// The kernel is repairing differences. It counts them only during a check, so a check follows the repair.
     Repairing {
         percent: u8,
     },
@@ -41,7 +41,7 @@ impl Comparer {
         self.0.take_if(|(_, phase)| !matches!(phase, ComparisonPhase::Done { .. }));
     }
 
-    /// Call it while the halves are in sync. `begin` takes the kernel's name of an action.
+    /// Advances the comparison. Call it while the halves are in sync. `begin` starts the kernel action with the given name.
     pub(crate) fn step(
         &mut self,
         order: Option<VerifyOrder>,

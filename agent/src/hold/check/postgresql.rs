@@ -18,7 +18,7 @@ const MESSAGES_MAX: usize = 100;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Ping {
-    /// It is ready for a query, asks for a password, or turns down this one client.
+    /// The server is ready for a query, asks for a password, or rejects only this client.
     Accepts,
     NotYet(String),
 }
@@ -35,7 +35,7 @@ pub(super) fn ping(mut stream: impl Read + Write) -> io::Result<Ping> {
             (b'R', method) if method != [0; 4] => return Ok(Ping::Accepts),
             (b'E', fields) => return judge_error(&fields),
             (b'Z', _) => return stream.write_all(TERMINATE).map(|()| Ping::Accepts),
-            // No password is needed; then parameters, the key for cancelling, and notices.
+            // Keep reading: these messages say that no password is needed, or carry parameters, the cancellation key or notices.
             (b'R' | b'S' | b'K' | b'N', _) => {}
             _ => break,
         }
@@ -51,7 +51,7 @@ fn read_message(mut stream: impl Read) -> io::Result<(u8, Vec<u8>)> {
     let mut header = [0; 5];
     stream.read_exact(&mut header)?;
     let [kind, length @ ..] = header;
-    // The length counts itself.
+    // The length includes its own four bytes.
     let length = (u32::from_be_bytes(length) as usize).checked_sub(4).filter(|it| *it <= MESSAGE_BYTES_MAX);
     let mut body = vec![0; length.ok_or_else(invalid)?];
     stream.read_exact(&mut body).map(|()| (kind, body))
@@ -77,7 +77,8 @@ mod tests {
         [&[kind][..], &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
     }
 
-    /// Also returns what the server reads, which fails if part of its response was left unread.
+    /// Pings a server that sends `response`. Also returns the result of the server's read, which fails if the client left part of the
+    /// response unread.
     fn ping_with(response: &[u8]) -> (Result<Ping, String>, io::Result<Vec<u8>>) {
         let (client, mut server) = UnixStream::pair().unwrap();
         server.write_all(response).unwrap();

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 use vocabulary::Address;
 
-/// A machine that has the address replies to the first probe within this time. On the first attempt, the volumes wait only this long;
-/// the rest of the probe runs in parallel with their check.
+/// A machine that has the address replies to the first probe within this time. On the first attempt, mounting waits only this long for the
+/// probe; the rest of the probe runs in parallel with the file system check.
 const VETO_WAIT: Duration = Duration::from_millis(20);
 
 /// The addresses on this node's interfaces.

@@ -5,13 +5,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use vocabulary::{Millis, ServiceState, Supervision};
 
-/// A check that has passed must fail this often in a row. Lower: one slow answer restarts the service.
+/// A health check that has passed once must fail this many times in a row to count as failed. Lower: one slow answer restarts the service.
 const CHECK_FAILURES_MAX: u32 = 3;
 /// Delay between a failure and the restart. Lower: a short fault uses up all restarts.
 const RESTART_PAUSE: Millis = Millis(500);
-/// After giving up, the service must work for this long to count as running. Lower: a unit that systemd keeps restarting flaps.
+/// After the holder has given up restarting a service, the service must work for this long to count as running. Lower: a unit that systemd
+/// keeps restarting flaps.
 const RECOVERED_AFTER: Millis = Millis::secs(3);
-/// A start that takes longer reports why its check fails. Lower: every start adds an entry to the log.
+/// If a start takes longer than this, the status says why the health check fails. Lower: every start adds an entry to the log.
 pub(crate) const SLOW_START: Millis = Millis::secs(10);
 
 pub(crate) struct UnitState {
@@ -51,7 +52,7 @@ pub(crate) enum UnitAction {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lifecycle {
     phase: ServicePhase,
-    /// Units that were started, or found running. One of these that is down has failed.
+    /// Units that were started, or found running. If such a unit is down, it has failed.
     started: BTreeSet<String>,
     invocations: Vec<String>,
     check: CheckState,
@@ -66,7 +67,7 @@ enum ServicePhase {
         trouble: Option<String>,
     },
     Running,
-    /// The units from the position `stop_from` on are stopped first.
+    /// The units at index `stop_from` and later are stopped before the restart.
     Restarting {
         since: Millis,
         why: String,
@@ -76,7 +77,7 @@ enum ServicePhase {
     Overdue {
         why: String,
     },
-    /// It has failed, and may not be restarted.
+    /// The service has failed, and the holder is not allowed to restart it.
     Unsupervised {
         why: String,
     },
@@ -89,7 +90,7 @@ enum ServicePhase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum CheckState {
-    /// It has not passed since the last start.
+    /// The check has not passed since the last start.
     Pending {
         error: Option<String>,
     },
@@ -140,7 +141,7 @@ impl Lifecycle {
         self.check = CheckState::Pending { error: None };
     }
 
-    /// The holder has stopped the unit on purpose.
+    /// Records that the holder stopped the unit on purpose, so that the stop does not count as a failure.
     pub(crate) fn forget_unit(&mut self, name: &str, now: Millis) {
         self.started.remove(name);
         self.phase = ServicePhase::Starting { since: now, trouble: None };
@@ -253,14 +254,15 @@ impl Lifecycle {
     }
 
     fn fail(&mut self, seen: &ServiceObservation<'_>, why: &str, stop_from: usize) {
-        // An address or a mount alone has nothing to restart.
+        // A service with only addresses or mounts has no unit to restart.
         let limits = seen.limits.filter(|_| !seen.units.is_empty());
         match (&self.phase, limits) {
             (ServicePhase::GivenUp { .. }, _) => self.reset_recovery(),
             (ServicePhase::Unsupervised { .. }, None) => {}
             (_, None) => self.phase = ServicePhase::Unsupervised { why: why.to_owned() },
             (_, Some(Supervision { restarts_max, restarts_within, .. })) => {
-                // Restarts expire only after one has succeeded. Otherwise a start that fails slowly would be retried forever.
+                // Past restarts stop counting against the limit only once a restart has succeeded. Otherwise a start that fails slowly would
+                // be retried forever.
                 if self.phase == ServicePhase::Running {
                     self.restarts.retain(|at| !has_lasted(*at, restarts_within, seen.now));
                 }

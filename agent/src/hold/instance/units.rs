@@ -19,7 +19,7 @@ const CHANGING_TICK: Duration = Duration::from_millis(200);
 const CHECK_PAUSE_QUICK: Duration = Duration::from_millis(50);
 const CHECK_PAUSE_SLOW: Duration = Duration::from_millis(500);
 const CHECK_EVERY: Duration = Duration::from_secs(3);
-/// An administrator may change a mount's owner at any time.
+/// Interval between lookups of the mounts' owners, which an administrator may change at any time.
 const OWNERS_EVERY: Duration = Duration::from_secs(30);
 
 /// The reconciler's running background tasks.
@@ -38,7 +38,7 @@ pub(crate) struct BackgroundTasks {
 impl HeldInstance {
     /// Runs one supervision step. Returns the time until the next.
     pub(crate) fn supervise(&mut self, node: &NodeContext) -> Result<Duration, String> {
-        // Collect both results first: the units' state must not be older than they are.
+        // Collect the results of the start and check tasks first: the units' state must not be older than those results.
         if let Some(Err(error)) = Task::finished(&mut self.watch.start) {
             log_line(format_args!("{error}"));
         }
@@ -173,7 +173,7 @@ impl HeldInstance {
 impl BackgroundTasks {
     fn state_of(&self, unit: &Unit) -> UnitState {
         let activity = match unit.activity() {
-            // systemd may not have got the request yet.
+            // Count the unit as starting: systemd may not have received the start request yet.
             Activity::Down(_) if self.start.is_some() && self.starting == unit.name && unit.is_stopped() => {
                 Activity::Activating
             }

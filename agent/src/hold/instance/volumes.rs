@@ -68,7 +68,8 @@ impl HeldInstance {
 
     fn connect(&mut self, node: &NodeContext, wanted: &ServiceMount) -> Result<(), String> {
         self.may_take(node)?;
-        // A login's secret is not in the record, and a repair must work without a leader.
+        // Request the target again, because the record has no login secret. If that fails, fall back to the recorded target, because a
+        // repair must work without a leader.
         let target = match (target(&node.client, wanted), self.volume(wanted)) {
             (Ok(target), Some(taken)) if target.volume.url == taken.target.volume.url => target,
             (Ok(target), Some(taken)) => storage::disconnect(&taken.target).map(|()| target)?,
@@ -97,7 +98,7 @@ impl HeldInstance {
         if let Some(TakenVolume { connection: Some(connection), warnings, .. }) = self.volume(wanted) {
             *warnings = storage::check(&connection.source, &wanted.mount)?.warnings;
         }
-        // Checked only now, because the path may lead through an outer volume.
+        // Check for symbolic links only now, because the path may lead through a volume that is mounted above it.
         admission::symlink_on_the_way(path).map_or(Ok(()), Err)?;
         self.permit_mount(node, wanted)?;
         loop {
@@ -127,7 +128,8 @@ impl HeldInstance {
         node.run_dir.permit(&unit)
     }
 
-    /// A file system that has aborted, as after a long storage outage, refuses to sync. It recovers only by being mounted again.
+    /// Finds a failed file system by syncing each mount. A file system that has aborted, as after a long storage outage, refuses to sync,
+    /// and recovers only by being mounted again.
     pub(crate) fn find_failed_mount(&self, node: &NodeContext) -> Option<String> {
         let paths = Vec::from_iter(self.record.volumes.iter().map(|it| it.wanted.mount.path.clone()));
         let failure = |path: &MountPath| {
@@ -186,7 +188,7 @@ fn unmount(node: &NodeContext, taken: &TakenVolume) -> Result<(), String> {
         MountState::Other { source, .. } => {
             return Err(format!("{source} is mounted over {path}; run `umount {path}`"));
         }
-        // A mount may still be under way.
+        // Stop the mount unit even if nothing is mounted: a mount may still be under way.
         MountState::Nothing | MountState::Volume => {}
     }
     let stopped = systemd::stop(&unit);

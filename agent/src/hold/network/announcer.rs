@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const BURST: u32 = 60;
 const IN_BURST: Duration = Duration::from_secs(1);
 const AFTER_BURST: Duration = Duration::from_secs(60);
-/// How late a repetition may be.
+/// Maximum delay of a repeated announcement.
 const TICK: Duration = Duration::from_millis(200);
 
 /// Announces until it is dropped.
@@ -61,7 +61,7 @@ impl Announcer {
         state.send_due();
     }
 
-    /// Announces all as if they were new.
+    /// Announces all addresses as if they were new.
     pub fn again(&self) {
         let mut state = lock(&self.0);
         state.restart(|_| true);
@@ -97,7 +97,7 @@ fn repeat(shared: &Weak<Mutex<AnnouncerState>>, mut events: &Socket) {
                 }
             }
             Err(ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-            // Events were lost (netlink(7), ENOBUFS).
+            // Link events were lost (netlink(7), ENOBUFS), so announce all addresses again.
             Err(_) => state.restart(|_| true),
         }
         state.send_due();

@@ -1,4 +1,4 @@
-//! An address's gateway: a routing table of its own, and a rule that sends packets from the address there.
+//! Routes an address through its own gateway: a separate routing table, and a rule that selects that table for packets from the address.
 //!
 //! The node's own routes stay as they are.
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use vocabulary::{Address, Cidr};
 
-/// Before the main table's rule (32766), and after most that an administrator adds.
+/// The routing rule's priority: before the main table's rule (32766), and after most rules that an administrator adds.
 const PRIORITY: &str = "32000";
 
 /// The routing table number. It is derived from the address, so it need not be stored, and is at least 2^30, far from manually chosen

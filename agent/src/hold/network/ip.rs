@@ -24,7 +24,7 @@ pub(super) struct Interface {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct InterfaceAddress {
-    /// Not an IP address in other families.
+    /// The address as text, because it is not an IP address in families other than IPv4 and IPv6.
     local: String,
     prefixlen: u8,
     pub(super) secondary: bool,
@@ -66,7 +66,7 @@ pub(super) struct Route {
     pub(super) dst: String,
     pub(super) dev: Option<String>,
     pub(super) gateway: Option<IpAddr>,
-    /// A gateway of the other family.
+    /// A gateway whose address family differs from the route's.
     via: Option<serde_json::Value>,
     /// Absent for unicast.
     r#type: Option<String>,
@@ -94,7 +94,7 @@ pub(super) fn change(args: &[&str]) -> Result<(), String> {
 
 pub(super) fn show<T: DeserializeOwned>(args: &[&str]) -> Result<Vec<T>, String> {
     let output = program::output("ip", ["-json"].iter().chain(args), LOCAL_MAX)?;
-    // The kernel makes a routing table with its first route.
+    // A missing table means no routes: the kernel creates a routing table when its first route is added.
     if output.stderr.contains("FIB table does not exist") {
         return Ok(Vec::new());
     }

@@ -19,7 +19,7 @@ const FRAMES_MAX: usize = 4096;
 
 /// `Err` if another machine answers for one of the addresses. Leaves the node as it was.
 pub fn probe(all: &[PlacedAddress]) -> Result<(), String> {
-    // Network cards drop the frames of a VLAN that has no interface, so tagging the probe is not enough.
+    // Create missing VLAN interfaces: network cards drop the frames of a VLAN that has no interface, so tagging the probe is not enough.
     let mut made = Vec::new();
     let prepared = all.iter().try_for_each(|placed| {
         let (_, is_new) = vlan::ensure(placed)?;
@@ -43,16 +43,16 @@ fn find_duplicate(all: &[PlacedAddress]) -> io::Result<Option<(&PlacedAddress, M
     if targets.is_empty() {
         return Ok(None);
     }
-    // Linux answers ARP for an address on each of its interfaces.
+    // Ignore replies from this node's own MAC addresses: Linux answers ARP for any of its addresses on every interface.
     let own = Vec::from_iter(links.values().flatten().filter_map(LinkAddr::addr));
     let sockets = [frames::socket(ARP)?, advertisements()?];
     let found = send_probes(&sockets, &targets, &own);
-    // Closing a packet socket waits for the kernel, up to 30 ms.
+    // Close the sockets in another thread, because closing a packet socket waits up to 30 ms for the kernel.
     thread::Builder::new().spawn(move || drop(sockets))?;
     found
 }
 
-/// Without the filter, the node's other IPv6 traffic would fill the socket's buffer.
+/// A socket that receives only neighbour advertisements. Without the filter, the node's other IPv6 traffic would fill the socket's buffer.
 fn advertisements() -> io::Result<Socket> {
     // Classic BPF (the kernel's `networking/filter.rst`).
     let load_byte = |offset| SockFilter::new(0x30, 0, 0, offset);

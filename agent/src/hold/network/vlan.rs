@@ -5,7 +5,8 @@ use super::{PlacedAddress, is_down, no_interface, set_sysctl};
 use std::net::IpAddr;
 use std::path::Path;
 
-/// The interface group ("ha" in ASCII) that marks ours. Unlike an alias, it is set in the same call that makes the interface.
+/// The interface group ("ha" in ASCII) that marks the interfaces that the holder created. Unlike an alias, the group is set by the same call
+/// that creates the interface.
 const GROUP: &str = "26721";
 /// IFNAMSIZ, without the final zero.
 const NAME_MAX: usize = 15;

@@ -105,7 +105,7 @@ impl BlockDevice {
         holders.find(|it| text(it.sysfs.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with(prefix)))
     }
 
-    /// The multipath map that has claimed this path.
+    /// The multipath map that has claimed this device as one of its paths.
     pub(super) fn map(&self) -> Option<BlockDevice> {
         self.holder("mpath-")
     }
@@ -115,7 +115,7 @@ impl BlockDevice {
         entries(self.sysfs.join("slaves")).len()
     }
 
-    /// True while multipathd may be about to claim this path. Its udev rule decides that.
+    /// True while multipathd may be about to claim this path, as decided by multipathd's udev rule.
     fn awaits_map(&self) -> bool {
         let is_running = |pid: String| Path::new("/proc").join(pid).exists();
         if !text("/run/multipathd.pid").is_ok_and(is_running) || !Path::new("/run/udev/control").exists() {
@@ -148,7 +148,7 @@ impl BlockDevice {
         let cannot_open = |it: &BlockDevice, error| {
             format!("cannot open {}: {error}; see `journalctl -k`", it.node.display())
         };
-        // A new disk can be opened once the kernel has registered it.
+        // Test that the disk opens: a new disk can be opened only once the kernel has registered it.
         whole.open(0).map_err(|error| cannot_open(&whole, error))?;
         let Some(number) = partition else { return Ok(whole) };
         let part = whole.partition(number).ok_or_else(|| {
@@ -178,7 +178,8 @@ impl BlockDevice {
             match is_claimed(&device.node) {
                 Ok(false) => {}
                 Ok(true) => return Ok(true),
-                // The kernel checks the claim first, so an offline disk that is mounted does not get here.
+                // Treat an offline or missing disk as unused. The kernel checks for claims first, so an offline disk that is mounted does
+                // not get here.
                 Err(error) if matches!(error.raw_os_error(), Some(ENXIO | ENODEV)) => {}
                 Err(error) if error.raw_os_error() == Some(ENOENT) && !device.sysfs.exists() => {}
                 Err(error) => {

@@ -9,7 +9,7 @@ use vocabulary::{FileSystem, Mount};
 
 /// Timeout for a few reads from the volume. SCSI gives up on a command after 30 s.
 const READ_MAX: Duration = Duration::from_secs(60);
-/// `e2fsck -p` only replays the journal, unless the file system is marked as damaged; then it reads all of it.
+/// Timeout for `e2fsck -p`. It only replays the journal, unless the file system is marked as damaged; then it reads the whole file system.
 const CHECK_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,15 +31,15 @@ pub fn check(source: &MountSource, mount: &Mount) -> Result<CheckedFileSystem, S
     if block::is_claimed(Path::new(device)).map_err(cannot_open)? {
         return Err(block::in_use(Path::new(device)));
     }
-    // BLKFLSBUF. While anything has the device open, the page cache keeps blocks from before the other node's last writes, and
-    // e2fsck would write them back.
+    // Drop the device's page cache (BLKFLSBUF). While anything has the device open, the cache keeps blocks from before the last writes of
+    // the instance's previous node, and e2fsck would write them back.
     program::run("blockdev", ["--flushbufs", device], READ_MAX)?;
     let file_system = identify(device, mount)?.to_string();
     let mut warnings = Vec::new();
     // XFS and Btrfs replay their logs when they are mounted.
     if file_system.starts_with("ext") {
         let output = program::output("e2fsck", ["-p", device], CHECK_MAX)?;
-        // 1 and 2: it has corrected what is safe to correct (e2fsck(8)).
+        // Exit codes 1 and 2 mean that e2fsck has corrected what is safe to correct (e2fsck(8)).
         if !matches!(output.code(), Some(0..=3)) {
             return Err(format!(
                 "volume {volume} fails its check; run `e2fsck {device}` ({})",
@@ -88,7 +88,7 @@ fn nfs(mount: &Mount) -> CheckedFileSystem {
 fn identify(device: &str, Mount { volume, file_system, .. }: &Mount) -> Result<FileSystem, String> {
     let args = ["--probe", "--output", "export", "--match-tag", "TYPE", "--match-tag", "PTTYPE", device];
     let output = program::output("blkid", args, READ_MAX)?;
-    // 2: nothing was found (blkid(8)).
+    // Exit code 2 means that nothing was found (blkid(8)).
     let is_blank = output.code() == Some(2) && output.stderr.is_empty();
     let tags = if is_blank { Ok(String::new()) } else { output.success() };
     let tags =

@@ -19,13 +19,13 @@ const NOT_AUTHORIZED: i32 = 24;
 
 /// Where distributions keep the node records.
 const RECORDS: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
-/// Stands for the CHAP secret on the command line, which every user can read.
+/// Replaces the CHAP secret on the command line, because every user can read command lines.
 const PLACEHOLDER: &str = "ha-agent-placeholder";
 
 pub(super) fn session(remote: &RemoteVolume) -> Result<Option<StorageSession>, String> {
     for sysfs in entries("/sys/class/iscsi_session") {
         let connection = format!("/sys/class/iscsi_connection/connection{}:0", id(&sysfs));
-        // Unlike `address`, these do not change when the target redirects the login.
+        // Unlike `address`, the `persistent_` attributes do not change when the target redirects the login.
         let portal = |part| text(format!("{connection}/persistent_{part}")).unwrap_or_default();
         if text(sysfs.join("targetname")).is_ok_and(|it| it == remote.name)
             && remote.portal.is(&portal("address"), &portal("port"))?
@@ -89,7 +89,8 @@ fn write_record(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<(), String
     if record != IscsiRecordKind::Discovered {
         node(remote, &["--op", "new"])?.success()?;
     }
-    // The holder tries again itself. iscsid would repeat a login for two minutes, also to a target that LIO does not have.
+    // Disable iscsid's retries, because the holder retries by itself. iscsid would repeat a login for two minutes, even to a target that LIO
+    // does not have.
     settings.push(("node.session.initial_login_retry_max", "0"));
     if let Some(Chap { user, secret }) = chap {
         if !is_word(user) || !is_word(secret) {
@@ -141,7 +142,7 @@ pub(super) fn log_in(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<(), S
             initiator().unwrap_or_else(|| "its initiator".to_owned())
         )),
         Some(_) | None => {
-            // The first line only repeats the record.
+            // Extract the reason from stderr, whose first line only repeats the node record.
             let reason = output.stderr.lines().find_map(|it| it.split_once("reported error ")).map(|it| it.1);
             let cause = reason.map_or_else(|| output.error_message(), str::to_owned);
             Err(format!("cannot log in to {name} at {portal}: {cause}; check the `url` and the storage"))
@@ -171,7 +172,7 @@ fn on_session(session: &StorageSession, action: &str) -> Result<(), String> {
 }
 
 pub(super) fn lacks() -> Vec<String> {
-    // iscsid listens there, or systemd does for it.
+    // iscsid listens on this abstract socket, or systemd listens on its behalf.
     let is_served = text("/proc/net/unix").is_ok_and(|it| it.contains("@ISCSIADM_ABSTRACT_NAMESPACE"));
     let daemon =
         || (!is_served).then(|| "iscsid is not running; run `systemctl enable --now iscsid`".to_owned());

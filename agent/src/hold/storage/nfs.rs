@@ -13,11 +13,11 @@ use std::time::Duration;
 
 /// The kernel's NFS file systems, mounted or not: `NV SERVER PORT DEV FSID FSC`.
 const VOLUMES: &str = "/proc/fs/nfsfs/volumes";
-/// The kernel may drop a file system a moment after its last mount.
+/// How long to wait for the kernel to drop a file system, which may happen a moment after its last unmount.
 const LINGER_MAX: Duration = Duration::from_millis(200);
 
 pub(super) fn connect(portal: Portal, path: &str) -> Result<MountSource, String> {
-    // mount.nfs would try for two minutes.
+    // Fail early if the server is unreachable: mount.nfs would keep trying for two minutes.
     portal.reach()?;
     Ok(MountSource { what: format!("{}:{path}", portal.bracketed()), is_block: false })
 }
@@ -76,7 +76,8 @@ fn mounts() -> Vec<NfsMount> {
     let (mut seen, mut mounts) = (BTreeSet::new(), Vec::new());
     for process in entries("/proc") {
         let Ok(pid) = super::block::file_name(&process).parse() else { continue };
-        // A process sees only the mounts below its root directory. One that has ended meanwhile has none.
+        // Read the mounts once per namespace and root directory, because a process sees only the mounts below its root. A process that has
+        // ended meanwhile has no mounts.
         let view = ["ns/mnt", "root"].map(|link| fs::read_link(process.join(link)).ok());
         if seen.contains(&view) {
             continue;

@@ -23,7 +23,8 @@ pub(super) fn session(remote: &RemoteVolume) -> Result<Option<StorageSession>, S
     Ok(None)
 }
 
-/// With the kernel's own multipath, a controller has the hidden path `nvme1c3n2` to the device `nvme1n2`.
+/// Converts a path's name to its device's name. With the kernel's own multipath, a controller has a hidden path such as `nvme1c3n2` to the
+/// device `nvme1n2`.
 fn device_name(path: &str) -> String {
     let parts = path.split_once('c').and_then(|(subsystem, rest)| Some((subsystem, rest.split_once('n')?.1)));
     parts.map_or_else(|| path.to_owned(), |(subsystem, namespace)| format!("{subsystem}n{namespace}"))
@@ -35,7 +36,7 @@ fn load_module() -> Result<(), String> {
 
 pub(super) fn log_in(RemoteVolume { portal, name, .. }: &RemoteVolume) -> Result<(), String> {
     load_module()?;
-    // The kernel takes no host name, and would wait two minutes for an address that does not answer.
+    // Find a reachable IP address first: the kernel accepts no host name, and would wait two minutes for an address that does not answer.
     let (ip, port) = (portal.reach()?.ip().to_string(), portal.port.to_string());
     let args = ["connect", "--transport", "tcp", "--traddr", &ip, "--trsvcid", &port, "--nqn", name];
     program::run("nvme", args, LOGIN_MAX).map(drop).map_err(|reason| {

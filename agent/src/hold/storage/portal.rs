@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-/// Allows for one lost SYN, which is repeated after a second.
+/// The connect timeout. It allows for one lost SYN, which is repeated after a second.
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// Maximum number of addresses tried for one host name.
 const ADDRESSES_MAX: usize = 4;

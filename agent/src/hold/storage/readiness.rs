@@ -34,7 +34,7 @@ pub fn lacks(target: &StorageTarget, mount: &Mount, may_be_refused: bool) -> Vec
             Ok(_) if may_be_refused || !lacks.is_empty() => Ok(()),
             Ok(_) => cached(target, || try_login(target, remote)),
             Err(reason) => {
-                // The storage may come back with other settings.
+                // Forget the cached trial login: the storage may come back with other settings.
                 trials().retain(|it| it.target != *target);
                 Err(reason)
             }

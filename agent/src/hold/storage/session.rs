@@ -63,7 +63,7 @@ impl RemoteVolume<'_> {
             (None, Transport::NvmeTcp) => nvme::log_in(self)?,
             (Some(StorageSession { is_up: false, .. }), _) => {}
             (Some(session), Transport::Iscsi) => iscsi::rescan(&session, *number)?,
-            // The controller reports its own changes.
+            // No rescan is needed: an NVMe controller reports its own changes.
             (Some(_), Transport::NvmeTcp) => {}
         }
         let unit = match transport {
@@ -103,7 +103,7 @@ impl RemoteVolume<'_> {
 
     fn log_out(&self, session: &StorageSession) -> Result<(), String> {
         let log_out = || {
-            // A map that has lost its last path may queue requests for ever.
+            // Remove each multipath map whose last path is in this session: a map without a path may queue requests for ever.
             for map in session.disks.values().filter_map(BlockDevice::map).filter(|it| it.path_count() == 1) {
                 let flush = ["-f".as_ref(), map.node.as_os_str()];
                 wait_for(|| program::run("multipath", flush, LOGIN_MAX))?;

@@ -1,7 +1,7 @@
 //! The files that a unit's own `Assert…=` and `Condition…=` lines demand (systemd.unit(5)). Debian's `postgresql@.service` names its
 //! configuration that way, and the template loads without it.
 //!
-//! A missing file keeps a spare from being used, so a line counts only if it is certainly false.
+//! A missing file keeps a spare from being used, so a condition is reported only if it is certainly false.
 
 use std::path::{Path, PathBuf};
 

@@ -21,7 +21,7 @@ struct MountEntry {
 pub(crate) enum MountState {
     Nothing,
     Volume,
-    /// The uppermost mount has this other source.
+    /// The uppermost mount at the path is not the volume, but `source`.
     Other {
         source: String,
         hides_volume: bool,
@@ -63,7 +63,7 @@ impl MountTable {
 impl MountEntry {
     fn is_of(&self, what: &str, device: Option<u64>) -> bool {
         match device {
-            // btrfs has a device number of its own.
+            // Also compare the source's device, because btrfs reports a device number of its own.
             Some(device) => {
                 self.device == device
                     || self.source.starts_with("/dev/") && device_of(&self.source) == Some(device)
@@ -95,7 +95,7 @@ pub(crate) fn unit_name(path: &MountPath) -> String {
     path.as_str().chars().skip(1).enumerate().map(escape).chain([".mount".to_owned()]).collect()
 }
 
-/// Returns a warning if a boot would mount the path without an order.
+/// Returns a warning if a boot would mount the path without an order from the leader.
 pub(crate) fn mounted_at_boot(path: &MountPath) -> Option<String> {
     let is_listed = is_in_fstab(&fs::read_to_string("/etc/fstab").ok()?, path);
     is_listed

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 use vocabulary::{MountPath, Owners};
 
-/// A directory service may be slow.
+/// Timeout for a lookup, which may query a slow directory service.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
 
 /// Looks up a name or id, and returns both. A static binary cannot load the system's name services, so it falls back to `getent`.
@@ -19,14 +19,14 @@ fn look_up(database: &str, key: &str) -> Option<(String, u32)> {
         })
     };
     let local = std::fs::read_to_string(format!("/etc/{database}")).ok().and_then(find);
-    // It fails for an unknown key.
+    // `getent` fails for an unknown key.
     local.or_else(|| program::run("getent", ["--", database, key], LOOKUP_MAX).ok().and_then(find))
 }
 
 /// The users and groups that the units run as, or that own the mounts' roots. Root is omitted, since it is the same everywhere.
 pub(crate) fn find(units: &[Unit], paths: &[MountPath]) -> Owners {
     let units = Vec::from_iter(units.iter().filter(|it| it.get("DynamicUser") != "yes"));
-    // Debian's PostgreSQL has no `User=`: it changes its user itself.
+    // Also use the owners of the running processes: Debian's PostgreSQL unit has no `User=`, and changes its user itself.
     let processes = units.iter().map(|it| it.get("MainPID")).filter(|pid| !pid.is_empty());
     let owned = processes.map(|pid| format!("/proc/{pid}")).chain(paths.iter().map(ToString::to_string));
     let owned = Vec::from_iter(owned.filter_map(|path| std::fs::metadata(path).ok()));

@@ -48,7 +48,7 @@ impl Unit {
         let failed = || format!("{name} has failed ({}); see `journalctl -u {name}`", self.get("Result"));
         match self.get("ActiveState") {
             "active" | "reloading" | "refreshing" => Activity::Active,
-            // Otherwise a unit with Restart= that can never start would be starting for ever.
+            // Count an automatic restart as down. Otherwise a unit with Restart= that can never start would be starting for ever.
             "activating" if self.get("SubState").starts_with("auto-restart") => Activity::Down(failed()),
             "activating" => Activity::Activating,
             "deactivating" => Activity::Deactivating,
@@ -68,7 +68,7 @@ impl Unit {
         Some(self.get("ExecStart").strip_prefix("{ path=")?.split_once(" ;")?.0)
     }
 
-    /// A property that lists names or paths. systemctl quotes those with a backslash.
+    /// The items of a property that lists names or paths. systemctl quotes any item that contains a backslash.
     pub(crate) fn list(&self, property: &str) -> impl Iterator<Item = String> {
         self.get(property).split_whitespace().map(|it| it.trim_matches('"').replace("\\\\", "\\"))
     }
@@ -107,7 +107,7 @@ pub(crate) fn run_once(name: &str, limit: Duration) -> Result<(), String> {
     systemctl(&["restart", "--", name], limit).map(drop)
 }
 
-/// Also cancels a start.
+/// Stops the unit, and cancels a pending start.
 pub(crate) fn stop(name: &str) -> Result<(), String> {
     let stopped = systemctl(&["stop", "--", name], STOP_MAX);
     match (show([name])?.first().filter(|unit| !unit.is_stopped()), stopped) {

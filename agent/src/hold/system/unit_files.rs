@@ -29,7 +29,7 @@ pub(crate) fn has_guards() -> Result<bool, String> {
     Ok(!present(PERSISTENT, GUARD)?.is_empty())
 }
 
-/// Guards these units and no others.
+/// Installs the guard drop-in for these units, and removes it from all others.
 pub(crate) fn set_guards(run_dir: &Path, units: &[UnitName]) -> Result<(), String> {
     let guard = |unit: &UnitName| {
         let text = format!(
@@ -65,7 +65,8 @@ pub(crate) fn of_service(run_dir: &Path, service: &Service) -> Files {
     files
 }
 
-/// `_netdev` and `After=` make a shutdown unmount it while the network and the storage's daemons are still there.
+/// The text of a mount unit. `_netdev` and `After=` make a shutdown unmount the volume while the network and the storage's daemons are still
+/// up.
 fn mount_unit(run_dir: &Path, name: &str, wanted: &ServiceMount) -> String {
     let ServiceMount { mount, source, .. } = wanted;
     let mut options = Vec::from_iter(mount.options.iter().map(ToString::to_string));
@@ -84,7 +85,7 @@ fn mount_unit(run_dir: &Path, name: &str, wanted: &ServiceMount) -> String {
             device_link(run_dir, name).display().to_string()
         }
     };
-    // Last, so that no other option overrides them.
+    // Add these options last, so that no other option overrides them.
     options.push("nosuid,nodev,_netdev".to_owned());
     format!(
         "{HEADER}[Unit]\nAssertPathExists={}\n\

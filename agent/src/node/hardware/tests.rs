@@ -105,7 +105,7 @@ fn server() -> Tree {
     symlink("..", tree.root().join(format!("sys/devices/{head}/nvme3n1/device"))).unwrap();
     tree.disk("pci0000:40/0000:44:00.0/nvme/nvme3/nvme3c3n1", "7501476528\n", "0\n");
     tree.file("sys/block/nvme3c3n1/hidden", "1\n");
-    // None of these is built in.
+    // None of the following disks is built in.
     let fabric = "virtual/nvme-fabrics/ctl/nvme4";
     tree.disk(&format!("{fabric}/nvme4n1"), "2147483648\n", "0\n")
         .file(&format!("sys/devices/{fabric}/transport"), "tcp\n");
@@ -133,7 +133,7 @@ fn cards(tree: &Tree) {
     tree.nic("pci0000:80/0000:81:00.2", "ens1f0v0", &[("speed", "25000\n")]);
     tree.file("sys/devices/pci0000:80/0000:81:00.2/physfn/vendor", "0x15b3\n");
     tree.nic("pci0000:80/0000:81:00.0", "ens1f0r0", &[("speed", "25000\n"), ("phys_port_name", "pf0vf0\n")]);
-    // iWARP is no RoCE.
+    // An iWARP card does not count as RoCE.
     tree.nic("pci0000:80/0000:82:00.0", "ens2", &[("speed", "10000\n")]);
     tree.file("sys/devices/pci0000:80/0000:82:00.0/infiniband/irdma0/node_type", "2: RNIC\n");
     tree.file("sys/devices/pci0000:80/0000:82:00.0/infiniband/irdma0/ports/1/link_layer", "Ethernet\n");
@@ -242,7 +242,7 @@ fn a_trait_is_reported_only_if_a_file_says_so() {
     tree.nic("pci0000:80/0000:81:00.0", "ens1", &[("speed", "25000\n")]);
     tree.file("sys/devices/pci0000:80/0000:81:00.0/sriov_totalvfs", "0\n");
     assert_eq!(detected("x86_64"), ["HW_CPU_X86_VMX", "STORAGE_DISK_HDD"]);
-    // Cut off, or longer than a variable of one byte.
+    // A variable whose value is not exactly one byte long is ignored.
     tree.file(SECURE_BOOT, [6, 0, 0, 0]);
     assert_eq!(detected("x86_64").len(), 2);
     tree.file("proc/cpuinfo", "processor\t: 0\nFeatures\t: fp asimd aes crc32 atomics sve\n");

@@ -51,7 +51,7 @@ impl BmcInner {
                     &format!("new logins fail, only the open session still works: {detail}"),
                 ))
             }
-            // The BMC has just responded to a reading; one lost datagram is not worth reporting.
+            // The BMC has just responded to a power reading; one lost datagram is not worth reporting.
             Ok(Ok(_) | Err(SessionError::NoResponse | SessionError::Restart)) | Err(_) => None,
         };
         // Each session is raised to Operator, which Chassis Control needs (IPMI 2.0 appendix G).

@@ -30,7 +30,7 @@ impl Bmc {
         }
     }
 
-    /// Reads the boot flags. A BMC that refuses that is unlikely to set them.
+    /// Checks the boot override by reading the boot flags. A BMC that refuses to read them is unlikely to set them.
     pub(super) async fn check_boot(&self, access: &mut DeviceAccess, deadline: Instant) {
         let Some(device) = self.0.settings.boot_device else { return };
         access.boot = Some((device, 1 + u32::from(device == BootDevice::DiskUefi)));

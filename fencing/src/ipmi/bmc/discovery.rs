@@ -20,8 +20,8 @@ const SDR_END: u16 = 0xffff;
 const SDR_HEADER: u8 = 5;
 /// Bytes per request when a BMC does not return a data record whole. Every BMC supports this size.
 const SDR_CHUNK: u8 = 16;
-/// Interval between scans for BMCs with unknown sensors. Lower: competes with the other work of a member that has just opened its
-/// sessions. Higher: a node that fails soon after that has no sensors in its diagnosis.
+/// Interval between scans for BMCs with unknown sensors. Lower: discovery competes with the other work of a member that has just opened its
+/// sessions. Higher: a node that fails soon after its session opens has no sensors in its diagnosis.
 const LEARN_EVERY: Duration = Duration::from_secs(10);
 /// Time limit for reading one BMC's data records.
 const LEARN_MAX: Duration = Duration::from_secs(120);

@@ -1,11 +1,11 @@
-//! The cluster level that each command needs. Older members could not apply it, or would apply it differently.
+//! The cluster level that each command needs. Older members could not apply the command, or would apply it differently.
 
 use super::{Command, Documents, PowerAction, Request, Step};
 use crate::model::waiting::Waiting;
 use vocabulary::{Confirmation, FenceDevice, Level, Outcome, Provider, ProviderKind};
 
 impl Command {
-    /// The lowest level at which this may be proposed.
+    /// The lowest cluster level at which this command may be proposed.
     pub fn required_level(&self) -> Level {
         match self {
             Command::ApplyInventory(documents) => documents.required_level(),
@@ -99,7 +99,7 @@ impl Step {
 }
 
 impl Documents {
-    /// The lowest level that has every key and value of these documents.
+    /// The lowest cluster level that supports every key and value of these documents.
     pub(crate) fn required_level(&self) -> Level {
         let has_agents = self
             .nodes

@@ -40,7 +40,7 @@ pub enum Rejected {
     /// A limit of the replicated state would be exceeded.
     #[error("too many {what}: {now}, limit {max}")]
     TooMany { what: String, now: u64, max: u64 },
-    /// The step comes from a former leader (R10).
+    /// The step comes from a former leader: its leadership epoch is not the newest (R10).
     #[error("the leader has changed (from {given} to {newest})")]
     OldLeadership { given: LeaderEpoch, newest: LeaderEpoch },
     /// One plan per instance, per node and per spare (R7).
@@ -59,19 +59,19 @@ pub enum Rejected {
     /// The step does not belong to this plan.
     #[error("`{action}` is not a step of failover {plan} in this phase")]
     NotAStep { plan: PlanId, action: String },
-    /// Cancelled too late (R6).
+    /// The cancellation came after the failover's point of no return (R6).
     #[error("failover {plan} is past the point of no return: it began to stop or fence the node at {fence}")]
     PointOfNoReturn { plan: PlanId, fence: LogIndex },
-    /// The proof that later steps need is missing (R3).
+    /// The fence proof that later steps need is missing (R3).
     #[error("failover {plan}: {missing}")]
     NotProven { plan: PlanId, missing: Waiting },
     /// The cluster is disarmed, and no operator ordered this.
     #[error("the cluster is disarmed")]
     NotArmed,
-    /// No order of this kind has expired, by the proposer's clock.
+    /// No operator's order of this kind has expired, by the proposer's clock.
     #[error("the disarm or maintenance period is not set or has not expired")]
     NothingLapsed,
-    /// The same step is recorded and has not ended.
+    /// An identical step is already recorded and has not ended.
     #[error("`{action}` is already in progress ({token}); wait for it to finish")]
     AlreadyIntended { action: String, token: LogIndex },
     /// The value is invalid.

@@ -32,12 +32,13 @@ impl<'a> Deadlines<'a> {
         let (needs, has) = (check.fence_needs, record.policy.fencing.level_deadline);
         (needs > has).then(|| {
             let detail = format!("a fence needs {needs}, policy {name} has fencing.level_deadline = {has}");
-            // With half the time a second try still succeeds: it finds the node off and only reads twice.
+            // If the deadline allows at least half the needed time, only warn: a second attempt finds the node off, needs only two power
+            // readings, and succeeds.
             FenceFinding { blocks: needs.0 / 2 > has.0, ..FenceFinding::warning(FenceFault::Slow, &detail) }
         })
     }
 
-    /// Only a warning: the spare may be fast enough for other policies.
+    /// Reports a spare that is too slow to power on for a policy. This is only a warning: the spare may be fast enough for other policies.
     fn start(&self, node: &NodeId, check: &DeviceCheck) -> Option<FenceFinding> {
         let spare = self.state.nodes.get(node).filter(|record| record.state == NodeState::Spare)?;
         let takers = self.in_use.iter().filter(|(_, policy)| {

@@ -1,4 +1,4 @@
-//! The next step for a problem: as text for people, and as the command that it would commit.
+//! The next step for a problem: as text for people, and as the command that the step would commit to the log.
 
 use super::{ProblemContext, ProblemSubject};
 use crate::model::command::{Command, Pause, PowerAction, Request};
@@ -87,13 +87,13 @@ impl Advice {
         self.condition.is_some() && !matches!(self.remedy, Remedy::Withdraw(_))
     }
 
-    /// What the advised line would commit.
+    /// The log command that the advised command line would commit.
     pub fn command(&self, state: &ClusterState) -> Option<Command> {
         let reason = REASON.to_owned();
         Some(match self.remedy.clone() {
             Remedy::Manual(_) => return None,
             Remedy::Arm => Command::Arm { reason },
-            // A power-on follows as a second entry.
+            // Below cluster level 3, a start is this pause, followed by a power-on in a second log entry.
             Remedy::Start(instance) if state.level < Level::SERVICES => {
                 let node = state.instances.get(&instance)?.node.clone();
                 Command::Pause { node, pause: Pause::Starting, reason, until: None }
@@ -126,7 +126,7 @@ impl Advice {
         let cannot_power_on =
             |node| admit_order(state, &PowerAction::PowerOn.action(node), order.clone()).is_err();
         let is_impossible = if let Remedy::Start(name) = &self.remedy {
-            // Below level 3 a start is always a power-on.
+            // Below cluster level 3, starting an instance always powers its node on.
             let powers_on = |it| state.level < Level::SERVICES || state.start_powers_on(it);
             let is_fenced = |node| state.nodes.get(node).is_some_and(|it| it.proof().is_some());
             let record = state.instances.get(name).filter(|it| powers_on(it));
@@ -210,7 +210,7 @@ impl ProblemContext<'_> {
         }
     }
 
-    /// How to remove what keeps an instance from failing over. None of this stops a service.
+    /// Advice for removing an obstacle to the instance's failover. None of this advice stops a service.
     #[expect(clippy::wildcard_enum_match_arm, reason = "`hactl explain` covers the rest")]
     pub(super) fn advice_for_obstacle(&self, record: &InstanceRecord, reason: &Waiting) -> Option<Advice> {
         let (name, home) = (&record.instance.name, &record.node);

@@ -135,7 +135,8 @@ impl ProblemContext<'_> {
         all.extend(self.not_judging(&listed));
     }
 
-    /// Missing heartbeats are reported with their nodes.
+    /// The problem of a member that cannot reach targets that other members reach. Missing heartbeats are left out, because they are
+    /// reported as problems of their nodes.
     fn cut_off(&self, id: MemberId) -> Option<Problem> {
         let member = self.view.members.get(&id).filter(|_| self.view.is_up(id))?;
         let targets = member.cut_off.iter().filter(|it| **it != ReachTarget::Heartbeats);
@@ -147,7 +148,7 @@ impl ProblemContext<'_> {
         (!targets.is_empty()).then(|| warning(ProblemCode::MemberCutOff, id, text, next))
     }
 
-    /// `node` is the node that the member runs on.
+    /// The problem of a silent member. `node` is the node that the member runs on.
     fn silent(&self, id: MemberId, node: Option<&NodeId>) -> Problem {
         let (code, text) = match self.view.members.get(&id) {
             Some(it) => (
@@ -169,7 +170,7 @@ impl ProblemContext<'_> {
         Problem { severity, text: format!("is down with its node {node}"), next: None, ..problem }
     }
 
-    /// No node is judged failed if so many voters abstain that the others are no majority.
+    /// Reports a problem if so many voters abstain that the rest are not a majority. No node can then be judged failed.
     fn not_judging(&self, members: &[MemberSummary]) -> Option<Problem> {
         let voters = members.iter().filter(|member| member.is_voter);
         let abstentions = Vec::from_iter(

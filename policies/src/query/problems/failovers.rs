@@ -1,4 +1,4 @@
-//! Failovers that run or are stuck, and orders that wait.
+//! Problems of running or stuck failovers, and of operators' orders that are still pending.
 
 use super::advice::power_alone;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
@@ -21,7 +21,7 @@ impl ProblemContext<'_> {
         let (subject, from) = (ProblemSubject::Failover(plan.id), &plan.decision.from);
         let reasons = self.view.plans.get(&plan.id).map_or(&[][..], Vec::as_slice);
         let carried = self.state.carried(plan);
-        // A later verdict may only show the shutdown or the fence.
+        // Count only a verdict from before the failover began: a later verdict may just reflect the failover's own shutdown or fence.
         let had_failed = (self.state.nodes.get(from))
             .is_some_and(|it| matches!(it.verdict, Verdict::Failed(_)) && it.judged <= plan.at);
         let should_run = carried.filter(|record| !self.state.is_stopped(record));

@@ -19,7 +19,8 @@ pub enum Outage {
     Starting,
 }
 
-/// Also `None` while the node is down or the instance is stopped or moving: those are reported separately.
+/// The outage of the instance's service, if any. Returns `None` while the node is down or the instance is stopped or moving, because those
+/// cases are reported separately.
 pub fn outage(state: &ClusterState, record: &InstanceRecord) -> Option<(Outage, ServiceHealth)> {
     let health = state.service_health(record).filter(|_| !state.is_stopped(record))?;
     let kind = match (health.condition, &health.trouble) {
@@ -85,7 +86,7 @@ impl ProblemContext<'_> {
         }
     }
 
-    /// Why the instance is not moved: the leader's current reasons, or else the committed one.
+    /// Why the instance is not moved: the leader's current reasons, or else the reason committed to the log.
     pub(super) fn blockers<'a>(&'a self, record: &'a InstanceRecord) -> Vec<&'a Waiting> {
         let reasons = self.instance_reasons(&record.instance.name).iter();
         let reasons = Vec::from_iter(reasons.filter(|reason| !matches!(reason, Waiting::InFlight { .. })));
@@ -159,7 +160,7 @@ impl ProblemContext<'_> {
             Outage::Unknown => (ProblemCode::ServiceUnknown, Severity::Warning),
             Outage::Starting => (ProblemCode::ServiceStarting, Severity::Info),
         };
-        // A node that the operator has started may not have its holder up yet.
+        // A node that the operator has just started may not be running its holder process yet.
         let is_planned =
             home.maintenance.is_some() || kind == Outage::Unknown && self.state.may_be_silent(home);
         let severity = if is_planned { Severity::Info } else { severity };

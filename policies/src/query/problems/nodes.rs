@@ -60,7 +60,8 @@ impl ProblemContext<'_> {
         })
     }
 
-    /// Only for active nodes: a spare with an exposed key is not used, and the coverage reports that.
+    /// The problem of an active node whose agent key another project knows. A spare with an exposed key is simply not used, and the coverage
+    /// reports that.
     fn exposed_key(&self, record: &NodeRecord) -> Option<Problem> {
         let (name, NodeState::Active { instance }) = (&record.node.name, &record.state) else { return None };
         record.exposes_key(&self.state.instances.get(instance)?.instance).then(|| {
@@ -153,7 +154,7 @@ impl ProblemContext<'_> {
                     ..problem(ProblemCode::Unjudged, text()).because(Some(reason)).explained()
                 })
             }
-            // These reasons are listed with its pending order.
+            // If an operator's order to fence or release the node is pending, the reasons are listed with that order instead.
             _ if reasons.is_empty()
                 || record.fence_order.is_some()
                 || self.state.withdrawable(&Request::Release(name.clone())).is_ok() =>
@@ -167,7 +168,7 @@ impl ProblemContext<'_> {
         }
     }
 
-    /// Faults of its hardware, holder, fence devices and probes.
+    /// Adds the faults of the node's hardware, holder process, fence devices and probes.
     fn equipment(&self, record: &NodeRecord, all: &mut Vec<Problem>) {
         let name = &record.node.name;
         let is_in_use = !self.state.may_be_silent(record);
@@ -215,7 +216,7 @@ impl ProblemContext<'_> {
             );
             add(ProblemCode::SecondSender, text, Advice::manual(next));
         }
-        // A node without an instance may be off, and then have no route or DNS name.
+        // Report probe faults only where an instance should run. Any other node may be off, and then have no route or DNS name.
         if !view.probe_faults.is_empty()
             && self.state.instance_on(name).is_some_and(|it| !self.state.is_stopped(it))
         {
@@ -229,7 +230,7 @@ fn warning(code: ProblemCode, node: &NodeId, text: String) -> Problem {
     Problem::new(code, Severity::Warning, ProblemSubject::Node(node.clone()), text)
 }
 
-/// What is wrong with a node's holder, beyond the service of its instance.
+/// What is wrong with a node's holder process, apart from problems of the instance's service.
 pub fn holder_fault(record: &NodeRecord) -> Option<String> {
     let is_silent_spare = record.has_silent_holder()
         && record.state == NodeState::Spare
@@ -241,8 +242,9 @@ pub fn holder_fault(record: &NodeRecord) -> Option<String> {
     (!faults.is_empty()).then(|| faults.join("; "))
 }
 
-/// True if a quarantined node may still have access that an operator must revoke. Shared volumes and addresses also depend on the
-/// power-off, but they cannot be revoked, and a released node's holder does not take them.
+/// True if a quarantined node may still have access that an operator must revoke. Shared volumes and addresses do not count, although only
+/// the power-off protects them: they cannot be revoked, and the node's holder process does not take them again after the node leaves
+/// quarantine.
 fn needs_revoking(state: &ClusterState, record: &NodeRecord) -> bool {
     let NodeState::Quarantined { plan, proof, .. } = &record.state else { return false };
     let is_proven = |plan: &Plan| !proof.is_aborted() && !plan.intents.iter().any(Intent::is_unproven);

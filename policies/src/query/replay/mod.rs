@@ -1,8 +1,8 @@
-//! What another policy would have done: the flight records of all members, played once under the policies in force and
-//! once with a candidate (docs/policies.md).
+//! Shows what another policy would have done. The flight records of all members are replayed twice: under the policies in force, and with a
+//! candidate policy (docs/policies.md).
 //!
-//! Policy values are best chosen from real history. The replay has no detection logic of its own: observations, abstention, verdicts
-//! and brakes use the production functions. It reports its assumptions in [`ReplayFence::assumed`] and [`Replay::notes`].
+//! Policy values are best chosen from real history. The replay has no detection logic of its own: observations, abstention, verdicts and
+//! fencing limits use the production functions. It reports its assumptions in [`ReplayFence::assumed`] and [`Replay::notes`].
 
 mod compare;
 mod run_state;
@@ -28,10 +28,10 @@ pub const MEMBERS_MAX: usize = 15;
 pub struct ReplayParams {
     /// The policies in force.
     pub in_force: BTreeMap<PolicyId, Policy>,
-    /// The one that the candidate would replace.
+    /// The name of the policy that the candidate would replace.
     pub name: PolicyId,
     pub candidate: Policy,
-    /// Number of voters in the cluster. The majority is based on it, even if some have no records.
+    /// Number of voters in the cluster. The majority is computed from this number, even if some voters have no records.
     pub voters: u32,
     /// Start of the reported period. Earlier records only build up state.
     pub since: Wall,
@@ -75,7 +75,7 @@ pub struct ReplayFence {
     pub back_after: Option<Millis>,
 }
 
-/// A fence that a brake would have delayed or prevented.
+/// A fence that a fencing limit would have delayed or prevented.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockedFence {
     pub node: NodeId,
@@ -91,7 +91,7 @@ pub struct BlockedFence {
 pub struct Actions {
     /// The fences, in order.
     pub fences: Vec<ReplayFence>,
-    /// What the brakes stopped, in order.
+    /// The fences that a fencing limit blocked, in time order.
     pub braked: Vec<BlockedFence>,
 }
 
@@ -103,9 +103,9 @@ pub enum ReplayDifferenceKind {
     Added,
     /// Only the policy in force fences.
     Avoided,
-    /// Both do, the candidate later.
+    /// Both policies fence, but the candidate fences later.
     Later,
-    /// Both do, the candidate sooner.
+    /// Both policies fence, but the candidate fences sooner.
     Sooner,
 }
 
@@ -132,7 +132,7 @@ pub struct RecordCoverage {
     pub from: Wall,
     /// Time of its last record.
     pub until: Wall,
-    /// Time in between in which it did not record: it was down, or records were lost.
+    /// Time between `from` and `until` for which the member has no records, because it was down or records were lost.
     pub blind: Millis,
     /// Time in which it abstained.
     #[serde(rename = "doubted")]
@@ -156,7 +156,7 @@ pub struct Replay {
     pub differences: Vec<ReplayDifference>,
     /// Total added downtime, over the differences for which it is known.
     pub downtime_ms: i64,
-    /// The same per node.
+    /// The added downtime of each node.
     pub downtime_by_node_ms: BTreeMap<NodeId, i64>,
     /// The number of actual fences, and how many of them the replay of the current policy reproduces.
     pub really_fenced: (u32, u32),
@@ -188,7 +188,7 @@ pub fn in_order<R: Iterator<Item = FlightEntry>>(
     })
 }
 
-/// Replays the records under the current policies and with the candidate. They must be sorted by time ([`in_order`]).
+/// Replays the records under the current policies and with the candidate. The records must be sorted by time ([`in_order`]).
 ///
 /// # Errors
 /// [`BadReplay`].

@@ -12,7 +12,7 @@ use vocabulary::{Abstention, Identity, Node, Power, Probe, Report, Stamp};
 #[derive(Default)]
 pub(super) struct Observer {
     pub(super) local: Option<LocalObservation>,
-    /// Since when the node is silent, and whether it was never seen.
+    /// When the node fell silent, and whether the member has never seen it.
     pub(super) silence: Option<(Mono, bool)>,
     pub(super) stale: Option<Mono>,
     /// Incremented on each change, to detect stale timers.
@@ -43,15 +43,15 @@ pub(super) struct ReplayNode {
     pub(super) leader_state: LeaderState,
     pub(super) observers: Vec<Observer>,
     pub(super) profile: Option<u32>,
-    /// It is expected to be up, so its silence counts.
+    /// The node is expected to be up, so its silence counts.
     pub(super) expected: bool,
-    /// It was actually fenced, so later observations are ignored.
+    /// The node was fenced in the recorded history, so later observations are ignored.
     pub(super) cut: bool,
     /// Fenced in this run and not back yet.
     pub(super) fenced: bool,
-    /// Until then it counts as recently failed.
+    /// Until this time, the node counts as recently failed.
     pub(super) recent_until: Mono,
-    /// It counts toward the hold.
+    /// The node counts as failed for the hold, which suspends fencing when too many nodes fail.
     pub(super) failing: bool,
     pub(super) power: Option<Power>,
     pub(super) troubled: u32,

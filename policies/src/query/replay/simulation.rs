@@ -1,5 +1,5 @@
-//! One run: a discrete-event simulation of the timeline under one set of policies. Each event or timer evaluates only its own node. The
-//! decisions use production code: [`LocalObservation::change`], [`MassSilence`], [`judge`], and the brakes in `gates.rs`.
+//! One replay run: a discrete-event simulation of the timeline under one set of policies. Each event or timer evaluates only its own node.
+//! The decisions use production code: [`LocalObservation::change`], [`MassSilence`], [`judge`], and the fencing limits in `gates.rs`.
 
 pub(crate) mod gates;
 
@@ -21,7 +21,7 @@ use vocabulary::*;
 
 /// Assumed duration of a fence. BMCs power off in 1 s to 10 s; policies differ only in when the fence begins.
 pub(super) const FENCE_DURATION: Millis = Millis(5000);
-/// Pause between retries of fences that a brake withholds: in the first minute, and later.
+/// Pause between retries of a fence that a fencing limit blocks: (during the first minute, afterwards).
 pub(super) const RETRY: (Millis, Millis) = (Millis(1000), Millis(10_000));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,7 @@ pub(super) enum Timer {
     Suspect(u32, u8, u32),
     /// The probing period is over.
     ProbesDone(u32, u8, u32),
-    /// Its writes are stale.
+    /// The node's disk writes have become stale.
     Stale(u32, u8, u32),
     /// A deadline of the verdict has passed.
     Judge(u32),
@@ -40,7 +40,7 @@ pub(super) enum Timer {
     Settle(u8),
     /// A fence is complete.
     Fenced,
-    /// The brakes may allow a fence again.
+    /// The fencing limits may allow a fence again.
     Retry,
 }
 
@@ -316,7 +316,7 @@ impl<'a> Simulation<'a> {
         self.judge(node);
     }
 
-    /// Edits an observer and updates the count of those that see trouble. An incident begins with the first.
+    /// Edits an observer and updates the count of observers that see trouble. An incident begins when the first observer sees trouble.
     fn change_observer(&mut self, node: u32, member: u8, edit: impl FnOnce(&mut Observer)) {
         let now = self.now;
         let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
@@ -387,7 +387,7 @@ impl<'a> Simulation<'a> {
             (replay_member.is_recording, replay_member.mass_silence, replay_member.abstention) =
                 (is_recording, MassSilence::default(), None);
         }
-        // The leader may have changed, and the hold counts the nodes that are silent for the leader.
+        // Recount the troubled nodes: the leader may have changed, and the fencing hold counts the nodes that are silent for the leader.
         for node in self.troubled.clone() {
             self.recount(node);
         }
@@ -395,7 +395,7 @@ impl<'a> Simulation<'a> {
 
     fn set_profile(&mut self, node: u32, number: u32) {
         let cut = self.timeline.is_cut(number);
-        // Its failure domains may have changed.
+        // The node's failure domains may have changed, so it is recounted below unless it is fenced.
         if let Some(replay_node) = self.node_mut(node) {
             replay_node.recent_until = if cut { replay_node.recent_until } else { Mono(0) };
             let (was_cut, troubled) = (replay_node.cut, replay_node.troubled > 0);
@@ -422,7 +422,7 @@ impl<'a> Simulation<'a> {
         self.recount(node);
     }
 
-    /// Handles an actual fence. This run's remaining decisions use the observations made until now.
+    /// Handles a fence from the recorded history. This run's remaining decisions about the node use the observations made until now.
     fn cut(&mut self, node: u32) {
         let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
         if let Some(fence) = replay_node.fence.and_then(|fence| self.result.actions.fences.get_mut(fence)) {
@@ -489,7 +489,8 @@ impl<'a> Simulation<'a> {
         self.update_abstention(member);
     }
 
-    /// Updates a member's abstention. Call it before a tally change, to record how long the old tally held, and after.
+    /// Updates a member's abstention. Call this both before the member's tally of silent nodes changes, to record how long the old tally
+    /// lasted, and after the change.
     fn update_abstention(&mut self, member: u8) {
         let now = self.now;
         let Some(replay_member) =
@@ -552,7 +553,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// Records that the node is alive. Older silence is no evidence, so it is judged again after `suspect_after`.
+    /// Records that the node is alive. Earlier silence is then no evidence, so the node is judged again after `suspect_after`.
     fn mark_alive(&mut self, node: u32) {
         let (now, after) = (self.now, self.rules(node).map_or(Millis(0), |rules| rules.suspect_after));
         if let Some(replay_node) = self.node_mut(node) {

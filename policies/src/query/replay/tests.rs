@@ -211,7 +211,7 @@ fn a_more_careful_policy_leaves_alone_what_comes_back() {
 
 #[test]
 fn a_switch_that_drops_a_rack_is_held() {
-    // Four of twelve: too few for the members to abstain, too many for one rack.
+    // Four of twelve nodes go silent: too few for the members to abstain, but so many in one rack that fencing is suspended.
     let scenario = (1..=4).fold(ReplayScenario::new(12, 120_000), |scenario, number| {
         scenario.silent(number, 20_000 + number, Some(40_000))
     });

@@ -28,9 +28,9 @@ pub(super) enum TimelineEventKind {
     Alive,
     /// The node sent a down report.
     ReportedDown(DownReport),
-    /// Its writes stalled; `since` is the last acknowledged one.
+    /// The node's disk writes stalled; `since` is the time of the last acknowledged write.
     WriteStopped { since: Mono },
-    /// It writes again.
+    /// The node's disk writes have resumed.
     WriteFresh,
     /// A probe result.
     Probed(Option<bool>),
@@ -38,7 +38,7 @@ pub(super) enum TimelineEventKind {
     Power(Option<Power>),
     /// The node's profile changed to this index of `profiles`.
     Profile(u32),
-    /// It is watched no longer.
+    /// The node is no longer watched.
     Unwatched,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Timeline {
 #[derive(Clone, Default)]
 struct ObserverCursor {
     last: Option<TimelineEventKind>,
-    /// The time of its last event. No event may be placed before it.
+    /// The time of the last event for this node and member. No event may be placed before that time.
     at: Mono,
     probe_result: Option<Option<bool>>,
     stale: bool,
@@ -103,7 +103,7 @@ impl Timeline {
                 coverage.abstained.0 += cursor.last.since(since).0;
             }
         }
-        // A member whose records end early has stopped recording; that is no evidence of silence.
+        // A member whose records end early has stopped recording; that is no evidence that any node was silent.
         let end = builder.cursors.iter().map(|cursor| cursor.last).max().unwrap_or_default();
         timeline.end = end;
         for (member, cursor) in (0..).zip(&builder.cursors) {
@@ -277,7 +277,7 @@ impl Builder {
                 let Some(observer) = self.observer(member, node) else { return };
                 let first = observer.probe_result.is_none();
                 if observer.probe_result.replace(replies) != Some(replies) {
-                    // The first probe result of a silence counts from its start, because no probe ran earlier.
+                    // The first probe result is backdated to the start of the silence, because no probe ran earlier.
                     let from = if first { observer.at } else { at };
                     self.push(from, node, member, TimelineEventKind::Probed(replies));
                 }
@@ -324,7 +324,8 @@ impl Builder {
         self.push(at, node, member, kind);
     }
 
-    /// The first member to record a change counts. A member that repeats its old value has not seen the change yet.
+    /// Records a change of a node's profile when the first member reports it. A member that repeats its old profile has not seen the change
+    /// yet, and is ignored.
     fn record_profile(&mut self, member: u8, node: u32, profile: NodeProfile, at: Mono) {
         let number = match self.profile_numbers.get(&profile) {
             Some(number) => *number,
@@ -343,7 +344,7 @@ impl Builder {
         let was_cut = current.replace(number).is_some_and(|before| self.timeline.is_cut(before));
         self.push(at, node, member, TimelineEventKind::Profile(number));
         if was_cut && !self.timeline.is_cut(number) {
-            // Observations made while it was fenced say nothing about it after its release.
+            // Forget the observations made while the node was fenced: they say nothing about the node after it leaves quarantine.
             for cursor in &mut self.cursors {
                 for observer in cursor.observers.iter_mut().skip(node as usize).take(1) {
                     (observer.last, observer.probe_result, observer.stale) = (None, None, false);

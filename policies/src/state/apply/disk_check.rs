@@ -1,5 +1,5 @@
-//! Verifies that a whole copy really is complete: comparisons with the local disk, and mounts that the mirror does not cover. Part of
-//! `apply`, from level 3 on.
+//! Verifies that a disk copy in the stage `Whole` really is complete: compares it with the local disk, and tracks mounts that the mirror
+//! does not cover. Part of `apply`, from cluster level 3 on.
 
 use crate::model::command::Rejected;
 use crate::model::disk_verification::{PendingVerification, VerificationResult};
@@ -17,7 +17,8 @@ impl DiskCopy {
         self.verified?.differing.filter(|size| *size > Bytes(0))
     }
 
-    /// Records the guard's check results, and orders a comparison if an open window in `windows` has had none.
+    /// Records the disk guard's check results. Orders a comparison if one of `windows` is open and no comparison has finished since it
+    /// opened.
     pub(crate) fn record_checks(
         &mut self,
         report: &DiskReport,

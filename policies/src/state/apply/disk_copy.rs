@@ -18,14 +18,14 @@ use vocabulary::{
 
 /// How many characters of the instance's name go into the volume's name, which is limited to 36.
 const NAME_PART_MAX: usize = 16;
-/// The delay before a round's failed backup is retried.
+/// The delay before retrying the failed backup that begins a round of disk copying.
 const BACKUP_RETRY: Millis = Millis(10_000);
 
-/// The effect of a guard's report.
+/// The effect of a disk guard's report.
 enum CopyChange {
     /// The new state of the copy; `None` if the copy is abandoned.
     Copy(Option<DiskCopy>),
-    /// A round is due, and the volume's last state must be backed up first.
+    /// A round of copying is due, and the volume's last state must be backed up first.
     BackUp,
 }
 
@@ -35,17 +35,17 @@ impl ClusterState {
         self.policies.get(&record.policy)?.policy.disks.loss_max
     }
 
-    /// Also true while a copy remains after `disks.loss_max` was removed from the policy.
+    /// True if the policy protects the instance's local disk, or if a copy remains after `disks.loss_max` was removed from the policy.
     pub(crate) fn protects_disk(&self, record: &InstanceRecord) -> bool {
         record.copy.is_some() || self.loss_max(record).is_some()
     }
 
-    /// The `loss_max` of a copy that is renewed in rounds.
+    /// The `loss_max` of a disk copy that is updated in periodic rounds instead of on every write; otherwise `None`.
     pub fn rounds(&self, record: &InstanceRecord) -> Option<Millis> {
         self.loss_max(record).filter(|loss_max| *loss_max > Millis(0))
     }
 
-    /// The response to a node's guard.
+    /// The response to a node's disk guard.
     pub fn disk_response(&self, node: &NodeId) -> DiskResponse {
         if self.unverified().is_some() {
             return DiskResponse::Waits(
@@ -71,7 +71,7 @@ impl ClusterState {
         })
     }
 
-    /// The volume with the copy of the disk that this node runs.
+    /// The volume that holds the copy of this node's local disk.
     pub fn disk_volume(&self, node: &NodeId) -> Option<&Volume> {
         Some(&self.served_by(self.nodes.get(node)?)?.instance.disk.as_ref()?.volume)
     }
@@ -119,7 +119,8 @@ impl ClusterState {
             }
             (CopyStage::Whole, Mirror::Stalled) => enter(CopyStage::Apart, until_now),
             (CopyStage::Whole, Mirror::InSync) if splits => enter(CopyStage::Apart, until_now),
-            // The log is out of date, for example after a restore of the cluster.
+            // The log says that the copy is whole, but the disk guard disagrees. The log is out of date, for example after a restore of the
+            // cluster.
             (CopyStage::Whole, Mirror::Detached | Mirror::Ready | Mirror::Copying { .. }) => {
                 enter(CopyStage::Apart, None)
             }
@@ -148,7 +149,7 @@ impl ClusterState {
         at: Wall,
     ) -> Option<DiskCopy> {
         self.loss_max(record).filter(|_| report.mirror != Mirror::Unguarded)?;
-        // The index keeps a later instance with the same name from using this volume.
+        // The log index in the volume's name keeps a later instance with the same name from using this volume.
         let name: String = record.instance.name.as_str().chars().take(NAME_PART_MAX).collect();
         let volume = format!("{name}-disk-{}", index.0).parse().ok()?;
         Some(DiskCopy {
@@ -226,7 +227,7 @@ impl ClusterState {
             );
         }
         if is_staged || is_other_loss {
-            // The approval was for a different data loss.
+            // Drop the operator's approval, which was given for a different data loss.
             self.node_mut(node)?.approved = None;
         }
         Ok(())
@@ -286,7 +287,7 @@ impl ClusterState {
     /// The data that would be lost if a move of the instance began now.
     pub(crate) fn rollback(&self, record: &InstanceRecord) -> Result<Option<Rollback>, Waiting> {
         let instance = &record.instance;
-        // An abandoned spare may not have received the restored volumes.
+        // Keep the rollback of the running failover: if its spare is abandoned, that spare may not have received the restored volumes.
         if let Some(plan) = self.plan_of_instance(&instance.name).filter(|plan| plan.phase == Phase::Moving) {
             return Ok(plan.decision.rollback.clone());
         }
@@ -304,7 +305,8 @@ impl ClusterState {
         unapproved.map_or_else(|| Ok(fallback.map(|(older, _)| Rollback::Disk(older))), Err)
     }
 
-    /// Rejects a decision that raced with the node being allowed to continue without its copy.
+    /// Rejects a failover decision if the data that it would lose has changed since, as when the node was meanwhile allowed to continue
+    /// without its disk copy.
     pub(crate) fn check_rollback(&self, decision: &Decision) -> Result<(), Rejected> {
         let Some(record) = decision.instance.as_ref().and_then(|name| self.instances.get(name)) else {
             return Ok(());
@@ -363,7 +365,7 @@ impl ClusterState {
 enum Resync {
     NotYet,
     BackUpFirst,
-    /// Resynchronize now. Holds the state that a failover can start from meanwhile.
+    /// Resynchronize now. Contains the recovery point that a failover can start from meanwhile.
     Start(Option<RecoveryPoint>),
 }
 

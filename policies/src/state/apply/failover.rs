@@ -62,7 +62,7 @@ impl ClusterState {
                 text,
             );
         }
-        // Its verdict as a spare no longer applies.
+        // The abandoned spare did not start, so its earlier verdict no longer applies.
         next.node_mut(&decision.from)?.verdict = Verdict::Failed(Cause::DidNotStart);
         next.create_plan(events, decision)?;
         *self = next;
@@ -77,7 +77,7 @@ impl ClusterState {
         }
     }
 
-    /// Reserves the spare and creates the plan (R7).
+    /// Creates the plan and reserves its spare in one atomic change (R7).
     pub(super) fn create_plan(&mut self, events: &mut Events, decision: &Decision) -> Result<(), Rejected> {
         self.check_brakes(decision)?;
         let from = self.node(&decision.from)?;
@@ -175,7 +175,8 @@ impl ClusterState {
 
     pub(super) fn place(&mut self, events: &mut Events, id: PlanId, tried: Millis) -> Result<(), Rejected> {
         let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
-        // Without a fence device, the only possible proof is an operator's confirmation, and no intent precedes it.
+        // Accept any phase before the proof. Without a fence device, the only possible proof is an operator's confirmation, and no intent
+        // precedes that confirmation.
         if !plan.phase.is_before_proof() {
             return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
         }
@@ -190,7 +191,8 @@ impl ClusterState {
             if let Some(instance) = carried.filter(|_| proof.isolates_nothing()) {
                 proof.note_nothing_isolated(&instance.name);
             }
-            // Skip the proof of an aborted failover: a failover with the same instance has redone whatever it left open.
+            // Inherit the node's earlier proof, but not from an aborted failover if this failover carries the instance: it has redone
+            // whatever the aborted failover left open.
             if let Some(earlier) = from.proof().filter(|earlier| carried.is_none() || !earlier.is_aborted()) {
                 proof.inherit(earlier);
             }
@@ -222,7 +224,8 @@ impl ClusterState {
         if is_released {
             record.state = NodeState::Spare;
         } else if is_in_place {
-            // Below level 3, an instance that was shut down is about to run.
+            // Below cluster level 3, the node's maintenance stores the pause of a shut-down instance. Drop it, because the instance is about
+            // to run.
             record.maintenance.take_if(|order| order.pause.is_some());
         } else {
             record.old_disk = old_disk.or(record.old_disk.take());
@@ -240,7 +243,8 @@ impl ClusterState {
                 record.node = spare.clone();
                 record.epoch = epoch;
                 (record.evacuate, record.is_new) = (None, false);
-                // A failover that began below level 3 starts a stopped instance.
+                // Drop the pause unless the decision keeps the instance stopped. A failover that began below cluster level 3 starts a
+                // stopped instance.
                 record.pause.take_if(|_| !stays_stopped);
                 record.was_moved =
                     cause == Cause::ServiceFailed || record.was_moved && cause != Cause::Ordered;
@@ -257,8 +261,9 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Quarantines the node. If only power keeps it from writing, its maintenance ends: an operator who ordered the fence of a node in
-    /// maintenance did not ask for two writers. A maintenance that begins afterwards stays in force.
+    /// Quarantines the node. If only the power-off keeps the node from writing, its maintenance ends, so that the cluster can keep it off:
+    /// an operator who ordered the fence of a node in maintenance did not ask for two writers. A maintenance that begins afterwards stays in
+    /// force.
     pub(crate) fn quarantine(
         &mut self,
         events: &mut Events,
@@ -287,7 +292,8 @@ impl ClusterState {
         if plan.phase != Phase::Starting && !(stays_stopped && plan.phase == Phase::Moving) {
             return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
         }
-        // The heartbeat raced with the deadline: both entries were being committed, and the node is now being powered off.
+        // Reject the finish if the spare's heartbeat raced with the start deadline: both entries were being committed, and the spare is now
+        // being powered off.
         if plan.is_restarting() && !stays_stopped {
             return Err(Rejected::NotAStep { plan: id, action: format!("finish ({seen})") });
         }
@@ -305,13 +311,14 @@ impl ClusterState {
         let spare = plan.decision.spare.clone();
         let drops_evidence = self.level >= Level::SERVICES && !is_warm;
         if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare)) {
-            // The evidence dates from the node's time as a spare.
+            // Drop the evidence, which dates from the node's time as a spare.
             if drops_evidence {
                 record.evidence = crate::model::plan::Evidence::default();
             }
             match (stays_stopped, is_warm) {
                 (true, true) => {}
-                // As for the node of any stopped instance: if it does not come up on a start, a failover follows.
+                // Mark the node as powered off, like the node of any stopped instance: if it does not come up when the instance is started,
+                // a failover follows.
                 (true, false) => {
                     (record.verdict, record.judged) = (Verdict::Failed(Cause::PowerOff), events.at);
                 }

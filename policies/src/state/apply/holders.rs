@@ -1,7 +1,9 @@
-//! Held instances in the replicated state: the order for each node's holder, and the effects of its reports.
+//! Held instances in the replicated state: the order that the leader gives each node's holder process, and the effects of the holder's
+//! reports.
 //!
 //! The order is a function of the committed state, so at most one node is ordered to hold an instance. An earlier order may still be in
-//! force on another node until that is fenced or has reported a release; `leftovers.rs` covers orders that no failover ends.
+//! force on another node until that node is fenced or reports that it has released the instance. `leftovers.rs` covers orders that no
+//! failover ends.
 
 use crate::model::command::Rejected;
 use crate::model::plan::{Phase, Plan};
@@ -10,7 +12,7 @@ use crate::state::{ClusterState, HolderRecord, InstanceRecord, NodeRecord, NodeS
 use serde_json::json;
 use vocabulary::*;
 
-/// A service that has run for this long may be moved again if it fails. Lower: one that fails daily keeps moving between nodes.
+/// A service that has run for this long may be moved again if it fails. Lower: a service that fails daily keeps moving between nodes.
 const MOVE_AGAIN: Millis = Millis(24 * 3_600_000);
 
 impl NodeRecord {
@@ -19,7 +21,7 @@ impl NodeRecord {
         self.holder.as_ref()?.status.holding.as_ref()
     }
 
-    /// Like `holding`, but only if it is this instance in its current epoch.
+    /// Like `holding`, but only if the holder process reported this instance in its current epoch.
     pub fn holding_of(&self, record: &InstanceRecord) -> Option<&Holding> {
         self.holding().filter(|it| it.instance == record.instance.name && it.epoch == record.epoch)
     }
@@ -34,7 +36,7 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// The order for the node's holder. `status` is what it has just reported, which may not be committed yet.
+    /// The order for the node's holder process. `status` is what the holder has just reported, which may not be committed yet.
     pub fn holder_order(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
         let wait = |why: &str| HolderOrder::Wait { why: why.to_owned() };
         let Some(record) = self.nodes.get(node) else { return wait("the node is not in the inventory") };
@@ -44,7 +46,7 @@ impl ClusterState {
         if self.unverified().is_some() || self.is_behind(status) {
             return wait("the cluster's data may be out of date; run `hactl verify`");
         }
-        // This guarantees that a node without a holder record has never received an order.
+        // Waiting until the first report is committed guarantees that a node without a holder record has never received an order.
         if record.holder.is_none() {
             return wait("its first report is being recorded");
         }
@@ -52,7 +54,7 @@ impl ClusterState {
         let stop = plan.and_then(Plan::service_stop).filter(|stop| stop.action.node() == node);
         let placed = match &record.state {
             NodeState::Active { instance } if stop.is_none() => self.instances.get(instance),
-            // Do not release: if the fence cannot be completed, nothing would restart the service.
+            // Do not order the holder process to release the service: if the fence cannot be completed, nothing would restart the service.
             NodeState::Fencing { .. } if stop.is_none() => return wait("the node is being fenced"),
             NodeState::Spare | NodeState::Reserved { .. } => {
                 let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
@@ -71,7 +73,7 @@ impl ClusterState {
             });
             return HolderOrder::Release { handover, prepare: vec![] };
         };
-        // R1: not before the step is committed, which follows the volumes and ports.
+        // The service may start only once the intent to start it is committed (R1). That step comes after the volumes and ports have moved.
         if plan.is_some_and(|plan| plan.phase >= Phase::Moving && plan.service_start().is_none()) {
             return wait("the failover has not reached its last step");
         }
@@ -86,8 +88,8 @@ impl ClusterState {
         }))
     }
 
-    /// Whether the move has the old node's holder stop the service, instead of a shutdown. Once begun, the method does not change, even
-    /// if a holder reports for the first time meanwhile (R1).
+    /// Whether the move has the old node's holder process stop the service, instead of shutting the node down. Once its intent is committed,
+    /// the method does not change (R1), even if a holder reports for the first time meanwhile.
     pub fn is_stopped_by_holder(&self, plan: &Plan) -> bool {
         let is_to_begin = plan.decision.shutdown.is_some() && plan.intents.is_empty();
         plan.service_stop().is_some()
@@ -121,8 +123,8 @@ impl ClusterState {
         }
     }
 
-    /// True if a holder has a placement that this state has never made, and no operator has verified the state since this
-    /// leadership began.
+    /// True if a node's holder process reports a placement (epoch) that this state has never made, and no operator has verified the state
+    /// since this leadership began.
     pub(crate) fn is_behind(&self, status: &HolderStatus) -> bool {
         let Some(holding) = &status.holding else { return false };
         let newest = self.instances.get(&holding.instance).map_or(self.epochs_gone, |record| record.epoch);
@@ -219,7 +221,7 @@ impl ClusterState {
         self.end_service_start(events, id, &Outcome::Done(seen))
     }
 
-    /// Does nothing if the step is not open.
+    /// Ends the failover's step that starts the service. Does nothing if that step is not in progress.
     pub(crate) fn end_service_start(
         &mut self,
         events: &mut Events,
@@ -348,7 +350,7 @@ mod tests {
         assert!(state.is_behind(&holds(2)));
         assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Wait { .. }));
         assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));
-        // An operator arms the outdated state unchanged: the other node must release first.
+        // An operator arms the cluster without correcting the outdated state. The other node must then release the instance first.
         apply(&mut state, Command::MarkUnverified { reason: "old".to_owned() }).unwrap();
         apply(&mut state, Command::Arm { reason: "checked".to_owned() }).unwrap();
         assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Release { .. }));

@@ -77,7 +77,8 @@ impl ClusterState {
         self.withdraw_issued_by(events, by, &format!("member-{}", member.0));
     }
 
-    /// Earlier levels record no join codes, and some may still be valid.
+    /// Keeps accepting unrecorded join codes until they must have expired. Earlier cluster levels record no join codes, and some of their
+    /// codes may still be valid.
     pub(crate) fn allow_unrecorded_join_codes(&mut self, now: Wall) {
         if !self.nodes.is_empty() {
             let until = Wall(now.0.saturating_add(JOIN_CODE_TTL_MAX.0));
@@ -108,7 +109,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Retires the id, because members know each other's certificates only by name.
+    /// Withdraws an invitation and retires its member id, because members identify each other's certificates only by name.
     fn withdraw_invitation(&mut self, events: &mut Events, by: &str, member: MemberId, reason: &str) {
         let access = Arc::make_mut(&mut self.access);
         access.invitations.remove(&member);
@@ -124,7 +125,7 @@ impl ClusterState {
 
     fn withdraw_issued_by(&mut self, events: &mut Events, by: &str, issuer: &str) {
         let access = Arc::make_mut(&mut self.access);
-        // Any unrecorded code may be this issuer's.
+        // Stop accepting unrecorded join codes, because any of them may be this issuer's.
         access.unrecorded_codes_until = None;
         access.join_codes.iter_mut().filter(|it| it.by == issuer).for_each(|it| it.is_withdrawn = true);
         let invited = access.invitations.iter().filter(|(_, it)| it.by == issuer).map(|(id, _)| *id);
@@ -134,8 +135,8 @@ impl ClusterState {
     }
 }
 
-/// The last free expiry up to `latest` for a new code. Codes with the same node and expiry are the same code, so this skips those
-/// of other issuers and withdrawn ones.
+/// The latest unused expiry time, up to `latest`, for a new join code. Codes with the same node and expiry are identical, so this skips the
+/// expiry times of withdrawn codes and of other issuers' codes.
 pub fn free_expiry(access: &Access, node: &NodeId, by: &str, latest: Wall) -> Wall {
     let is_taken = |it: &&JoinCode| it.node == *node && (it.is_withdrawn || it.by != by);
     let taken = Vec::from_iter(access.join_codes.iter().filter(is_taken).map(|it| it.expires));

@@ -1,7 +1,8 @@
-//! The ledger of operations: every past or current action on a device, by token (R1, R8).
+//! The ledger of operations: every past or current action on a device. Each action is recorded before it is executed (R1), and is identified
+//! by its fencing token, the log index of that record (R8).
 //!
-//! Only this file begins or ends operations. Each is stored in its owner's record, as store format 1 and the API require, and is
-//! removed with that record; `records.rs` keeps the index by token. `steps.rs` decides what may begin.
+//! Only this file begins or ends operations. Each operation is stored in the record of its owner (a failover, node or backup), as store
+//! format 1 and the API require, and is removed with that record. `records.rs` keeps the index by token. `steps.rs` decides what may begin.
 
 use crate::model::command::{OperationOwner, Rejected};
 use crate::model::plan::{Intent, Phase, Plan};
@@ -14,10 +15,10 @@ use vocabulary::counted;
 use vocabulary::*;
 use vocabulary::{Action, Confirmation, Level, Outcome};
 
-/// Maximum number of attempts of one step in a plan; the others are only in the history. Bounds the snapshot.
+/// Maximum number of attempts of one step that a plan retains; the other attempts are only in the history. Bounds the snapshot.
 const TRIES_RETAINED_MAX: usize = 40;
-/// Maximum number of operations in a node's record. Lower: a node that is switched that often within `power_effect_max` may be hit by a
-/// late duplicate of the first. Higher: a larger snapshot, with entries that nobody reads.
+/// Maximum number of operations in a node's record. Lower: if a node is switched that many times within `power_effect_max`, a late duplicate
+/// of the first, forgotten command may hit it. Higher: a larger snapshot, with entries that nobody reads.
 const NODE_OPERATIONS_MAX: usize = 20;
 
 /// One line of the ledger.
@@ -26,7 +27,7 @@ pub struct Operation<'a> {
     pub owner: OperationOwner,
     /// Who ordered the operation and why; `None` for a failover step, whose decision records that.
     pub order: Option<&'a Order>,
-    /// Token, leadership, action and end.
+    /// The operation's fencing token, leadership, action and outcome.
     pub intent: &'a Intent,
 }
 
@@ -218,7 +219,7 @@ impl ClusterState {
         Some(&record.policy)
     }
 
-    /// Marks these operations as final, skipping those that are no longer recorded.
+    /// Marks these operations as final (no duplicate can still take effect), skipping those that are no longer recorded.
     pub(crate) fn finalize(&mut self, tokens: &[LogIndex]) {
         for token in tokens {
             let owner = self.operation(*token).filter(|it| self.is_never_resent(it)).map(|it| it.owner);
@@ -252,7 +253,7 @@ impl ClusterState {
 }
 
 impl NodeOperation {
-    /// Whether an operator sent this command directly. A cleaning does not count: it results from a release.
+    /// Whether an operator sent this command directly. A cleaning does not count: it follows from releasing the node from quarantine.
     pub fn is_manual(&self) -> bool {
         !self.order.is_own() && !matches!(self.intent.action, Action::Clean { .. })
     }
@@ -268,7 +269,7 @@ impl NodeRecord {
         self.operation_intents().filter(|intent| matches!(intent.action, Action::PowerOff { .. }))
     }
 
-    /// The oldest node operation in progress. There is one at a time, but see [`ClusterState::blocking`].
+    /// The oldest node operation in progress. Normally only one runs at a time; [`ClusterState::blocking`] describes the exception.
     pub(crate) fn open_operation(&self) -> Option<&NodeOperation> {
         self.operations.iter().find(|operation| operation.intent.end.is_none())
     }
@@ -279,7 +280,8 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// The node operation that a new one must wait for. Keeping a fenced node off does not wait for a shutdown, which can take minutes.
+    /// The node operation that a new operation must wait for. A power-off that keeps a fenced node off does not wait for a shutdown, which
+    /// can take minutes.
     pub(crate) fn blocking<'a>(&self, record: &'a NodeRecord, is_power_off: bool) -> Option<&'a Intent> {
         let is_urgent = is_power_off && self.level >= Level::SERVICES && record.must_stay_off();
         let blocks = |it: &&Intent| !(is_urgent && matches!(it.action, Action::ShutDown { .. }));

@@ -1,6 +1,6 @@
 //! Volumes and addresses that a node may still hold after its instance was changed or deleted.
 //!
-//! No other node gets them until this one has reported that they are gone, or has been powered off.
+//! No other node gets these volumes and addresses until the node that had them has reported that they are gone, or has been powered off.
 
 use crate::model::command::Rejected;
 use crate::model::waiting::Waiting;
@@ -56,7 +56,8 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// Call it after `old`, which was on the node, has been changed or deleted.
+    /// Records the volumes and addresses that the instance `old` may have left on the node. Call this after `old` has been changed or
+    /// deleted.
     pub(crate) fn note_removed_parts(&mut self, node: &NodeId, old: &Instance, since: LogIndex) {
         self.add_leftovers(node, parts(old), since);
     }
@@ -86,7 +87,7 @@ impl ClusterState {
         }
     }
 
-    /// Why the instance's node may not take it yet.
+    /// Why the instance's node may not start the instance yet: another node may still hold one of its volumes or addresses.
     pub(crate) fn held_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
         held_by(self.nodes.to_reconcile(), record)
     }

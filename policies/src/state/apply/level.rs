@@ -1,7 +1,8 @@
 //! The cluster level that each command requires.
 //!
-//! Members of two releases apply one log and must reach the same state. So nothing enters the log that one of them could not read, and
-//! a rule of `apply` changes only behind `state.level` (`docs/upgrading.md`). The level is never lowered.
+//! Members that run two different software releases apply one log and must reach the same state. So nothing enters the log that either
+//! release could not read, and every change to a rule of `apply` is conditional on `state.level` (`docs/upgrading.md`). The cluster level is
+//! never lowered.
 
 use crate::model::command::{OperationOwner, Rejected, Step};
 use crate::model::plan::Plan;
@@ -42,7 +43,7 @@ impl ClusterState {
             |it: &&NodeRecord| it.maintenance.is_some() || it.fence_order.is_some() || it.proof().is_some();
         for node in Vec::from_iter(self.nodes.values().filter(is_changed).map(|it| it.node.name.clone())) {
             let unisolated = self.fenced_by_power_alone(&node);
-            // A later fence has replaced the proof of an earlier one.
+            // Before level 3, a later fence replaced the proof of an earlier fence. Collect the earlier proofs, to merge them back in.
             let earlier = Vec::from_iter(self.fences_since_used(&node).filter_map(|it| it.proof.clone()));
             let Some(record) = self.nodes.get_mut(&node) else { continue };
             record.fence_order.iter_mut().for_each(|order| order.until = until);
@@ -52,11 +53,12 @@ impl ClusterState {
                 unisolated.iter().for_each(|instance| proof.note_nothing_isolated(instance));
                 earlier.iter().for_each(|earlier| proof.inherit(earlier));
             }
-            // Any other proof may be from before a release.
+            // Keep the earlier proof only if it requires the node to stay off. Any other proof may date from before the node was released
+            // from quarantine.
             if let NodeState::Fencing { earlier, .. } = &mut record.state {
                 earlier.take_if(|proof| !proof.holds_only_while_off());
             }
-            // A pause that a move has left on a fenced node is dropped.
+            // Move the pause from the node to its instance. A pause that a move has left on a fenced node is dropped.
             let pause = record.maintenance.take_if(|order| order.pause.is_some());
             if let NodeState::Active { instance } = &record.state {
                 self.instances.get_mut(instance).into_iter().for_each(|it| it.pause.clone_from(&pause));
@@ -72,7 +74,7 @@ impl ClusterState {
         }
     }
 
-    /// Earlier releases drop a node's proof while they fence it again.
+    /// Restores the proofs of nodes that are being fenced again, which earlier software releases drop.
     fn keep_proofs_of_nodes_fenced_again(&mut self) {
         let nodes = self.running().map(|plan| plan.decision.from.clone());
         for node in Vec::from_iter(nodes.filter(|node| self.instance_on(node).is_none())) {
@@ -93,7 +95,7 @@ impl ClusterState {
             .filter(move |it| it.decision.from == *node)
     }
 
-    /// The instance that a quarantined node had, if nothing was isolated.
+    /// The instance that a quarantined node had, if the node's fence isolated nothing and relied on the power-off alone.
     fn fenced_by_power_alone(&self, node: &NodeId) -> Option<InstanceId> {
         let proof = self.nodes.get(node)?.proof()?;
         let moved = self.fences_since_used(node).find_map(|plan| plan.decision.instance.clone());
@@ -131,8 +133,8 @@ impl ClusterState {
         Ok(Step::Operate { owner, action })
     }
 
-    /// The outcome in a form that every member can read. Level 1 cannot express an unproven isolation, and would accept it without a
-    /// power-off. So at level 1 it counts as done only once power is off, and is retried until then.
+    /// The outcome in a form that every member can read. Cluster level 1 cannot express an unproven isolation, and would accept the
+    /// isolation without a power-off. So at level 1 such an isolation counts as done only once the node is off, and is retried until then.
     pub(crate) fn recordable(&self, token: LogIndex, outcome: Outcome) -> Outcome {
         let (Outcome::Done(Confirmation::Asked(message)), Level::FIRST) = (&outcome, self.level) else {
             return outcome;

@@ -36,7 +36,7 @@ impl ClusterState {
         if armed && self.unverified().is_some() {
             self.verification = Verification::Done(events.index);
         }
-        // Only a person can verify the state, so no timer arms it.
+        // An unverified cluster is never armed by a timer, because only a person can verify its state.
         let until = until.filter(|_| self.unverified().is_none());
         let order = Order { until, ..Order::new(by, reason, events.at) };
         self.armed = Armed { armed, order };
@@ -73,7 +73,7 @@ impl ClusterState {
             self.may_end(by, given)?;
         }
         self.cancel_plan(events, id, format!("{by} cancelled failover {id}: {reason}"))?;
-        // Otherwise the same failover would begin again at once.
+        // Mark the failover as called off; otherwise the same failover would begin again at once.
         let record = self.node_mut(&from)?;
         record.withheld = Some(Waiting::CalledOff { by: by.to_owned(), reason: reason.to_owned() });
         Ok(())
@@ -104,7 +104,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// An operator's order about one node or instance.
+    /// Applies an operator's order about one node or instance.
     pub(crate) fn apply_order(
         &mut self,
         events: &mut Events,
@@ -225,7 +225,8 @@ impl ClusterState {
                 let (node, is_behind) = (record.node.clone(), self.rollback(record).is_err());
                 let record = self.node_mut(&node)?;
                 match record.verdict {
-                    // An ordered move waits for this too.
+                    // A data loss can be approved whatever the verdict, because a move that an operator ordered also waits for this
+                    // approval.
                     _ if is_behind && record.withheld.as_ref().is_some_and(Waiting::is_data_loss) => {
                         record.approved = Some(order(reason));
                     }
@@ -334,7 +335,7 @@ impl ClusterState {
             .map(drop)
     }
 
-    /// Withdraws a pending drain (one that waits for a spare, say) when its cordon is lifted.
+    /// Withdraws a node's pending drain, such as one that waits for a spare, when the node is uncordoned.
     fn withdraw_drain(&mut self, events: &mut Events, node: &NodeId) {
         let carried = self
             .instance_on(node)

@@ -63,7 +63,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Compare-and-set.
+    /// The version check of a compare-and-set update.
     ///
     /// # Errors
     /// [`Rejected::PolicyChanged`] if the policy is not at the version that was named.
@@ -88,7 +88,8 @@ impl ClusterState {
         past.drain(..past.len().saturating_sub(VERSIONS_RETAINED_MAX));
     }
 
-    /// A new name may evict the policy that was deleted longest ago, unless a stored failover used it.
+    /// Makes room for a new policy name, if necessary, by evicting the policy that was deleted longest ago. A policy that a stored failover
+    /// used is never evicted.
     fn make_room_for(&mut self, name: &PolicyId) -> Result<(), Rejected> {
         let is_new = !self.policies.contains_key(name) && !self.policies_past.contains_key(name);
         let deleted = self.policies_past.keys().filter(|name| !self.policies.contains_key(*name)).count();
@@ -118,7 +119,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// Sets or, without a value, deletes the policy with the entry of this index.
+    /// Applies a log entry with this index that sets the policy, or deletes it if no value is given.
     fn change(
         state: &mut ClusterState,
         index: u64,

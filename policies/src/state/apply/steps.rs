@@ -1,7 +1,7 @@
 //! The table of steps: which operation may begin when, what it needs, what it contradicts, and how long it may still be sent.
 //!
-//! The planner picks steps from it, `apply` rejects what it does not admit, and the lease checks it before each write to a device. It
-//! has one part for failovers and one for node operations. It reads only the committed state.
+//! The planner picks steps from the table, `apply` rejects steps that the table does not admit, and the lease consults the table before each
+//! write to a device. The table has one part for failovers and one for node operations. It reads only the committed state.
 
 mod actions;
 pub(crate) mod failover;
@@ -52,8 +52,8 @@ impl ClusterState {
         }
     }
 
-    /// True if an effect that is about to be sent is still needed. While a slow device or a paused process delayed it, its failover may
-    /// have advanced, or one may have begun.
+    /// True if an effect that is about to be sent is still needed. While a slow device or a paused process delayed the effect, its failover
+    /// may have advanced, or a new failover may have begun.
     pub fn wants(&self, effect: &Effect) -> bool {
         match effect.plan {
             Some(plan) => self.plans.get(&plan).is_some_and(|plan| failover::wants(self, plan, effect)),
@@ -66,8 +66,8 @@ impl ClusterState {
     }
 }
 
-/// R5: true if `action` must wait until `older` can no longer take effect. A grant waits for commands that could give the instance to
-/// another node or cut this node off. A revocation waits for commands that could grant the same access again.
+/// True if `action` must wait until the command `older` can no longer take effect (R5). A grant waits for commands that could give the
+/// instance to another node or cut this node off. A revocation waits for commands that could grant the same access again.
 pub(crate) fn contradicts(action: &Action, older: &Action, same_instance: bool) -> bool {
     let same_node = older.node() == action.node();
     match (action.access_effect(), older.access_effect()) {

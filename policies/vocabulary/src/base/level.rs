@@ -18,7 +18,7 @@ impl Level {
     pub const PROOFS: Level = Level(2);
     /// Held instances, shared volumes, members on nodes, planned moves.
     pub const SERVICES: Level = Level(3);
-    /// The highest that this program supports.
+    /// The highest cluster level that this program supports.
     pub const NEWEST: Level = Level::SERVICES;
 
     /// The highest level that both this program and a peer that announced `theirs` support.

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 /// Longest free text of a document (an address, a label, an image). Bounds the snapshot.
 pub const TEXT_MAX: usize = 1024;
-/// Maximum number of volumes, networks, ports, levels or labels per object.
+/// Maximum number of volumes, networks, ports, fencing levels or labels per object.
 pub const LIST_MAX: usize = 64;
 
 /// The error from parsing a name.
@@ -26,7 +26,7 @@ fn check_name(text: &str) -> Result<(), BadName> {
     if fits { Ok(()) } else { Err(BadName { text: text.chars().take(80).collect() }) }
 }
 
-/// Gives a type the OpenAPI schema of the type as which serde writes it.
+/// Gives a type the OpenAPI schema of its serialized form.
 #[macro_export]
 macro_rules! schema_as {
     ($type:ty, $written:ty) => {
@@ -117,11 +117,11 @@ name!(
 );
 
 name!(
-    /// A program of an `exec` provider, in each member's own directory of such programs; never a path.
+    /// The name of an `exec` provider's program in each member's own program directory; never a path.
     ProgramName
 );
 
-/// The policy of instances that neither name one nor are selected by one.
+/// The policy of instances that name no policy and that no policy selects.
 pub const DEFAULT_POLICY: &str = "cautious";
 
 impl Default for PolicyId {
@@ -161,7 +161,7 @@ number!(
     MemberId, "m"
 );
 number!(
-    /// An index of the replicated log. The index of an intent is the token of its effect (R8).
+    /// An index of the replicated log. The index of an intent is the fencing token of its effect (R8).
     LogIndex, "i"
 );
 number!(
@@ -169,7 +169,7 @@ number!(
     PlanId, "f"
 );
 number!(
-    /// A backup, named by the log index of the order.
+    /// A backup, named by the log index of the entry that ordered it.
     BackupId, "b"
 );
 number!(

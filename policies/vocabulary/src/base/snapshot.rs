@@ -28,8 +28,8 @@ pub enum SnapshotName {
 schema_as!(SnapshotName, String);
 
 impl SnapshotName {
-    /// Returns the oldest snapshots in `ours` to delete so that at most `keep` of this kind remain, including this one, which is never
-    /// returned. Failover and backup snapshots are counted separately.
+    /// Returns the oldest snapshots in `ours` to delete so that at most `keep` snapshots of this kind remain. `self` counts toward `keep`
+    /// and is never returned. Failover and backup snapshots are counted separately.
     pub fn surplus(self, keep: u32, ours: &BTreeSet<SnapshotName>) -> Vec<SnapshotName> {
         let kind = std::mem::discriminant(&self);
         let is_other = |name: &SnapshotName| *name != self && std::mem::discriminant(name) == kind;

@@ -21,7 +21,8 @@ pub enum Action {
     },
     /// Read from the BMC at the first fencing level what may explain the node's failure. Changes nothing.
     Diagnose { node: NodeId },
-    /// Prove by fencing level `level` (0 is the first) that the node is off. Only ever off; never reset or cycle (R2).
+    /// Power the node off through fencing level `level` (0 is the first), and prove that it is off. Never resets or power-cycles the node
+    /// (R2).
     PowerOff {
         /// The node to power off.
         node: NodeId,
@@ -30,7 +31,7 @@ pub enum Action {
     },
     /// Revoke the node's access to the volume and drop its live sessions (R3).
     Revoke { node: NodeId, provider: ProviderId, volume: VolumeId },
-    /// Close the node's switch port (R9).
+    /// Close the node's switch port, which must happen before the spare's port is opened (R9).
     ClosePort {
         /// The node behind the port.
         node: NodeId,
@@ -93,7 +94,7 @@ pub enum Action {
         instance: InstanceId,
         /// The boot source.
         image: String,
-        /// The placement for which it is valid; a node with an older epoch gets nothing.
+        /// The placement for which the boot source is valid; a node with an older epoch gets nothing to boot.
         epoch: Epoch,
     },
     /// Switch the node on.
@@ -105,7 +106,8 @@ pub enum Action {
     /// Send a diagnostic interrupt (NMI, IPMI 2.0 §28.3), which makes the node's kernel dump and crash. Sent once, and not part of a
     /// proof.
     Interrupt { node: NodeId },
-    /// Have the node's holder stop the units, remove the addresses and unmount the volumes. Its report replaces the power-off (R3).
+    /// Have the node's holder process stop the units, remove the addresses and unmount the volumes. In the fence proof, the holder's report
+    /// replaces the power-off (R3).
     StopService { node: NodeId, instance: InstanceId },
     /// Have the node's holder mount the volumes, add the addresses and start the units.
     StartService { node: NodeId, instance: InstanceId, epoch: Epoch },
@@ -151,7 +153,7 @@ impl Action {
         node_of!(self)
     }
 
-    /// True if the node's holder carries it out, so that no member sends anything.
+    /// True if the node's holder process carries out the action, so that no member sends anything.
     pub fn is_for_holder(&self) -> bool {
         matches!(self, Action::StopService { .. } | Action::StartService { .. })
     }
@@ -180,7 +182,7 @@ impl Action {
         }
     }
 
-    /// True if this reading completes the action (R2: two readings of off, nothing else).
+    /// True if this confirmation completes the action. Only two power readings of "off" complete a power-off (R2).
     pub fn is_confirmed_by(&self, confirmation: &Confirmation) -> bool {
         match self {
             Action::ShutDown { .. } | Action::PowerOff { .. } => {
@@ -263,10 +265,10 @@ pub fn vlans(untagged: impl fmt::Display, tagged: &BTreeSet<u16>) -> String {
     format!("{untagged}{tagged}")
 }
 
-/// A committed intent to execute. It may start twice or late, and repeating it changes nothing.
+/// A committed intent that is to be executed. Its execution may start twice or late, and repeating it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effect {
-    /// Log index of its intent (R8): greater tokens win where a device can compare them.
+    /// The fencing token: the log index of the intent (R8). Greater tokens win where a device can compare them.
     pub token: LogIndex,
     /// The failover that it belongs to. `None` for a manual command, a backup, or the cluster's own operation on a node.
     pub plan: Option<PlanId>,
@@ -279,9 +281,9 @@ pub struct Effect {
 pub enum Outcome {
     /// A read-back confirmed the desired state.
     Done(Confirmation),
-    /// It did not happen and left nothing behind.
+    /// The action did not happen and left nothing behind.
     Refused(Refusal),
-    /// It may or may not have happened.
+    /// The action may or may not have happened.
     Unknown(UnknownReason),
 }
 
@@ -291,21 +293,21 @@ pub enum Outcome {
 pub enum Confirmation {
     /// Power read as off twice, the second time in a fresh exchange (R2).
     OffTwice {
-        /// True if it was off before we did anything.
+        /// True if the node was off before we did anything.
         already: bool,
         /// From the power-off command to the second reading; 0 if already off.
         took: Millis,
     },
-    /// Power read as on.
+    /// The power reading was "on".
     On,
     /// The device reported success, and no read-back can confirm it. Proves nothing.
     Accepted,
     /// Entries from the BMC's history of the node, one per line, newest first.
     Diagnosed(Arc<[String]>),
-    /// The desired state was read back; holds the provider's description of it.
+    /// The desired state was read back. Contains the provider's description of that state.
     ReadBack(String),
-    /// The provider accepted an isolation and reports the desired state, but would report the same if the node still had access. Holds
-    /// the reading and why it proves nothing. The step is complete; the fence then needs a confirmed power-off (R3).
+    /// The provider accepted an isolation and reports the desired state, but would report the same if the node still had access. Contains
+    /// the provider's reading and why it proves nothing. The step is complete; the fence then needs a confirmed power-off (R3).
     Asked(String),
 }
 
@@ -313,7 +315,7 @@ pub enum Confirmation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// The lease of this leadership is over or too short (R5).
+    /// The leader's lease has ended, or has too little time left to send the command (R5).
     LeaseEnded,
     /// The failover no longer needed the action when it was about to be sent.
     Withdrawn,
@@ -329,17 +331,17 @@ pub enum Refusal {
     /// No response from the address.
     Unreachable(String),
     DeviceRefused(String),
-    /// The device has seen a newer token.
+    /// The device has seen a newer fencing token.
     TokenTooOld {
         ours: LogIndex,
-        /// The newest token that the device has seen.
+        /// The newest fencing token that the device has seen.
         newest: LogIndex,
     },
-    /// Someone else holds it exclusively.
+    /// Someone else holds the resource exclusively.
     HeldByOther(String),
-    /// The inventory has no such device, level or provider, or its secret cannot be unsealed.
+    /// The inventory has no such device, fencing level or provider, or its secret cannot be unsealed.
     NotConfigured(String),
-    /// It would stop a member that the cluster needs at this moment.
+    /// The action would stop a member that the cluster needs at this moment.
     MemberNeeded(String),
 }
 
@@ -405,7 +407,7 @@ pub enum UnknownReason {
         waited: Millis,
         last: String,
     },
-    /// The leadership that was to execute it has ended, and no later leader repeats it.
+    /// The leadership that was to execute the action has ended, and no later leader repeats the action.
     LeadershipEnded,
 }
 
@@ -438,6 +440,6 @@ pub trait Permit: Send + Sync {
     /// The refusal to report if it may not.
     fn check(&self) -> Result<(), Refusal>;
 
-    /// The token of that effect (R8).
+    /// The fencing token of the permitted effect (R8).
     fn token(&self) -> LogIndex;
 }

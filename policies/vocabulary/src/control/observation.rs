@@ -144,7 +144,7 @@ impl fmt::Display for ProbeFault {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProbeFaults {
-    /// Checked in advance.
+    /// The member is not allowed to send pings. This is checked in advance.
     pub ping_denied: bool,
     /// Silent nodes for which no probe is usable.
     pub nodes: BTreeMap<NodeId, ProbeFault>,
@@ -180,7 +180,8 @@ impl Observation {
         match self {
             Observation::Alive { write_stale: None, few_paths: None, .. } => ObservedHealth::Alive,
             Observation::Alive { .. } => ObservedHealth::Degraded,
-            // Even if it replies to probes: if treated as degraded, a healthy server whose agent is not installed yet would be fenced.
+            // A node that was never seen stays unclear even if it replies to probes. If it were treated as degraded, a healthy server whose
+            // agent is not installed yet would be fenced.
             Observation::Silent { never: true, .. } if !known => ObservedHealth::Unclear,
             Observation::Silent { probe: kernel, .. } => match kernel {
                 ProbeResult::Pending => ObservedHealth::Unclear,
@@ -228,7 +229,7 @@ impl fmt::Display for Observation {
 pub enum Abstention {
     /// Most nodes fell silent for this member at once, so the fault is probably the member's.
     MostNodesSilent { silent: u32, watched: u32 },
-    /// Most of the nodes were silent for this member a short while ago, and these are not back yet.
+    /// Most of the nodes were silent for this member a short while ago, and some of them are not back yet.
     NotAllBack { silent: u32, watched: u32 },
 }
 
@@ -258,8 +259,8 @@ pub struct Stamp {
 
 /// One member's summary of all nodes, sent to all members when it changes and once a second.
 ///
-/// The network may deliver a report late, and members share no clock. So it echoes the newest timestamp that its writer had received
-/// from each other member, which proves to that member that the report was written later.
+/// The network may deliver a report late, and members share no clock. So the report echoes the newest timestamp that its writer had received
+/// from each other member. This proves to each of those members that the report was written after its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub member: MemberId,
@@ -272,7 +273,7 @@ pub struct Report {
     /// Set if the member abstains; its observations then do not count.
     #[serde(rename = "doubt")]
     pub abstention: Option<Abstention>,
-    /// Every node that it watches, unless `series.partial`.
+    /// The observations of every node that the member watches, or only the changed observations if `series.partial` is set.
     #[serde(rename = "sights")]
     pub observations: BTreeMap<NodeId, Observation>,
     #[serde(default, skip_serializing_if = "ProbeFaults::is_empty")]
@@ -324,16 +325,16 @@ pub enum Wiring {
     /// No recent reading.
     #[default]
     Unconfirmed,
-    /// All on. Only then does "off" count.
+    /// All outlets were on. Only in this state is the fencing level's "off" trusted.
     Confirmed { at: Wall },
     /// This outlet (0 is the first) is off and another is on: it is the wrong outlet, or one power supply has failed.
     OutletOff { outlet: usize },
-    /// All off, so something else powers the node.
+    /// All outlets were off, so something else powers the node.
     Wrong,
 }
 
 impl Power {
-    /// A machine runs while any of its outlets is on.
+    /// The power state of a machine with these outlets: it runs while any outlet is on.
     pub fn of_outlets(outlets: &[Power]) -> Power {
         if outlets.contains(&Power::On) { Power::On } else { Power::Off }
     }

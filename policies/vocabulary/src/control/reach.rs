@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 pub enum ReachTarget {
     /// The nodes' heartbeats.
     Heartbeats,
-    /// The holders' polls.
+    /// The polls of the nodes' holder processes.
     Holders,
     /// The node's first fence device.
     FenceDevice(NodeId),
@@ -50,7 +50,7 @@ pub enum Contact {
 #[serde(rename_all = "snake_case")]
 pub enum Reachability {
     Reached,
-    /// Also requests that the other members try the target.
+    /// The member cannot reach the target. This report also asks the other members to try the target.
     Unreached,
     /// The target still fails after another member reached it, so the fault is this member's.
     CutOff,
@@ -61,6 +61,6 @@ pub enum Reachability {
 pub struct SecondSender {
     #[schema(value_type = Option<String>)]
     pub address: Option<core::net::IpAddr>,
-    /// Whether the first sender has stopped and this one is now treated as the node.
+    /// Whether the first sender has stopped and the second sender is now treated as the node.
     pub has_replaced: bool,
 }

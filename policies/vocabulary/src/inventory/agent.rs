@@ -103,7 +103,7 @@ impl AgentDevice {
             Some(text.parse::<u64>().map_or_else(|_| text.clone(), |number| number.to_string()))
         };
         let mut place = self.address().unwrap_or_default().to_ascii_lowercase();
-        // The standard ports of one host lead to one device; others are often forwarded to different ones.
+        // Leave out standard ports: on one host they all lead to the same device. Other ports are often forwarded to different devices.
         if let Some(port) = value("ipport").filter(|port| !has("22 23 80 161 443 623 8006", port)) {
             place = format!("{place}:{port}");
         }
@@ -188,7 +188,7 @@ pub fn check_agent_parameter(key: &str, value: &str) -> Result<(), String> {
         return Err(format!("parameter {key:?} is not allowed; remove it (docs/drivers/agent.md says why)"));
     }
     let symbols = match key {
-        // A regular expression that is only matched, never sent.
+        // The prompt may contain more symbols: it is a regular expression that is only matched, never sent.
         "command_prompt" => " .-_:/@[]()<>#$%~*+?^|\\",
         "ip" => ".-_:[]",
         _ => ".-_:/@",

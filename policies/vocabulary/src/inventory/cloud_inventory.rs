@@ -29,9 +29,9 @@ pub enum NodeUsage {
     Runs(Box<Instance>),
     /// Idle, and to be used as a spare.
     Spare,
-    /// Idle, but not to be used as a spare, for this reason.
+    /// Idle, but not to be used as a spare. Contains the reason.
     Free(String),
-    /// May run something that cannot be expressed in the inventory, for this reason.
+    /// The node may run something that cannot be expressed in the inventory. Contains the reason.
     Unclear(String),
 }
 

@@ -44,7 +44,7 @@ pub enum FenceDevice {
         /// The last segment of the system's path, if the BMC manages several systems.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         system: Option<String>,
-        /// As for IPMI.
+        /// The boot override that is set before each power-on. Absent: the firmware's boot order applies.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         boot_device: Option<BootDevice>,
     },
@@ -61,7 +61,7 @@ pub enum FenceDevice {
     },
     /// Fence agents: PDUs, hypervisors, other BMCs (`docs/drivers/agent.md`).
     Agent {
-        /// One for each power supply. The node is off when all of them are.
+        /// One device for each power supply. The node is off when all of these devices report "off".
         devices: Vec<AgentDevice>,
     },
 }
@@ -207,7 +207,7 @@ fn suite_17() -> u8 {
 }
 
 impl fmt::Display for BootDevice {
-    /// Uses the spelling of documents.
+    /// Writes the value as it is spelled in inventory documents.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             BootDevice::Pxe => "pxe",

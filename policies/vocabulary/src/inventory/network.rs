@@ -106,7 +106,7 @@ impl Network {
         }
     }
 
-    /// Neutron's port, if it is one.
+    /// The id of the Neutron port, if this network is a Neutron port.
     pub fn vif(&self) -> Option<&str> {
         match self {
             Network::Vif(vif) => Some(vif),

@@ -88,7 +88,7 @@ pub enum ProviderKind {
     },
 }
 
-/// Where the operator vouches that a cloud's records are enforced. Cinder and Neutron report their databases, not the storage or
+/// The kinds of isolation that the operator vouches the cloud really enforces. Cinder and Neutron report their databases, not the storage or
 /// the switch, so isolation that is not listed here is requested but proves nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -124,7 +124,7 @@ impl CloudTrust {
 pub struct Deployment {
     /// Ironic's `instance_info`: `image_source`, `boot_iso`, `capabilities`, ...
     pub instance_info: BTreeMap<String, String>,
-    /// For cloud-init. No place for secrets: it is shown, and stored as it is.
+    /// User data for cloud-init. Do not put secrets here: the text is displayed, and stored unsealed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_data: Option<String>,
 }
@@ -386,12 +386,12 @@ impl ProviderKind {
         if let ProviderKind::Agent(switch) = self { Some(&switch.device) } else { None }
     }
 
-    /// Its volumes, if every node can reach them. A failover then has nothing to revoke or attach.
+    /// The provider's volumes, if every node can reach them. A failover then has nothing to revoke or attach.
     pub fn shared_volumes(&self) -> Option<&BTreeMap<VolumeId, SharedVolume>> {
         if let ProviderKind::Shared { volumes } = self { Some(volumes) } else { None }
     }
 
-    /// True if a holder can find its volumes.
+    /// True if a node's holder process can locate this provider's volumes.
     pub fn can_be_mounted(&self) -> bool {
         matches!(self, ProviderKind::Shared { .. } | ProviderKind::Iscsi { .. })
     }

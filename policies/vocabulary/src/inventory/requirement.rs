@@ -26,13 +26,13 @@ pub struct Requirements {
     /// Installed memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_min: Option<Bytes>,
-    /// Disks; no disk counts for two lines.
+    /// Required disks. One disk cannot satisfy two entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<DisksMin>,
-    /// Network ports; no port counts for two lines.
+    /// Required network ports. One port cannot satisfy two entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<NicsMin>,
-    /// GPUs; no GPU counts for two lines.
+    /// Required GPUs. One GPU cannot satisfy two entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpus: Vec<GpusMin>,
     /// How the firmware must boot.
@@ -175,8 +175,8 @@ impl Requirements {
     }
 }
 
-/// Describes where the found hardware is less than or different from the declared; `None` if it is not. More than declared is fine.
-/// Values that no agent can detect, or that this one could not read, are skipped.
+/// Describes where the found hardware is less than or different from the declared hardware; `None` if there is no mismatch. More than
+/// declared is fine. Values that no agent can detect, or that this node's agent could not read, are skipped.
 pub fn capability_mismatch(capabilities: &Capabilities, found: &Capabilities) -> Option<String> {
     let disks = capabilities.disks.iter().map(|disks| DisksMin {
         kind: Some(disks.kind),
@@ -369,7 +369,7 @@ mod tests {
         );
         let mixed = "disks = [{ type = \"nvme\", size = \"960GB\", count = 9 }, { type = \"ssd\", size = \"2TB\", count = 9 }]";
         assert_eq!(missing(two, mixed), "0 of 2 NVMe disks of at least 1TB needed");
-        // Neither line is stricter than the other. The fast port must not be the only one with RDMA.
+        // Neither requirement line is stricter than the other. A node fails if its only fast port is also its only port with RDMA.
         let ports = "nics = [{ speed_min = \"100Gbps\" }, { speed_min = \"25Gbps\", rdma = \"roce\" }]";
         let both = "nics = [{ speed = \"100Gbps\", rdma = \"roce\" }, { speed = \"100Gbps\" }]";
         assert_eq!(missing(ports, both), "");

@@ -65,7 +65,7 @@ checked_text!(
     UnitName,
     |text| {
         let (name, kind) = text.rsplit_once('.').unwrap_or_default();
-        // systemd.unit(5) has the characters and the length.
+        // systemd.unit(5) specifies the allowed characters and the maximum length.
         let is_unit = is_plain(text, ":-_.\\@", 255) && !name.is_empty() && !name.starts_with('@');
         match is_unit && ["service", "target", "socket", "timer", "path"].contains(&kind) {
             true if name.ends_with('@') => Err("is a template; name an instance, as in postgresql@15-main.service"),
@@ -249,10 +249,10 @@ impl fmt::Display for Address {
 pub struct Mount {
     pub volume: VolumeId,
     pub path: MountPath,
-    /// Absent: whatever the volume has.
+    /// The file system type; absent: whichever type is found on the volume.
     #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
     pub file_system: Option<FileSystem>,
-    /// Absent: the file system fills the volume.
+    /// The partition number; absent: the file system fills the whole volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u8>)]
     pub partition: Option<NonZeroU8>,
@@ -278,7 +278,8 @@ pub enum ServiceCheck {
     Unit(UnitName),
     /// This port accepts a connection, at the instance's first address or else at 127.0.0.1.
     Tcp(NonZeroU16),
-    /// PostgreSQL accepts clients at this port of the same address, as `pg_isready` would say.
+    /// PostgreSQL accepts clients at this port, as `pg_isready` would report. The address is the instance's first address, or else
+    /// 127.0.0.1.
     Postgresql(NonZeroU16),
     /// A GET is answered with a status below 400.
     Http(HttpUrl),

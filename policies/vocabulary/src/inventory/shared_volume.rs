@@ -48,8 +48,8 @@ checked_text!(
 );
 
 impl Wwid {
-    /// The same for every spelling of one identifier: `naa.6001…` (sysfs), `0x6001…` (lsblk) and `36001…` (multipath, which
-    /// puts the designator's type first; SPC-4, 7.8.6).
+    /// Returns a form that is the same for every spelling of one identifier: `naa.6001…` (sysfs), `0x6001…` (lsblk) and `36001…` (multipath,
+    /// which puts the designator's type first; SPC-4, 7.8.6).
     pub fn canonical(&self) -> String {
         let text = self.0.to_ascii_lowercase();
         let named = ["naa.", "eui.", "0x"].into_iter().find_map(|prefix| text.strip_prefix(prefix));

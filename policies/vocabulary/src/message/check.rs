@@ -19,9 +19,10 @@ pub enum Check {
     Volume(Volume),
     /// The boot service serves this image.
     Boot(Boot),
-    /// The storage can snapshot this volume, if the policy requires snapshots. A failover does not depend on it.
+    /// The storage can snapshot this volume. Checked if the policy requires snapshots; a failover does not depend on the result.
     Snapshot(Volume),
-    /// The storage can snapshot this volume while it is written to, if the policy requires backups. A failover does not depend on it.
+    /// The storage can snapshot this volume while it is written to. Checked if the policy requires backups; a failover does not depend on
+    /// the result.
     Backup(Volume),
     /// The cloud reserves this node for the cluster: it is free and cannot be given to anyone else.
     Free(CloudNode),
@@ -77,7 +78,7 @@ pub enum Finding {
     Faulty(String),
     /// The node is free but unclaimed, so its cloud could give it to anyone.
     Unclaimed,
-    /// The volume or port works, but its provider cannot prove that a node has lost access to it, for this reason.
+    /// The volume or port works, but its provider cannot prove that a node has lost access to it. Contains the reason.
     Unprovable(String),
     /// The check was inconclusive: no response, an unintelligible response, or a provider that is not set up.
     #[serde(rename = "cannot_tell")]

@@ -1,4 +1,4 @@
-//! Messages between a node's guard and the leader about the copy of an instance's local disk (`docs/local-disks.md`).
+//! Messages between a node's disk guard and the leader about the copy of an instance's local disk (`docs/local-disks.md`).
 
 use crate::base::capability::Bytes;
 use crate::base::primitives::{Epoch, InstanceId, LogIndex, VolumeId};
@@ -27,7 +27,7 @@ pub enum CopyStage {
     Whole,
 }
 
-/// The state of the mirror, as observed by the guard.
+/// The state of the mirror, as observed by the disk guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mirror {
@@ -39,11 +39,11 @@ pub enum Mirror {
     Copying { percent: u8 },
     /// The local disk is being filled from the volume, so the node depends on the volume.
     Filling { percent: u8 },
-    /// Both have every acknowledged write.
+    /// The local disk and the volume both have every acknowledged write.
     InSync,
-    /// Writes wait for the volume. The local disk is complete, so the node could go on alone.
+    /// Writes wait for the volume. The local disk is complete, so the node could continue without the volume.
     Stalled,
-    /// The system was started without the guard, and writes to its disk directly.
+    /// The system was started without the disk guard, and writes to its disk directly.
     Unguarded,
 }
 
@@ -58,12 +58,12 @@ pub struct DiskReport {
     /// A problem that an operator must fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// Absent from guards of release 1a15dda, and below cluster level 3.
+    /// Absent in reports from disk guards of software release 1a15dda, and below cluster level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checks: Option<DiskChecks>,
 }
 
-/// The guard's measurements of how complete the copy is.
+/// The disk guard's measurements of how complete the copy is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskChecks {
     /// Mount points whose data the mirror lacks; `None` while the system is starting.
@@ -75,7 +75,7 @@ pub struct DiskChecks {
 /// An order to compare the local disk with its copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerifyOrder {
-    /// The entry that ordered it.
+    /// The log entry that ordered the comparison.
     pub id: LogIndex,
     /// First overwrite the copy where it differs.
     pub repair: bool,
@@ -96,7 +96,7 @@ pub struct DiskOrders {
     /// The entry that set the stage; 0 without a copy.
     pub version: LogIndex,
     pub stage: CopyStage,
-    /// False while the local disk is the only one that has ever held the instance's data.
+    /// False while the instance's data has only ever been on the local disk, because the copy was never whole.
     pub was_whole: bool,
     /// `None` until the volume is created.
     pub volume: Option<VolumeId>,
@@ -126,7 +126,7 @@ impl std::fmt::Debug for Chap {
     }
 }
 
-/// The leader's response to a guard.
+/// The leader's response to a disk guard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskResponse {

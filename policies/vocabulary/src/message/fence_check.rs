@@ -13,7 +13,7 @@ const DETAIL_MAX: usize = 400;
 pub struct DeviceCheck {
     /// The identifier from [`crate::FenceDevice::place`].
     pub device: String,
-    /// `None`: the login or the reading failed.
+    /// The power state; `None` if the login or the power reading failed.
     pub power: Option<Power>,
     /// The power comes from Ironic's database; the BMC was not contacted.
     pub power_cached: bool,
@@ -22,11 +22,11 @@ pub struct DeviceCheck {
     /// The address and port that its name resolved to, if they identify one machine.
     pub peer: Option<String>,
     pub permission: Permission,
-    /// The deadline that a fence needs at the device's present speed, in whole seconds; 0 if it was not read.
+    /// The deadline that a fence needs at the device's present speed, in whole seconds; 0 if the device was not read.
     pub fence_needs: Millis,
-    /// The same for a power-on.
+    /// Like `fence_needs`, but for a power-on.
     pub start_needs: Millis,
-    /// The override that a power-on would set. Only a power-on shows that the device accepts it.
+    /// The boot override that a power-on would set. Only a real power-on shows whether the device accepts the override.
     pub boot_device: Option<BootDevice>,
     /// The device does not list its boot targets, so nothing suggests that it accepts the override.
     pub boot_unlisted: bool,

@@ -16,7 +16,8 @@ use utoipa::ToSchema;
 
 /// Maximum time that a member keeps a poll open. If lower, there are more requests. If higher, a silent holder is noticed later.
 pub const HOLDER_POLL: Millis = Millis(2_000);
-/// Maximum number of instances for which one spare is checked. Bounds the order, the report and the node's record.
+/// Maximum number of instances for which one spare is checked. Bounds the size of the holder's order, of its report and of the node's
+/// record.
 pub const PREPARED_MAX: usize = 200;
 /// Maximum number of missing prerequisites reported per instance.
 pub const LACKS_MAX: usize = 8;
@@ -54,14 +55,14 @@ pub struct HolderResponse {
 pub enum HolderOrder {
     /// Run this assignment and nothing else.
     Hold(Box<ServiceAssignment>),
-    /// Release everything.
+    /// Release everything: units, addresses and volumes.
     Release {
         /// Set in a planned move.
         handover: Option<Box<Handover>>,
         /// Services that the node may be assigned later. The holder reports what is missing for each.
         prepare: Vec<Service>,
     },
-    /// Keep what is there, and start nothing.
+    /// Keep whatever is set up on the node, and start nothing.
     Wait { why: String },
 }
 
@@ -79,15 +80,15 @@ impl HolderOrder {
 pub struct ServiceAssignment {
     pub epoch: Epoch,
     pub service: Service,
-    /// `None` in maintenance: the service is started once, and then neither repaired nor restarted.
+    /// The limits for restarting the service. `None` in maintenance: the service is then started once, and neither repaired nor restarted.
     pub supervision: Option<Supervision>,
 }
 
-/// A release whose confirmation lets another node take over the service. The holder confirms it only when it finds no trace of the
-/// service on its node, even if it has no record of setting it up.
+/// An order to release a service so that another node can take it over. The holder confirms the release only when it finds no trace of the
+/// service on its node. It looks for traces even if it has no record of setting the service up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
-    /// The step that waits for the report. Comes back as [`HolderStatus::released`].
+    /// The token of the failover step that waits for the holder's confirmation. The holder returns it in [`HolderStatus::released`].
     pub token: LogIndex,
     pub epoch: Epoch,
     pub service: Service,
@@ -98,7 +99,7 @@ pub struct Handover {
 pub struct Supervision {
     pub restarts_max: u32,
     pub restarts_within: Millis,
-    /// How long it may be [`ServiceState::Starting`].
+    /// How long the service may stay in [`ServiceState::Starting`].
     pub start_max: Millis,
 }
 
@@ -113,7 +114,7 @@ pub struct Service {
     /// Started in this order, and stopped in reverse.
     pub units: Vec<UnitName>,
     pub check: Option<ServiceCheck>,
-    /// The owners reported by the current node. A spare's must match.
+    /// The users and groups that the instance's current node reported. A spare's users and groups must match them.
     pub owners: Owners,
 }
 
@@ -134,7 +135,7 @@ impl ServiceMount {
 #[serde(rename_all = "snake_case")]
 pub enum VolumeSource {
     Shared(SharedVolume),
-    /// Ask with [`HolderRequest::Login`]. The storage admits only the node that has the instance.
+    /// The holder requests the volume's location with [`HolderRequest::Login`]. The storage admits only the node that has the instance.
     Provider,
 }
 
@@ -151,9 +152,9 @@ pub struct HolderReport {
     pub boot: BootId,
     /// Grows within one boot, also across restarts of the holder.
     pub sequence: u64,
-    /// The [`HolderResponse::index`] of the newest response that the holder has accepted; 0 before the first. The holder acquires
-    /// nothing beyond `status` and that response's order. A leader ignores reports from before its leadership, which also rejects
-    /// replayed ones.
+    /// The [`HolderResponse::index`] of the newest response that the holder has accepted; 0 before the first. The holder acquires only what
+    /// `status` lists or what that response orders. A leader ignores reports whose `seen` is from before its leadership, which also rejects
+    /// replayed reports.
     pub seen: LogIndex,
     pub status: HolderStatus,
 }
@@ -177,7 +178,7 @@ pub struct HolderStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SpareReadiness {
-    /// The reasons why it could not take over the instance, one sentence each, with the remedy.
+    /// The reasons why the spare could not take over the instance, one sentence each, with the remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<String>,
 }
@@ -201,7 +202,7 @@ pub struct Holding {
     pub warnings: Vec<String>,
 }
 
-/// The steps of a take-over, in their order. One with nothing to do is reached at once.
+/// The steps of a take-over, in sequence. A step with nothing to do is reached at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Milestone {
@@ -234,11 +235,12 @@ pub enum ServiceState {
     Starting { trouble: Option<String> },
     /// All units are active, and the check passes.
     Running,
-    /// It has failed, and is being restarted or repaired in place.
+    /// The service has failed, and is being restarted or repaired in place.
     Restarting { why: String },
-    /// The holder has stopped restarting it, or is not allowed to. It keeps the mounts and addresses and continues to monitor it.
+    /// The holder has stopped restarting the service, or is not allowed to restart it. The holder keeps the mounts and addresses, and
+    /// continues to monitor the service.
     Failed { why: String },
-    /// It is being released. `trouble`: why that has not worked so far.
+    /// The holder is stopping and releasing the service. `trouble` is why that has not worked so far.
     Stopping { trouble: Option<String> },
 }
 

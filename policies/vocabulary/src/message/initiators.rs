@@ -1,6 +1,7 @@
 //! Compares the initiator names of the inventory with those that the storage sees.
 //!
-//! Why it exists: a failover revokes and attaches by name, so a wrong name stops it after the node has died.
+//! Why it exists: a failover revokes and attaches volumes by initiator name, so a wrong name would stop the failover after the node has
+//! died.
 //! What it never does: guess which machine is behind a name.
 
 use crate::base::primitives::NodeId;
@@ -10,9 +11,9 @@ use std::collections::BTreeSet;
 /// A volume's users according to the inventory: nodes with their initiator names, or their UUIDs in a cloud.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Initiators {
-    /// The node that runs its instance; absent during a failover.
+    /// The node that runs the volume's instance; absent during a failover.
     pub active: Option<(NodeId, String)>,
-    /// The spares that it could be attached to.
+    /// The spares that the volume could be attached to.
     pub spares: Vec<(NodeId, String)>,
 }
 

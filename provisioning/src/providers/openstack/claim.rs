@@ -29,7 +29,7 @@ impl Claimant {
         format!("{}-{}-8{}-8{}-{}", part(0, 8), part(8, 12), part(12, 15), part(15, 18), part(18, 30))
     }
 
-    /// True if it is claimed for us.
+    /// True if the node is claimed for this cluster.
     fn has(&self, node: &Node) -> bool {
         node.instance_uuid.as_ref() == Some(&self.claim_of(&node.uuid))
     }
@@ -53,7 +53,7 @@ impl Claimant {
         self.other(node).map(|claim| format!("it is claimed (instance_uuid {claim})"))
     }
 
-    /// Whether the node is a spare for us and nobody else.
+    /// Whether the node is free and claimed by this cluster, so that nobody else can get it.
     pub(super) fn finding(&self, node: &Node) -> Finding {
         match self.in_use(node) {
             Some(reason) => Finding::Faulty(reason),
@@ -139,13 +139,14 @@ impl Openstack {
                 "it could not be claimed: {reason}{advice}"
             ))));
         }
-        // After a conductor crash or a database failure, an allocation stays in this state forever.
+        // The allocation was still `allocating`, and was deleted above: after a conductor crash or a database failure, it would stay in that
+        // state forever.
         tracing::warn!(node = %name, claim = uuid, %waited, "Ironic did not complete the allocation in time; deleted it");
         Ok(())
     }
 
-    /// The project to claim the node for, unless that is our own. Ironic considers only nodes that the allocation's owner owns or leases
-    /// (`_candidate_nodes` in ironic/conductor/allocations.py), and naming another project takes more rights.
+    /// The project to claim the node for, unless that is our own project. Ironic considers only nodes that the allocation's owner owns or
+    /// leases (`_candidate_nodes` in ironic/conductor/allocations.py), and naming another project requires more rights.
     async fn claim_owner(&self, node: &Node, deadline: Instant) -> Result<Option<ProjectId>, ProviderError> {
         let ours = self.cloud.grant(deadline).await?.project;
         let is_ours = ours.is_some() && (ours == node.owner || ours == node.lessee);

@@ -45,7 +45,7 @@ impl Openstack {
         if node.is_fenced() && node.power_state != Some(PowerState::Off) {
             node = self.power_off_and_wait(desired, &node, permit, deadline).await?;
         }
-        // In maintenance, Ironic would ignore the agent that erases the node.
+        // End the maintenance first: while a node is in maintenance, Ironic ignores the agent that erases it.
         if node.maintenance {
             baremetal.clear_maintenance(&node.uuid, permit, deadline).await?;
         }
@@ -74,8 +74,8 @@ impl Openstack {
         Ok(())
     }
 
-    /// Has Ironic power off a node that it records as on, whatever the BMC reads. Otherwise Ironic would power it on after maintenance
-    /// and refuse to remove its volume targets. This happens if Ironic crashed during the fence.
+    /// Has Ironic power off a node that Ironic records as on, whatever the BMC reads. Such a record remains if Ironic crashed during the
+    /// fence. Without this step, Ironic would power the node on after maintenance and refuse to remove its volume targets.
     async fn power_off_and_wait(
         &self,
         desired: &DesiredState,
@@ -129,7 +129,7 @@ fn cleaning_refusal(node: &Node, claimant: &Claimant) -> Option<Refusal> {
     }
     match &node.provision_state {
         ProvisionState::Available => claimant.other(node).map(|claim| claim::claimed_by_other(claim)),
-        // A node that we fenced is off. One that is on and not in maintenance is in use.
+        // A node that we fenced is off. A node that is powered on and not in maintenance is in use.
         ProvisionState::Active | ProvisionState::DeployWait
             if !node.is_fenced() && node.power_state != Some(PowerState::Off) =>
         {

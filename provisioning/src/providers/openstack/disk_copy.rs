@@ -1,7 +1,7 @@
 //! The volume for the copy of a local disk: made in Cinder, and attached without Ironic.
 //!
-//! Ironic attaches volume targets only when it deploys a node or powers it on. The copy has to reach a node that is running, so we
-//! attach it as Nova does: reserve, connect, complete. Each of the three can be read back, so a second try goes on where the first ended.
+//! Ironic attaches volume targets only when it deploys a node or powers it on. The copy has to reach a node that is running, so we attach it
+//! as Nova does: reserve, connect, complete. Each of the three steps can be read back, so a second attempt continues where the first ended.
 
 use super::volumes::VolumeAttachments;
 use super::*;

@@ -1,6 +1,7 @@
 //! The configuration drive's `network_data.json`: the instance's addresses on the spare's NICs.
 //!
-//! Nova writes it for its servers and Ironic fills in a missing one only from 2025.2 on, so we write it for every release.
+//! Nova writes this file for its servers, but Ironic generates a missing file only from 2025.2 on. So we write it for every OpenStack
+//! release.
 //! The format is that of ironic/api/controllers/v1/network-data-schema.json.
 
 use super::*;
@@ -15,7 +16,7 @@ struct NetworkData {
 }
 
 impl Openstack {
-    /// Empty if no VIF of the node has an address.
+    /// Builds the contents of `network_data.json`. Empty if no VIF of the node has an address.
     pub(super) async fn network_data(
         &self,
         node: &NodeUuid,

@@ -1,8 +1,8 @@
 //! Takes Neutron ports from one node and gives them to another.
 //!
-//! Neutron reports its database, not the switch. With Ironic's default network interface, `flat`, no switch is ever configured. With
-//! `neutron` one is, but a failure there is only logged, and the port reads as unbound all the same (`update_port` in
-//! neutron/plugins/ml2/plugin.py). So an unbound port is proof only where the operator says so.
+//! Neutron reports its database, not the switch. With Ironic's default network interface, `flat`, no switch is ever configured. With the
+//! interface `neutron` the switch is configured, but a failure at the switch is only logged, and the port still reads as unbound
+//! (`update_port` in neutron/plugins/ml2/plugin.py). So an unbound port proves isolation only where the operator vouches for that.
 
 use super::*;
 use ::openstack::{NodePort, PortGroup};
@@ -40,8 +40,8 @@ impl Openstack {
         Ok((nics, groups))
     }
 
-    /// The Neutron ports that Ironic has attached to the node. Read from its NICs: `GET /nodes/N/vifs` needs the conductor, and takes
-    /// seconds on a busy one.
+    /// The Neutron ports that Ironic has attached to the node. They are read from the node's NICs, because `GET /nodes/N/vifs` needs the
+    /// conductor and takes seconds if the conductor is busy.
     async fn vifs(&self, node: &NodeUuid, deadline: Instant) -> Result<Vec<PortId>, CallError> {
         let (nics, groups) = self.nics(node, deadline).await?;
         let vifs = nics.iter().filter_map(NodePort::vif).chain(groups.iter().filter_map(PortGroup::vif));
@@ -87,7 +87,7 @@ impl Openstack {
         Ok(isolated("nothing is bound to the node".to_owned(), self.unbinding_caveat(&node)))
     }
 
-    /// Bound ports go first: that works while Ironic is down.
+    /// Unbinds the node's ports. Bound ports are handled first, because that works while Ironic is down.
     pub(super) async fn close(
         &self,
         holder: Option<&str>,
@@ -104,8 +104,8 @@ impl Openstack {
         Ok(())
     }
 
-    /// Unbound ports that Ironic has attached to the node and that do not name it in [`FROM`], as on a spare whose deployment failed or
-    /// never began. Without that marker they would not be detached in Ironic before the next spare gets them.
+    /// Unbound ports that Ironic has attached to the node but that do not name the node in [`FROM`], as on a spare whose deployment failed
+    /// or never began. They need that marker; without it they would not be detached in Ironic before the next spare gets them.
     async fn pending(&self, node: &NodeUuid, deadline: Instant) -> Result<Vec<Port>, ProviderError> {
         let mut pending = vec![];
         for vif in self.vifs(node, deadline).await? {
@@ -120,7 +120,8 @@ impl Openstack {
         Ok(pending)
     }
 
-    /// Unbinds the port if it is unchanged since it was read, and records on it the node where Ironic still has it attached.
+    /// Unbinds the port if it is unchanged since it was read. Records in the port's profile the node to which Ironic still has the port
+    /// attached.
     async fn unbind(
         &self,
         port: &Port,
@@ -142,7 +143,8 @@ impl Openstack {
     ) -> Result<ProviderReading, ProviderError> {
         let (port, baremetal) = (self.cloud.network().port(vif, deadline).await?, self.cloud.baremetal());
         let is_attached = self.vifs(node, deadline).await?.contains(vif);
-        // Up to 2025.1 Ironic binds at once only for an active node (`vif_attach` in ironic/drivers/modules/network/common.py).
+        // Up to 2025.1, Ironic binds a port at once only for an active node (`vif_attach` in ironic/drivers/modules/network/common.py). For
+        // any other node, an attached but unbound port counts as done.
         if is_attached
             && host(&port).is_none()
             && baremetal.node(node, deadline).await?.provision_state != ProvisionState::Active
@@ -172,9 +174,9 @@ impl Openstack {
         Ok(baremetal.attach_vif(node, vif, Some(&nic), permit, deadline).await?)
     }
 
-    /// Detaches the port from its previous node in Ironic. Otherwise Ironic unbinds it when it undeploys that node, even if another
-    /// node has it by then, and a request waiting for the node's lock could run that late too. So this must finish before another node
-    /// gets the port, and nothing is sent while the node is locked.
+    /// Detaches the port from its previous node in Ironic. Otherwise Ironic would unbind the port when it undeploys the previous node, even
+    /// if another node has the port by then. A detach request that waits for the previous node's lock could run equally late. So the detach
+    /// must finish before another node gets the port, and nothing is sent while the previous node is locked.
     async fn detach_from_previous(
         &self,
         desired: &DesiredState,

@@ -1,21 +1,22 @@
 //! Reverts a Cinder volume to a snapshot.
 //!
-//! Cinder reverts only to the newest snapshot, and only at the same size (`revert` in cinder/api/v3/volumes.py). It leaves no trace of
-//! the revert, so we record it in the volume's metadata. The record includes the token, so that an earlier restore is not mistaken for
-//! a later one.
+//! Cinder reverts only to the newest snapshot, and only at the same size (`revert` in cinder/api/v3/volumes.py). It leaves no trace of the
+//! revert, so we record the revert in the volume's metadata. The record includes the fencing token, so that an earlier restore is not
+//! mistaken for a later one.
 
 use super::*;
 
-/// In a volume's metadata: `SNAPSHOT TOKEN`.
+/// Key in a volume's metadata that records the last revert, as `SNAPSHOT TOKEN`.
 const REVERTED: &str = "ha_reverted";
 
-/// The token of the last request to revert the volume to this snapshot.
+/// The fencing token of the last request to revert the volume to this snapshot.
 fn revert_token(volume: &Volume, name: SnapshotName) -> Option<LogIndex> {
     let token = volume.metadata.get(REVERTED)?.strip_prefix(&format!("{name} "))?;
     token.parse().ok().map(LogIndex)
 }
 
-/// The snapshot that Cinder takes before it reverts, and keeps if that fails (`_create_backup_snapshot` in cinder/volume/manager.py).
+/// True for the rescue snapshot that Cinder takes before a revert, and keeps if the revert fails (`_create_backup_snapshot` in
+/// cinder/volume/manager.py).
 fn is_rescue(snapshot: &Snapshot) -> bool {
     snapshot.name == Some(format!("[revert] volume {} backup snapshot", snapshot.volume_id))
 }
@@ -48,8 +49,8 @@ fn revertible<'a>(volume: &Volume, all: &'a [Snapshot], name: SnapshotName) -> R
     }
     let wanted = all.iter().find(|it| it.name == Some(name.to_string()));
     let wanted = wanted.ok_or_else(|| format!("it has no snapshot {name}"))?;
-    // Cinder checks the snapshot only after setting the volume to `reverting`, and does not reset that when it refuses
-    // (`revert_to_snapshot` in cinder/volume/api.py).
+    // Check the snapshot here first. Cinder checks it only after setting the volume to `reverting`, and does not reset that status when it
+    // refuses (`revert_to_snapshot` in cinder/volume/api.py).
     let is_reverting = volume.status == VolumeState::Reverting;
     let unusable = match &wanted.status {
         SnapshotState::Available => None,
@@ -66,7 +67,7 @@ fn revertible<'a>(volume: &Volume, all: &'a [Snapshot], name: SnapshotName) -> R
         ));
     }
     let newer = || all.iter().filter(|it| it.id != wanted.id && it.created_at >= wanted.created_at);
-    // While it reverts, the rescue snapshot is the newest.
+    // Ignore newer snapshots during a revert, when Cinder's own rescue snapshot is the newest.
     if !is_reverting && newer().next().is_some() {
         let ids = Vec::from_iter(newer().map(|it| it.id.to_string())).join(" ");
         let rescue = newer().find(|it| is_rescue(it)).map_or(String::new(), |Snapshot { id, .. }| {
@@ -139,7 +140,7 @@ mod tests {
 
     const VOLUME: &str = "33333333-3333-4333-8333-333333333333";
 
-    /// Why `ha-b12` cannot be restored. `rescue`: Cinder's own snapshot is there too.
+    /// Why `ha-b12` cannot be restored. `rescue` is whether Cinder's own rescue snapshot also exists.
     fn refusal(volume: &str, snapshot: &str, rescue: bool) -> Option<String> {
         let volume = serde_json::from_value(json!({ "id": VOLUME, "status": volume, "size": 1 })).unwrap();
         let named = [

@@ -1,8 +1,9 @@
 //! Takes a Cinder volume from one node and gives it to another.
 //!
-//! Cinder reports its database, not the storage. With its default back end (LVM with tgtadm) a detached node gets back in as soon as
-//! the volume is exported for the spare: the target keeps its name and CHAP secret and admits any initiator
-//! (cinder/volume/targets/{iscsi,tgt}.py). The API does not tell such back ends from others, so only the operator can.
+//! Cinder reports its database, not the storage. With its default back end (LVM with tgtadm) a detached node regains access as soon as the
+//! volume is exported for the spare: the target keeps its name and CHAP secret and admits any initiator
+//! (cinder/volume/targets/{iscsi,tgt}.py). The API does not distinguish such back ends from others, so the operator must say which back ends
+//! are safe.
 
 use super::*;
 use ::openstack::AttachmentState;
@@ -10,9 +11,9 @@ use ::openstack::AttachmentState;
 /// A volume and its attachments.
 pub(super) struct VolumeAttachments {
     pub(super) volume: Volume,
-    /// Made for the node by Ironic, which records no connector; or by us, for the copy of a local disk.
+    /// Attachments that Ironic made for the node, which record no connector, and those that we made for the copy of a local disk.
     pub(super) by_ironic: Vec<Attachment>,
-    /// Made for the server on the node by Nova, with a connector.
+    /// Attachments that Nova made for the server on the node, which record a connector.
     by_nova: Vec<Attachment>,
     others: Vec<Attachment>,
 }
@@ -26,7 +27,8 @@ impl Openstack {
     ) -> Result<ProviderReading, ProviderError> {
         let held = self.held_with_server(volume, holder, deadline).await?;
         let is_free = !held.is_own() && !held.is_taken() && held.volume.status != VolumeState::Detaching;
-        // Cinder lets Ironic attach a shared volume again, whoever has it by then.
+        // A multi-attach volume is not revoked while Ironic has a volume target for it: Cinder lets Ironic attach it again, whoever has it
+        // by then.
         if !is_free
             || held.volume.multiattach && self.target(&held.volume.id, holder, deadline).await?.is_some()
         {
@@ -35,7 +37,7 @@ impl Openstack {
         Ok(isolated(held.reading(), self.revocation_caveat(&held.volume, holder, deadline).await?))
     }
 
-    /// What would stop a revoke from the active node, or leave it unproven.
+    /// Checks whether anything would prevent revoking the volume from the active node, or would leave the revocation unproven.
     pub(super) async fn check_revocation(
         &self,
         volume: &Volume,
@@ -45,7 +47,7 @@ impl Openstack {
         let Some((node, holder)) = &configured.active else {
             return Ok(self.volume_caveat(volume).map_or(Finding::Fine, Finding::Unprovable));
         };
-        // In parallel: a check has only seconds.
+        // Run both queries in parallel, because a check has only seconds.
         let (held, caveat) = tokio::try_join!(
             self.held_with_server(volume.id.as_str(), holder, deadline),
             self.revocation_caveat(volume, holder, deadline)
@@ -62,7 +64,8 @@ impl Openstack {
 
     /// Why a detached node might still reach this volume, whichever node it is.
     fn volume_caveat(&self, volume: &Volume) -> Option<String> {
-        // The export stays, and LIO reports success for a name that it does not know (`delete_initiator` in cinder/cmd/rtstool.py).
+        // A multi-attach volume stays exported, and LIO reports success even for an initiator name that it does not know (`delete_initiator`
+        // in cinder/cmd/rtstool.py).
         if volume.multiattach {
             let reason = "a multi-attach volume stays exported, and Cinder does not report who still uses it; \
                        give the node a second fencing device";
@@ -92,7 +95,8 @@ impl Openstack {
             return Ok(Some(reason));
         }
         let (node, peer) = tokio::try_join!(self.node(Some(holder), deadline), self.peer(holder, deadline))?;
-        // Ironic gets access first and records the attachment afterwards (`attach_volumes` in ironic/common/cinder.py).
+        // In a transitional status, a node may have access without an attachment: Ironic gets access first and records the attachment
+        // afterwards (`attach_volumes` in ironic/common/cinder.py).
         let reason = if !matches!(volume.status, VolumeState::Available | VolumeState::InUse) {
             "in this status a node may have access without an attachment; check the volume in Cinder"
         } else if node.storage_interface.as_deref() != Some("cinder") && !disk_copy::is_copy(volume) {
@@ -117,13 +121,14 @@ impl Openstack {
         if !held.is_own() && held.is_taken() {
             return Err(held.by_other(desired));
         }
-        // Storage first: the attachment is all that can be read back, so it must go last.
+        // End the connection at the storage first. The attachment is all that can be read back, so it must be removed last.
         if held.is_own()
             && let Some(peer) = self.peer(holder, deadline).await?
         {
             volumes.end_connection(&held.volume.id, &peer, permit, deadline).await?;
         }
-        // Deleting Ironic's attachment leaves the export in place. Detaching removes it, for every user of the volume.
+        // Deleting Ironic's attachment leaves the export in place. Detaching removes the export for every user of the volume, so detach only
+        // a volume that is not shared.
         let is_shared = held.volume.multiattach || !held.others.is_empty();
         for attachment in &held.by_ironic {
             match is_shared {
@@ -131,7 +136,8 @@ impl Openstack {
                 false => volumes.detach(attachment, permit, deadline).await?,
             }
         }
-        // An attachment that outlives its detach would keep the spare out. Where it is the evidence for a proof, it must stay.
+        // Delete attachments that survived the detach, because they would keep the spare out. But if the back end is trusted, the attachment
+        // is the evidence for the fence proof, and must stay.
         if !is_shared && self.volume_caveat(&held.volume).is_some() {
             let left = volumes.attachments(&held.volume.id, deadline).await?;
             for attachment in held.by_ironic.iter().filter(|own| left.iter().any(|it| it.id == own.id)) {
@@ -207,8 +213,8 @@ impl Openstack {
         Ok(VolumeAttachments { volume, by_ironic: vec![], by_nova: vec![], others })
     }
 
-    /// Also identifies the holder's attachments. Ironic attaches under the node's UUID, or under an instance that it records in the
-    /// volume's metadata.
+    /// Like `attachments`, and also identifies the attachments of the node `holder`. Ironic attaches under the node's UUID, or under an
+    /// instance UUID that it records in the volume's metadata.
     pub(super) async fn held(
         &self,
         volume: &str,
@@ -224,8 +230,9 @@ impl Openstack {
         Ok(held)
     }
 
-    /// Also identifies Nova's attachments. Nova attaches under its server, the node's `instance_uuid`, and Ironic then records nothing
-    /// (`attach_volumes` in ironic/common/cinder.py). Do not use it for a spare: a server on a spare belongs to somebody else.
+    /// Like `held`, and also identifies Nova's attachments. Nova attaches under the id of its server, which is the node's `instance_uuid`,
+    /// and Ironic then records nothing (`attach_volumes` in ironic/common/cinder.py). Do not use this for a spare: a server on a spare
+    /// belongs to somebody else.
     async fn held_with_server(
         &self,
         volume: &str,
@@ -288,7 +295,7 @@ impl VolumeAttachments {
         }
     }
 
-    /// The refusal, naming who has it.
+    /// The refusal for a volume that somebody else has attached, naming who has it.
     pub(super) fn by_other(&self, desired: &DesiredState) -> ProviderError {
         ProviderError::Refused { doing: desired.to_string(), reason: Refusal::HeldByOther(self.reading()) }
     }

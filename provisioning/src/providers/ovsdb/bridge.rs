@@ -1,15 +1,15 @@
 //! Reads a port's bridge and links from the database (ovs-vswitchd.conf.db(5)).
 //!
-//! Why it exists: they determine where the port can be blocked, and who could unblock it.
+//! Why it exists: the bridge and the links determine where the port can be blocked, and who could unblock it.
 //! What it never does: take a host's address from the database. Only the configured host is contacted.
 
 use super::wire::{OvsdbConnection, rows, set, uuid};
 use crate::ProviderError;
 use serde_json::{Value, json};
 
-/// Links of one port (a bond) that are read. A switch allows eight in a LAG.
+/// Maximum number of links that are read for one port (a bond). A switch allows eight in a LAG.
 const LINKS_MAX: usize = 16;
-/// OpenFlow's TCP port, where a listener names none.
+/// OpenFlow's default TCP port, used if a listener names no port.
 pub(super) const OPENFLOW_PORT: u16 = 6653;
 
 pub(super) struct Bridge {
@@ -18,11 +18,11 @@ pub(super) struct Bridge {
     pub(super) datapath: Option<u64>,
     /// The port's links.
     pub(super) links: Vec<PortInterface>,
-    /// Whether `links` has them all.
+    /// Whether `links` contains all of the port's links.
     is_whole: bool,
-    /// Targets of its OpenFlow connections; those that listen begin with `p`.
+    /// The targets of the bridge's OpenFlow connections. Listening targets begin with `p`.
     targets: Vec<String>,
-    /// It has a primary controller, or waits for one (`fail_mode=secure`).
+    /// The bridge has a primary controller, or waits for one (`fail_mode=secure`).
     is_controlled: bool,
 }
 
@@ -44,7 +44,7 @@ impl Bridge {
         let mut operations = vec![
             json!({ "op": "select", "table": "Bridge", "where": [["ports", "includes", ["uuid", port]]],
                 "columns": ["name", "datapath_id", "controller", "fail_mode"] }),
-            // All columns, for older schemas have no `type`.
+            // Select all columns, because older schemas have no column `type`.
             json!({ "op": "select", "table": "Controller", "where": [] }),
         ];
         operations.extend(links.iter().take(LINKS_MAX).map(|link| {
@@ -80,7 +80,7 @@ impl Bridge {
         })
     }
 
-    /// The TCP ports on which it listens for OpenFlow by this method, `ptcp` or `pssl`.
+    /// The TCP ports on which the bridge listens for OpenFlow by this method, `ptcp` or `pssl`.
     pub(super) fn listeners(&self, method: &str) -> Vec<u16> {
         let port = |target: &String| match target.strip_prefix(method)?.split(':').nth(1)? {
             "" => Some(OPENFLOW_PORT),
@@ -89,7 +89,7 @@ impl Bridge {
         self.targets.iter().filter_map(port).collect()
     }
 
-    /// Why a block that was read back is still no proof.
+    /// Why an OpenFlow block of the port does not prove isolation, even though the block was read back.
     pub(super) fn blocking_caveat(&self) -> Option<String> {
         if self.is_controlled {
             return Some(format!(

@@ -24,7 +24,7 @@ const BARRIER_REPLY: u8 = 21;
 const PORT_DESC: [u8; 8] = [0, 13, 0, 0, 0, 0, 0, 0];
 /// `OFPPC_NO_RECV | OFPPC_NO_FWD`.
 const BLOCKED: u32 = (1 << 2) | (1 << 5);
-/// Most messages read on one connection. The largest possible bridge lists its ports in 64.
+/// Maximum number of messages read on one connection. The largest possible bridge lists its ports in 64 messages.
 const MESSAGES_MAX: usize = 256;
 
 /// A connection to a bridge, for managing the links of one port.
@@ -41,7 +41,7 @@ struct OpenFlowPort {
 }
 
 impl OpenFlowChannel {
-    /// Reads the links of these numbers, if the bridge at the other end has this datapath id.
+    /// Reads the links with these OpenFlow port numbers, if the bridge at the other end has this datapath id.
     pub(super) async fn open(stream: Box<dyn Stream>, datapath: u64, numbers: &[u32]) -> Result<Self, Error> {
         let mut channel = OpenFlowChannel { stream, links: vec![], messages: 0 };
         channel.send(HELLO, &[]).await?;
@@ -69,7 +69,7 @@ impl OpenFlowChannel {
         }
     }
 
-    /// Whether every link was blocked in both directions, or in neither, when the channel was opened.
+    /// Whether, when the channel was opened, every link was blocked in both directions (if `blocked`) or in neither direction (if not).
     pub(super) fn is(&self, blocked: bool) -> bool {
         self.links.iter().all(|link| link.config & BLOCKED == flags(blocked))
     }
@@ -90,7 +90,7 @@ impl OpenFlowChannel {
         self.stream.flush().await
     }
 
-    /// The body of the next message of this type. Echo requests can wait: connections are short.
+    /// The body of the next message of this type. Echo requests are not answered, because connections are short-lived.
     async fn receive(&mut self, wanted: u8) -> Result<Vec<u8>, Error> {
         while self.messages < MESSAGES_MAX {
             self.messages += 1;
@@ -136,7 +136,7 @@ mod tests {
         [&[VERSION, kind, 0, u8::try_from(HEADER + body.len()).unwrap(), 0, 0, 0, 1], body].concat()
     }
 
-    /// Bridge 9, which lists the links 1 and 2 in a message each.
+    /// The responses of a bridge with datapath id 9, which lists links 1 and 2 in one message each.
     fn bridge(configs: [u8; 2]) -> Vec<u8> {
         let part = |number: u8, config: u8| {
             let mut body = [0; 72];

@@ -29,8 +29,8 @@ pub(super) fn tls_config(settings: &Settings<'_>) -> Result<ClientConfig, AnyErr
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(CaOnlyVerifier(verifier)))
         .with_client_auth_cert(chain, key)?;
-    // Open vSwitch demands a certificate but names no session context, so OpenSSL ends a resumed session with an internal
-    // error (SSL_CTX_set_session_id_context(3)); seen with 3.1.0.
+    // Disable session resumption. Open vSwitch demands a certificate but names no session context, so OpenSSL ends a resumed session with an
+    // internal error (SSL_CTX_set_session_id_context(3)); seen with 3.1.0.
     config.resumption = Resumption::disabled();
     Ok(config)
 }
@@ -50,7 +50,7 @@ impl ServerCertVerifier for CaOnlyVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         match self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            // The chain is verified before the name.
+            // A name mismatch is safe to accept: the chain is verified before the name, so the chain is valid.
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 use vocabulary::Refusal;
 
-/// Maximum response size, in bytes. One port with its links is a few hundred.
+/// Maximum response size, in bytes. One port with its links takes a few hundred bytes.
 const RESPONSE_MAX: usize = 256 * 1024;
 
 /// A set (§5.1): an atom stands for a set of one.
@@ -94,7 +94,7 @@ impl OvsdbConnection {
         }
         let garbled = || ProviderError::Garbled { doing: doing.to_owned(), reason: "no result".to_owned() };
         let results = response.get("result").and_then(Value::as_array).ok_or_else(garbled)?;
-        // A failed operation undoes the whole transaction (§4.1.3); what comes after it is null.
+        // A failed operation undoes the whole transaction (§4.1.3); the results of the operations after it are null.
         match results.iter().find(|result| result.get("error").is_some()) {
             Some(error) => Err(refused(error)),
             None => Ok(results.clone()),

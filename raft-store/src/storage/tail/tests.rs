@@ -47,7 +47,7 @@ impl BlockStore for SlowBlockStore {
         self.bytes.set_len(len)
     }
     fn sync(&self) -> io::Result<()> {
-        // With a limit, so that a test that fails can still close the store.
+        // Wait with a time limit, so that a failing test can still close the store.
         let limit = Duration::from_secs(30);
         drop(self.released.wait_timeout_while(self.held.lock().unwrap(), limit, |held| *held));
         self.syncs.fetch_add(1, SeqCst);
@@ -104,7 +104,7 @@ async fn a_leader_replicates_while_it_writes_and_commits_only_what_it_has_writte
     assert!(medium.syncs.load(SeqCst) - syncs <= 2, "entries that wait together share an fsync");
 }
 
-/// A leader that crashed before its fsync gets its own entries back from the next one.
+/// A leader that crashed before its fsync gets its own entries back from the next leader.
 #[tokio::test]
 async fn a_follower_acknowledges_only_what_it_has_written_even_if_it_made_the_entry() {
     let (mut log, medium) = log_under(2).await;

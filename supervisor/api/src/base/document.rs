@@ -65,7 +65,7 @@ pub fn unknown_key(message: &str) -> Option<&str> {
     rest.split('`').next()
 }
 
-/// The valid keys that the same message lists.
+/// Returns the valid keys that serde's "unknown field" message lists.
 pub fn expected_keys(message: &str) -> impl Iterator<Item = &str> {
     let rest = message.rsplit_once(", expected ").map_or("", |(_, rest)| rest);
     rest.split('`').skip(1).step_by(2)

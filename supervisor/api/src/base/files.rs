@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Only the user who writes it (mode 0600).
+    /// Readable only by the user who writes the file (mode 0600).
     Private,
-    /// Only the owner of its directory (mode 0600): root sets a member up, and another user runs it.
+    /// Readable only by the owner of the file's directory (mode 0600), because root sets a member up and another user runs it.
     Member,
-    /// Everyone (mode 0644). Owned like `Member`, because a umask may restrict it to its owner.
+    /// Readable by everyone (mode 0644). The file belongs to its directory's owner, as with `Member`, because a umask may restrict access to
+    /// the owner.
     Public,
 }
 

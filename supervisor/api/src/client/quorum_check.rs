@@ -7,7 +7,7 @@ use futures::future::join_all;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// Longer than an election, which takes up to a second.
+/// How long the client retries before it checks the quorum. Longer than an election, which takes up to a second.
 pub const QUORUM_CHECK_AFTER: Duration = Duration::from_millis(1500);
 /// How long a dead member can delay the check.
 const QUORUM_CHECK_TIME_MAX: Duration = Duration::from_secs(2);

@@ -20,7 +20,7 @@ pub struct ApplyRequest {
 #[serde(deny_unknown_fields)]
 #[schema(as = Amending)]
 pub struct AmendRequest {
-    /// The same objects as returned by `/v1/export?sealed=true`. An omitted object must not exist yet.
+    /// The objects of `documents` as `/v1/export?sealed=true` returned them. An object that is omitted here must not exist yet.
     #[schema(value_type = Object)]
     pub before: Documents,
     /// As for `/v1/apply`.
@@ -34,7 +34,7 @@ pub struct AmendRequest {
 pub struct DryRunResponse {
     /// One entry per object, in document order.
     pub objects: Vec<ObjectChange>,
-    /// Why the cluster would refuse them.
+    /// Why the cluster would refuse the documents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<Problem>,
 }
@@ -57,7 +57,7 @@ pub struct ObjectChange {
     pub object: String,
     /// What was done.
     pub change: ChangeKind,
-    /// The keys that differ. Those of a new object are listed only in a dry run.
+    /// The keys that differ. A new object's keys are listed only in a dry run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<KeyChange>,
 }

@@ -62,7 +62,7 @@ pub struct FailoverDetail {
 /// A failing step that blocks a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailingStep {
-    /// The token of its first attempt.
+    /// The fencing token (log index) of the step's first attempt.
     #[schema(value_type = u64)]
     pub step: LogIndex,
     /// The action that it performs.

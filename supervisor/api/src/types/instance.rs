@@ -51,8 +51,9 @@ pub struct InstanceLine {
     /// Its labels.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Its service: `condition` (`starting`, `running`, `restarting`, `failed`, `stopping`, `stopped` or `unknown`), `since`, `trouble`
-    /// and `warnings`. Absent without addresses, mounts or units, unless it is stopped or its node's `probe.http` fails.
+    /// Its service: `condition` (`starting`, `running`, `restarting`, `failed`, `stopping`, `stopped` or `unknown`), `since`, `trouble` and
+    /// `warnings`. Absent for an instance without addresses, mounts or units, unless the instance is stopped or its node's `probe.http`
+    /// fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub service: Option<ServiceHealth>,
@@ -74,7 +75,7 @@ pub struct InstanceDetail {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub because: Option<SelectionReason>,
-    /// True if a move or a drain has its holder stop it, so that its node stays on.
+    /// True if a move or a drain would stop the instance through the node's holder process, so that the node stays on.
     #[serde(default)]
     pub can_release: bool,
     /// Its failovers, newest first.
@@ -91,7 +92,7 @@ pub struct InstanceDetail {
 /// The power commands for an instance on its current node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstancePower {
-    /// The shutdown or start that suspends its protection; `pause` in it is `shut_down` or `starting`.
+    /// The shutdown or start order that suspends the instance's protection. The order's `pause` field is `shut_down` or `starting`.
     #[schema(value_type = Option<Object>)]
     pub paused: Option<Order>,
     /// True if its console is captured.
@@ -112,7 +113,7 @@ pub struct InstancePowerOrder {
     #[schema(value_type = Object)]
     pub order: Order,
     pub done: bool,
-    /// Why it failed. It is in progress while it is not done and has no `trouble`.
+    /// Why the command failed. A command that is not done and has no `trouble` is still in progress.
     pub trouble: Option<String>,
 }
 

@@ -28,7 +28,7 @@ pub struct MemberLine {
     pub abstention: Option<String>,
     /// Number of log entries that it is behind; reported only by the leader.
     pub behind: Option<u64>,
-    /// The highest cluster level that it and the responding member support; absent if they have had no contact.
+    /// The highest cluster level that both this member and the responding member support; absent if the two have had no contact.
     #[serde(default)]
     pub supports_level: Option<u32>,
 }
@@ -136,7 +136,7 @@ pub struct RenewedCertificates {
 #[serde(deny_unknown_fields)]
 #[schema(as = ConsoleHost)]
 pub struct ConsoleCertificateRequest {
-    /// The name or IP address at which browsers reach it.
+    /// The name or IP address at which browsers reach the web console.
     pub host: String,
 }
 

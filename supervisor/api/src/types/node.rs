@@ -40,7 +40,7 @@ pub struct NodeLine {
     /// True if it has an agent; otherwise only probes monitor it.
     #[serde(default)]
     pub agent: bool,
-    /// Its fence devices, level 1 first, e.g. `ipmi:10.1.0.1:623`.
+    /// Its fence devices, fencing level 1 first, e.g. `ipmi:10.1.0.1:623`.
     #[serde(default)]
     pub fencing: Vec<String>,
     /// Chassis serial number.
@@ -90,18 +90,18 @@ pub struct NodePower {
     /// The node.
     #[schema(value_type = String)]
     pub name: NodeId,
-    /// A fresh reading from each fence device, level 1 first.
+    /// A fresh power reading from each fence device, fencing level 1 first.
     pub levels: Vec<LevelPower>,
 }
 
-/// The reading of one fence device.
+/// The power reading of one fence device.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LevelPower {
     /// The device, e.g. `ipmi:10.1.0.1:623`.
     pub device: String,
     /// `on` or `off`; absent if it could not be read.
     pub power: Option<String>,
-    /// The GUID that it reports, if it does.
+    /// The GUID that the device reports, if any.
     pub guid: Option<String>,
     /// Why the reading failed or cannot be trusted.
     pub trouble: Option<String>,
@@ -146,12 +146,12 @@ pub struct SpareLine {
     pub fits: u64,
     /// Why it does not fit the other instances.
     pub misses: Vec<String>,
-    /// Absent if no holder has reported from it.
+    /// How it would take over a service; absent if no holder process has reported from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<HolderState>,
 }
 
-/// How a spare with a holder would take over a service.
+/// How a spare with a holder process would take over a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HolderState {
@@ -159,7 +159,7 @@ pub enum HolderState {
     Warm,
     /// It sends no heartbeats, and is powered on first.
     Cold,
-    /// Its holder has stopped reporting, so it cannot take over a service.
+    /// Its holder process has stopped reporting, so the spare cannot take over a service.
     Silent,
 }
 
@@ -170,7 +170,7 @@ pub struct NodeCheck {
     pub name: NodeId,
     /// True while a newer check is running; poll again.
     pub pending: bool,
-    /// At least one level would work.
+    /// True if at least one fencing level would work.
     pub fenceable: bool,
     /// The GUID in the node's document.
     pub guid: Option<String>,

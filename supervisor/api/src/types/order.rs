@@ -99,13 +99,13 @@ pub enum OrderStage {
 /// One action on a BMC, storage system, switch or cloud.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperationLine {
-    /// `failover/ID`, `node/NAME`, or `instance/NAME` for a backup.
+    /// What the action belongs to: `failover/ID`, `node/NAME`, or `instance/NAME` for a backup.
     pub owner: String,
     /// The user who ordered it, `the cluster`, or `an operator` for a requested failover (its events name the user).
     pub by: String,
     /// The reason of the order, or the cause of the failover.
     pub reason: String,
-    /// Its `token`, `leader` epoch, start time (`at`), `action` and `end`.
+    /// The action's log record: its fencing `token`, `leader` epoch, start time (`at`), `action` and `end`.
     #[schema(value_type = Object)]
     pub intent: Intent,
 }

@@ -97,10 +97,10 @@ pub struct EffectivePolicy {
     /// The instance.
     #[schema(value_type = String)]
     pub instance: InstanceId,
-    /// Why it is this policy: `named` by the instance, `applies` to it, or the `default`.
+    /// Why this policy was selected: the instance names it (`named`), its selector matches the instance (`applies`), or it is the `default`.
     #[schema(value_type = Object)]
     pub because: SelectionReason,
-    /// The others that apply to the instance, the most specific first.
+    /// The other policies that apply to the instance, the most specific first.
     pub others: Vec<OtherPolicy>,
 }
 

@@ -27,7 +27,7 @@ pub struct ClusterStatus {
     pub answered_by: MemberId,
     /// True if this is the member's local state, not confirmed by a quorum.
     pub local: bool,
-    /// Why the responding member takes no action, if so.
+    /// Why the responding member takes no action, if it takes none.
     pub not_acting: Option<String>,
     /// Why failure detection is suspended: so many members abstain that the rest are not a majority.
     pub not_judging: Option<String>,
@@ -50,7 +50,7 @@ pub struct ClusterStatus {
     /// All problems, the most severe first. Absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problems: Option<Vec<ProblemLine>>,
-    /// Absent in older releases.
+    /// Summary of instances and recent failovers. Absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overview: Option<Overview>,
 }
@@ -194,7 +194,7 @@ pub struct InstancePlacement {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Comparison)]
 pub struct VerifyResponse {
-    /// Why the records may be out of date. While it is present, the cluster only monitors.
+    /// Why the records may be out of date. While this field is present, the cluster only monitors.
     pub unverified: Option<String>,
     /// What contradicts the records, or is not known yet.
     pub differences: Vec<AttentionItem>,

@@ -85,7 +85,7 @@ pub struct RevokeRequest {
 /// A link that signs its caller in to the web console.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConsoleLink {
-    /// It works once, at the responding member.
+    /// The link. It works once, and only at the responding member.
     pub url: String,
     /// How long it is valid, in seconds.
     pub valid_s: u64,

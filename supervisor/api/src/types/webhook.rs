@@ -56,7 +56,8 @@ pub struct OwnWebhook {
 #[serde(deny_unknown_fields)]
 #[schema(as = WebhookTest)]
 pub struct TestWebhookRequest {
-    /// The `index` of `/v1/webhook`. A member that is behind it answers 503, as it may have an older webhook.
+    /// The log `index` that `/v1/webhook` returned. A member that has not applied this index answers 503, because it may have an older
+    /// webhook.
     #[serde(default)]
     #[schema(value_type = Option<u64>)]
     pub index: Option<LogIndex>,

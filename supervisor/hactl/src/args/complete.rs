@@ -13,9 +13,9 @@ use futures::future::{join_all, select_ok};
 use serde_json::Value;
 use std::time::Duration;
 
-/// Set by the script when it calls back.
+/// The environment variable that the completion script sets when it calls `hactl`.
 const VARIABLE: &str = "HACTL_COMPLETE";
-/// Kept short because the shell blocks while it waits.
+/// Timeout for the query of names. It is short because the shell blocks while it waits.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// If a shell is asking for completions, prints them and exits.
@@ -31,7 +31,7 @@ pub(crate) fn script(shell: Shell) -> CliResult {
     let written = completer.write_registration(VARIABLE, "hactl", "hactl", "hactl", &mut script);
     written.map_err(|error| CliError::local("write the completion script", &error))?;
     if shell == Shell::Zsh {
-        // When installed as `_hactl` in $fpath, the script is loaded by the first Tab and must complete that one too.
+        // When installed as `_hactl` in $fpath, the script is only loaded by the first Tab, so it must also perform that first completion.
         script.extend(b"if [[ $funcstack[1] == _hactl ]]; then $_comps[hactl]; fi\n");
     }
     print_stdout(&String::from_utf8_lossy(&script))
@@ -67,7 +67,7 @@ fn with_names(verb: Command, group: &str) -> Command {
 }
 
 fn offer(arg: Arg, lists: &'static [&'static str]) -> Arg {
-    // Bash inserts a candidate unquoted.
+    // Offer only names that need no quoting, because Bash inserts a candidate unquoted.
     let is_plain = |name: &String| name.chars().all(|it| it.is_alphanumeric() || "-_.".contains(it));
     arg.add(ArgValueCandidates::new(move || {
         names(lists).into_iter().flatten().filter(is_plain).map(CompletionCandidate::new).collect::<Vec<_>>()
@@ -109,7 +109,7 @@ fn names_in(response: &Value) -> Vec<String> {
 
 /// Parses the options that select the cluster from the line being completed. `None` for a tenant, whose login may prompt.
 fn typed_options() -> Option<Cli> {
-    // Bash splits `--cluster=lab` into three words.
+    // Drop the `=`, because Bash splits `--cluster=lab` into three words.
     let mut args = std::env::args_os().map(|it| it.to_string_lossy().into_owned()).filter(|it| it != "=");
     let mut line = vec!["hactl".to_owned(), "status".to_owned()];
     while let Some(word) = args.next() {

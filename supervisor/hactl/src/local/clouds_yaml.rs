@@ -49,7 +49,7 @@ pub(crate) enum CloudsError {
 pub(crate) struct CloudsLocator {
     /// Candidates for `clouds.yaml`; the first readable one is used.
     files: Vec<PathBuf>,
-    /// The same for `secure.yaml`.
+    /// Candidates for `secure.yaml`; the first readable one is used.
     secure_files: Vec<PathBuf>,
     home: Option<PathBuf>,
     /// `OS_PASSWORD`.
@@ -143,7 +143,7 @@ fn readable(files: &[PathBuf]) -> Option<&PathBuf> {
     files.iter().find(|file| nix::unistd::access(file.as_path(), nix::unistd::AccessFlags::R_OK).is_ok())
 }
 
-/// Horizon's clouds.yaml has no password.
+/// Prompts for the password, which the clouds.yaml from Horizon does not contain.
 fn prompt(cloud: &str) -> Result<Secret, CloudKeyError> {
     let missing = |reason: &str| {
         key_error("auth.password", format!("{reason}; put it in secure.yaml or set OS_PASSWORD"))
@@ -376,7 +376,7 @@ impl AuthKeys {
 
     fn project(&mut self) -> Option<Reference> {
         let domain = self.domain("project_domain");
-        // The user's domain has been read by now.
+        // Consume the shared domain keys. This is safe, because the user's domain has already been read from them.
         for shared in SHARED_DOMAINS {
             self.either(&format!("{shared}_id"), &format!("{shared}_name"));
         }
@@ -401,7 +401,7 @@ impl AuthKeys {
         }
     }
 
-    /// The id wins, as in keystoneauth1/identity/v3/base.py; Horizon writes both.
+    /// Consumes the keys `id` and `name`. If both are set, as Horizon writes them, the id wins (as in keystoneauth1/identity/v3/base.py).
     fn either(&mut self, id: &str, name: &str) -> Option<IdOrName> {
         let name = self.take(name).map(|name| IdOrName::Name(name.to_string()));
         self.take(id).map(|id| IdOrName::Id(id.to_string())).or(name)

@@ -220,7 +220,7 @@ fn without_password(endpoint: &str) -> String {
             Err(()) => "hidden".to_owned(),
         },
         Ok(_) => endpoint.to_owned(),
-        // An invalid URL may be a misplaced secret.
+        // Do not show an invalid URL: it may be a misplaced secret.
         Err(_) => "not an address".to_owned(),
     }
 }

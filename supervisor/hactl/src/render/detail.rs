@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 const OPERATIONS_SHOWN_MAX: usize = 5;
 
 const LABEL_WIDTH: usize = 13;
-/// Keeps events aligned when they are printed one at a time, unless their subjects are long.
+/// Minimum width of the subject column. It keeps events aligned when they are printed one at a time, unless their subjects are long.
 const SUBJECT_WIDTH_MIN: usize = 18;
 
 /// A screen of `Name  value` lines; a value of several lines is indented under its name.
@@ -181,7 +181,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     screen.fit(&view.text)
 }
 
-/// Adds the lines about the node's HTTP probe, member, links and held services.
+/// Adds the lines about the node's HTTP probe, member and links, and about the services that its holder process runs.
 fn holder(view: &mut DetailView, record: &NodeRecord, screen: &Screen) {
     let failing = |since| screen.tint(Tone::Bad, &format!("failing since {}", screen.at(since)));
     view.lines("HTTP probe", record.http_failing.map(failing));
@@ -514,7 +514,7 @@ pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String 
     screen.fit(&text)
 }
 
-/// `hactl events`: each with its main subject; `-o wide` has all subjects.
+/// `hactl events`: shows each event with its main subject, or with all subjects under `-o wide`.
 pub(crate) fn events(events: &[Event], screen: &Screen) -> String {
     let about = |event: &Event| match screen.wide {
         true => event.about.join(" "),

@@ -1,4 +1,4 @@
-//! Fence readiness: `hactl node check`, and its line in other screens.
+//! Renders fence readiness: the output of `hactl node check`, and the summary line that other screens show.
 
 use super::{Screen, Tone};
 use ha_api::base::time;

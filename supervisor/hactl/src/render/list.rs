@@ -1,4 +1,4 @@
-//! List views: one line per object, with fixed columns. `-o wide` inserts more before the last ones.
+//! List views: one line per object, with fixed columns. `-o wide` inserts extra columns before the trailing ones.
 
 use super::{Screen, Tone, or_dash};
 use crate::local::context::ContextDetail;
@@ -12,7 +12,7 @@ use policies::{
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Assembles a list's columns. The last ones may contain sentences, so the wide ones come before them.
+/// Assembles a list's columns. The `last` columns may contain sentences, so the `wide` columns go before them.
 pub(super) fn columns<T>(screen: &Screen, first: Vec<T>, wide: Vec<T>, last: Vec<T>) -> Vec<T> {
     let wide = if screen.wide { wide } else { vec![] };
     first.into_iter().chain(wide).chain(last).collect()
@@ -52,7 +52,7 @@ fn node_wide(node: &NodeLine, screen: &Screen) -> Vec<String> {
     };
     vec![
         or_dash(plan),
-        // Zero means that there is no verdict yet, or that the member's release predates this column.
+        // Zero means that there is no verdict yet, or that the member's software predates this column.
         or_dash((node.judged.0 > 0).then(|| time::ago(node.judged, screen.now))),
         if node.agent { "yes" } else { "no" }.to_owned(),
         or_dash(Some(node.fencing.join(","))),
@@ -243,12 +243,12 @@ pub(crate) fn contexts(contexts: &[ContextDetail], screen: &Screen) -> String {
     screen.table(&headers, contexts.iter().map(row).collect(), "The file defines no contexts.")
 }
 
-/// `rack=r1,pdu=p2`: one word, so that columns stay aligned for `awk`.
+/// Formats the map as one word, such as `rack=r1,pdu=p2`, so that columns stay aligned for `awk`.
 pub(super) fn pairs(map: &BTreeMap<String, String>) -> String {
     map.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 
-/// An instance is healthy only if its node is, and its service runs.
+/// Formats an instance's health. It is healthy only if its node is healthy and its service runs.
 pub(super) fn health(
     node: &Verdict,
     service: Option<&ServiceHealth>,

@@ -11,7 +11,7 @@ use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 
-/// Lines each for the problem and failover sections on a 24-line screen. On taller screens each gets a quarter.
+/// Height of the problem section and of the failover section on a 24-line screen. On taller screens, each gets a quarter of the lines.
 const SECTION_LINES_MIN: usize = 4;
 /// Maximum width of a node state's name.
 const STATE_WIDTH: usize = 12;
@@ -68,7 +68,7 @@ fn sections(live: &LiveView, screen: &Screen, height: usize, width: usize) -> Ve
 
 /// Where instances run, unprotected ones first, in at most `room` lines.
 fn instances(status: &ClusterStatus, screen: &Screen, room: usize) -> Vec<Line<'static>> {
-    // The heading and the count of the rest take a line each.
+    // Reserve one line for the heading and one for the count of instances that do not fit.
     let (Some(overview), Some(max)) = (&status.overview, room.checked_sub(2)) else { return vec![] };
     let row = |it: &InstancePlacement| {
         let about = format!("instance/{}", it.instance);

@@ -1,4 +1,4 @@
-//! The screens of a held instance.
+//! Tests the screens of a held instance: one that consists of addresses, mounts and units.
 
 use super::tests::{golden, screen, status_alone};
 use super::*;

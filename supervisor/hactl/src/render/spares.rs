@@ -26,7 +26,7 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
             Some("no answer") => screen.tint(Tone::Bad, "no answer"),
             _ if spare.holder == Some(HolderState::Warm) => screen.tint(Tone::Good, "warm"),
             Some("off") if spare.holder == Some(HolderState::Cold) => "cold".to_owned(),
-            // A spare that is already on would not boot the instance that it takes over.
+            // Show "on" as a warning: a spare that is already on would not boot the instance that it takes over.
             Some("on") => screen.tint(Tone::Warning, "on"),
             read => or_dash(read.map(str::to_owned)),
         };

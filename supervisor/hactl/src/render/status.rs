@@ -65,7 +65,7 @@ pub(crate) fn check(status: &ClusterStatus) -> (u8, String) {
         (0, 0) if status.coverage.is_none() => (3, "UNKNOWN"),
         (0, 0) => (0, "OK"),
     };
-    // A `|` would start the performance data.
+    // Replace `|`, which starts the performance data in a monitoring plug-in's output.
     let plain = |text: &str| one_line(text).replace('|', "/");
     let headline = plain(&headline(status, overview, problems).1);
     let mut text = format!("{result} - {headline} | critical={critical} warning={warning}\n");
@@ -82,7 +82,7 @@ fn contents(status: &ClusterStatus) -> (Overview, Vec<ProblemLine>) {
     (overview, problems)
 }
 
-/// A member of the first release only names the instances that would not fail over.
+/// Builds the overview for a member on the first software release, which only names the instances that would not fail over.
 fn older_overview(status: &ClusterStatus) -> Overview {
     let uncovered = status.coverage.iter().flat_map(|it| &it.instances_uncovered);
     let moving = status.failovers.iter().filter_map(|it| it.instance.as_ref());
@@ -90,7 +90,7 @@ fn older_overview(status: &ClusterStatus) -> Overview {
     Overview { unprotected: uncovered.chain(moving).map(gap).collect(), ..Overview::default() }
 }
 
-/// Members on older releases report neither a problem list nor severities.
+/// Builds the problem list for a member on an older software release, which reports neither such a list nor severities.
 fn older_problems(status: &ClusterStatus, overview: &Overview) -> Vec<ProblemLine> {
     let problem = |code, severity, line| ProblemLine { code, severity, line, instance: None, impact: None };
     let of_cluster = |code, severity, what: Option<&str>, next| {
@@ -146,7 +146,7 @@ fn headline<'a>(
         _ => None,
     };
     let (mut outages, mut is_unplanned) = (BTreeMap::<_, BTreeSet<_>>::new(), false);
-    // Without a quorum, instances may run elsewhere by now.
+    // Report no outages from a status without a quorum: the instances may run elsewhere by now.
     for problem in problems.iter().filter(|_| !status.local) {
         if let (Some(kind), Some(name)) = (kind(problem), &problem.instance) {
             outages.entry(kind).or_default().insert(name);

@@ -1,5 +1,5 @@
-//! Golden screens: a small cluster in mid-failover, printed and compared with `testdata/`. `UPDATE_EXPECT=1 cargo test -p hactl`
-//! rewrites them; read the difference.
+//! Golden screens: a small cluster in mid-failover, printed and compared with `testdata/`. `UPDATE_EXPECT=1 cargo test -p hactl` rewrites
+//! those files; review the diff afterwards.
 
 use super::*;
 use crate::story::*;

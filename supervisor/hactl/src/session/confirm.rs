@@ -1,7 +1,7 @@
 //! Confirmation prompts for commands that are irreversible or reduce coverage.
 //!
-//! A wrong line from the shell history must not fence a node, and whoever unplugs a server must be at the right one. The expected
-//! serial number is never shown.
+//! A wrong line from the shell history must not fence a node, and whoever unplugs a server must be standing at the right one. So the user
+//! must type the node's name or serial number, and the expected serial number is never shown.
 
 use crate::args::Yes;
 use crate::session::follow::wait::is_refused_as;
@@ -80,12 +80,13 @@ impl Session {
         self.confirm(name, &ConfirmationText::Name(name.to_owned()), yes, warning)
     }
 
-    /// Falls back to `name` for an unknown node; the server rejects the order later.
+    /// Returns the text that the user must type. Falls back to `name` for an unknown node, because the server rejects that order later
+    /// anyway.
     async fn confirmation_for(&self, node: &str, name: &str) -> Result<ConfirmationText, CliError> {
         let path = format!("/v1/nodes/{}", segment(node));
         let serial = match self.client.get::<NodeDetail>(&path).await {
             Ok(detail) => detail.record.node.identity.serial.clone(),
-            // Tenants cannot see nodes and have no physical access to them.
+            // Ask for no serial number if the node is unknown or hidden. Tenants cannot see nodes and have no physical access to them.
             Err(error)
                 if is_refused_as(&error, ErrorCode::NotThere)
                     || is_refused_as(&error, ErrorCode::NotAllowed) =>

@@ -19,7 +19,7 @@ pub(crate) enum OpenstackVerb {
     Import {
         /// Name of a provider of kind `openstack`.
         provider: String,
-        /// Which of its free nodes become spares: none, available, resource-class=CLASS or trait=TRAIT.
+        /// Which of the cloud's free nodes become spares: none, available, resource-class=CLASS or trait=TRAIT.
         #[arg(long, value_name = "RULE", default_value = "none")]
         spares: String,
         /// Print new objects as a document for `hactl apply -f`.

@@ -50,8 +50,8 @@ pub(crate) enum PolicyVerb {
     },
     /// Check a policy file, or the active policies.
     ///
-    /// A file is checked offline for unknown keys, bad values and contradictions. Without a file, lists what the active
-    /// policies need and providers cannot do, and exits with 1 if there is anything.
+    /// A file is checked offline for unknown keys, bad values and contradictions. Without a file, the command lists features that the active
+    /// policies need but providers lack, and exits with 1 if there are any.
     #[command(after_help = "Example:\n  hactl policy lint mine.toml\n  hactl policy lint")]
     Lint {
         /// The file; `-` is standard input.
@@ -130,15 +130,15 @@ pub(crate) enum PolicyVerb {
     },
     /// Test a policy against recorded history.
     ///
-    /// Replays what the members observed, with the active policies and with the candidate. Exits with 0 if both act alike, 1
-    /// if they differ, and 255 on error.
+    /// Replays the members' recorded observations under the active policies and under the candidate policy. Exits with 0 if both act alike,
+    /// 1 if they differ, and 255 on error.
     #[command(
         after_help = "Example:\n  hactl policy replay mine.toml --since 30d\n  hactl policy replay mine.toml --name quick --since 7d -o json"
     )]
     Replay {
         /// Candidate policy file; `-` is standard input.
         file: PathBuf,
-        /// The policy that it would replace (default: the one that `policy get` named in the file, else cautious).
+        /// The policy that the candidate would replace (default: the one that `policy get` named in the file's header, else `cautious`).
         #[arg(long)]
         name: Option<policies::PolicyId>,
         /// How far back to start, e.g. 12h, 30d.
@@ -177,7 +177,7 @@ pub(crate) fn lint(file: &Path) -> CliResult {
     let (name, text) = read_input(file)?;
     let policy = read(&name, &text)?;
     print_stdout(&format!("{name}: valid policy\n"))?;
-    // Only the cluster knows which storage the policy's instances use.
+    // Snapshot support cannot be checked offline: only the cluster knows which storage the policy's instances use.
     match policy.takeover.snapshot_max > Millis(0) || policy.backups.kept > 0 {
         true => print_stdout(
             "It needs volume snapshots. After setting it, run `hactl policy lint` to check storage support.\n",
@@ -240,7 +240,7 @@ impl Session {
         }
     }
 
-    /// Lists what the active policies need and storage does not support. Exits with 1 if there is anything.
+    /// Lists the features that the active policies need but the storage lacks. Exits with 1 if there are any.
     async fn lint_in_force(&self) -> CliResult {
         let findings: Vec<LintFinding> = self.client.get("/v1/lint").await?;
         self.printer.print(&findings, |findings| render::policy_lint(findings, &self.printer.screen()))?;
@@ -281,7 +281,7 @@ impl Session {
         let versions: Vec<PolicyVersion> = self.client.get(&history_path(name)).await?;
         let target = match to {
             Some(to) => versions.iter().find(|known| known.version == to),
-            // For a deleted policy, this is the version that was deleted.
+            // Default to the last replaced version. For a deleted policy, that is the version that was deleted.
             None => versions.iter().find(|known| known.became == VersionStatus::Replaced),
         };
         let Some(target) = target else {

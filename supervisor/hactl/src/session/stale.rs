@@ -36,7 +36,7 @@ impl<A> MaybeStale<A> {
 
 impl<A: Timeless> Timeless for MaybeStale<A> {
     fn without_times(self) -> Self {
-        // The problem list contains ages and is not shown here.
+        // Drop the problem lists before comparing: they contain ages, and are not shown here.
         let stale = self.stale.map(|status| ClusterStatus {
             attention: vec![],
             problems: None,
@@ -60,7 +60,7 @@ impl Session {
     }
 
     pub(crate) async fn read<A: DeserializeOwned>(&self, path: &str) -> Result<MaybeStale<A>, ClientError> {
-        // A tenant may not read the status, from which the age comes.
+        // Tenants get no stale fallback: the age of the data comes from the cluster status, which they may not read.
         match self.printer.is_human_readable() && !self.is_tenant {
             true => self.read_with_fallback(path).await,
             false => Ok(MaybeStale { answer: self.client.get(path).await?, stale: None }),
@@ -70,7 +70,8 @@ impl Session {
     /// Reads the status. It carries its own stale flag, so the fallback applies to every output format.
     pub(crate) async fn read_status(&self) -> Result<ClusterStatus, ClientError> {
         match self.read_with_fallback("/v1/status").await {
-            // The only members that respond have not joined yet, or were too slow for the status query to all members.
+            // Ask for a member's local status instead. This case arises if the only members that respond have not joined yet, or were too
+            // slow when all members were queried.
             Err(error) if is_refused_as(&error, ErrorCode::NoQuorum) => {
                 self.client.get("/v1/status?local=true").await
             }
@@ -93,7 +94,7 @@ impl Session {
             found = self.until_all_are_cut_off(), if self.client.fails_fast() => found,
         };
         match member.get(&format!("{path}?local=true")).await {
-            // Only a quorum can say that something does not exist.
+            // Report "no quorum" instead of "not found": only a quorum can say that something does not exist.
             Err(ClientError::Refused(mut problem)) if problem.code == ErrorCode::NotThere => {
                 problem.code = ErrorCode::NoQuorum;
                 problem.error =

@@ -1,8 +1,8 @@
 //! The boot service, which tells a booting node what to run. It uses plain HTTP, because firmware supports nothing else.
 //!
-//! A node identifies itself by its MAC address. The leader, confirmed by a quorum, responds from the committed state, so a node that
-//! was replaced while it was off finds out before it runs anything. Requests from the nodes' network are not authenticated. Only a disk
-//! guard, using its node's key, can change state or read a secret (that of its own volume).
+//! A node identifies itself by its MAC address. The leader, confirmed by a quorum, responds from the committed state, so a node that was
+//! replaced while it was off finds out before it runs anything. Requests from the nodes' network are not authenticated, except those of a
+//! disk guard, which uses its node's key. Only a disk guard can change state or read a secret, and only the secret of its own volume.
 
 use crate::api::{ApiState, limit_time, record_metrics};
 use crate::security::seal::Secret;
@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum duration of a long poll. Higher: a deposed, partitioned leader is detected later. Lower: more requests that return no
-/// change.
+/// Maximum duration of a long poll. With a higher value, a deposed, partitioned leader is detected later. With a lower one, more requests
+/// return no change.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub fn boot_router(state: ApiState) -> Router {
@@ -76,7 +76,7 @@ async fn service_status(State(state): State<ApiState>) -> Json<BootServiceStatus
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct BootRoleQuery {
-    /// The epoch that the node is running, by its own account.
+    /// The placement epoch of the instance that the node says it is running.
     epoch: Option<Epoch>,
 }
 
@@ -141,7 +141,7 @@ async fn script(State(state): State<ApiState>, Path(mac): Path<Mac>) -> Response
         BootRole::Boots(_) | BootRole::Stands { .. } | BootRole::Offers { .. } => {
             tracing::info!(%mac, %role, "node is booting");
         }
-        // Nodes poll for these roles every few seconds.
+        // Log at debug level only, because nodes poll for these roles every few seconds.
         BootRole::Local { .. } | BootRole::Waits { .. } | BootRole::Halts { .. } => {
             tracing::debug!(%mac, %role, "boot request from node");
         }
@@ -156,7 +156,7 @@ fn role(state: &ApiState, mac: Mac, runs: Option<Epoch>) -> BootRole {
     })
 }
 
-/// Handles a request from the guard of a local disk.
+/// Handles a request from a disk guard, the agent process that mirrors a node's local disk.
 async fn handle_disk_guard(
     State(state): State<ApiState>,
     Path(node): Path<NodeId>,

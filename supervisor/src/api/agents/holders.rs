@@ -1,4 +1,4 @@
-//! Serves the nodes' holders over TCP, on the same port number as the heartbeats.
+//! Serves the nodes' holder processes (`ha-agent hold`) over TCP, on the same port number as the heartbeats.
 
 use super::boot::{agent_key, current_name, login, wrong_key};
 use crate::api::{ApiPeer, ApiState};
@@ -20,7 +20,8 @@ use tokio::sync::{mpsc, watch};
 /// Delay between attempts to bind the port.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Serves until `stop`. A port that is in use is not fatal, because earlier releases start without this port.
+/// Serves until `stop`. If the port is in use, it retries instead of failing, because earlier software releases could start without this
+/// port.
 pub(crate) async fn serve_holders(
     address: SocketAddr,
     state: ApiState,
@@ -71,7 +72,7 @@ async fn handle_request(
             reply.respond(&volume_login(&state, &node, volume).await)
         }
     };
-    // An idle connection would occupy a slot that the next holder needs.
+    // Close the connection: an idle one would occupy a slot that another node's holder process needs.
     Ok(([(header::CONNECTION, "close")], body.map_err(|error| Problem::internal(error.to_string()))?))
 }
 
@@ -79,7 +80,8 @@ fn not_leader() -> Problem {
     Problem::new(ErrorCode::NotYet, "this member is not the leader", "try another member")
 }
 
-/// Returns a login only for volumes of held instances. Spares request it too, to check their storage path.
+/// Returns a volume's login details, but only if the volume belongs to a held instance (one that a holder process sets up). Spares request
+/// the login too, to check their storage path.
 async fn volume_login(state: &ApiState, node: &NodeId, volume: Volume) -> LoginResponse {
     let is_mounted = state.store.read(|state| {
         let mut held = state.instances.values().filter(|record| record.instance.is_held());

@@ -1,6 +1,6 @@
 //! The members' side of `ha-agent join`. The leader redeems a code by storing the node's document with a new key.
 //!
-//! A code is bound to the key that it replaces, so a single commit invalidates it on every member.
+//! A join code is bound to the agent key that it replaces, so the commit that stores the new key invalidates the code on every member.
 
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
@@ -15,7 +15,7 @@ use ha_api::{ErrorCode, Problem};
 use policies::{Command, Documents, Level, Node, NodeRecord, NodeState, Observation, Verdict};
 use std::time::Duration;
 
-/// Replies to join requests until the ingest stops.
+/// Replies to join requests until the heartbeat listener, which receives them, stops.
 pub(crate) async fn reply_to_joins(state: ApiState, lock: WriteLock, mut joins: Joins) {
     let limit = Duration::from_millis(state.config.api.request_time_max.0);
     while let Some(joining) = joins.requests.recv().await {
@@ -40,7 +40,8 @@ pub(crate) async fn reply_to_joins(state: ApiState, lock: WriteLock, mut joins: 
     }
 }
 
-/// Returns the success reply if the node already has the key that this request derives. Any member can send it, any number of times.
+/// Returns the success reply if the node already has the agent key derived from this request. Any member can send this reply, any number of
+/// times.
 fn joined(state: &ApiState, joining: &PendingJoin) -> Option<JoinOutcome> {
     let PendingJoin { code, request, sequence, .. } = joining;
     let (node, awaits_holder) = state.store.read(|state| {
@@ -52,7 +53,7 @@ fn joined(state: &ApiState, joining: &PendingJoin) -> Option<JoinOutcome> {
     })?;
     let key = state.seal.open(Secret::AgentKey(&node.name), node.agent_key.as_ref()?).ok()?;
     let verified = matches!(verify_machine(&node, joining), Ok(true));
-    // Hashes compare in constant time.
+    // Compare hashes instead of the keys, because hashes compare in constant time.
     let is_same = blake3::hash(&key) == blake3::hash(code.agent_key(&request.nonce).to_hex().as_bytes());
     is_same.then_some(JoinOutcome::Joined { verified, sequence: *sequence, awaits_holder })
 }
@@ -98,7 +99,8 @@ async fn redeem(state: &ApiState, lock: &WriteLock, joining: &PendingJoin) -> Re
         .map(drop)
 }
 
-/// Whether a gap in the node's heartbeats would count as a failure. The verdict lags a moment behind the members' reports.
+/// Whether a gap in the node's heartbeats would count as a failure. The members' observations are checked too, because the verdict lags a
+/// moment behind them.
 fn is_monitored(state: &ApiState, record: &NodeRecord) -> bool {
     let view = state.view.borrow();
     let mut observations =
@@ -108,7 +110,7 @@ fn is_monitored(state: &ApiState, record: &NodeRecord) -> bool {
     was_seen && record.maintenance.is_none() && matches!(record.state, NodeState::Active { .. })
 }
 
-/// Checks the server's own UUID against the BMC's GUID, which by itself does not prove which server the BMC controls. Returns `false`
+/// Checks the server's own UUID against the BMC's GUID, because the GUID alone does not prove which server the BMC controls. Returns `false`
 /// if there is nothing to compare.
 fn verify_machine(node: &Node, joining: &PendingJoin) -> Result<bool, Problem> {
     let uuid = joining.request.uuid.as_deref().map(guid::normalize).filter(|uuid| guid::is_unique(uuid));

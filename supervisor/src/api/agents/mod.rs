@@ -1,4 +1,4 @@
-//! The listeners for agents: the boot service, holders and joins.
+//! The listeners for agents: the boot service, requests from holder processes, and join requests.
 
 pub(crate) mod boot;
 pub(crate) mod holders;

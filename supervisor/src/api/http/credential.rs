@@ -1,7 +1,7 @@
 //! The credential that a request presents, and the caller that it currently resolves to.
 //!
-//! Sessions and streams outlive the request that started them. They store the credential instead of the caller, so revoking a token or
-//! role ends them. Tokens are never printed.
+//! Sessions and streams outlive the request that started them. They store the credential instead of the caller, so revoking a bearer token
+//! or role ends them. Tokens are never printed.
 
 use super::tenant;
 use crate::api::ApiState;
@@ -41,7 +41,7 @@ pub(crate) struct PresentedCredential {
     pub(crate) session: Option<SessionValidity>,
 }
 
-/// A session ends at `ends`, or when the salt changes.
+/// A web console session is valid until `ends`, or until the cluster's session salt differs from `salt`.
 #[derive(Clone)]
 pub(crate) struct SessionValidity {
     ends: Wall,
@@ -127,7 +127,7 @@ impl ClientCredential {
     }
 }
 
-/// A member's certificate grants admin rights only while it is a member.
+/// Checks that `id` still belongs to the cluster, because a member's certificate grants admin rights only while it does.
 fn is_member(state: &ApiState, access: &Access, id: MemberId) -> Result<(), Problem> {
     if !state.store.is_removed(id) {
         return invitations::is_known(state, id).then_some(()).ok_or_else(|| invitations::not_a_member(id));

@@ -1,4 +1,4 @@
-//! The coverage gate: refuses an order that would reduce coverage, unless it is forced, and lists what would lose protection.
+//! The coverage gate: refuses an operator's order that would reduce coverage, unless it is forced, and lists what would lose protection.
 //!
 //! An operator who cordons a spare may not know which instances depend on it. Orders that do not reduce coverage always pass, and
 //! forced orders are recorded as such in the log.

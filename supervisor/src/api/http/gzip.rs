@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use ha_api::Problem;
 use std::io::{self, Write};
 
-/// Smaller responses, such as a page of search results, take one round trip either way.
+/// Minimum size for compression. Smaller responses, such as a page of search results, take one round trip whether compressed or not.
 const BYTES_MIN: u64 = 16 << 10;
 
 pub(crate) fn is_accepted(request: &HeaderMap) -> bool {

@@ -1,8 +1,8 @@
 //! Accepts HTTPS or plain HTTP connections and passes their requests to a router.
 //!
 //! `axum::serve` supports neither TLS nor limits. Here each connection takes one of `connections_max` slots and has a timeout for its
-//! handshake and for each request's headers. Its client certificate is attached to every request. A connection that does not
-//! authenticate is closed, and sooner if its slot is needed. A slow connection never blocks another.
+//! handshake and for each request's headers. Its client certificate is attached to every request. A connection that does not authenticate is
+//! closed after a timeout, or earlier if another connection needs its slot. A slow connection never blocks another.
 
 use crate::base::config::Api;
 use axum::{Extension, Router};
@@ -81,7 +81,7 @@ async fn accept(
     match listener.accept().await {
         Ok((stream, address)) => Some((stream, address, vacancy)),
         Err(error) => {
-            // Out of file descriptors is the usual reason; without a pause this would spin.
+            // The usual cause is a lack of file descriptors. Pause, or this loop would spin.
             tracing::warn!(%error, "cannot accept an API connection");
             tokio::time::sleep(Duration::from_millis(50)).await;
             None
@@ -156,8 +156,8 @@ async fn serve_requests(
     }
 }
 
-/// Reads from a rejected client until it disconnects. Closing with unread bytes resets the connection, and the reset can overtake the
-/// TLS alert (RFC 1122 §4.2.2.13). The client then could not distinguish a bad certificate from an order whose outcome is unknown.
+/// Reads from a rejected client until it disconnects. Closing with unread bytes resets the connection, and the reset can overtake the TLS
+/// alert (RFC 1122 §4.2.2.13). The client then could not distinguish a bad certificate from a request whose outcome is unknown.
 async fn drain_after_alert(mut stream: TcpStream, header_time: Duration) {
     let mut sink = tokio::io::sink();
     let until_closed = tokio::io::copy(&mut stream, &mut sink);

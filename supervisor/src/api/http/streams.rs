@@ -11,8 +11,8 @@ use std::time::Duration;
 /// How often an idle stream rechecks its caller's access.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Response extension that marks a finite stream. Such a stream is aborted with an error, so that a partial download is not mistaken
-/// for a complete one.
+/// Response extension that marks a finite stream. If the caller loses access, such a stream is aborted with an error, so that a partial
+/// download is not mistaken for a complete one.
 #[derive(Clone, Copy)]
 pub(crate) struct Download;
 
@@ -31,7 +31,7 @@ pub(crate) fn while_authorized(
     let chunks = stream::unfold(open, move |open| async move {
         let (mut chunks, state, caller, presented) = open?;
         loop {
-            // Read before checking, so that only data produced while the caller had access is sent.
+            // Read the chunk before checking access, so that only data produced while the caller had access is sent.
             let next = tokio::time::timeout(CHECK_EVERY, chunks.next()).await;
             if !presented.still_resolves_to(&state, &caller).await {
                 return is_download.then(|| (Err(axum::Error::new("the caller's rights have ended")), None));

@@ -32,7 +32,8 @@ pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
 pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) -> Result<(), Problem> {
     let Scope::Tenant { tenant, .. } = &caller.scope else { return Ok(()) };
     match order {
-        // Below this level the old node would stay in maintenance, where nothing powers it off again (R3).
+        // Below this cluster level, refuse to move an instance whose node is in maintenance: the node would stay in maintenance after the
+        // fence, so nothing would power it off again if it came back on (R3).
         Command::Evacuate { instance: name, .. } | Command::Restore { instance: name, .. }
             if state.level < Level::SERVICES =>
         {
@@ -141,8 +142,8 @@ pub(crate) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
             holder.status.prepared.clear();
             holder.status.holding.take_if(|it| !own.instances.contains_key(&it.instance));
         }
-        // The node may have belonged to another tenant, so hide others' operations. Keep the one that paused this instance, whoever
-        // ordered it.
+        // The node may have belonged to another tenant, so hide the operations that this tenant did not order. Keep the operation that
+        // paused this instance, whoever ordered it.
         let pause = state.instance_on(&record.node.name).and_then(|it| state.pause_of(it));
         let is_same = |order: &Order| pause.is_some_and(|it| it.by == order.by && it.reason == order.reason);
         let pausing = record.operations.last().filter(|it| is_same(&it.order)).map(|it| it.intent.token);
@@ -198,7 +199,7 @@ fn only_for(tenant: &TenantId, record: &PolicyRecord) -> PolicyRecord {
 
 fn part_of_plan(plan: &Plan, tenant: &TenantId) -> Plan {
     let mut plan = plan.clone();
-    // The reason why a spare was not chosen may reveal whom it is reserved for.
+    // Hide the spares that were not chosen: the reason for passing one over may reveal whom it is reserved for.
     plan.decision.runners_up = vec![];
     if plan.tenant.as_ref() != Some(tenant) {
         plan.tenant = None;
@@ -269,7 +270,8 @@ pub(crate) fn redact_reason(reason: Waiting) -> Waiting {
     }
 }
 
-/// Whether the caller may see an event. A tenant may if the event concerns instances that it currently owns, and no others.
+/// Whether the caller may see an event. A tenant may see it only if it concerns instances that the tenant currently owns, and no other
+/// instances.
 pub(crate) fn may_see(state: &ClusterState, caller: &Caller, event: &Event) -> bool {
     let Scope::Tenant { tenant, .. } = &caller.scope else { return true };
     let is_own = |name: &str| {
@@ -285,7 +287,7 @@ pub(crate) fn may_see(state: &ClusterState, caller: &Caller, event: &Event) -> b
             _ => return false,
         }
     }
-    // The instances that a forced order leaves unprotected appear only in the event's text.
+    // Check the event's text too: the instances that a forced order leaves unprotected are named only there.
     let mut named = event.text.split_whitespace().filter_map(|word| word.strip_prefix("instance/"));
     about_own && named.all(|name| is_own(name.trim_end_matches([':', ';', ',', '.'])))
 }

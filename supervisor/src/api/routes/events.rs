@@ -89,7 +89,7 @@ fn parse_query(
 
 async fn past_events(state: &ApiState, caller: &Caller, filter: &EventsQuery) -> Result<Vec<Event>, Problem> {
     let (owned_state, by) = (state.clone(), caller.clone());
-    // Without `after`, so that the search ends at its limit.
+    // Apply `after` only to the results, so that the history search reaches its limit and stops.
     let without_after = EventsQuery { after: None, ..filter.clone() };
     let is_visible =
         move |event: &Event| without_after.matches(event) && is_visible_to(&owned_state, &by, event);
@@ -99,7 +99,8 @@ async fn past_events(state: &ApiState, caller: &Caller, filter: &EventsQuery) ->
     Ok(events.into_iter().map(|event| redact_for(caller, event)).collect())
 }
 
-/// Hides console output from tenants and readers. An owner can see it in the failover, which records the tenant that it belongs to.
+/// Hides an event's console output from tenants and readers. An owner can see that output in the failover's record, which names the tenant
+/// that the output belongs to.
 pub(crate) fn redact_for(caller: &Caller, mut event: Event) -> Event {
     if caller.scope != Scope::Cluster || !caller.reads_consoles() {
         event.hide_console_text();
@@ -129,8 +130,8 @@ async fn list(
 ///
 /// A client is disconnected if it is too slow or loses its access. Resume with `after`.
 ///
-/// With `Accept: text/event-stream` they come as server-sent events whose id is the log index, with an event `alive` every 5 s.
-/// `Last-Event-ID` then means `after`.
+/// With `Accept: text/event-stream`, events are sent as server-sent events whose id is the log index, with an `alive` event every 5 s. The
+/// `Last-Event-ID` header then acts as `after`.
 #[utoipa::path(get, path = "/v1/events/follow", params(("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query)), responses((status = 200, content_type = "application/x-ndjson", body = String)))]
 async fn follow(
     Call(state, caller): Call,

@@ -42,7 +42,8 @@ async fn cancel(Path(id): Path<String>, order: OrderContext) -> Result<Json<Comm
     order.propose(|reason| Command::Cancel { plan, reason }).await
 }
 
-/// Continues a failover as if a failing step had succeeded. If it has not, the instance may start without its data or network.
+/// Continues a failover as if a failing step had succeeded. If the step was not really performed, the instance may start without its data or
+/// network.
 #[utoipa::path(post, path = "/v1/failovers/{id}/confirm", params(("id" = String, Path)), request_body = ConfirmStepRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn confirm_step(
     Call(state, caller): Call,

@@ -1,5 +1,5 @@
-//! `/v1/orders/INDEX`: the progress of the order at a log index. `policies::query::order_status` determines the status; this module formats
-//! it.
+//! `/v1/orders/INDEX`: the progress of the operator's or owner's order at a log index. `policies::query::order_status` determines the
+//! status; this module formats it.
 
 use crate::api::ApiState;
 use crate::api::http::request::{Call, parse};
@@ -30,7 +30,7 @@ fn progress_of(facts: Facts<'_>, order: &OrderTracker, status: &OrderStatus) -> 
     let index = order.index();
     let (instance, node) = (|| facts.instance(order.instance()?), || facts.node(order.node()?));
     let plans = Vec::from_iter(order.failovers().iter().filter_map(|id| facts.failover(*id)));
-    // If the order has no failover of its own, the state may reflect a later order.
+    // Use the state only while the order is open or has a failover of its own. Otherwise the state may reflect a later order.
     let is_open = matches!(status, OrderStatus::Waiting | OrderStatus::Running);
     let is_shown = is_open || !plans.is_empty();
     Some(match order.goal() {
@@ -54,7 +54,7 @@ fn state_of(facts: Facts<'_>, event: Event, order: &OrderTracker, status: OrderS
     let is_waiting = status == OrderStatus::Waiting;
     let has_failover = !order.failovers().is_empty();
     let progress = match (progress_of(facts, order, &status), status) {
-        // Only the event records who ended the failover, and why.
+        // Take the reason from the event: only the event records who ended the failover, and why.
         (Some(OrderProgress::Ended(steps, _)), OrderStatus::Ended(reason))
             if has_failover && !has_failed(facts, order) =>
         {
@@ -128,7 +128,7 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
     loop {
         let order = follow(&state, OrderTracker::new(index, &events), event.at).await?;
         let status = state.store.read(|committed| order.status(committed));
-        // The history may be a moment behind the state.
+        // The history may be a moment behind the state, so wait briefly for more events before reporting an order as lost.
         if status != OrderStatus::Lost
             || Instant::now() >= until
             || timeout_at(until, live.recv()).await.is_err()
@@ -138,8 +138,8 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
     }
 }
 
-/// Feeds the tracker the events that follow its order, whose timestamp is `at`. Queries again after a rename, because later events use
-/// the new name.
+/// Feeds the tracker the events that follow its order, which was given at `at`. Queries the history again after a node is renamed, because
+/// later events use the new name.
 async fn follow(state: &ApiState, mut order: OrderTracker, at: Wall) -> Result<OrderTracker, Problem> {
     let mut seen = order.index();
     loop {

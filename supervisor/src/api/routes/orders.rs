@@ -1,4 +1,4 @@
-//! Lists and cancels orders that have not begun.
+//! Lists and cancels operators' and owners' orders that have not begun.
 
 use crate::api::http::commit::OrderContext;
 use crate::api::http::request::{Call, parse};
@@ -50,7 +50,7 @@ async fn list(Call(state, caller): Call) -> Json<Vec<OrderLine>> {
     Json(lines)
 }
 
-/// Cancels an order that has not begun. A tenant cannot cancel an operator's.
+/// Cancels an order that has not begun. A tenant cannot cancel an operator's order.
 #[utoipa::path(post, path = "/v1/orders/{kind}/{name}/cancel", operation_id = "cancel_order", params(("kind" = String, Path), ("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn cancel(
     Path((kind, name)): Path<(String, String)>,

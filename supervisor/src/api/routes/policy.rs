@@ -167,7 +167,8 @@ fn new_policy(
             let (old, version) = old.or_else(default).ok_or_else(|| bad(&"there is no policy to change"))?;
             let changes = changes.iter().map(|(key, value)| (key.as_str(), value.as_str()));
             let policy = old.with(changes).map_err(|cause| bad(&cause))?;
-            // Two operators who change different keys at once must not undo each other.
+            // By default, require the version that was just read, so that two operators who change different keys at once do not undo each
+            // other's change.
             Ok((policy, check.or(version)))
         }
         (Some(_), false) | (None, true) => Err(bad(&"give either `policy` or at least one of `changes`")),

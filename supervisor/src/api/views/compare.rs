@@ -38,8 +38,8 @@ pub fn compare(state: &ClusterState, documents: &mut policies::Documents) -> Vec
     objects
 }
 
-/// Ignores `node`, which only sets the initial placement. After a failover the document still names the old node, and applying it again
-/// must change nothing.
+/// Whether the document matches the stored instance. Ignores `node`, which only sets the initial placement: after a failover the document
+/// still names the old node, and applying it again must change nothing.
 fn same_instance(old: &InstanceRecord, new: &Instance) -> bool {
     Instance { node: old.instance.node.clone(), disk: old.instance.disk.clone(), ..new.clone() }
         == *old.instance

@@ -49,7 +49,7 @@ fn each<T: Serialize>(
     list.iter().map(move |object| (kind, serde_json::to_value(object)))
 }
 
-/// Formats a value, hiding secrets. That includes URLs with a login and cloud-init user data, which often contain passwords.
+/// Formats a value, hiding secrets. Also hides cloud-init user data and URLs that contain a login, because both often contain passwords.
 fn redacted(key: &str, value: &Value) -> String {
     let text = value.to_string();
     let has_login = text.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));

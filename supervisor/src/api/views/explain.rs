@@ -186,8 +186,8 @@ fn judged(record: &NodeRecord, plan: Option<&Plan>) -> ExplanationSection {
     let mut lines = vec![];
     if record.judged != Wall(0) {
         lines.push(ExplanationLine::at(record.judged, record.verdict.to_string()));
-        // A finished failover sets its spare's verdict without evidence. Below cluster level 3 the evidence of an earlier verdict
-        // remains.
+        // A finished failover sets its spare's verdict without evidence. Below cluster level 3 the record then still has the evidence of an
+        // earlier verdict, so name the failover instead of showing that evidence.
         let has_judged = |plan: &&Plan| {
             plan.decision.spare.as_ref() == Some(&record.node.name)
                 && plan.entered.last() == Some(&(Phase::Done, record.judged))
@@ -339,7 +339,7 @@ fn attempt(intent: &Intent) -> Vec<ExplanationLine> {
     begun.into_iter().chain(end).chain(diagnosis).collect()
 }
 
-/// Whether the old node's holder stops the service, and no power-off has become necessary so far.
+/// Whether the old node's holder process stops the service, and no power-off has become necessary so far.
 pub(crate) fn is_clean_move(state: &policies::ClusterState, plan: &policies::Plan) -> bool {
     let has_failed = plan.service_stop().is_some_and(|stop| stop.end.is_some()) && !plan.is_released();
     state.is_stopped_by_holder(plan) && !has_failed

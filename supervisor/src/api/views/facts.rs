@@ -39,7 +39,7 @@ impl Facts<'_> {
         reading.map(|(read, _)| power(read).to_owned())
     }
 
-    /// `node list`.
+    /// Builds the response to `node list`.
     pub fn nodes(&self) -> Vec<NodeLine> {
         // Build the map in one pass; calling `instance_on` would scan all instances for each node.
         let instance_by_node: BTreeMap<&NodeId, &InstanceId> =
@@ -64,7 +64,7 @@ impl Facts<'_> {
         self.state.nodes.iter().map(line).collect()
     }
 
-    /// Returns the reasons in the view, or else the committed reason, because a follower's view has none.
+    /// Returns why action on a node is waiting. Falls back to the committed reason if the view has none, as on a follower.
     fn node_waiting(&self, name: &NodeId, record: &NodeRecord) -> Vec<String> {
         let from_view = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
         self.format_reasons(
@@ -83,7 +83,7 @@ impl Facts<'_> {
             .collect()
     }
 
-    /// `node show`.
+    /// Builds the response to `node show`.
     pub fn node(&self, name: &NodeId) -> Option<NodeDetail> {
         let mut record = self.state.nodes.get(name)?.clone();
         seal::hide_node(Arc::make_mut(&mut record.node));
@@ -103,7 +103,7 @@ impl Facts<'_> {
         })
     }
 
-    /// `instance list`.
+    /// Builds the response to `instance list`.
     pub fn instances(&self) -> Vec<InstanceLine> {
         let moving: BTreeMap<&InstanceId, PlanId> = self
             .state
@@ -147,7 +147,7 @@ impl Facts<'_> {
         }
     }
 
-    /// `instance show`.
+    /// Builds the response to `instance show`.
     pub fn instance(&self, name: &InstanceId) -> Option<InstanceDetail> {
         let record = self.state.instances.get(name)?;
         let failover = self.state.plan_of_instance(name).map(|plan| plan.id);
@@ -174,7 +174,7 @@ impl Facts<'_> {
         self.view.checks.iter().filter(|checked| concerns(&checked.check)).cloned().collect()
     }
 
-    /// `failover list`: newest first.
+    /// Builds the response to `failover list`, newest first.
     pub fn failovers(&self) -> Vec<FailoverLine> {
         self.state.plans.values().rev().map(|plan| self.failover_line(plan)).collect()
     }
@@ -199,22 +199,22 @@ impl Facts<'_> {
         self.view.plans.get(&id).map(|reasons| self.format_reasons(reasons, None)).unwrap_or_default()
     }
 
-    /// `failover show`.
+    /// Builds the response to `failover show`.
     pub fn failover(&self, id: PlanId) -> Option<FailoverDetail> {
         let plan = self.state.plans.get(&id)?.clone();
-        // A tenant's part of the state has level 1.
+        // A tenant's part of the state has cluster level 1, so `can_abort` is always false for a tenant.
         let can_abort = self.state.level >= Level::SERVICES && !plan.phase.is_over();
         let failing = if can_abort { self.state.confirmable(&plan) } else { vec![] };
         let confirmable = failing.into_iter().map(failing_step).collect();
         Some(FailoverDetail { plan, waiting: self.plan_waiting(id), confirmable, can_abort, now: self.now })
     }
 
-    /// `policy list`.
+    /// Builds the response to `policy list`.
     pub fn policies(&self) -> Vec<PolicyDetail> {
         self.state.policies.keys().filter_map(|name| self.policy(name)).collect()
     }
 
-    /// `policy get`.
+    /// Builds the response to `policy get`.
     pub fn policy(&self, name: &PolicyId) -> Option<PolicyDetail> {
         let record = self.state.policies.get(name)?;
         let protects = |instance: &&InstanceRecord| instance.policy == *name;

@@ -1,7 +1,8 @@
 //! Passes a browser's request to the API, and proxies it to the leader if the API would redirect.
 //!
-//! A browser does not send its cookie to another origin. The proxy never presents this member's certificate, so the leader grants only
-//! the session's rights, and a release without sessions grants none. A change is never sent twice.
+//! A redirect would not work, because a browser does not send its cookie to another origin. The proxy never presents this member's
+//! certificate, so the leader grants only the session's rights, and a leader whose software release has no sessions grants none. A change is
+//! never sent twice.
 
 use super::session::{self, WebSession};
 use crate::api::ApiState;
@@ -17,11 +18,11 @@ use ha_api::types::CONSOLE_STATUS;
 use ha_api::{ErrorCode, Problem};
 use std::time::Duration;
 
-/// The page sends only reasons and policy keys. Inventories go to the API's own listener.
+/// Maximum request body size. The web console sends only reasons and policy keys; inventories go to the API's own listener.
 pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
-/// Members are in one site, or a few milliseconds apart.
+/// Timeout for connecting to the leader. Members are in one site, or a few milliseconds apart.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
-/// Well below `api.header_time_max`, after which the leader closes an idle connection.
+/// How long an idle connection to the leader is kept. Well below `api.header_time_max`, after which the leader closes it.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]

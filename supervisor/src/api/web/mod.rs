@@ -1,6 +1,6 @@
 //! The web console's listener: static files, sign-in, and API access with a session.
 //!
-//! It is separate because the API's listener requests client certificates, which a browser would also present for cross-site requests.
+//! This listener is separate from the API's, which requests client certificates: a browser would also present them for cross-site requests.
 //! It serves no cluster data itself, and leaves authorization to the API.
 
 mod forward;

@@ -32,12 +32,12 @@ pub(super) fn router() -> io::Result<Router> {
             Some("svg") => "image/svg+xml",
             Some(_) | None => "text/plain; charset=utf-8",
         };
-        // xterm.js creates style elements, so it runs in a separate page with a looser policy.
+        // xterm.js creates style elements, so it runs in a separate page with a looser content security policy.
         let policy = match name {
             "terminal/index.html" => CSP.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'"),
             _ => CSP.to_owned(),
         };
-        // A weak ETag, because both encodings share it.
+        // The ETag is weak because the plain and the gzip encoding share it.
         let tag = format!("W/\"{}\"", blake3::hash(bytes));
         let packed = Bytes::from(gzip::compressed(bytes, Compression::default())?);
         let headers = [

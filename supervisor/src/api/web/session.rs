@@ -1,7 +1,7 @@
 //! A browser session: a credential and two timestamps, sealed into a cookie.
 //!
-//! Every member can decrypt it, so a session outlives the member that created it. It does not store the caller; the credential is
-//! resolved for each request.
+//! Every member can decrypt the cookie, so a session outlives the member that created it. The session does not store the caller's identity;
+//! the credential is resolved for each request.
 
 use crate::api::ApiState;
 use crate::api::http::credential::ClientCredential;

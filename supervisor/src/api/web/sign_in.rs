@@ -37,7 +37,7 @@ pub(in crate::api) fn session_routes() -> OpenApiRouter<ApiState> {
     OpenApiRouter::new().routes(routes!(welcome, sign_in, sign_out))
 }
 
-/// Keystone hashes the password, which takes a few hundred milliseconds.
+/// Time limit for a password sign-in at Keystone. Hashing the password takes Keystone a few hundred milliseconds.
 const KEYSTONE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Keystone's own limit on names.
 const USER_CHARS_MAX: usize = 255;
@@ -94,7 +94,7 @@ async fn link(
     Call(state, caller): Call,
     Extension(presented): Extension<PresentedCredential>,
 ) -> Result<Json<ConsoleLink>, Problem> {
-    // Otherwise a session could extend itself forever.
+    // A session must not create sign-in links, or it could extend itself forever.
     if presented.session.is_some() {
         return Err(Problem::new(
             ErrorCode::NotAllowed,

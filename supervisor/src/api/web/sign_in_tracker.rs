@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Long enough to click a link, but too short to reuse one from a terminal's history.
+/// Lifetime of a sign-in code: long enough to click a link, but too short to reuse a link from a terminal's history.
 pub(super) const CODE_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of unused codes per caller; a new one replaces the oldest.
 const CODES_PER_CALLER_MAX: usize = 8;
@@ -89,7 +89,8 @@ impl SignInTracker {
         Ok(())
     }
 
-    /// Uncounts only this attempt. Resetting the count would let a valid token unlock more password guesses.
+    /// Removes a successful attempt from the failure counts. Resetting the counts instead would let a valid token unlock more password
+    /// guesses.
     pub(super) fn succeeded(&mut self, sources: &[AttemptSource]) {
         for source in sources {
             if let Some((_, count)) = self.attempts.get_mut(source) {

@@ -9,7 +9,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::mpsc;
 
-/// Requests that wait for a reply. Further ones are dropped; agents repeat theirs.
+/// Maximum number of join requests that wait for a reply. Further ones are dropped; agents repeat their requests.
 const QUEUED_MAX: usize = 64;
 
 /// A request with a valid join code of this cluster for this node. The code may be used or expired.

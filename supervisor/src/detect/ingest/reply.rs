@@ -38,8 +38,8 @@ pub(super) struct Replier {
 }
 
 impl Replier {
-    /// Handles an authentic heartbeat that is not older than the newest; `last` is the newest that got a reply. All copies of a
-    /// heartbeat share one sequence and not all may request a reply, so the first copy that does gets it.
+    /// Handles an authentic heartbeat that is not older than the node's newest. `last` identifies the newest heartbeat that got a reply. All
+    /// copies of a heartbeat share one sequence number, but only some may request a reply, so the first copy that requests one gets it.
     pub(super) fn consider(&mut self, beat: &Beat, key: &Key, last: &mut Option<(BootId, u64)>) {
         let this = Some((beat.heartbeat.boot, beat.sequence));
         if let Some(me) = self.me.filter(|_| beat.wants_reply && *last != this) {

@@ -1,7 +1,7 @@
 //! Sends the member list to agents in reply to their heartbeats.
 //!
-//! An agent gets it with its 1st, 4th, 16th, 64th ... heartbeat since it booted or the list changed. That survives any packet loss, and
-//! costs almost nothing once the list is stable.
+//! An agent gets the list in reply to its 1st, 4th, 16th, 64th ... heartbeat since it booted or the list changed. This schedule survives any
+//! packet loss, and costs almost nothing once the list is stable.
 
 use super::{EnrolledNode, IngestTable};
 use ha_agent::protocol::heartbeat::Beat;
@@ -26,7 +26,8 @@ impl Rosters {
     pub(super) fn consider(&mut self, beat: &Beat, peer: &mut EnrolledNode) {
         let is_same_boot = peer.newest.is_some_and(|(boot, _)| boot == beat.heartbeat.boot);
         peer.beats = if is_same_boot { peer.beats.saturating_add(1) } else { 1 };
-        // An agent may reach a member from this list on one path only; that member would then count a healthy node as degraded.
+        // Send no list to a node that needs several network paths. Its agent may reach a listed member on one path only, and that member
+        // would then count a healthy node as degraded.
         if peer.paths_min <= 1 && peer.is_due() {
             self.due = self.roster.as_ref().map(|roster| roster.encode(&peer.key));
         }

@@ -6,7 +6,8 @@ use policies::detect::watch::WatchSlot;
 use policies::{BootId, Millis, Mono, NodeId};
 use std::net::IpAddr;
 
-/// How long both must send concurrently. Lower: late packets from before a reboot are reported.
+/// How long both machines must send concurrently before they are reported. Lower: late packets from before a reboot are reported as a second
+/// sender.
 const OVERLAP_MIN: Millis = Millis(3000);
 /// Interval between two reports of the same finding. A longer gap in the second sender's heartbeats restarts detection.
 const REPEAT_EVERY: Millis = Millis(10_000);

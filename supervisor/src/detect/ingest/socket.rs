@@ -17,7 +17,8 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::time::Instant;
 
-/// Datagrams read by one system call. Measured: 0.75 µs each, one by one 0.95 µs; 256 at once gain nothing more.
+/// Datagrams read by one system call. Measured: 0.75 µs per datagram in such a batch, and 0.95 µs when read one by one; batches of 256 gain
+/// nothing more.
 const BATCH: usize = 64;
 /// One byte more than the longest valid datagram, so that a longer one is detected.
 const BUFFER_BYTES: usize = INVENTORY_BYTES_MAX + 1;
@@ -26,10 +27,11 @@ const BUFFER_BYTES: usize = INVENTORY_BYTES_MAX + 1;
 const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
 /// What the kernel charges to the receive buffer for one heartbeat.
 const DATAGRAM_COST: usize = 768;
-/// Maximum number of batches read before yielding. Twice the receive buffer, so that everything that arrived before a tick is read
-/// before the check for silence, and a flood cannot stop the ticks.
+/// Maximum number of batches read before yielding. They hold twice the receive buffer, so that everything that arrived before a tick is read
+/// before the check for silence. The limit keeps a flood from stopping the ticks.
 const BATCHES_AT_ONCE_MAX: usize = 2 * RECEIVE_BUFFER_BYTES / DATAGRAM_COST / BATCH;
-/// Up to this many nodes, each datagram is read as it arrives. Higher: more CPU time. Lower: heartbeats wait in smaller clusters too.
+/// Up to this many nodes, each datagram is read as it arrives. Higher: more CPU time. Lower: heartbeats wait for the polling timer in
+/// smaller clusters too.
 const PROMPT_NODES_MAX: usize = 100;
 /// The polling interval in larger clusters. Lower: more CPU time. Higher: silence is detected later, by up to twice this.
 const GATHER_MS: u64 = 2 * STEP_MS;
@@ -54,7 +56,7 @@ impl Socket {
     pub(super) fn bind(at: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
         let socket = UdpSocket::bind(at)?;
         socket.set_nonblocking(true)?;
-        // Beyond net.core.rmem_max only with CAP_NET_ADMIN; without it the kernel gives what it allows (socket(7)).
+        // Exceeding net.core.rmem_max needs CAP_NET_ADMIN. Without it, take the size that the kernel allows (socket(7)).
         if setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES).is_err() {
             setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES)?;
         }
@@ -87,7 +89,7 @@ impl Socket {
             .min(Duration::from_millis(every - clock::mono().0 % every)))
     }
 
-    /// Waits for datagrams and reads them; in a large cluster it waits for ever. Cancel safe.
+    /// Waits for datagrams and reads them. In a large cluster, where the socket is polled on a timer, it never returns. Cancel safe.
     pub(super) async fn read_when_ready(&mut self, table: &mut IngestTable) -> io::Result<()> {
         let Some(registered) = &self.registered else { return std::future::pending().await };
         registered.readable().await?;

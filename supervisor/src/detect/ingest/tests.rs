@@ -291,7 +291,8 @@ async fn a_slow_receiver_loses_no_change_and_does_not_stop_the_commands() {
     for epoch in 1..=rounds {
         let heartbeat = Heartbeat { epoch: Epoch(epoch), ..good_heartbeat() };
         rig.send(&Beat { heartbeat, ..beat("n1", 7, epoch) }, 1);
-        // Yield to the ingest, so that the changes come in many batches. It replies even though nobody receives them.
+        // Yield to the ingest, so that the changes come in many batches. The ingest answers the snapshot request even though nobody receives
+        // the batches.
         rig.snapshot().await;
     }
     let mut epochs = vec![];
@@ -419,7 +420,7 @@ fn a_renamed_node_is_heard_under_its_agent_s_name_until_that_joins_again() {
         Command::Enroll { node: node("old"), agent_name: None, key: key(1), limits: LONG_LIMITS },
         Mono(0),
     );
-    // The engine names nodes in alphabetical order, so the new name may come first.
+    // The engine sends its commands in alphabetical order of the nodes, so the new name may be enrolled before the old one is forgotten.
     let (new, agent_name) = (node("new"), node("old"));
     table.apply_command(
         Command::Enroll { node: new, agent_name: Some(agent_name), key: key(1), limits: LONG_LIMITS },

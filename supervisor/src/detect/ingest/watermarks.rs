@@ -1,7 +1,7 @@
-//! Sends this member's watermarks to agents in reply to their heartbeats, and collects those that they echo.
+//! Sends this member's progress watermarks to agents in reply to their heartbeats, and collects the watermarks that agents echo.
 //!
-//! A new watermark goes to the next few nodes that send a heartbeat. Every node gets the current one on the schedule of `roster.rs`, so
-//! all are queried after a start.
+//! A new watermark goes to the next few nodes that send a heartbeat. Every node also gets the current watermark on the schedule of
+//! `roster.rs`, so all nodes are queried after this member starts.
 
 use super::{EnrolledNode, Ingest, IngestTable};
 use ha_agent::protocol::heartbeat::Beat;
@@ -11,18 +11,19 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 
-/// Number of nodes that get each new watermark. Lower: all of them may be down when it is needed. Higher: more datagrams while the log
-/// grows.
+/// Number of nodes that get each new watermark. Lower: all those nodes may be down when the watermark is needed. Higher: more datagrams
+/// while the log grows.
 const WITNESSES_MAX: usize = 16;
-/// How many of a node's first heartbeats get the watermark: all that arrive within `witnesses::WITNESS_WAIT`, because a datagram may be
-/// lost.
+/// How many of a node's first heartbeats get the watermark in reply. Because a datagram may be lost, this covers all heartbeats that arrive
+/// within `witnesses::WITNESS_WAIT`.
 const INITIAL_QUERIES: u64 = 4;
 /// A node whose sequence (its uptime in ns) jumps this far is queried again: this process may have resumed from a memory snapshot.
 const LEAP: u64 = 10_000_000_000;
-/// Maximum number of queries that one process sends to unknown nodes. Lower: all may go to agents that saw nothing. Higher: a spoofed
-/// sender address attracts more datagrams.
+/// Maximum number of watermark queries that one process sends to unknown nodes. Lower: all queries may go to agents that have seen no
+/// watermark. Higher: a spoofed sender address attracts more datagrams.
 const QUERIES_MAX: usize = 256;
-/// Maximum number of incarnations whose watermarks wait for the store; the lowest sequences are evicted first. Agents store only a few.
+/// Maximum number of incarnations (runs of this member) whose echoed watermarks wait for the store to check them; the lowest sequences are
+/// evicted first. Agents store only a few.
 const INCARNATIONS_MAX: usize = 256;
 
 /// The highest sequence that agents have echoed, for each incarnation of this member.

@@ -39,7 +39,7 @@ pub(super) async fn echo(to: SocketAddr) -> io::Result<PacketReply> {
     let mut packet = [0u8; 128];
     let mut receive = || match (&*SockRef::from(&socket)).read(&mut packet) {
         Ok(length) => {
-            // Counted from the end, because a raw IPv4 socket puts the IP header first.
+            // Take the message from the end of the packet, because a raw IPv4 socket puts the IP header first.
             let message = packet.get(..length).and_then(<[u8]>::last_chunk::<16>);
             let is_ours = message
                 .is_some_and(|message| message.starts_with(&[reply_type]) && message.ends_with(&token));
@@ -58,7 +58,7 @@ pub(super) async fn echo(to: SocketAddr) -> io::Result<PacketReply> {
     }
 }
 
-/// The checksum (RFC 1071) is for raw IPv4 sockets; on the others the kernel replaces it.
+/// Builds an echo request. The checksum (RFC 1071) is for raw IPv4 sockets; on other sockets the kernel replaces it.
 fn request(kind: u8, token: [u8; 8]) -> Vec<u8> {
     let [id_high, id_low, ..] = token;
     let with = |[high, low]: [u8; 2]| [[kind, 0, high, low, id_high, id_low, 0, 1], token].concat();

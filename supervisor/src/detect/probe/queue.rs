@@ -6,10 +6,10 @@
 use policies::{Millis, Mono, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Nodes probed at the same time. Lower: a lost rack is judged in several rounds. Higher: more sockets, up to 12 for each.
+/// Maximum number of nodes probed at the same time. Lower: a lost rack is judged in several rounds. Higher: more sockets, up to 12 per node.
 const RUNNING_MAX: usize = 128;
-/// Routine probes per second, e.g. of spares that are off. Lower: one that was switched on is noticed later. Higher: more CPU when
-/// idle.
+/// Maximum number of routine probes per second, e.g. of spares that are off. Lower: a spare that was switched on is noticed later. Higher:
+/// more CPU when idle.
 const ROUTINE_MAX: usize = 20;
 
 /// At most one waiting probe for each node, served in turn, urgent ones first.

@@ -9,16 +9,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a node's own rejection explains silence, allowing for one lost error. Detection of its death is delayed by this much.
+/// How long a rejection by the node's own firewall explains later silence, allowing for one lost ICMP error. Detection of the node's death
+/// is delayed by this much.
 const REJECTED_LASTS: Duration = Duration::from_secs(3);
-/// The same for a router or firewall on the path, which shares its one error a second among all nodes behind it.
+/// How long an ICMP error from a router or firewall on the path explains later silence. Such a device shares its one error a second among
+/// all nodes behind it.
 const RETURNED_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct RecentErrors(BTreeMap<SocketAddr, (PacketReply, Instant)>);
 
 impl RecentErrors {
-    /// Returns the reply, or instead of silence the recent error that explains it.
+    /// Returns `reply`. If `reply` is silence and a recent ICMP error explains it, returns that error instead.
     pub(super) fn explain(&mut self, to: SocketAddr, reply: PacketReply, now: Instant) -> PacketReply {
         let lasts = match reply {
             PacketReply::Rejected => REJECTED_LASTS,

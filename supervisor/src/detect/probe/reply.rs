@@ -45,8 +45,8 @@ impl PacketReply {
         let returned =
             |fault| PacketReply::Returned(fault, format!("ICMP type {kind} code {code} from {from}"));
         Some(match (to, kind, code) {
-            // Host unreachable. If sent from the node's own address, it may come from its firewall, or from NAT in front of a dead
-            // node.
+            // Host unreachable. From the node's own address this error is inconclusive: it may come from the node's firewall, or from NAT in
+            // front of a dead node.
             (IpAddr::V4(_), 3, 1) | (IpAddr::V6(_), 1, 3) if from == to => returned(ProbeFault::Filtered),
             (IpAddr::V4(_), 3, 1) | (IpAddr::V6(_), 1, 3) => PacketReply::Nothing,
             // Protocol or port unreachable, and the kinds of "prohibited".

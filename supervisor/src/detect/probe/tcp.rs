@@ -19,7 +19,8 @@ pub(super) async fn connect(to: SocketAddr) -> io::Result<(PacketReply, Option<T
     }
     let stream = TcpStream::from_std(socket.into())?;
     let outcome = || {
-        // In this order: the kernel queues the message before it sets the error, and reading the queue clears the error.
+        // Take the socket error before reading the error queue: the kernel queues the ICMP message before it sets the error, and reading the
+        // queue clears the error.
         let error = stream.take_error()?;
         match reply::queued(&stream, to.ip())?.or(error.as_ref().map(without_sender)) {
             Some(reply) => Ok((reply, false)),
@@ -39,7 +40,8 @@ fn without_sender(error: &io::Error) -> PacketReply {
         }
         ErrorKind::TimedOut => PacketReply::Nothing,
         ErrorKind::NetworkUnreachable => PacketReply::Returned(ProbeFault::NoRoute, error.to_string()),
-        // An old kernel queues no ICMP errors for TCP. The node's own firewall may have sent this one.
+        // An old kernel queues no ICMP errors for TCP, so the sender is unknown. It may be the node's own firewall, so the error does not
+        // count as silence.
         _ => PacketReply::Returned(ProbeFault::Filtered, error.to_string()),
     }
 }

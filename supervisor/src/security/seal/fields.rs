@@ -1,14 +1,15 @@
 //! The secret fields of a document, each with the settings that decide who receives it.
 //!
-//! The patterns name every setting, so a new setting does not compile until someone decides whether it affects the destination.
+//! The destructuring patterns below name every setting, so a new setting does not compile until someone decides whether it affects a
+//! secret's destination.
 
 use policies::{AgentDevice, CloudAccess, FenceDevice, Node, ProviderKind, Sealed};
 use serde_json::json;
 
 pub(super) struct SecretField<'a> {
-    /// `sealed:unchanged` keeps the stored secret of the same position.
+    /// Identifies the field within its document. `sealed:unchanged` keeps the stored secret with the same position.
     pub(super) position: String,
-    /// Only compared, never shown.
+    /// The settings that decide who receives the secret. Only compared, never shown.
     pub(super) destination: String,
     pub(super) value: &'a mut Sealed,
 }

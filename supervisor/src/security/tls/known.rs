@@ -1,4 +1,4 @@
-//! Which client certificates the API's handshake accepts: the CA's, and users' own.
+//! Which client certificates the API's handshake accepts: those that the cluster's CA issued, and users' own certificates.
 //!
 //! The handshake grants no access: each request looks its certificate up again.
 

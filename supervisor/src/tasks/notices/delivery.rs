@@ -78,7 +78,7 @@ impl WebhookTarget<'_> {
                 own
             }
         };
-        // `alertmanager.rs` sends the problems.
+        // Send only events to Alertmanager from here; `alertmanager.rs` sends it the problems.
         batch.retain(|it| endpoint.format != WebhookFormat::Alertmanager || it.status == NoticeStatus::Event);
         if batch.is_empty() { Ok(()) } else { send(&endpoint, &member.config, batch).await }
     }

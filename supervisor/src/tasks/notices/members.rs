@@ -1,4 +1,4 @@
-//! Finds out which members have a webhook of their own, so that one without is noticed before it leads.
+//! Finds out which members have a webhook of their own, so that a member without one is noticed before it leads.
 
 use crate::api::ApiState;
 use crate::base::config::Home;
@@ -10,9 +10,9 @@ use raft_store::Member;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How soon a change of this member's file, of the members or of the leader is noticed.
+/// How soon a change of this member's webhook file, of the member list or of the leader is noticed.
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// How soon a change of another member's file is noticed. Each query costs a TLS handshake per member.
+/// How soon a change of another member's webhook file is noticed. Each query costs a TLS handshake per member.
 const QUERY_EVERY: Duration = Duration::from_secs(15);
 
 /// Runs until it is dropped.
@@ -28,7 +28,7 @@ pub(super) async fn poll(home: &Home, member: &ApiState) {
         let situation = Some((Vec::from_iter(members.iter().map(|it| (it.id, it.voter))), leader, has_own));
         if situation != queried_for || queried_at.elapsed() >= QUERY_EVERY {
             (queried_for, queried_at) = (situation, Instant::now());
-            // Only the leader and members with their own webhook report a missing one.
+            // Only the leader and members with their own webhook report a missing webhook, so only they query the other members.
             if leader == Some(me) || has_own {
                 join_all(members.iter().filter(|it| it.id != me).map(|it| query_member(home, member, it)))
                     .await;

@@ -8,7 +8,7 @@ use policies::query::problems::{Impact, MemberFault, Problem, ProblemCode, Sever
 use policies::{MemberId, Millis, Mono, Now, Wall};
 use std::collections::BTreeMap;
 
-/// An alert's name and its `for`. A test compares both, and the codes, with docs/alerts.yml.
+/// An alert's name and its Prometheus `for` duration. A test compares both, and the problem codes, with docs/alerts.yml.
 type AlertRule = (&'static str, Millis);
 
 const NO_LEADER: AlertRule = ("HaNoLeader", Millis::secs(15));
@@ -64,8 +64,8 @@ const RULES: [(AlertRule, &[ProblemCode], &str); 18] = [
     (("HaBackupFailed", Millis(0)), &[ProblemCode::BackupFailed], "has a failed backup"),
 ];
 
-/// Each member reports its own certificates. An instance with nothing for its spare to run may be intentional, and would be reported
-/// forever.
+/// Problems that the leader does not alert on. Each member reports its own expiring certificates. An instance with nothing for its spare to
+/// run may be intentional, and would be reported forever.
 const UNREPORTED: [ProblemCode; 2] = [ProblemCode::CertificateExpiring, ProblemCode::PowerOnOnly];
 
 /// How long a new leader keeps an inherited alert firing without finding its problem. It has to check the fence devices and compute the
@@ -200,13 +200,13 @@ impl AlertTracker {
             let ((_, delay), _) = key;
             let is_due = match stage {
                 AlertState::Pending { since } => now.mono.since(*since) >= delay,
-                // The earlier leader's notice may have been lost with its queue.
+                // Notify again: the earlier leader's notice may have been lost with its queue.
                 AlertState::Inherited { .. } => true,
                 AlertState::Firing(notice) => severity > notice.severity,
             };
             if is_due {
                 self.resolved.remove(&key);
-                // The severity is a label, so a lower one would be another alert.
+                // Never lower the severity: it is a label, so a different value would create another alert.
                 let severity = stage.notice().map_or(severity, |old| old.severity.max(severity));
                 let notice = firing(key, (severity, text), now.wall);
                 *stage = AlertState::Firing(notice.clone());

@@ -1,4 +1,4 @@
-//! Reads and writes the guard's own sectors of a disk.
+//! Reads and writes the sectors of a disk that hold the disk guard's own data.
 
 use super::{DATA, Disk, LABEL, METADATA, SECTOR, SETUP};
 use crate::disk::rules::{DiskContent, DiskLabel};
@@ -39,7 +39,8 @@ fn bytes(sectors: u64) -> usize {
 pub(crate) fn read(device: &Path, sectors: Range<u64>) -> io::Result<Vec<u8>> {
     let mut block = vec![0; bytes(sectors.end - sectors.start)];
     let read = File::open(device).and_then(|file| {
-        // The device mapper bypasses the page cache of the underlying devices, and keeps that stale cache alive.
+        // Drop the cached pages first: the device mapper bypasses the page cache of the underlying devices, and keeps that stale cache
+        // alive.
         posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
         file.read_exact_at(&mut block, sectors.start * SECTOR)
     });
@@ -81,19 +82,21 @@ impl Disk {
 
     /// Tests whether a volume accepts writes, using its unused label sectors. Returns within the session's timeouts.
     pub(crate) fn try_writing(&self) -> io::Result<()> {
-        // The kernel remembers that it was write-protected at the login (`sd_read_write_protect_flag` in drivers/scsi/sd.c).
+        // Rescan, because the kernel remembers that the volume was write-protected at the login (`sd_read_write_protect_flag` in
+        // drivers/scsi/sd.c).
         if self.is_read_only() {
             put(self.0.join("device/rescan"), "1")?;
         }
         zero(&self.node(), LABEL..DATA)
     }
 
-    /// Erases the mirror metadata, so that the kernel treats the disk as a new half.
+    /// Erases the mirror metadata, so that the kernel treats the disk as a new half of the mirror.
     pub(crate) fn forget_mirror(&self) -> io::Result<()> {
         zero(&self.node(), METADATA..SETUP)
     }
 
-    /// Makes the next guard copy everything, because the bitmap misses writes made without a guard. Returns the labelled disks.
+    /// Makes the disk guard copy everything at its next start, because the mirror's bitmap misses writes made without the guard. Returns the
+    /// labelled disks.
     pub(crate) fn void_copies() -> io::Result<Vec<(Disk, DiskLabel)>> {
         let disks = Vec::from_iter(Disk::labelled());
         if disks.is_empty() {

@@ -1,4 +1,5 @@
-//! The brakes in a replay: counts failed nodes for the hold, and withholds or begins fences. Uses the production gates.
+//! The fencing limits in a replay. Counts failed nodes for the hold (the suspension of fencing when too many nodes fail), and withholds or
+//! begins fences. Uses the production gates.
 
 use super::{FENCE_DURATION, RETRY, Simulation, Timer};
 use crate::detect::flight::{NodeProfile, NodeRole};
@@ -12,7 +13,7 @@ use std::collections::BTreeSet;
 use vocabulary::*;
 
 impl Simulation<'_> {
-    /// Updates whether the node counts toward the hold.
+    /// Updates whether the node counts as failed for the fencing hold.
     pub(super) fn recount(&mut self, node: u32) {
         let leader = self.members.iter().position(|replay_member| replay_member.is_recording);
         let Some(replay_node) = self.nodes.get(node as usize) else { return };
@@ -40,7 +41,7 @@ impl Simulation<'_> {
         }
         let profile = replay_node.profile.and_then(|number| timeline.profiles.get(number as usize));
         if !counts {
-            // Evaluate the hold before the count drops.
+            // Evaluate the fencing hold before the count of failed nodes drops.
             self.hold();
         }
         self.failing = if counts { self.failing + 1 } else { self.failing.saturating_sub(1) };
@@ -51,7 +52,7 @@ impl Simulation<'_> {
         self.domains.retain(|_, failing| *failing > 0);
     }
 
-    /// Records the time if a hold blocks a pending fence.
+    /// Records the current time in `held` if too many nodes have failed for a pending fence to begin.
     pub(super) fn hold(&mut self) {
         if let Some(brakes) =
             self.pending.first().and_then(|node| self.policy(*node)).map(|policy| &policy.brakes)
@@ -82,7 +83,7 @@ impl Simulation<'_> {
         }
     }
 
-    /// Begins the fence of a failed node if the brakes allow it. Uses the same gates in the same order as production.
+    /// Begins the fence of a failed node if the fencing limits allow it. Uses the same gates in the same sequence as production.
     pub(super) fn attempt(&mut self, node: u32) -> bool {
         let Some(policy) = self.policy(node) else { return false };
         match self.may_begin(policy) {

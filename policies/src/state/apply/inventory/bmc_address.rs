@@ -14,7 +14,7 @@ const IPMI_PORT: u16 = 623;
 const NAME_MAX: usize = 253;
 
 impl ClusterState {
-    /// The nodes whose fence devices or identity these documents change. Only they are checked: a mistake that is already in
+    /// The nodes whose fence devices or identity these documents change. Only these nodes are checked, because a mistake that is already in
     /// the state must not block other changes.
     pub(crate) fn with_changed_bmcs<'a>(&self, nodes: &'a [Node]) -> BTreeSet<&'a NodeId> {
         let is_changed = |node: &&Node| {
@@ -46,7 +46,7 @@ impl ClusterState {
                     Err(_) => continue,
                 };
                 let others = claims.entry(endpoint.clone()).or_default();
-                // Without `system`, a device means the only machine behind its BMC.
+                // A device without `system` refers to the only machine behind its BMC, so it overlaps with every other device at that BMC.
                 let overlaps = |other: Option<&str>| other.zip(system).is_none_or(|(a, b)| a == b);
                 if let Some((first, _)) =
                     others.iter().find(|(node, other)| overlaps(*other) && is_new_conflict(node))
@@ -79,7 +79,7 @@ fn endpoint(device: &FenceDevice) -> Option<(Result<String, String>, Option<&str
     Some((redfish(url).map_err(|why| format!("Redfish url {why}; {hint}")), system.as_deref()))
 }
 
-/// Errors never quote the address: people put passwords into URLs.
+/// Returns the canonical form of an IPMI address. Errors never quote the address, because people put passwords into URLs.
 fn ipmi(address: &str) -> Result<String, &'static str> {
     if address.contains(['/', '@']) {
         return Err("has a scheme, a user or a path");
@@ -99,7 +99,8 @@ fn ipmi(address: &str) -> Result<String, &'static str> {
     Ok(with_port(name, port, IPMI_PORT, "udp"))
 }
 
-/// The resolver takes an interface's name only without brackets.
+/// Returns the canonical form of an IPv6 address with a zone. The resolver accepts an interface name as the zone only if the address has no
+/// brackets.
 fn zoned(address: &str, ip: &str, zone: &str) -> Result<String, &'static str> {
     match (address.parse::<SocketAddrV6>(), ip.parse::<Ipv6Addr>()) {
         (Ok(socket), _) => Ok(format!("[{}%{}]", socket.ip(), socket.scope_id())),

@@ -23,7 +23,7 @@ impl ClusterState {
             .collect()
     }
 
-    /// Checks all instances, because a provider may have become a boot service.
+    /// Validates where members run. Checks all instances, not only changed ones, because a provider may have become a boot service.
     pub(crate) fn check_members(&self) -> Result<(), Rejected> {
         let mut nodes = BTreeMap::new();
         for (name, record) in &self.nodes {

@@ -49,7 +49,8 @@ impl ClusterState {
         old: &Instance,
         new: &Instance,
     ) -> Option<String> {
-        // After a holder's release, or once the proof is complete, no further isolation step runs.
+        // No further isolation step runs once the old node's holder process is ordered to release the service, or once the fence proof is
+        // complete.
         let is_cut_off = plan.phase >= Phase::Moving || plan.service_stop().is_some();
         let provider = |it: &Instance| it.boot.as_ref().map(|boot| boot.provider.clone());
         let is_boot_set =

@@ -83,8 +83,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Stops protecting an instance. Its node still runs it, with its volumes, so the node is cordoned until an operator has dealt with
-    /// it, and becomes a spare only after older commands have drained.
+    /// Stops protecting an instance. The node still runs the instance, with its volumes. So the node is cordoned until an operator has dealt
+    /// with it, and becomes a spare only after older commands have drained.
     fn delete_instance(
         &mut self,
         name: &InstanceId,
@@ -135,7 +135,8 @@ impl ClusterState {
             ports.iter().any(|port| port.provider == *name)
                 || standby.iter().any(|boot| boot.provider == *name)
                 || fencing.iter().any(|device| device.cloud() == Some(name))
-                // Under another provider's name, the volume would no longer be known to be mounted.
+                // A leftover volume also keeps its provider in use: under another provider's name, the cluster would no longer know that the
+                // volume is mounted.
                 || record.leftovers.iter().flat_map(|it| &it.volumes).any(|volume| volume.provider == *name)
         });
         let instances = self.instances.values().filter(|record| {

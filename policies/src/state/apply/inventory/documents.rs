@@ -88,7 +88,7 @@ impl ClusterState {
             push_event(format!("node/{}", node.name), keys);
         }
         for instance in &documents.instances {
-            // A document changes neither of these.
+            // A document changes neither `node` nor `disk` of an existing instance.
             let merged = |old: &Instance| Instance {
                 node: old.node.clone(),
                 disk: old.disk.clone(),
@@ -102,7 +102,8 @@ impl ClusterState {
             self.note_key_known(&instance.name);
             push_event(format!("instance/{}", instance.name), keys);
         }
-        // Afterwards, because the same documents may give the instance to another project.
+        // Record who knows the nodes' keys only after the instances are applied, because the same documents may give an instance to another
+        // project.
         for node in &documents.nodes {
             if let Some(NodeState::Active { instance }) =
                 self.nodes.get(&node.name).map(|it| it.state.clone())
@@ -162,11 +163,12 @@ impl ClusterState {
             }
             if *record.node != *node && !is_in_failover {
                 record.check_no_drill()?;
-                // Its addresses may have changed, so earlier observations no longer apply.
+                // The node's addresses may have changed, so earlier observations no longer apply.
                 record.verdict = Verdict::Unknown;
                 record.http_failing = None;
             }
-            // Reports signed with the old key may have come from another installation.
+            // Treat the holder process as silent after a key change: reports signed with the old key may have come from another
+            // installation.
             if let Some(holder) = record.holder.as_mut().filter(|_| record.node.agent_key != node.agent_key) {
                 holder.is_silent = true;
             }
@@ -178,13 +180,14 @@ impl ClusterState {
         Ok(())
     }
 
-    /// A hot spare boots like any node, and its agent must report that it is waiting. A cloud deploys the image only for a local disk.
+    /// Validates the node's standby image. A hot spare boots like any node, and needs an agent to report that it is waiting. A cloud deploys
+    /// the standby image only for an instance with a local disk.
     fn check_standby(&self, node: &Node) -> Result<(), Rejected> {
         let Some(Boot { provider, image }) = &node.standby else { return Ok(()) };
         let provider = self.providers.get(provider).ok_or_else(|| not_found("provider", provider))?;
         let served = provider.kind.boot_service().map(|(_, images)| images.get(image));
         let why = match (&provider.kind, served) {
-            // Members of the first release refuse it.
+            // Members that run the first software release refuse a standby image from a cloud.
             (ProviderKind::Openstack { .. }, _) if self.level.is_first() => {
                 format!(
                     "standby: provider {} must be of kind `boot` until all members are upgraded",
@@ -305,7 +308,8 @@ impl ClusterState {
         if let Some(why) = node.needs_new_key(instance).filter(|_| known.is_none()) {
             return Err(bad(format!("{}: {why}", node.node.name)));
         }
-        // The fence would fail it over, although it may run elsewhere.
+        // Refuse a new instance on a node with a pending fence order: the fence would fail the instance over, although it may be running
+        // elsewhere.
         if known.is_none() && node.fence_order.is_some() && self.level >= vocabulary::Level::SERVICES {
             let fence = crate::model::command::Request::Fence(instance.node.clone());
             let why = format!(
@@ -344,7 +348,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// No volume, switch port, BMC address, GUID or serial number may be claimed twice: fencing one would hit the other.
+    /// Checks that no volume, switch port, BMC address, GUID or serial number is claimed twice. Otherwise, fencing one claimant would also
+    /// hit the other.
     fn check_claims(&self) -> Result<(), Rejected> {
         let mut claims: BTreeMap<String, String> = BTreeMap::new();
         let mut claim = |what: String, who: String| match claims.insert(what.clone(), who.clone()) {
@@ -398,12 +403,13 @@ impl ClusterState {
 }
 
 fn changed_keys<T: serde::Serialize>(old: &T, new: &T) -> Vec<String> {
-    // Documents are read from JSON and stored as JSON, so they serialize.
+    // Serialization cannot fail, because documents are read from JSON and stored as JSON.
     let [old, new] = [old, new].map(|it| flatten(&serde_json::to_value(it).unwrap_or_default()));
     differing(&old, &new).into_iter().cloned().collect()
 }
 
-/// `keys` is `None` for a new object. The event omits the values, which may be secrets.
+/// Pushes the event for an added or changed object. `keys` lists the changed keys, and is `None` for a new object. The event omits the
+/// values, which may be secrets.
 fn push_object_event(events: &mut Events, by: &str, about: &str, keys: Option<Vec<String>>) {
     let word = if keys.is_none() { "created" } else { "changed" };
     let (values, named) = match keys.filter(|keys| !keys.is_empty()) {

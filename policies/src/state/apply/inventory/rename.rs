@@ -55,7 +55,7 @@ impl ClusterState {
                 backup.intents.iter_mut().for_each(rename_in);
             }
         }
-        // R5 finds the older commands for a node by its name.
+        // Rename the node in the plans too: the wait for older commands (R5) finds a node's commands by its name.
         for plan in self.plans.values_mut() {
             rename(&mut plan.decision.from);
             plan.decision.spare.iter_mut().for_each(rename);

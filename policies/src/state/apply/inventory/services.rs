@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use vocabulary::{Instance, Milestone, Node, Provider, ProviderKind, SharedVolume, Volume, check_service};
 
 impl ClusterState {
-    /// Checks all instances, because a provider or a node may have changed.
+    /// Validates the held instances. Checks all instances, not only changed ones, because a provider or a node may have changed.
     pub(crate) fn check_services(&self) -> Result<(), Rejected> {
         let mut claims: BTreeMap<String, String> = BTreeMap::new();
         let mut claim = |what: String, second: String| match claims.insert(what.clone(), second.clone()) {
@@ -86,7 +86,8 @@ impl ClusterState {
             }
         }
         for volume @ Volume { provider, volume: name } in &instance.volumes {
-            // The holder's report of a release covers only what it has mounted.
+            // Every volume needs a mount: when a holder process reports that it has released the instance, that covers only the volumes that
+            // it had mounted.
             if instance.mounts.iter().all(|mount| mount.volume != *name) {
                 return Err(format!("volume {name} has no entry in `mounts`; add one, or remove the volume"));
             }
@@ -99,7 +100,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Refuses to point the name of a mounted volume at other storage: another name could then be given to what is still mounted.
+    /// Refuses to point the name of a mounted volume at other storage. The storage that is still mounted could otherwise be configured again
+    /// under another name.
     pub(crate) fn check_volumes_stay(&self, new: &Provider) -> Result<(), Rejected> {
         let old = self.providers.get(&new.name).and_then(|old| old.kind.shared_volumes());
         for (name, old) in old.into_iter().flatten() {

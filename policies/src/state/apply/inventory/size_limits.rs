@@ -1,6 +1,6 @@
 //! Size limits for every string, list and table of a document, also for keys that have no limit of their own.
 //!
-//! The check walks the serialized form, so new keys are covered automatically. The limits apply from cluster level 3, and never to a
+//! The check walks the serialized form, so new keys are covered automatically. The limits apply from cluster level 3 on, and never to a
 //! value that is already stored.
 
 use crate::model::command::{Documents, Rejected};
@@ -11,12 +11,12 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use vocabulary::Level;
 
-/// Above the limit of every key that has its own, except [`FILE_KEYS`].
+/// The general limit for strings. It is above every key-specific limit, except that of [`FILE_KEYS`].
 const STRING_BYTES_MAX: usize = 4096;
-/// For [`FILE_KEYS`] and sealed secrets. Debian's bundle of all public CAs fits.
+/// The limit for [`FILE_KEYS`] and sealed secrets. Debian's bundle of all public CAs fits.
 const FILE_BYTES_MAX: usize = 256 << 10;
 const FILE_KEYS: [&str; 3] = ["ca", "certificate", "user_data"];
-/// All 4,094 VLANs fit.
+/// The limit for the number of items in a list or table. All 4,094 VLANs fit.
 const ITEMS_MAX: usize = 4096;
 
 impl ClusterState {
@@ -57,7 +57,7 @@ fn check<T: Serialize>(kind: &str, name: &str, new: &T, old: Option<&T>) -> Resu
 
 fn excesses(object: &impl Serialize) -> serde_json::Result<BTreeSet<String>> {
     let (json, mut found) = (serde_json::to_vec(object)?, BTreeSet::new());
-    // Nearly every object is smaller as a whole than any limit.
+    // Skip the walk if the whole object is smaller than every limit, as nearly all objects are.
     if json.len() > STRING_BYTES_MAX.min(ITEMS_MAX) {
         walk("", &serde_json::from_slice(&json)?, &mut found);
     }

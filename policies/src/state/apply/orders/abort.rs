@@ -67,14 +67,14 @@ impl ClusterState {
             json!({ "by": by, "failover": id, "action": action, "reason": reason }),
             format!("{by} confirmed `{action}` of failover {id}: {reason}"),
         );
-        // An attempt may still be in flight. It ends on its own, and R5 keeps waiting for it.
+        // An attempt of this step may still be in flight. It ends on its own, and later steps still wait for it as an older command (R5).
         let admitted = OperationPermit::Confirmed { plan: id };
         self.begin(events, &action, admitted)?;
         self.resolve(events, events.index, &Outcome::Done(seen))
     }
 
-    /// Ends the failover in its current phase. Nothing is undone (R4): the node that has the instance is quarantined and must stay off,
-    /// and the instance is stopped. Starting it begins a new failover, with a full fence.
+    /// Ends the failover in its current phase. Nothing is undone (R4): the node that has the instance is quarantined and must stay off, and
+    /// the instance is stopped. Starting the instance again begins a new failover, with a full fence.
     pub(crate) fn abort(&mut self, events: &mut Events, id: PlanId, order: &Order) -> Result<(), Rejected> {
         let plan = self.running_plan(id)?;
         let Order { by, reason, .. } = order;
@@ -86,7 +86,8 @@ impl ClusterState {
         let instance = self.carried(plan).map(|record| record.instance.name.clone());
         let (about, earlier) = (plan_keys(plan), self.node(&node)?.proof().cloned());
         self.end_unfinished(events, id)?;
-        // An unverified state may be wrong about the node and the instance. `hactl verify` compares them with the servers.
+        // While the state is unverified, leave the node and the instance alone, because the state may be wrong about them. `hactl verify`
+        // compares them with the servers.
         let mut text = format!("{by} aborted failover {id}: {reason}");
         if self.unverified().is_none() {
             let proof = earlier.unwrap_or_else(|| FenceProof::aborted(by));
@@ -104,8 +105,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Returns the state to back up, with running failovers and drills ended. After a restore, they would act on whatever is on their
-    /// nodes by then.
+    /// Returns the state to back up, with running failovers and drills ended. If they kept running, after a restore they would act on
+    /// whatever is on their nodes by then.
     pub fn without_running_work(mut self, at: Wall) -> ClusterState {
         let mut events = Events::new(self.applied, at);
         for id in Vec::from_iter(self.running().map(|plan| plan.id)) {
@@ -127,7 +128,7 @@ impl ClusterState {
         }
     }
 
-    /// Releases the failover's nodes and ends the orders that caused it. The instance keeps its recorded node.
+    /// Frees the failover's nodes and ends the operators' orders that caused the failover. The instance keeps its recorded node.
     fn end_unfinished(&mut self, events: &mut Events, id: PlanId) -> Result<(), Rejected> {
         let plan = self.running_plan(id)?;
         let (from, spare) = (plan.decision.from.clone(), plan.decision.other_node().cloned());
@@ -141,7 +142,7 @@ impl ClusterState {
                 &Outcome::Unknown(UnknownReason::NoAnswer { waited: events.at.since(at) }),
             )?;
         }
-        // Earlier releases must be able to restore the backup too.
+        // Below cluster level 3, use `Cancelled`: earlier software releases must also be able to restore a backup of this state.
         let phase = if self.level < vocabulary::Level::SERVICES { Phase::Cancelled } else { Phase::Aborted };
         let plan = self.plan_mut(id)?;
         enter(plan, phase, events.at);
@@ -156,7 +157,8 @@ impl ClusterState {
             record.evacuate = None;
         }
         let record = self.node_mut(&from)?;
-        // After a clean move, the order to fence the old node waits for a failover of its own.
+        // Keep an order to fence the old node if the instance has already left it: after a clean move, that order waits for a failover of
+        // its own.
         record.fence_order.take_if(|_| !has_left);
         (record.confirmed_off, record.withheld) = (None, None);
         if let NodeState::Fencing { earlier, .. } = &record.state {

@@ -1,4 +1,4 @@
-//! The admission table: whether an order is accepted, waits or is refused in each situation. Part of `apply`.
+//! The admission table: whether an operator's or owner's order is accepted, waits or is refused in each situation. Part of `apply`.
 //!
 //! It covers conflicts between an order and other work on the same node or instance. Preconditions of a single kind of order, such as a
 //! backup to restore, are checked where that order is applied.
@@ -26,7 +26,7 @@ enum AdmissionRule {
 enum Situation {
     /// A failover moves the instance.
     Moving,
-    /// Any other failover involves the node.
+    /// The node is involved in a failover that does not move the instance.
     Fencing,
     /// Another order to move the instance is pending.
     MoveOrdered,
@@ -126,7 +126,7 @@ impl ClusterState {
             Command::Delete { what: Object::Node(node), .. } => (&DELETE_NODE, Some(node)),
             Command::Rename { node, .. } => (&RENAME, Some(node)),
             Command::Drill { node, .. } => (&DRILL, Some(node)),
-            // These commands exist to resolve the situations, or do not depend on them.
+            // These commands have no row: they exist to resolve the situations in the table, or do not depend on them.
             Command::ConfirmOff { .. }
             | Command::ConfirmStep { .. }
             | Command::Cancel { .. }
@@ -157,7 +157,7 @@ impl ClusterState {
         Some((row, [node, None]))
     }
 
-    /// `None` if the node is not in this situation.
+    /// The refusal for this situation; `None` if the node is not in the situation.
     fn refusal(
         &self,
         situation: Situation,

@@ -26,7 +26,8 @@ impl InstanceRecord {
 }
 
 impl ClusterState {
-    /// The instances to back up now, each with its policy, longest overdue first. Half of the slots stay free for operators.
+    /// The instances to back up now, each with its policy, longest overdue first. Half of the slots for concurrent backups stay free for
+    /// operators.
     ///
     /// A failed backup is not retried until the next one is due: each retry would evict an older backup of the other volumes.
     pub fn backups_due(&self, now: Wall) -> Vec<(InstanceId, PolicyId)> {
@@ -84,7 +85,7 @@ impl ClusterState {
         }
         let policy = &record.policy;
         let of_policy = self.policies.get(policy).ok_or_else(|| not_found("policy", policy))?;
-        // A round of disk copying needs at least one backup.
+        // Keep at least one backup if the local disk is copied in rounds, because each round needs one.
         let keep = of_policy.policy.backups.kept.max(self.rounds(record).is_some().into());
         if keep == 0 {
             let why = format!(
@@ -129,7 +130,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Orders a failover that starts from a backup. Only the storage knows whether the backup still exists, so query it first.
+    /// Orders a failover that starts from a backup. Only the storage knows whether the backup still exists, so the caller must query the
+    /// storage first.
     pub(crate) fn restore(
         &mut self,
         events: &mut Events,
@@ -176,7 +178,8 @@ impl ClusterState {
         .map(drop)
     }
 
-    /// Whether the instance is to be restored in place. If its node is fenced first, it is restored on a spare.
+    /// Whether the instance is to be restored on its own node. If that node is fenced before the restore begins, the instance is restored on
+    /// a spare instead.
     pub(crate) fn restores_in_place(&self, record: &InstanceRecord) -> bool {
         record.evacuate.as_ref().is_some_and(|order| order.in_place)
             && self.in_place_obstacle(record).is_none()

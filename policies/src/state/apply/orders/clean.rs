@@ -37,7 +37,7 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// Handles the end of a cleaning attempt. If an operator must act, the node returns to quarantine.
+    /// Handles the end of a cleaning attempt. If the attempt failed in a way that needs an operator, the node returns to quarantine.
     pub(crate) fn cleaning_ended(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
         let record = self.node_mut(node)?;
         let Some(why) = record.cleans().next_back().and_then(needs_operator) else { return Ok(()) };

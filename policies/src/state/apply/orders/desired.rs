@@ -18,7 +18,7 @@ impl NodeRecord {
         self.maintenance.as_ref().filter(|order| order.pause.is_none())
     }
 
-    /// The shutdown command that this stop has led to, unless another command has followed.
+    /// The shutdown command that this stop order has led to, unless another command has followed.
     pub(crate) fn shutdown_for(&self, stop: &Order) -> Option<&Intent> {
         let last = self.operations.last().map(|operation| &operation.intent);
         last.filter(|it| matches!(it.action, Action::ShutDown { .. }) && it.at >= stop.at)
@@ -46,7 +46,7 @@ impl ClusterState {
         self.pause_of(record).is_some_and(|order| order.pause == Some(Pause::ShutDown))
     }
 
-    /// Whether the instance is stopped because its start expired. That is the only stop that the cluster orders itself.
+    /// Whether the instance is stopped because the order to start it expired. That is the only stop that the cluster orders itself.
     pub fn has_expired_start(&self, record: &InstanceRecord) -> bool {
         self.is_stopped(record) && self.pause_of(record).is_some_and(Order::is_own)
     }
@@ -57,7 +57,7 @@ impl ClusterState {
             || matches!(record.state, NodeState::Active { .. }) && self.pause_on(&record.node.name).is_some()
     }
 
-    /// A held instance is stopped by its holder, any other by shutting its node down.
+    /// Stops an instance. A held instance is stopped by its node's holder process; any other instance is stopped by shutting its node down.
     pub(crate) fn stop(
         &mut self,
         events: &mut Events,
@@ -141,7 +141,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// A start that has expired while it waited for a failover is not carried out later. Returns the instance that stays stopped.
+    /// Stops the node's instance if the order to start it expired while waiting for a failover, so that the start is not carried out later.
+    /// Returns the instance that stays stopped.
     pub(crate) fn stop_unstarted(&mut self, node: &NodeId, expired: &Order) -> Option<InstanceId> {
         let waits = self.level >= Level::SERVICES
             && expired.is_start()
@@ -188,7 +189,7 @@ impl ClusterState {
     }
 }
 
-/// `service`: the condition of a held instance just after the order.
+/// Pushes the event for a stop or start. `service` is the condition of a held instance just after the order.
 fn push_pause_event(
     events: &mut Events,
     (instance, node): (&InstanceId, &NodeId),

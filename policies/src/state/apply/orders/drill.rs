@@ -1,7 +1,8 @@
 //! Drills in the replicated state: a free spare is powered on, seen alive, and powered off. `planner/drill.rs` proposes the steps.
 //!
-//! A drill's power commands are node operations, like those of operators. R5 holds in two parts: nothing can take a spare while its
-//! drill runs, and a failover that takes it afterwards waits until the drill's power-off has drained.
+//! A drill's power commands are node operations, like those of operators. Two rules keep these commands from hitting a later user of the
+//! spare (R5): nothing can take a spare while its drill runs, and a failover that takes the spare afterwards waits until the drill's
+//! power-off has drained.
 
 use crate::model::command::{DrillResult, DrillStep, PowerAction, Rejected};
 use crate::model::plan::{Intent, Verdict};
@@ -71,7 +72,7 @@ impl Drill {
 }
 
 impl ClusterState {
-    /// `policy` sets the spare's start deadline; `None` uses the spare's own policy.
+    /// Orders a drill. `policy` sets the spare's start deadline; `None` uses the spare's own policy.
     pub(crate) fn order_drill(
         &mut self,
         events: &mut Events,

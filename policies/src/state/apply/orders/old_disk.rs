@@ -1,7 +1,8 @@
-//! The local disk that an instance has left behind in a fenced node, and the order to let it be read. Part of `apply`.
+//! The local disk that an instance has left behind in a fenced node, and the operator's order to offer that disk to a host for reading. Part
+//! of `apply`.
 //!
-//! An offer is the only reason for the cluster to power on a quarantined node. The node gets no volume and no port, and its system does
-//! not start. An offer is refused if only power keeps the node from writing (R3).
+//! Such a disk offer is the only reason for the cluster to power on a quarantined node. The node gets no volume and no port, and its system
+//! does not start. An offer is refused if the node is not isolated, so that only the power-off keeps it from writing (R3).
 
 use crate::model::command::Rejected;
 use crate::model::plan::Rollback;
@@ -15,7 +16,7 @@ use vocabulary::*;
 use vocabulary::{Action, CopyStage, OFFER_PORT};
 
 impl OldDisk {
-    /// What the instance leaves on its node, unless that disk was never filled.
+    /// The local disk that the instance leaves on its node, unless that disk was never completely filled from the copy.
     pub(crate) fn of(record: &InstanceRecord, rollback: Option<&Rollback>) -> Option<Box<OldDisk>> {
         record.copy.as_ref().filter(|copy| copy.stage != CopyStage::Whole || copy.percent.is_none())?;
         let (instance, rollback) = (record.instance.name.clone(), rollback.cloned());
@@ -37,7 +38,7 @@ impl fmt::Display for OldDisk {
 }
 
 impl NodeRecord {
-    /// The host that may read its old disk.
+    /// The host that may read the node's old disk.
     pub fn offered_to(&self) -> Option<IpAddr> {
         self.old_disk.as_ref()?.offered_to
     }
@@ -48,7 +49,7 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// Records the offer, and with it the intent to switch the node on (R1).
+    /// Records the offer of the node's old disk, together with the intent that must precede the node's power-on (R1).
     pub(crate) fn offer_disk(
         &mut self,
         events: &mut Events,

@@ -1,7 +1,7 @@
 //! A state that may be out of date: restored from a backup, or taken over from one survivor. Part of `apply`.
 //!
-//! Instances may have moved since, so acting on it could start one twice or power off its current node. The cluster therefore only
-//! monitors until an operator has compared the state with the servers and armed it.
+//! Instances may have moved since that state was written, so acting on the state could start an instance twice or power off its current
+//! node. The cluster therefore only monitors until an operator has compared the state with the servers and armed the cluster.
 
 use crate::model::command::Rejected;
 use crate::model::plan::Verdict;
@@ -19,7 +19,8 @@ impl ClusterState {
         }
     }
 
-    /// Disarms, and drops pending orders and drills: they may have been executed or cancelled since.
+    /// Marks the state as unverified. Disarms the cluster and drops pending orders and drills, which may have been executed or cancelled
+    /// since the state was written.
     pub(crate) fn mark_unverified(
         &mut self,
         events: &mut Events,
@@ -38,7 +39,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Records that the instance runs on another node. Nothing is done to either, so the old one is cordoned.
+    /// Records that the instance runs on another node. Neither node is touched, so the old node is cordoned.
     pub(crate) fn adopt(
         &mut self,
         events: &mut Events,
@@ -61,7 +62,7 @@ impl ClusterState {
         {
             return Err(Rejected::BadValue { what: node_key(node), why });
         }
-        // In any other epoch its holder would stop the service and start it again.
+        // Use the epoch that the node's holder process reports: in any other epoch, the holder would stop the service and start it again.
         let held = target.holding().filter(|holding| holding.instance == *name).map(|holding| holding.epoch);
         let epoch = Epoch(record.epoch.0.saturating_add(1)).max(seen).max(held.unwrap_or_default());
         let from = self.node_mut(&old)?;
@@ -75,7 +76,7 @@ impl ClusterState {
             (record.pause, record.is_new) = (None, false);
         }
         self.note_key_known(name);
-        // A report from the new node is newer than whatever is recorded of the old one.
+        // If the new node reports holding the instance, that report is newer than whatever is recorded for the old node.
         match self.node(node)?.holding().is_some_and(|holding| holding.instance == *name) {
             true => self.node_mut(&old)?.forget_holding(),
             false => self.note_foreign_parts(&old, events.index),

@@ -1,6 +1,6 @@
-//! Cancellation and expiry of orders that have not begun. Part of `apply`: total, deterministic, no clock.
+//! Cancellation and expiry of operators' and owners' orders that have not begun. Part of `apply`: total, deterministic, no clock.
 //!
-//! An order can wait behind a limit for minutes, and then begin when nobody expects it.
+//! An order can wait behind a fencing limit for minutes, and would then begin when nobody expects it.
 
 use crate::model::command::{Rejected, Request};
 use crate::model::plan::{Cause, Decision, Phase, Plan};
@@ -15,7 +15,7 @@ use vocabulary::*;
 pub const ORDER_WAIT_MAX: Millis = Millis(3_600_000);
 
 impl InstanceRecord {
-    /// The request that identifies its pending order.
+    /// The request that identifies the instance's pending order to move.
     pub(crate) fn request(&self, waiting: &Evacuation) -> Request {
         match (&waiting.destination, waiting.shutdown) {
             (Some(_), _) => Request::Move(self.instance.name.clone()),
@@ -26,13 +26,13 @@ impl InstanceRecord {
 }
 
 impl ClusterState {
-    /// Builds the stored form of a pending order. If it repeats `same`, that order stays and its expiry is extended.
+    /// Builds the stored form of a pending order. If the new order repeats `same`, the existing order stays and its expiry is extended.
     pub(crate) fn pending_order(&self, events: &Events, order: Order, same: Option<&Order>) -> Order {
         if self.level < Level::SERVICES {
             return order;
         }
         let until = Some(Wall(events.at.0.saturating_add(ORDER_WAIT_MAX.0)));
-        // An operator's order replaces an owner's, because it has more rights.
+        // An operator's order replaces an owner's order, because an operator has more rights.
         let retained = same.filter(|same| order.is_owners() || !same.is_owners());
         Order {
             until,
@@ -131,7 +131,7 @@ impl ClusterState {
 
     fn plan_of_request(&self, request: &Request) -> Option<&Plan> {
         self.running().find(|Plan { decision, phase, .. }| {
-            // Once it has begun, it fulfils the order whatever its cause was.
+            // A failover that has begun fulfils the order, whatever caused the failover.
             let counts = decision.cause == Cause::Ordered || *phase != Phase::Reserved;
             counts
                 && match request {
@@ -147,7 +147,7 @@ impl ClusterState {
         })
     }
 
-    /// An owner cannot end an operator's order.
+    /// Checks that `by` may cancel the order. An instance's owner cannot cancel an operator's order.
     pub(crate) fn may_end(&self, by: &str, given: &Order) -> Result<(), Rejected> {
         if self.level < Level::SERVICES || given.is_owners() || !Order::new(by, "", given.at).is_owners() {
             return Ok(());
@@ -207,7 +207,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// A leader may have decided on an order just as it was cancelled.
+    /// Rejects a failover decision whose order is no longer pending. A leader may have decided to execute the order just as it was
+    /// cancelled.
     pub(crate) fn check_still_ordered(&self, decision: &Decision) -> Result<(), Rejected> {
         if decision.cause != Cause::Ordered || self.level.is_first() {
             return Ok(());

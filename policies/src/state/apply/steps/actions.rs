@@ -1,4 +1,4 @@
-//! The concrete actions of a failover's steps: which node, volumes and ports. Their order is in `failover.rs`.
+//! The concrete actions of a failover's steps: which node, volumes and ports. `failover.rs` defines their sequence.
 
 use crate::model::plan::{Cause, Plan, Rollback, StartMethod, is_shared, isolation};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
@@ -31,7 +31,7 @@ pub(super) fn start_service(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     Vec::from_iter(held.filter(|_| !plan.decision.stays_stopped).map(start))
 }
 
-/// A planned move needs no diagnosis: the node did not die.
+/// The action that reads the old node's diagnosis from its BMC. A planned move needs none, because the node did not die.
 pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
         Cause::Ordered | Cause::ServiceFailed => vec![],
@@ -43,7 +43,8 @@ pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     }
 }
 
-/// A kernel that reported its crash dumps without an NMI. A node that is off or moved by an order has nothing to dump.
+/// The NMI that makes the old node write a crash dump. A kernel that reported its own crash dumps without an NMI. A node that is off, or
+/// whose instance an operator moves, has nothing to dump.
 pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
         Cause::Ordered | Cause::ServiceFailed | Cause::PowerOff | Cause::ReportedDown => vec![],
@@ -58,7 +59,7 @@ fn at_old_bmc(state: &ClusterState, plan: &Plan, action: fn(NodeId) -> Action) -
     Vec::from_iter(from.map(|from| action(from.node.name.clone())))
 }
 
-/// One for each fencing level.
+/// One power-off action for each fencing level of the node.
 pub(super) fn power_offs(state: &ClusterState, node: &NodeId) -> Vec<Action> {
     let levels = state.nodes.get(node).map_or(0, |record| record.node.fencing.len());
     (0..levels).map(|level| Action::PowerOff { node: node.clone(), level }).collect()
@@ -110,8 +111,8 @@ impl ClusterState {
         record.instance.is_held() && home.is_some_and(reports)
     }
 
-    /// The instance whose volumes and networks the old node may still access: the one that moves or, for a fence-only plan, the one on
-    /// the node.
+    /// The instance whose volumes and networks the old node may still access: the instance that moves or, for a fence-only plan, the
+    /// instance on the node.
     pub(crate) fn carried(&self, plan: &Plan) -> Option<&InstanceRecord> {
         match &plan.decision.instance {
             Some(instance) => self.instances.get(instance),
@@ -120,7 +121,7 @@ impl ClusterState {
     }
 
     /// The actions that give the spare the instance's volumes, networks and boot source. A hot spare boots as soon as it gets its boot
-    /// source, so there that action is part of the start.
+    /// source, so for a hot spare that action belongs to the start instead.
     pub fn move_actions(&self, plan: &Plan) -> Vec<Action> {
         let spare = plan.decision.spare.as_ref().and_then(|spare| self.nodes.get(spare));
         let (Some(spare), Some(record)) = (spare, self.carried(plan)) else { return vec![] };
@@ -177,7 +178,7 @@ impl ClusterState {
         if plan.tried(attach) || plan.intents.iter().any(|intent| restores_it(&intent.action)) {
             return None;
         }
-        // Cinder can revert only to the newest snapshot.
+        // Take no snapshot of a cloud volume that is about to be restored, because Cinder can revert only to the newest snapshot.
         let is_cloud = matches!(self.providers.get(provider)?.kind, ProviderKind::Openstack { .. });
         if is_cloud && restore(self, plan).iter().any(restores_it) {
             return None;

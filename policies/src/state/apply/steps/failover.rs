@@ -1,4 +1,4 @@
-//! The steps of a failover, in order. No step can go from `Fencing` to `Moving`; that takes the proof (R3).
+//! The steps of a failover, in sequence. No step leads from the phase `Fencing` to `Moving`; only the completed fence proof does (R3).
 
 use super::actions;
 use crate::model::command::Rejected;
@@ -22,7 +22,7 @@ pub(crate) struct StepRule {
     pub(crate) limit: fn(&Plan, &Policy) -> Millis,
 }
 
-/// What must hold when a step begins.
+/// A condition that must be met before a step begins.
 enum Prerequisite {
     /// Every action of that step has ended, successfully or not.
     Ended(&'static StepRule),
@@ -30,18 +30,19 @@ enum Prerequisite {
     Done(&'static StepRule),
     /// Like `Done`, but also met once the plan has left that step's phase.
     Passed(&'static StepRule),
-    /// A spare that starts in one of these ways is confirmed off.
+    /// If the spare uses one of these start methods, it is confirmed to be powered off.
     SpareOff(&'static [StartMethod]),
 }
 
 /// How long a committed step may be sent.
 enum SendWindow {
-    /// The step only reads or fences the old node, which is harmless when late (R6) unless that node gets the instance back.
+    /// At any time. The step only reads or fences the old node, which is past the point of no return (R6). So a late command is harmless,
+    /// unless that node gets the instance back.
     Always,
     InPhase,
-    /// In its phase, while the rule still lists it.
+    /// While the plan is in the step's phase and the step's rule still lists the action.
     WhileListed,
-    /// In its phase, while it is the newest of its kind and not done.
+    /// While the plan is in the step's phase, and the action is the newest of its kind and not done.
     WhileNewest,
 }
 
@@ -60,7 +61,7 @@ const RULES: [&StepRule; 12] = [
     &START_SERVICE,
 ];
 
-/// The clean stop of a planned move: of the old node's system, or of the service by its holder.
+/// The clean stop in a planned move: either the old node's system shuts down, or its holder process stops the service.
 pub(crate) const SHUT_DOWN: StepRule = StepRule {
     matches: |_, action| matches!(action, Action::ShutDown { .. } | Action::StopService { .. }),
     actions: actions::shut_down,
@@ -113,7 +114,8 @@ pub(crate) const ISOLATE: StepRule = StepRule {
     limit: |_, policy| policy.takeover.step_deadline,
 };
 
-/// A volume is listed only until its attach begins, because it may be written to after that.
+/// Snapshots the volumes. A volume's snapshot is listed only until the volume's attach begins, because the volume may be written to after
+/// that.
 pub(crate) const SNAPSHOT: StepRule = StepRule {
     matches: |_, action| matches!(action, Action::Snapshot { .. }),
     actions: ClusterState::snapshot_actions,
@@ -134,7 +136,7 @@ pub(crate) const RESTORE: StepRule = StepRule {
     limit: |_, policy| policy.backups.deadline,
 };
 
-/// Volumes, networks and, for a spare that is off, the boot source.
+/// Gives the spare the volumes, the networks and, if the spare is off, the boot source.
 pub(crate) const ATTACH: StepRule = StepRule {
     matches: |plan, action| {
         matches!(action, Action::Attach { .. } | Action::OpenPort { .. } | Action::AttachVif { .. })
@@ -148,7 +150,7 @@ pub(crate) const ATTACH: StepRule = StepRule {
     limit: |_, policy| policy.takeover.step_deadline,
 };
 
-/// A hot spare or a cloud acts on the boot source at once, so here it belongs to the start.
+/// Sets the boot source of a hot spare or a cloud's node. Both act on the boot source at once, so this step belongs to the start.
 pub(crate) const BOOT: StepRule = StepRule {
     matches: |plan, action| {
         matches!(action, Action::SetBoot { .. }) && plan.decision.start != StartMethod::PowerOn
@@ -247,7 +249,7 @@ impl StepRule {
     }
 }
 
-/// The phase that the plan enters with this action.
+/// Checks that the action may begin, and returns the phase that the plan then enters.
 pub(super) fn admit(state: &ClusterState, plan: &Plan, action: &Action) -> Result<Phase, Rejected> {
     if plan.phase.is_over() {
         return Err(Rejected::WrongPhase { plan: plan.id, phase: plan.phase });
@@ -256,7 +258,7 @@ pub(super) fn admit(state: &ClusterState, plan: &Plan, action: &Action) -> Resul
     let rule = StepRule::of(plan, action)
         .filter(|rule| rule.ready(state, plan).contains(action) && !is_used_up(rule));
     let rule = rule.ok_or_else(|| Rejected::NotAStep { plan: plan.id, action: action.to_string() })?;
-    // A drain becomes a fence only now.
+    // A node drain turns into a fence only at this step, so check the limit on concurrent fences now.
     if (plan.phase, rule.phase) == (Phase::Stopping, Phase::Fencing) {
         state.check_in_flight(&plan.decision)?;
     }

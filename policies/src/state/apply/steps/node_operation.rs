@@ -15,9 +15,9 @@ const CLEAN_WATCH_MAX: Millis = Millis(600_000);
 
 pub(crate) struct OperationRule {
     matches: fn(&Action) -> bool,
-    /// Whether the node's state allows it.
+    /// Whether the node's state allows the action.
     allows: fn(&ClusterState, &NodeRecord, &Action) -> bool,
-    /// The operation that the cluster would begin without an order.
+    /// The operation that the cluster would begin by itself, without an operator's order.
     pub(crate) due: fn(&ClusterState, &NodeRecord, Wall) -> Result<DueOperation, Rejected>,
     pub(crate) limit: fn(&Policy) -> Millis,
 }
@@ -63,8 +63,8 @@ const INTERRUPT: OperationRule = OperationRule {
     limit: |policy| policy.fencing.level_deadline,
 };
 
-/// A cloud gives a free node to any tenant. Without a claim, we could deploy on someone else's machine and fence it if it did not
-/// start.
+/// Claims a spare at its cloud. A cloud gives a free node to any tenant. Without a claim, we could deploy on someone else's machine and
+/// fence it if it did not start.
 pub(crate) const CLAIM: OperationRule = OperationRule {
     matches: |action| matches!(action, Action::Claim { .. }),
     allows: |_, record, action| record.claim_action().as_ref() == Some(action),
@@ -130,7 +130,8 @@ fn allows(state: &ClusterState, record: &NodeRecord, action: &Action) -> bool {
     OperationRule::of(action).is_some_and(|rule| (rule.allows)(state, record, action))
 }
 
-/// An active node may be powered off only in maintenance or while its instance is stopped; otherwise it would be judged failed.
+/// True if the node may be powered off. For an active node, that requires maintenance or a stopped instance; otherwise the node would be
+/// judged failed.
 fn is_out_of_service(state: &ClusterState, record: &NodeRecord) -> bool {
     record.state == NodeState::Spare
         || matches!(record.state, NodeState::Active { .. }) && state.may_be_silent(record)
@@ -141,7 +142,8 @@ fn only_on_order(_: &ClusterState, record: &NodeRecord, _: Wall) -> Result<DueOp
 }
 
 impl ClusterState {
-    /// True if the cluster must not power it on. The node of a stopped service may run, because its holder starts nothing.
+    /// True if the cluster must not power the node on. The node of a stopped held instance may be powered on, because its holder process
+    /// starts nothing.
     fn forbids_power_on(&self, record: &NodeRecord) -> bool {
         let has_holder = self.instance_on(&record.node.name).is_some_and(|it| it.instance.is_held());
         record.maintenance.is_some() || self.may_be_silent(record) && !has_holder
@@ -167,7 +169,7 @@ impl ClusterState {
     }
 }
 
-/// Checks only the committed state; `planner/power_on.rs` makes the decision.
+/// The operation that powers the node on, if the committed state allows it. `planner/power_on.rs` decides whether to begin it.
 fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<DueOperation, Rejected> {
     let node = &record.node.name;
     if record.node.member.is_none() && !state.powers_on_after_cut(record) {
@@ -177,7 +179,7 @@ fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<DueOp
     record.check_no_drill()?;
     let is_free = matches!(record.state, NodeState::Spare | NodeState::Active { .. })
         && !state.forbids_power_on(record)
-        // Somebody may be working on it.
+        // Leave a cordoned spare off: somebody may be working on it.
         && !(record.cordoned && record.state == NodeState::Spare)
         && record.fence_order.is_none()
         && !record.node.fencing.is_empty()
@@ -248,7 +250,7 @@ pub(crate) fn admit_order(
     }
     let is_up = state.level >= Level::SERVICES && record.verdict == Verdict::Healthy;
     if matches!(action, Action::PowerOn { .. }) && !is_out_of_service(state, record) && !is_up {
-        // No failover begins until then (`planner/preconditions.rs`).
+        // No failover of this node begins until `order.until` (`planner/preconditions.rs`).
         let policy = state.policy_of_node(action.node());
         order.until =
             policy.map(|(_, it)| Wall(order.at.0.saturating_add(it.policy.takeover.start_deadline.0)));
@@ -261,7 +263,7 @@ pub(crate) fn admit_order(
     })
 }
 
-/// Admits a backup's snapshot, even during a failover. In that case it ends without being sent.
+/// Admits a backup's snapshot, even during a failover. During a failover, the operation ends without being sent.
 pub(super) fn admit_snapshot(
     state: &ClusterState,
     instance: &InstanceId,

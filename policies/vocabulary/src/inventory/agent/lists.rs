@@ -30,7 +30,7 @@ pub(super) const PARAMETERS: &str = "api_path api_version auth boot_option ciphe
 
 pub(super) const SECRETS: &str = "community hexadecimal_kg password snmp_priv_passwd";
 
-/// Deprecated names that Pacemaker configurations still use. With one name for each parameter, outlets can be compared.
+/// Deprecated parameter names that Pacemaker configurations still use. Mapping each to its current name lets outlets be compared.
 pub(super) const RENAMED: [(&str, &str); 7] = [
     ("cmd_prompt", "command_prompt"),
     ("ipaddr", "ip"),

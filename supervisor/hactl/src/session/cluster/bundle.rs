@@ -141,7 +141,7 @@ async fn collect_member(bundle: &mut Bundle, folder: &str, member: &Client) -> R
         // The member is unreachable; each further request would time out too.
         return Ok(());
     }
-    // Only the version in the OpenAPI document is specific to this member.
+    // Keep only the version from the OpenAPI document; the rest is not specific to this member.
     let openapi = member.get::<Value>("/openapi.json").await;
     let version = openapi.map(|openapi| Ok(openapi.pointer("/info/version").cloned().unwrap_or_default()));
     add_response(bundle, &format!("{folder}/version.json"), version)?;
@@ -167,7 +167,7 @@ fn add_response(
     match response {
         Ok(response) => {
             let mut response = response.map_err(|error| failed(&error))?;
-            // Bundles are shared with others.
+            // Remove serial console text, because bundles are shared with others.
             policies::hide_console_text(&mut response);
             bundle.add(name, &serde_json::to_string_pretty(&response).map_err(|error| failed(&error))?);
             Ok(Some(response))

@@ -1,6 +1,6 @@
 //! `hactl member add`: check both addresses, add a learner, wait for it to catch up, then let it vote.
 //!
-//! Each step can be interrupted and repeated. Until the last one the quorum is untouched.
+//! Each step can be interrupted and repeated. Only the last step affects the quorum.
 
 use crate::args::{Wait, Watch};
 use crate::render::{self, Screen};
@@ -25,7 +25,7 @@ pub(crate) enum MemberVerb {
     List(Watch),
     /// Add a running member; it votes once it has caught up.
     ///
-    /// Nothing is changed unless it answers at both addresses within --timeout (or --wait).
+    /// Nothing is changed unless the member answers at both addresses within --timeout (or --wait).
     #[command(
         after_help = "Example:\n  hactl member add 2 --member-addr 10.0.0.2:7101 --api-addr 10.0.0.2:7201"
     )]
@@ -49,7 +49,7 @@ pub(crate) enum MemberVerb {
         id: u64,
         #[command(flatten)]
         wait: Wait,
-        /// Proceed even if most remaining voters receive no heartbeats from a node, or the invitation is not listed.
+        /// Proceed even if most remaining voters receive no heartbeats from some node. Also withdraws an invitation that is not listed.
         #[arg(long)]
         force: bool,
     },
@@ -65,10 +65,10 @@ pub(crate) enum MemberVerb {
 
 #[derive(Debug, Args)]
 pub(crate) struct MemberAddrs {
-    /// Its HOST:PORT for traffic between members.
+    /// The member's HOST:PORT for traffic between members.
     #[arg(long)]
     pub(crate) member_addr: String,
-    /// Its HOST:PORT for the API.
+    /// The member's HOST:PORT for the API.
     #[arg(long)]
     pub(crate) api_addr: String,
 }
@@ -105,8 +105,8 @@ impl Session {
         }
     }
 
-    /// The target has a head start of only one Raft heartbeat, so it can lose the election on a busy host. The request is then repeated
-    /// at the new leader.
+    /// Requests a leadership transfer, and repeats the request at the new leader if another member wins the election. That can happen on a
+    /// busy host, because the target has a head start of only one Raft heartbeat.
     async fn transfer(&self, transfer: &TransferLeaderRequest) -> Result<(), ClientError> {
         const ELECTIONS_MAX: usize = 3;
         for _ in 1..ELECTIONS_MAX {
@@ -134,7 +134,8 @@ impl Session {
         let mut committed = retry(ErrorCode::MemberUnreachable, limit, add).await?;
         let mut may_vote = false;
         let voting = async {
-            // Wait even without --wait: a leader on the first release would promote a learner that it has never reached.
+            // Wait for the learner to catch up even without --wait: a leader on the first software release would promote a learner that it
+            // has never reached.
             let catch_up = wait.map(|_| left()).or((!learner).then_some(limit));
             self.wait_for_member(catch_up, new.id, true).await?;
             if !learner {
@@ -160,7 +161,8 @@ impl Session {
         done
     }
 
-    /// A permanent learner may be added before it runs. If the id is taken, the leader decides.
+    /// Adds the member as a learner, after checking its addresses. The check is skipped for a permanent learner (`stays`), which may be
+    /// added before it runs, and for an id that is already taken, where the leader decides the outcome.
     async fn add_learner(&self, new: &AddMemberRequest, stays: bool) -> Result<Committed, ClientError> {
         let MemberList { members, .. } = self.client.get("/v1/members").await?;
         let known = members.iter().find(|it| it.id == new.id);
@@ -183,7 +185,8 @@ impl Session {
             Ok(MemberList { answered_by, .. }) => {
                 (ErrorCode::Rejected, format!("{api_addr} belongs to {answered_by}, not {id}"))
             }
-            // Its certificate is this cluster's and valid for the address, but a new member has no tokens yet.
+            // Count this as success: the member's certificate is from this cluster and valid for the address. A new member just has no
+            // bearer tokens yet.
             Err(error) if is_refused_as(&error, ErrorCode::NotAuthenticated) => return Ok(()),
             Err(ClientError::Unreachable(reasons)) => {
                 (ErrorCode::MemberUnreachable, format!("{id} does not answer at {}", reasons.join("; ")))
@@ -200,7 +203,8 @@ fn may_have_promoted(failure: &CliError) -> bool {
     is(ErrorCode::OutcomeUnknown) || is(ErrorCode::NoQuorum)
 }
 
-/// Raft counts a voter as soon as its promotion is logged. If the second voter dies then, it cannot even be removed.
+/// Returns advice after a failed `member add`. Raft counts a voter as soon as its promotion is logged, so the new member may have to keep
+/// running: if the second of two voters dies then, it cannot even be removed.
 fn next_step(id: MemberId, may_vote: bool) -> String {
     match may_vote {
         true => format!(

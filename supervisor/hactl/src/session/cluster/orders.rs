@@ -12,12 +12,12 @@ use std::process::ExitCode;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OrderVerb {
-    /// List evacuations, moves, drains, fences and releases that have not begun.
+    /// List evacuations, moves, drains, fences and node releases that have not begun.
     #[command(after_help = "Example:\n  hactl order list")]
     List(Watch),
     /// Cancel an order that has not begun.
     ///
-    /// An owner cannot cancel an operator's order.
+    /// An instance's owner cannot cancel an operator's order.
     #[command(
         after_help = "Example:\n  hactl order cancel evacuate web --reason 'wrong instance'\n  hactl order cancel fence node-3 --reason 'false alarm'"
     )]
@@ -25,7 +25,7 @@ pub(crate) enum OrderVerb {
         /// What was ordered.
         #[arg(value_parser = ["evacuate", "move", "drain", "fence", "release"])]
         kind: String,
-        /// The instance to be evacuated or moved, or the node.
+        /// The instance to be evacuated or moved; for other orders, the node.
         name: String,
         /// Reason, recorded in the event log.
         #[arg(long)]

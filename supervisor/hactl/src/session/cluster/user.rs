@@ -47,7 +47,7 @@ pub(crate) enum UserVerb {
         /// When its access ends: 90d, 06:00 or 2027-03-01T06:00.
         #[arg(long, value_name = "TIME", value_parser = crate::args::until::from_now, group = "change")]
         until: Option<Wall>,
-        /// Its access does not end.
+        /// Let the user's access never expire.
         #[arg(long, conflicts_with = "until", group = "change")]
         no_expiry: bool,
     },
@@ -62,7 +62,7 @@ pub(crate) enum UserVerb {
         after_help = "Example:\n  hactl user revoke operator-eve\n  hactl user revoke token/ci --yes token/ci"
     )]
     Revoke {
-        /// As in the event log: admin, operator-NAME or token/NAME.
+        /// The credential's name as in the event log: admin, operator-NAME or token/NAME.
         name: String,
         #[command(flatten)]
         yes: Yes,
@@ -82,7 +82,7 @@ pub(crate) struct UserAdd {
     /// When its access ends: 90d, 06:00 or 2027-03-01T06:00 (default: never).
     #[arg(long, value_name = "TIME", value_parser = crate::args::until::from_now)]
     pub(crate) until: Option<Wall>,
-    /// Print a token instead, for the web console, Prometheus or a script.
+    /// Print a bearer token instead of writing a certificate, for the web console, Prometheus or a script.
     #[arg(long)]
     pub(crate) token: bool,
     /// The directory to create (default: the user's name).

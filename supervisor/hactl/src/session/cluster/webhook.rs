@@ -20,12 +20,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 const ROUTE: &str = "/v1/webhook";
-/// Longer than a member waits for the receiver by default.
+/// Timeout for one member's test. It is longer than a member waits for the webhook's receiver by default.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum WebhookVerb {
-    /// Set or replace the webhook. Asks for the URL, or reads it from standard input, because it is a secret.
+    /// Set or replace the webhook. The URL is a secret, so it is prompted for or read from standard input.
     #[command(
         after_help = "Example:\n  hactl webhook set\n  hactl webhook set --format alertmanager --token"
     )]
@@ -37,13 +37,13 @@ pub(crate) enum WebhookVerb {
         #[arg(long)]
         token: bool,
     },
-    /// Show the format and who set it, and which members have a webhook of their own. Never shows a URL.
+    /// Show the webhook's format, who set the webhook, and which members have a webhook of their own. Never shows a URL.
     #[command(after_help = "Example:\n  hactl webhook show")]
     Show,
     /// Send a test notice from every member. Exits with 1 if one is not accepted.
     #[command(after_help = "Example:\n  hactl webhook test")]
     Test,
-    /// Remove the webhook. Members keep their own.
+    /// Remove the cluster's webhook. Members that have a webhook of their own keep it.
     #[command(after_help = "Example:\n  hactl webhook remove")]
     Remove,
 }

@@ -35,8 +35,8 @@ impl<'a> EventFeed<'a> {
         EventFeed::new(client, "limit=0".to_owned())
     }
 
-    /// Opens the stream, so that no later event is missed. If this fails, callers skip their next read, which would only search for a
-    /// reachable member again.
+    /// Opens the stream, so that no later event is missed. If this fails, callers skip their next poll, because it would only repeat the
+    /// failed search for a reachable member.
     pub(crate) async fn listen(&mut self) -> Result<(), ClientError> {
         if self.stream.is_none() {
             self.stream = Some(self.open().await?);

@@ -162,7 +162,7 @@ mod tests {
         let order = Order::new("admin", "smoke", Wall(1));
         fixture.state.nodes.get_mut(&name("n1")).unwrap().fence_order = Some(order.clone());
         assert_eq!(fenced(&fixture, 9), UnderWay(vec![]));
-        // After its release, the node is cleaned and becomes a spare.
+        // After its release from quarantine, the node is cleaned and becomes a spare.
         let mut node = fixture.facts().node(&name("n1")).unwrap();
         assert_eq!(release(&node), Ended(vec![], "n1 is being fenced by f9 again".into()));
         node.record.state = NodeState::Cleaning { plan: Some(PlanId(9)), order, proof: None };

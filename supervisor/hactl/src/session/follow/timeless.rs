@@ -76,13 +76,13 @@ impl Timeless for PolicyDetail {
 }
 
 impl Timeless for Explanation {
-    /// Ages inside the text cannot be stripped. Printing too often is better than missing a change.
+    /// Ages inside the text cannot be stripped, so they count as changes. Printing too often is better than missing a change.
     fn without_times(self) -> Self {
         Explanation { now: Wall(0), ..self }
     }
 }
 
-/// Lists contain no ages.
+/// Implements `Timeless` for lists that contain no ages.
 impl<T: Clone + PartialEq> Timeless for Vec<T> {}
 
 #[cfg(test)]

@@ -149,7 +149,7 @@ impl Session {
                 progress::approval(order, node.as_ref(), &detail, &plans)
             }
             OrderKind::Fence => {
-                // Read the node first: if its order is already gone, the next request is sure to see the failover.
+                // Read the node first: if its pending fence order is already gone, the next request is sure to see the resulting failover.
                 let detail = node(name).await?;
                 let all: Vec<FailoverLine> = self.client.get("/v1/failovers").await?;
                 let plans = self.plans(order, &all, |line| line.from == detail.record.node.name).await?;

@@ -1,7 +1,7 @@
 //! `hactl instance cold-start`: powers on the nodes of instances that are off, group by group.
 //!
-//! Every step is an ordinary order. An instance that waits for its turn is recorded as starting and does not fail over. That state ends
-//! when the node is up or its deadline passes, even if `hactl` is interrupted. Repeating the command resumes where it stopped.
+//! Every step is an ordinary operator's order. An instance that waits for its turn is recorded as starting and does not fail over. That
+//! state ends when the node is up or its deadline passes, even if `hactl` is interrupted. Repeating the command resumes where it stopped.
 
 use crate::args::parse_duration;
 use crate::output::print_stdout;
@@ -64,13 +64,13 @@ pub(crate) struct ColdStart {
     /// Reason, recorded in the event log.
     #[arg(long)]
     pub(crate) reason: String,
-    /// Pause between two nodes, to spare the power supply and the boot service.
+    /// Pause between two power-ons, to limit the load on the power supply and the boot service.
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "2s")]
     pub(crate) pause: Duration,
-    /// How long a group may take to come up; later groups are then not started.
+    /// How long a group may take to come up. If it takes longer, later groups are not started.
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10m")]
     pub(crate) boot_time: Duration,
-    /// Print the order and change nothing.
+    /// Print the start sequence and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
@@ -127,7 +127,8 @@ impl Session {
         let (mut groups, mut skipped) = (BTreeMap::<_, Vec<_>>::new(), vec![]);
         for instance in &instances {
             let Some(node) = nodes.get(&instance.node) else { continue };
-            // Below cluster level 3 a pause is a maintenance, and older members do not list it.
+            // Below cluster level 3, a stopped or starting instance is recorded as a maintenance of its node. Older members omit that pause
+            // from the instance list, so request it separately.
             let pause = if node.maintenance { self.pause(&instance.name).await? } else { instance.pause };
             let in_maintenance =
                 node.maintenance && self.node_detail(&node.name).await?.record.maintenance().is_some();
@@ -226,7 +227,7 @@ impl Session {
             for pending in std::mem::take(&mut left) {
                 let is_starting = self.pause(&pending.instance).await?.is_some();
                 let NodeDetail { record, .. } = self.node_detail(&pending.node).await?;
-                // A start that has expired leaves the node failed.
+                // The starting state also ends when its deadline passes. The node is then judged failed, so check the verdict too.
                 if !is_starting && !matches!(record.verdict, Verdict::Failed(_)) {
                     print_stdout(&format!("{} is up on {}\n", pending.instance, pending.node))?;
                 } else {

@@ -46,7 +46,7 @@ pub(crate) enum FailoverVerb {
     },
     /// Let a stuck failover go on after you have done its failing step by hand.
     ///
-    /// The cluster cannot verify this. After a confirmed revoke or port closure, the old node must be off and stay off.
+    /// The cluster cannot verify the step. If you confirm a volume revocation or a port closure, the old node must be off and stay off.
     #[command(after_help = "Example:\n  hactl failover confirm f1234 --reason 'attached it on the array'")]
     Confirm {
         /// Failover id, e.g. f1234.

@@ -33,10 +33,10 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Describe a service; its node starts it.
+    /// Define a service and start it on its node.
     ///
-    /// The node mounts the volumes, adds the addresses and starts the units. After a failure, a spare does. Both must have joined
-    /// with --allow-unit and --allow-path for them.
+    /// The node mounts the volumes, adds the addresses and starts the units. After a failure, a spare does the same. The node and the spare
+    /// must have joined with --allow-unit and --allow-path for these units and mounts.
     #[command(
         after_help = "Example:\n  hactl instance add web --node node-1 --address 192.0.2.50/24 --unit nginx.service\n  hactl instance add orders --node node-2 --volume nas/orders --mount orders:/srv/orders --unit postgresql@15-main.service --check postgresql:5432"
     )]
@@ -48,13 +48,13 @@ pub(crate) enum InstanceVerb {
     Set(InstanceSet),
     /// Stop an instance cleanly and start it on a spare.
     ///
-    /// An instance with addresses, mounts or units is stopped, and its node becomes a spare; the node is fenced only if that
-    /// fails. With any other instance the node is shut down and fenced, which you must confirm.
+    /// If the instance has addresses, mounts or units, it is stopped and its node becomes a spare; the node is fenced only if stopping
+    /// fails. For any other instance, the node is shut down and fenced, which you must confirm.
     #[command(
         after_help = "Example:\n  hactl instance move orders --reason 'kernel update' --wait\n  hactl instance move orders --to node-2 --reason rehearsal"
     )]
     Move(InstanceMove),
-    /// Fence an instance's node, even if healthy, and move to a spare.
+    /// Fence an instance's node, even if healthy, and move the instance to a spare.
     #[command(
         after_help = "Example:\n  hactl instance evacuate web --reason 'fan failing in node-3'\n  hactl instance evacuate web --reason drill --yes web --wait=5m || page-somebody"
     )]
@@ -71,15 +71,15 @@ pub(crate) enum InstanceVerb {
     },
     /// Power on the nodes of instances that are off, e.g. after a power cut.
     ///
-    /// Instances start in the order of their label `start-order` (a number; default 0), and each group waits for the one before.
-    /// None is failed over while it waits for its turn. Instances that were shut down on purpose stay off without --stopped.
+    /// Instances start in groups, sorted by their label `start-order` (a number; default 0), and each group waits for the previous one. An
+    /// instance does not fail over while it waits for its turn. Instances that were shut down on purpose stay off unless you pass --stopped.
     #[command(
         after_help = "Example:\n  hactl instance cold-start --all --reason 'mains are back'\n  hactl instance cold-start db web --reason 'PDU replaced' --dry-run"
     )]
     ColdStart(ColdStart),
     /// After a restore or recovery, record that an instance runs on another node.
     ///
-    /// Touches no server. The node on record becomes a cordoned spare.
+    /// This changes no server. The previously recorded node becomes a cordoned spare.
     #[command(
         after_help = "Example:\n  hactl instance adopt web --node node-4 --reason 'logged in and saw it'"
     )]
@@ -95,8 +95,8 @@ pub(crate) enum InstanceVerb {
     },
     /// Snapshot an instance's volumes while it runs.
     ///
-    /// Each snapshot (`ha-bN`) is crash-consistent, but volumes are not captured at the same instant. The policy key
-    /// backups.kept sets how many are kept.
+    /// Each snapshot (`ha-bN`) is crash-consistent, but volumes are not captured at the same instant. The policy key backups.kept sets how
+    /// many backups are kept.
     #[command(
         after_help = "Example:\n  hactl instance backup web --reason 'before the upgrade' --wait\n  hactl instance backup web --reason nightly --wait=10m || page-somebody"
     )]
@@ -109,7 +109,7 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Compare an instance's local disk with its copy, while it runs.
+    /// Compare a running instance's local disk with its mirror copy.
     ///
     /// With --wait, exits with 1 if they differ.
     #[command(
@@ -129,8 +129,8 @@ pub(crate) enum InstanceVerb {
     },
     /// Start an instance from a backup. Later writes are lost.
     ///
-    /// Fences the instance's node and puts all its volumes, and the copy of its local disk, back to the backup. It starts on a
-    /// spare; the old node's own disk stays as it is while the node is quarantined.
+    /// Fences the instance's node, and restores all the instance's volumes and the copy of its local disk from the backup. The instance
+    /// starts on a spare. The old node's own disk is left unchanged while that node is quarantined.
     #[command(
         after_help = "Example:\n  hactl instance restore web b12 --reason 'the upgrade failed' --wait\n  hactl instance restore web b12 --in-place --reason 'no spare left'"
     )]
@@ -139,7 +139,7 @@ pub(crate) enum InstanceVerb {
         name: String,
         /// One of the backups in `hactl instance show`.
         backup: String,
-        /// Start it on the same node instead of a spare. This overwrites a protected local disk.
+        /// Start the instance on the same node instead of a spare. This overwrites a protected local disk.
         #[arg(long)]
         in_place: bool,
         /// Reason, recorded in the event log.
@@ -152,12 +152,12 @@ pub(crate) enum InstanceVerb {
     },
     /// Stop an instance. It stays stopped and does not fail over.
     ///
-    /// An instance with addresses, mounts or units is stopped, and its node stays on. With any other, the node is shut down.
+    /// If the instance has addresses, mounts or units, it is stopped and its node stays on. Otherwise the node is shut down.
     #[command(after_help = "Example:\n  hactl instance shutdown web --reason 'not needed this week' --wait")]
     Shutdown(PowerOrder),
     /// Start an instance that was shut down.
     ///
-    /// It is protected again once it is up. It fails over if that takes longer than the policy's takeover.start_deadline.
+    /// The instance is protected again once it is up. It fails over if starting takes longer than the policy's takeover.start_deadline.
     #[command(after_help = "Example:\n  hactl instance start web --reason 'needed again' --wait")]
     Start(PowerOn),
     /// Shut an instance down, wait until it is off, and start it.

@@ -91,7 +91,7 @@ impl Session {
                 None => OrderProgress::UnderWay(vec![format!("{what}: in progress")]),
             })
         };
-        // A tenant gets no event when a power command ends.
+        // Poll more often than usual, because a tenant gets no event when a power command ends.
         self.wait(limit, POLL_INTERVAL / 5, poll).await
     }
 }

@@ -1,4 +1,4 @@
-//! Sets and removes single keys of a node or an instance. Errors name keys and never a secret, even one under a mistyped key.
+//! Sets and removes single keys of a node or an instance. Errors name keys, but never show a secret value, even if its key was mistyped.
 
 use super::formats::explain_parse_error;
 use super::parts;
@@ -14,7 +14,7 @@ const TABLE_LISTS: [&str; 10] =
 const TEXT_LISTS: [&str; 3] = ["boot_macs", "traits", "units"];
 const NUMBERS: [&str; 6] = ["cipher_suite", "cpus", "count", "member", "vlan", "partition"];
 const BOOLEANS: [&str; 2] = ["console", "bmc_watchdog"];
-/// The longest key is `fencing.1.devices.1.secrets.NAME`.
+/// Maximum number of parts in a dotted key. The longest key is `fencing.1.devices.1.secrets.NAME`.
 const STEPS_MAX: usize = 6;
 
 pub(super) struct KeyEdit {

@@ -1,4 +1,4 @@
-//! Reads a file as text, and documents in TOML, YAML or JSON. The content decides the format, so pipes work like files.
+//! Reads a file as text, and parses documents in TOML, YAML or JSON. The content decides the format, so pipes work like files.
 //! Errors never quote a line, because it may contain a password.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-/// Enough for 10,000 nodes with their instances. Stops unbounded alias expansion.
+/// Maximum number of YAML parser events, which stops unbounded alias expansion. It is enough for 10,000 nodes with their instances.
 const YAML_EVENTS_MAX: usize = 4_000_000;
 
 pub(super) struct InputText {

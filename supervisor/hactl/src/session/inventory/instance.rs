@@ -14,7 +14,7 @@ use serde_json::json;
 pub(crate) struct InstanceAdd {
     /// Instance name.
     pub(crate) name: policies::InstanceId,
-    /// The node that runs it first.
+    /// The node on which the instance initially runs.
     #[arg(long)]
     pub(crate) node: policies::NodeId,
     /// A volume; may be repeated.
@@ -23,16 +23,16 @@ pub(crate) struct InstanceAdd {
     /// Where a volume is mounted; may be repeated. Append ,type=TYPE ,partition=N or ,options=A,B if needed.
     #[arg(long, value_name = "VOLUME:PATH")]
     pub(crate) mount: Vec<String>,
-    /// An address that moves with it; may be repeated. Append ,link=NAME ,vlan=N or ,gateway=IP if needed.
+    /// An address that moves with the instance; may be repeated. Append ,link=NAME ,vlan=N or ,gateway=IP if needed.
     #[arg(long, value_name = "CIDR")]
     pub(crate) address: Vec<String>,
     /// A systemd unit, with its suffix; may be repeated.
     #[arg(long)]
     pub(crate) unit: Vec<String>,
-    /// How to tell that it answers: tcp:PORT, postgresql:PORT, a URL, or a one-shot unit.
+    /// The service's health check: tcp:PORT, postgresql:PORT, a URL, or a one-shot unit.
     #[arg(long)]
     pub(crate) check: Option<String>,
-    /// Its policy (default: the one that applies to it).
+    /// The instance's policy (default: the most specific policy that matches the instance).
     #[arg(long)]
     pub(crate) policy: Option<String>,
     /// A label; may be repeated.
@@ -46,8 +46,8 @@ pub(crate) struct InstanceAdd {
 pub(crate) struct InstanceSet {
     /// Instance name.
     pub(crate) name: String,
-    /// KEY=VALUE sets a key of the instance's document, KEY- removes it. Lists count from 1. `volumes`, `mounts`, `addresses`,
-    /// `units` and `check` also take what `instance add` takes, with commas between items.
+    /// KEY=VALUE sets a key of the instance's document, KEY- removes it. List indexes start at 1. `volumes`, `mounts`, `addresses`, `units`
+    /// and `check` also accept the syntax of `instance add`, with commas between items.
     #[arg(required = true, value_name = "KEY=VALUE")]
     pub(crate) changes: Vec<String>,
     #[command(flatten)]

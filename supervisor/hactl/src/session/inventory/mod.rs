@@ -77,7 +77,8 @@ pub(crate) struct ImportArgs {
     /// Only these hosts or Ansible groups.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(crate) limit: Vec<String>,
-    /// Only rows whose column has one of these comma-separated values, or with `!=` none of them. If repeated, all must hold.
+    /// Import only rows whose column has one of these comma-separated values (with `!=`: none of them). If repeated, all conditions must
+    /// hold.
     #[arg(long = "where", value_name = "COLUMN=VALUE")]
     pub(crate) conditions: Vec<String>,
     /// Ask no questions about the file, even on a terminal.
@@ -94,8 +95,8 @@ pub(crate) struct ImportArgs {
 pub(crate) struct NodeSet {
     /// Node name.
     pub(crate) name: String,
-    /// KEY=VALUE sets a key of the node's document, KEY- removes it. For a secret write KEY=-: it is prompted for, or
-    /// read from a line of standard input. Lists count from 1; `bmc` is the node's first BMC.
+    /// KEY=VALUE sets a key of the node's document, KEY- removes it. For a secret write KEY=-: the value is prompted for, or read from a
+    /// line of standard input. List indexes start at 1; `bmc` is the node's first BMC.
     #[arg(required = true, value_name = "KEY=VALUE")]
     pub(crate) changes: Vec<String>,
     #[command(flatten)]
@@ -157,7 +158,8 @@ impl Session {
         done
     }
 
-    /// Stops silently if the request fails: `apply` reports errors itself, and older releases lack this route.
+    /// Polls and prints the progress of `apply`. Stops silently if a poll fails: `apply` reports errors itself, and older software releases
+    /// lack this route.
     async fn show_progress(&self, total: usize) -> Result<(), CliError> {
         print_stderr(&format!("checking {total} nodes and instances\n"))?;
         let mut shown = 0;

@@ -39,7 +39,7 @@ fn bmcs(node: &Node) -> impl Iterator<Item = ProbeEndpoint> {
         FenceDevice::Ipmi { address, .. } | FenceDevice::Redfish { url: address, .. } => {
             vec![ProbeEndpoint::new(address)]
         }
-        // A device with a plug is shared, and may be a hypervisor that is itself a node.
+        // Ignore devices with a plug: such a device is shared, and may be a hypervisor that is itself a node.
         FenceDevice::Agent { devices } => {
             let own = devices.iter().filter(|it| !it.parameters.contains_key("plug"));
             own.filter_map(|it| it.parameters.get("ip")).map(|ip| ProbeEndpoint::new(ip)).collect()
@@ -64,8 +64,8 @@ impl BmcHosts {
         )
     }
 
-    /// Whether the probe reaches one of these hosts or the node's own BMC. Two different unusual ports on one host are assumed to be
-    /// port forwards.
+    /// Whether the probe reaches one of these hosts or the node's own BMC. If the probe and the BMC use different unusual ports on one host,
+    /// they are assumed to be forwarded to different machines.
     pub(crate) fn is_reached(&self, node: &Node, probe: &str) -> bool {
         let probe = ProbeEndpoint::new(probe);
         let is_same = |bmc: ProbeEndpoint| {

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 
 /// Where IPMI over LAN listens (IPMI 2.0 §13.1.2).
 const RMCP_PORT: u16 = 623;
-/// A refused connection counts as a reply too, so nothing has to listen there.
+/// The default port for TCP probes. A refused connection counts as a reply too, so nothing has to listen there.
 const PROBE_PORT: u16 = 22;
 
 #[derive(Serialize)]
@@ -33,13 +33,13 @@ struct NodeAddOutput {
     join: Option<JoinCommand>,
 }
 
-// Without a probe, a crashed agent looks like a dead server.
+// A probe is required, because without one a crashed agent looks like a dead server.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("probe").args(["address", "probe_tcp"]).multiple(true).required(true))]
 pub(crate) struct NodeAdd {
     #[command(flatten)]
     pub(crate) node: NewNode,
-    /// Name of the workload that runs on it (default: none, the node is a spare).
+    /// Name of the workload that runs on the node (default: none, the node is a spare).
     #[arg(long, value_name = "NAME")]
     pub(crate) instance: Option<policies::InstanceId>,
     /// Monitor the node by probes only.
@@ -93,7 +93,7 @@ pub(crate) struct NewNode {
     /// Chassis serial number; you must then type it to fence or remove the node.
     #[arg(long)]
     pub(crate) serial: Option<String>,
-    /// The GUID that its BMC must report before any power-off.
+    /// The GUID that the node's BMC must report before any power-off.
     #[arg(long)]
     pub(crate) guid: Option<String>,
     /// The member that runs on this server.
@@ -114,7 +114,8 @@ impl Session {
         let mut members = None;
         if !add.no_agent {
             members = Some(self.heartbeat_addresses().await?);
-            // No agent has this key, so no heartbeat is accepted and the node is never judged failed before its server joins.
+            // Set a placeholder key that no agent has. No heartbeat is then accepted, and the node is never judged failed before its server
+            // joins.
             let key = generate_key().map_err(|error| CliError::local("generate a key", &error))?;
             node.agent_key = Some(Sealed(key.to_string()));
         }

@@ -7,7 +7,7 @@ use reqwest::Method;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// Longer than two checks: one may be running when ours is ordered.
+/// How long to wait for the result. It covers two checks, because another check may already be running when ours is ordered.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

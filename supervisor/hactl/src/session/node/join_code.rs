@@ -10,7 +10,7 @@ use reqwest::Method;
 use serde::Serialize;
 use std::net::SocketAddr;
 
-/// Long enough to add a rack of servers first and visit them afterwards.
+/// A join code's default lifetime: long enough to add a rack of servers first and visit them afterwards.
 pub(crate) const TTL: Millis = Millis::secs(3600);
 
 #[derive(Serialize)]
@@ -18,7 +18,8 @@ pub(crate) struct JoinCommand {
     node: String,
     command: String,
     expires: Wall,
-    /// Options for the existing services. They are not part of `command`, because a node no longer starts an allowed unit by itself.
+    /// The `--allow-*` options that the existing services need. They are not part of `command`, because once a unit is allowed, the node no
+    /// longer starts it by itself.
     #[serde(skip_serializing_if = "String::is_empty")]
     allow: String,
 }
@@ -54,7 +55,7 @@ impl Session {
         )
     }
 
-    /// The value of `--members`, ready for a shell. Only each member itself knows its heartbeat address.
+    /// The value of `--members`, ready for a shell. Every member is asked, because only the member itself knows its heartbeat address.
     pub(crate) async fn heartbeat_addresses(&self) -> Result<String, CliError> {
         const PATH: &str = "/v1/heartbeat-address";
         let any: HeartbeatAddress =
@@ -72,7 +73,7 @@ impl Session {
                     let found = resolve(host, port).await?;
                     if found.ip().is_unspecified() { own_host(&address).await } else { Ok(found) }
                 }
-                // Guess the address: an agent that omitted this member would look dead to it.
+                // Guess the address instead of omitting the member, which would otherwise get no heartbeats and consider the node dead.
                 Err(error) => {
                     let (id, guess) = (member.id, own_host(&any.address).await?);
                     let hint = format!("Assuming {guess}; correct --members if that is wrong");

@@ -121,8 +121,8 @@ pub(crate) enum NodeVerb {
     Delete(NodeDelete),
     /// Cordon a node and move its instance cleanly to a spare.
     ///
-    /// An instance with addresses, mounts or units is stopped, and the node stays on. With any other, the node is asked to shut
-    /// down, and then fenced.
+    /// If the instance has addresses, mounts or units, it is stopped and the node stays on. Otherwise the node is asked to shut down, and is
+    /// then fenced.
     #[command(
         after_help = "Example:\n  hactl node drain node-3 --reason 'new DIMMs' --wait\n  hactl node drain node-3 --reason 'new DIMMs' --shutdown 10m --yes node-3"
     )]
@@ -163,7 +163,7 @@ pub(crate) enum NodeVerb {
     Nmi(PowerOrder),
     /// Read the local disk of a quarantined node over the network.
     ///
-    /// Powers the node on without starting its system. It serves the disk read-only over NBD (port 10809), to one host,
+    /// Powers the node on without starting its installed system. The node serves the disk read-only over NBD (port 10809), to one host,
     /// until `node power off` or `node release`.
     #[command(
         after_help = "Example:\n  hactl node offer-disk node-3 --to 192.0.2.7 --reason 'recover the last orders' --wait"
@@ -202,7 +202,7 @@ pub(crate) struct NodeDelete {
 pub(crate) struct NodeRelease {
     /// Node name.
     pub(crate) name: String,
-    /// Why it is safe to use again; recorded in the event log.
+    /// Why the node is safe to use again; recorded in the event log.
     #[arg(long)]
     pub(crate) reason: String,
     #[command(flatten)]

@@ -24,7 +24,8 @@ pub(crate) enum SpareVerb {
     Add(Box<NewNode>),
     /// Test that a spare boots.
     ///
-    /// Powers it on, waits for its agent or a probe reply, and powers it off. Always waits; exits with 1 unless it passes.
+    /// Powers the spare on, waits for its agent or a probe reply, and powers it off. The command always waits for the result, and exits with
+    /// 1 unless the test passes.
     #[command(after_help = "Example:\n  hactl spare drill node-9")]
     Drill {
         /// Spare name.

@@ -30,7 +30,7 @@ async fn before_arming(
     caller: &Caller,
     ForceQuery { force }: ForceQuery,
 ) -> Result<(), Problem> {
-    // Other changes need only the lease, but the lease does not show that this member has applied its whole log.
+    // Wait for a read barrier. Other changes need only the lease, but the lease does not show that this member has applied its whole log.
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let found =
         facts(state, caller, |facts| facts.state.unverified().map(|_| differences(facts.state, facts.view)));
@@ -77,7 +77,8 @@ async fn adopt(
         .await
 }
 
-/// Turns automatic failover on. After a restore or recovery it is refused while `/v1/verify` finds differences, unless forced.
+/// Turns automatic failover on. After a restore or recovery, the request is refused while `/v1/verify` finds differences, unless it is
+/// forced.
 #[utoipa::path(post, path = "/v1/arm", params(ForceQuery), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn arm(Query(force): Query<ForceQuery>, order: OrderContext) -> Result<Json<Committed>, Problem> {
     before_arming(&order.state, &order.caller, force).await?;

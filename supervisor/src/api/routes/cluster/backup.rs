@@ -1,4 +1,4 @@
-//! Serves a backup of the cluster state. It is encrypted, so the role reader may download it.
+//! Serves a backup of the cluster state. The backup is encrypted, so even callers with the `reader` role may download it.
 
 use crate::api::ApiState;
 use crate::api::http::table::prelude::*;

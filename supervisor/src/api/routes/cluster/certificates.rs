@@ -27,7 +27,7 @@ async fn list(State(state): State<ApiState>) -> Json<Vec<Validity>> {
     Json(state.certificates.of(state.config.me()))
 }
 
-/// Renews the caller's certificate from the CA. Only a member that has ca.key can; the others answer 404.
+/// Renews the caller's CA-issued certificate. Only a member that has ca.key can renew it; other members answer 404.
 #[utoipa::path(post, path = "/v1/certificates", responses((status = 200, body = RenewedCertificates), (status = 404, body = Problem)))]
 async fn renew(
     Call(state, caller): Call,
@@ -51,7 +51,7 @@ fn no_ca_key() -> Problem {
     Problem::new(ErrorCode::NotThere, "this member has no ca.key", "ask the member that has it")
 }
 
-/// Issues a certificate for the calling member's web console. Only a member that has ca.key can; the others answer 404.
+/// Issues a certificate for the calling member's web console. Only a member that has ca.key can issue it; other members answer 404.
 #[utoipa::path(post, path = "/v1/certificates/console", request_body = ConsoleCertificateRequest, responses((status = 200, body = ConsoleCertificate), (status = 404, body = Problem)))]
 async fn issue_for_console(
     Call(state, caller): Call,
@@ -62,7 +62,7 @@ async fn issue_for_console(
         let error = "only a member can get a certificate for its console";
         return Err(Problem::new(ErrorCode::NotAllowed, error, "members do this by themselves"));
     };
-    // A certificate for another member's name would let the caller impersonate that member, even after the caller is removed.
+    // Refuse another member's name: a certificate for it would let the caller impersonate that member, even after the caller is removed.
     let name = host.trim_end_matches('.').to_ascii_lowercase();
     let is_at =
         |address: &String| host_port(address).is_some_and(|(other, _)| other.eq_ignore_ascii_case(&name));

@@ -46,7 +46,8 @@ pub(crate) fn is_known(state: &ApiState, id: MemberId) -> bool {
     id == state.config.me() || state.store.members().iter().any(|member| member.id == id)
 }
 
-/// Admits an invitee only to add itself, as `join --start` does. For any other request, `Err` is the response to send.
+/// Admits a request from an invitee only if it adds the invitee to the cluster, as `join --start` does. For any other request, `Err` is the
+/// response to send.
 pub(crate) fn admit(
     state: &ApiState,
     id: MemberId,
@@ -59,7 +60,7 @@ pub(crate) fn admit(
             Json(MemberList { answered_by: state.config.me(), members: vec![], invitations: vec![] })
                 .into_response()
         }
-        // A follower may not know about a new member yet.
+        // Redirect to the leader: a follower may not know about a new member yet.
         _ if !state.store.is_leader() => to_leader(state, request.uri()),
         (&Method::POST, "/v1/members") => match may_add_itself(state, id, peer) {
             Ok(()) => {
@@ -82,7 +83,7 @@ pub(crate) fn not_a_member(id: MemberId) -> Problem {
 }
 
 fn may_add_itself(state: &ApiState, id: MemberId, peer: &ApiPeer) -> Result<(), Problem> {
-    // Inviting again extends all bundles of the id.
+    // Inviting the same id again extends all its bundles, so the later of the recorded and the certificate's expiry applies.
     let recorded = state.store.read(|committed| committed.access.invitations.get(&id).map(|it| it.until));
     let reason = match peer.certificate.as_deref().and_then(InvitationTerms::of) {
         Some(InvitationTerms { until, .. }) if Some(clock::wall()) >= recorded.max(Some(until)) => {
@@ -91,7 +92,7 @@ fn may_add_itself(state: &ApiState, id: MemberId, peer: &ApiPeer) -> Result<(), 
         Some(InvitationTerms { by, .. }) if state.store.is_removed(by) => {
             format!("ended when {by} was removed")
         }
-        // Bundles of earlier releases have no terms.
+        // Bundles from earlier software releases have no invitation terms, and are accepted.
         Some(_) | None => return Ok(()),
     };
     Err(Problem::new(ErrorCode::NotAllowed, format!("the invitation of {id} {reason}"), INVITE_AGAIN))
@@ -128,7 +129,7 @@ pub(crate) fn is_listed(state: &ApiState, id: MemberId) -> bool {
     state.store.read(|committed| committed.access.invitations.contains_key(&id))
 }
 
-/// Records an invitation. `ha-supervisord invite` does this; the bundle is not sent.
+/// Records an invitation. `ha-supervisord invite` calls this route, and does not send the bundle itself.
 #[utoipa::path(post, path = "/v1/invitations", request_body = NewInvitation, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn record(
     Call(state, caller): Call,
@@ -158,7 +159,7 @@ fn records_invitations(state: &ApiState) -> bool {
     state.store.read(|committed| committed.level >= Level::SERVICES)
 }
 
-/// Withdraws an invitation. It need not be listed, because the cluster has no record of bundles from earlier releases.
+/// Withdraws an invitation, even one that is not listed: the cluster has no record of bundles from earlier software releases.
 pub(crate) async fn withdraw(
     state: &ApiState,
     caller: &Caller,
@@ -178,7 +179,8 @@ pub(crate) async fn joined(state: &ApiState, caller: &Caller, member: MemberId) 
     Ok(())
 }
 
-/// Gives sessions a salt if they have none. A bundle contains the sealing key, which is enough to forge an unsalted session.
+/// Sets a salt for web sessions if there is none yet. An invitation bundle contains the sealing key, which is enough to forge an unsalted
+/// session.
 async fn salt_sessions(state: &ApiState, caller: &Caller) -> Result<(), Problem> {
     if state.store.read(|committed| committed.access.session_salt.is_empty()) {
         let change = AccessChange::EndSessions { salt: crate::security::seal::generate_salt() };

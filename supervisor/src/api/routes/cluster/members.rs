@@ -156,10 +156,10 @@ async fn promote(Call(state, caller): Call, Path(id): Path<String>) -> Result<Js
     note(&state, &caller, format!("{id} is now a voter")).await
 }
 
-/// Removes a member; its ID must not be reused. Unless forced, it is refused if most remaining voters have never received a heartbeat
-/// from some node.
+/// Removes a member; its ID must not be reused. Unless forced, the removal is refused if there is a node whose heartbeats have not reached a
+/// majority of the remaining voters.
 ///
-/// For an invited member that has not joined, it withdraws the invitation. One that is not listed needs `force`.
+/// For an invited member that has not joined, withdraws the invitation. Withdrawing an invitation that is not listed needs `force`.
 #[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path), ForceQuery), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn remove(
     Call(state, caller): Call,
@@ -198,7 +198,7 @@ async fn remove(
             ));
         }
     }
-    // Retire it first, so that a crash cannot leave a removed member with a valid certificate.
+    // Retire the member's certificate first, so that a crash cannot leave a removed member with a valid certificate.
     let has_records = !state.store.read(|committed| committed.level.is_first());
     if has_records {
         drop(propose(&state, &caller, Command::Retire { member: id }).await?);

@@ -34,7 +34,7 @@ async fn healthz(State(state): State<ApiState>) -> Response {
 #[utoipa::path(get, path = "/metrics", responses((status = 200, content_type = "text/plain", body = String)))]
 async fn metrics(State(state): State<ApiState>) -> Result<Response, Problem> {
     let coverage = coverage_if_leader(&state).await?;
-    // Each node has several series, so in a large cluster rendering takes longer than a Raft heartbeat interval.
+    // Render on a blocking thread: each node has several series, so in a large cluster this takes longer than a Raft heartbeat interval.
     let text = tokio::task::spawn_blocking(move || {
         let (me, leader) = (state.config.me(), state.store.leader().map(|leader| leader.id));
         let (progress, coverage) = (&state.store.progress(), coverage.as_ref());

@@ -21,7 +21,7 @@ pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(own), Reader, Closed, AnyMember);
     table.add(routes!(test), Operator, Closed, AnyMember);
     table.add(routes!(show), Reader, Closed, Leader);
-    // The webhook determines who is notified of failures, and where the members send requests.
+    // Changing the webhook needs an admin, because it determines who is notified of failures, and where the members send requests.
     table.add(routes!(set), Admin, Closed, Leader);
     table.add(routes!(remove), Admin, Closed, Leader);
 }
@@ -80,7 +80,7 @@ async fn test(
         )
         .await
     };
-    // A receiver that hangs is reported before the request itself times out.
+    // Time out early, so that a hanging receiver is reported before the request itself times out.
     let limit = Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
     let error = match tokio::time::timeout(limit, sent).await {
         Ok(sent) => sent.err().map(|error| causes(&error)),

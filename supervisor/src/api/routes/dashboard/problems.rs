@@ -34,10 +34,10 @@ pub(in crate::api) struct Issue {
     about: Vec<AffectedObject>,
     /// Total number of affected objects.
     count: usize,
-    /// Description of the first problem. `reason`, `orders` and `next` also refer to the first.
+    /// Description of the group's first problem. `reason`, `orders` and `next` also refer to that problem.
     text: String,
     reason: CodedReason,
-    /// Failure domains shared by all affected nodes, such as `rack/r1`; empty unless there are several.
+    /// Failure domains shared by all affected nodes, such as `rack/r1`; empty unless several nodes are affected.
     common: Vec<String>,
     /// The last path segment of the route that performs `next`: `arm`, `approve`, `confirm-off`, `evacuate`, `release`, `start`.
     orders: Vec<&'static str>,
@@ -176,7 +176,7 @@ impl Dashboard {
         all
     }
 
-    /// An outage counts from the last heartbeat, as on the other pages.
+    /// Returns when a problem began. An outage counts from the node's last heartbeat, as on the console's other pages.
     fn since(&self, problem: &Problem, node: Option<&NodeRecord>) -> Option<Wall> {
         match (&problem.subject, problem.code) {
             (ProblemSubject::Failover(id), _) => {

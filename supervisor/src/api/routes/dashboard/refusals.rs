@@ -1,7 +1,7 @@
 //! Records of failed nodes that the cluster did not act on: when, why, on what evidence, and how the refusal ended.
 //!
-//! The state drops a refusal at the next verdict, but operators investigate later. The records are therefore derived from the event
-//! history and have the same retention.
+//! The cluster state forgets a refusal at the node's next verdict, but operators investigate later. The records are therefore derived from
+//! the event history, and are kept as long as the events.
 
 use super::CodedReason;
 use crate::api::ApiState;
@@ -43,7 +43,7 @@ pub(in crate::api) struct RefusalRecord {
     pub(super) evidence: Value,
     /// The preceding verdict as text, if it is still in the history.
     pub(super) verdict: Option<String>,
-    /// The verdict, failover or order that ended it; `null` while it lasts.
+    /// The verdict, failover or operator's order that ended the refusal; `null` while the refusal lasts.
     #[schema(value_type = Option<EventSchema>)]
     pub(super) end: Option<Event>,
 }
@@ -73,7 +73,7 @@ fn classify(event: &Event) -> Option<(&str, EventKind)> {
         "node_judged" => EventKind::Verdict,
         "action_withheld" => EventKind::Refusal,
         "failover_begun" | "order_cancelled" | "deleted" | "adopted" => EventKind::End,
-        // Release f055d52 recorded no codes. A failover is named after the entry that begins it.
+        // Release f055d52 recorded no event codes, so match the text. A failover is named after the log entry that begins it.
         "" if event.text.starts_with(&format!("no action taken on {node}: ")) => EventKind::Refusal,
         "" if event.text.starts_with(&format!("{node} is judged ")) => EventKind::Verdict,
         "" if event.about.contains(&format!("failover/f{}", event.index.0)) => EventKind::End,

@@ -18,7 +18,7 @@ pub(in crate::api) enum RowCondition {
     /// Instances only: the node is healthy, but the service is down.
     ServiceDown,
     Fencing,
-    /// Instances only: the node is healthy, but its holder does not report.
+    /// Instances only: the node is healthy, but its holder process does not report.
     ServiceUnknown,
     Degraded,
     Moving,
@@ -93,7 +93,7 @@ pub(in crate::api) struct NodeRow {
     /// The running failover that it is part of.
     #[schema(value_type = Option<u64>)]
     failover: Option<PlanId>,
-    /// The last BMC reading: `on`, `off`, `no answer`.
+    /// The last power reading from the BMC: `on`, `off`, `no answer`.
     power: Option<String>,
     /// Time of its last heartbeat, if its verdict is degraded or failed.
     #[schema(value_type = Option<u64>)]
@@ -152,16 +152,17 @@ pub(in crate::api) struct FailoverRow {
     /// The last heartbeat, if the node was silent; otherwise when the failover began.
     #[schema(value_type = u64)]
     pub(super) down_since: Wall,
-    /// False once the node has a newer verdict. The downtime then excludes the time for which the failover was withheld.
+    /// False once the node has a newer verdict than the one that caused the failover. The downtime counted from `down_since` then excludes
+    /// the time for which the failover was withheld.
     down_since_exact: bool,
     /// When it was done.
     #[schema(value_type = Option<u64>)]
     back_at: Option<Wall>,
-    /// True if the old node's holder stops the service, and the node stays on.
+    /// True if the old node's holder process stops the service, and the node stays on.
     clean: bool,
-    /// True if the spare's holder starts the service.
+    /// True if the spare's holder process starts the service.
     starts_service: bool,
-    /// When that service first passed its check.
+    /// When the service first passed its check on the spare.
     #[schema(value_type = Option<u64>)]
     check_passed_at: Option<Wall>,
     /// What it waits for.
@@ -183,7 +184,7 @@ fn node_condition(state: &ClusterState, record: &NodeRecord) -> RowCondition {
         (NodeState::Active { .. }, _) if state.running().any(is_target) => RowCondition::Moving,
         (NodeState::Active { .. }, verdict) => {
             let instance = state.instance_on(&record.node.name);
-            // The node of a stopped service runs.
+            // Stopping a service leaves its node running, so a healthy node does not show the instance's pause.
             let runs = *verdict == Verdict::Healthy && instance.is_some_and(|it| it.instance.is_held());
             match (state.pause_on(&record.node.name).filter(|_| !runs), verdict) {
                 (Some(Pause::ShutDown), _) => instance.map_or(RowCondition::Off, |it| stopped(state, it)),
@@ -251,7 +252,7 @@ pub(super) fn last_heartbeat(evidence: &Evidence, at: Wall) -> Wall {
 
 pub(super) fn failover_row(state: &ClusterState, view: &View, plan: &Plan) -> FailoverRow {
     let Decision { instance, from, spare, cause, evidence, .. } = &plan.decision;
-    // A withheld failover begins long after its verdict, and only the node's record has the verdict's time.
+    // Use the verdict's time, which only the node's record has: a withheld failover begins long after its verdict.
     let is_verdict =
         |node: &&NodeRecord| node.verdict == Verdict::Failed(cause.clone()) && node.judged <= plan.at;
     let judged = state.nodes.get(from).filter(is_verdict).map(|node| node.judged);

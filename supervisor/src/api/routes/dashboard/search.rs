@@ -27,9 +27,9 @@ pub(super) fn register(table: &mut RouteTable) {
 
 const ROWS_DEFAULT: usize = 50;
 const ROWS_MAX: usize = 500;
-/// Each search term costs one more pass over all nodes.
+/// Maximum number of search terms. Each costs one more pass over all nodes.
 const TERMS_MAX: usize = 8;
-/// With these limits the map stays under 2,000 elements.
+/// Limits on the nodes and racks shown, which keep the rack map under 2,000 elements.
 const MAP_NODES_MAX: usize = 150;
 const MAP_RACKS_MAX: usize = 200;
 

@@ -63,7 +63,7 @@ struct LossRow {
     domain: String,
     instances: usize,
     without_spare: usize,
-    /// Why no instance would fail over at all.
+    /// Why the loss of this domain would be left to operators, so that no instance would fail over; `null` otherwise.
     #[schema(value_type = Option<Object>)]
     held: Option<HoldReason>,
 }

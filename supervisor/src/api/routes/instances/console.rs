@@ -66,7 +66,7 @@ impl InstanceConsoleReader {
         let mut more = self.console.subscribe();
         loop {
             more.mark_unchanged();
-            // Read before checking, so that only output produced while the checks held is sent.
+            // Read the output before the checks below, so that only output produced while they held is sent.
             let (bytes, offset) = self.console.since(self.from);
             let is_there = self.state.store.read(|committed| {
                 tenant::instance(committed, &self.caller, &self.name).is_ok_and(|it| it.node == self.node)

@@ -47,7 +47,7 @@ async fn instance(
     found.map(Json).ok_or_else(|| Problem::not_found(&format!("instance {id}"), "instance list"))
 }
 
-/// Deletes an instance and cordons its node. One with addresses, mounts or units is stopped; any other keeps running.
+/// Deletes an instance and cordons its node. An instance with addresses, mounts or units is stopped; any other instance keeps running.
 #[utoipa::path(delete, path = "/v1/instances/{name}", params(("name" = String, Path), ForceQuery), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn delete_instance(
     Path(name): Path<String>,

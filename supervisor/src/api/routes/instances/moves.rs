@@ -29,7 +29,7 @@ async fn move_instance(
     propose(&state, &caller, command?).await
 }
 
-/// Builds the move command, or refuses it if no spare fits now. An order that waited for a spare would stop the service at an
+/// Builds the move command, or refuses the move if no spare fits now: a move that waited for a spare would stop the service at an
 /// unpredictable time.
 fn command(
     state: &ClusterState,

@@ -59,7 +59,7 @@ async fn order(
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let (node, commands) =
         state.store.read(|it| commands(it, caller, (&name, action, &reason), clock::wall()))?;
-    // A holder stops its service without the BMC.
+    // Skip the BMC check for stopping a service: the node's holder process does that without the BMC.
     let is_held = state.store.read(|it| it.instances.get(&name).is_some_and(|it| it.instance.is_held()));
     let bmc =
         if is_held && action == InstanceAction::ShutDown { Ok(()) } else { require_own_bmc(state, &node) };
@@ -91,7 +91,7 @@ async fn order(
 
 type CommitResult = Result<Json<Committed>, Problem>;
 
-/// Runs the order in its own task, so that it completes even if the caller disconnects between the two entries.
+/// Runs the order in its own task, so that it completes even if the caller disconnects between its two log entries.
 async fn execute(
     state: ApiState,
     caller: Caller,
@@ -103,7 +103,8 @@ async fn execute(
     task.await.map_err(|error| Problem::internal(format!("the order was interrupted: {error}")))?
 }
 
-/// Shuts an instance's operating system down (ACPI), or has its holder stop its service. It stays stopped and does not fail over until it is started.
+/// Shuts an instance's operating system down (ACPI), or has the node's holder process stop the instance's service. The instance stays
+/// stopped and does not fail over until it is started.
 #[utoipa::path(post, path = "/v1/instances/{name}/shutdown", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn shut_down_instance(
     Call(state, caller): Call,

@@ -42,8 +42,8 @@ async fn restore(
     propose(&state, &caller, Command::Restore { instance, backup, in_place, reason }).await
 }
 
-/// Checks that the volume can be restored. This must happen before the fence, which cannot be undone (R4). The state machine refuses
-/// providers that do not manage volumes.
+/// Checks that the volume can be restored. This must happen before the fence, which cannot be undone (R4). A provider that does not manage
+/// volumes passes here, because the state machine refuses it.
 async fn can_restore(
     state: &ApiState,
     volume: &Volume,

@@ -131,7 +131,7 @@ async fn amend(
     let _held = lock.0.lock().await;
     let names = names(&documents);
     let prepared = PreparedApply::new(&state, caller.role, documents).await?;
-    // Preparing may run fence agents, which takes long enough for leadership to have changed.
+    // Confirm leadership again: preparing may run fence agents, which takes long enough for the leader to change.
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let found = state.store.read(|committed| current(committed, &names));
     let changed = diff::between(&before, &found).map_err(|error| not_compared(&error))?;
@@ -172,7 +172,8 @@ async fn dry_run(
     Ok(Json(DryRunResponse { objects, refused }))
 }
 
-/// Keeps the stored key of each node that has no `agent_key`. Agents get their key by joining, so the operator's file lacks it.
+/// Keeps the stored agent key of each node whose document has no `agent_key`. Agents get their key by joining, so the operator's file lacks
+/// it.
 async fn keep_agent_keys(state: &ApiState, documents: &mut Documents) -> Result<(), Problem> {
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     state.store.read(|committed| {
@@ -222,7 +223,7 @@ impl PreparedApply {
         let mut keys = diff::between(&old, &documents).map_err(|error| not_compared(&error))?;
         for object in &mut objects {
             object.keys = keys.remove(&object.object).unwrap_or_default();
-            // A document never moves an instance.
+            // A document never moves an instance, so do not list a changed `node` key.
             object.keys.retain(|change| change.key != "node" || change.old.is_none());
         }
         Ok(PreparedApply { objects, documents })

@@ -1,6 +1,6 @@
 //! Lists the providers, and how many nodes and instances use each.
 //!
-//! A provider can be deleted only when it is unused, which this list shows. Tokens are never included, sealed or not.
+//! A provider can be deleted only when it is unused, which this list shows. Providers' access tokens are never included, sealed or not.
 
 use crate::api::http::commit::OrderContext;
 use crate::api::http::request::{Call, parse};

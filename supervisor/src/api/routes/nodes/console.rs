@@ -1,6 +1,6 @@
 //! Reads and writes a node's serial console.
 //!
-//! Operators use it to see a kernel panic, or to watch a machine boot and log in. The role reader has no access, because console output
+//! Operators use it to see a kernel panic, or to watch a machine boot and log in. The `reader` role has no access, because console output
 //! may contain secrets. Input is never logged.
 
 use crate::api::ApiState;

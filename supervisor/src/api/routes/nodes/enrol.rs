@@ -29,7 +29,7 @@ async fn check_bmc(
     State(state): State<ApiState>,
     JsonBody(BmcCheckRequest { device, guid }): JsonBody<BmcCheckRequest>,
 ) -> Json<DeviceCheck> {
-    // A BMC that hangs is reported before the request itself times out.
+    // Time out early, so that a hanging BMC is reported before the request itself times out.
     let deadline = Instant::now() + Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
     let expected = Identity { guid: guid.as_deref().map(ha_api::base::guid::normalize), serial: None };
     let (password, port) = (device.password().map_or("", |it| &it.0), ipmi::Port::new());

@@ -53,7 +53,7 @@ fn readiness(state: &ApiState, node: &NodeId) -> Option<FenceReadiness> {
     state.view.borrow().nodes.get(node)?.fence.clone()
 }
 
-/// Refuses a manual power command if the node shares its BMC address, because it could hit another node's machine.
+/// Refuses a manual power command if the node shares its BMC address with another node, because the command could hit the wrong machine.
 pub(crate) fn require_own_bmc(state: &ApiState, node: &NodeId) -> Result<(), Problem> {
     let fence = readiness(state, node).unwrap_or_default();
     match fence.findings().find(|it| it.blocks && it.fault == FenceFault::SharedAddress) {

@@ -73,7 +73,7 @@ async fn cordon(
 ) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
     let command = Command::Cordon { node, on };
-    // Uncordoning cannot reduce coverage.
+    // Only cordoning needs the coverage check: uncordoning cannot reduce coverage.
     match on {
         true => propose_gated(&state, &caller, command, force).await,
         false => propose(&state, &caller, command).await,
@@ -98,7 +98,7 @@ async fn maintenance(
     }
 }
 
-/// Records that the instance of a node is starting: it does not fail over until the node is up. Powers nothing on.
+/// Records that a node's instance is starting, so that the instance does not fail over until the node is up. Powers nothing on.
 #[utoipa::path(post, path = "/v1/nodes/{name}/starting", params(("name" = String, Path)), request_body = ExpiringRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn starting(
     Call(state, caller): Call,
@@ -117,7 +117,7 @@ async fn fence(Path(name): Path<String>, order: OrderContext) -> Result<Json<Com
     order.propose(|reason| Command::Fence { node, reason }).await
 }
 
-/// Cordons a node and moves its instance. The node is shut down, unless its holder can stop the instance.
+/// Cordons a node and moves its instance. The node is shut down, unless its holder process can stop the instance.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", params(("name" = String, Path), ForceQuery), request_body = DrainRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn drain(
     Call(state, caller): Call,

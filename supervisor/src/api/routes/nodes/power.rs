@@ -100,7 +100,7 @@ async fn interrupt(
     order.propose(|reason| Command::ManualPower { node, action: PowerAction::Interrupt, reason }).await
 }
 
-/// Powers a quarantined node on to serve its old disk read-only over NBD, until it is powered off or released.
+/// Powers a quarantined node on to serve its old disk read-only over NBD, until the node is powered off or released from quarantine.
 #[utoipa::path(post, path = "/v1/nodes/{name}/offer-disk", params(("name" = String, Path)), request_body = OfferDiskRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn offer_disk(
     Call(state, caller): Call,

@@ -6,7 +6,7 @@ use policies::{FenceDevice, NodeId, NodeRecord, NodeState, NodeView, Provider, P
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Facts<'_> {
-    /// `provider list`.
+    /// Builds the response to `provider list`.
     pub fn providers(&self) -> Vec<ProviderLine> {
         // Count in one pass over each list, instead of one pass per provider.
         let (mut nodes, mut instances) = (BTreeMap::new(), BTreeMap::new());
@@ -46,7 +46,7 @@ impl Facts<'_> {
         self.state.providers.values().map(line).collect()
     }
 
-    /// `spare list`.
+    /// Builds the response to `spare list`.
     pub fn spares(&self, uses: &BTreeMap<NodeId, SpareUse>) -> Vec<SpareLine> {
         let spares = self.state.nodes.iter().filter(|(_, record)| record.state == NodeState::Spare);
         let line = |(name, record): (&NodeId, &NodeRecord)| {

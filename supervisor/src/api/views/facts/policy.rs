@@ -5,7 +5,7 @@ use ha_api::types::{EffectivePolicy, OtherPolicy, PolicyVersion, VersionStatus};
 use policies::{InstanceId, PolicyId, PolicyRecord, Selection};
 
 impl Facts<'_> {
-    /// `policy effective`.
+    /// Builds the response to `policy effective`.
     pub fn effective_policy(&self, instance: &InstanceId) -> Option<EffectivePolicy> {
         let Selection { policy, reason: because, others } = self.state.selection(instance)?;
         let detail = self.policy(&policy)?;
@@ -13,7 +13,7 @@ impl Facts<'_> {
         Some(EffectivePolicy { detail, instance: instance.clone(), because, others })
     }
 
-    /// `policy history`: newest first.
+    /// Builds the response to `policy history`, newest version first.
     pub fn policy_versions(&self, name: &PolicyId) -> Vec<PolicyVersion> {
         let past = self.state.policies_past.get(name).into_iter().flatten();
         let now = self.state.policies.get(name);

@@ -22,7 +22,7 @@ const VALUE_BYTES_MAX: usize = 64 << 10;
 const VAULT: &str = "$ANSIBLE_VAULT";
 const ENCRYPTED: &str = "is encrypted with Ansible Vault";
 
-/// Keyed by variable, then by dotted path, because an override replaces the whole variable.
+/// Cells by variable name, then by dotted path. They are grouped by variable because an override replaces the whole variable.
 type Variables = BTreeMap<String, BTreeMap<String, Cell>>;
 
 /// A host or a group.
@@ -92,7 +92,7 @@ impl AnsibleInventory {
             "hosts" => {
                 let tokens = shlex::split(line).ok_or("a quote is never closed; close or remove it")?;
                 let Some((pattern, tokens)) = tokens.split_first() else { return Ok(()) };
-                // Ansible truncates the line at an unquoted #, which the author may not have intended.
+                // Mark a value with an unquoted # as unusable: Ansible truncates the line there, which the author may not have intended.
                 let variables =
                     tokens.iter().map(|word| variable(word, word.contains('#') && line.contains(word)));
                 self.add_hosts(group, pattern, variables.collect::<Result<_, _>>()?)?;
@@ -254,7 +254,7 @@ impl AnsibleInventory {
             let get = |path: &&str| raw.get(path).map(|cell| interpolate(cell, &raw, name));
             let port = ["ansible_port", "ansible_ssh_port"].iter().find_map(get);
             let mut row = ImportRow { location: format!("host {name}"), ..ImportRow::default() };
-            // With a local connection, Ansible never uses the host's name, and `localhost` is not the server.
+            // Derive no SSH address for a local connection: Ansible then never uses the host's name, and `localhost` is not the server.
             let is_local =
                 get(&"ansible_connection").is_some_and(|it| it.is_ok_and(|it| it.ends_with("local")));
             let has_address = ["ansible_host", "ansible_ssh_host"].iter().any(|path| raw.contains_key(path));

@@ -104,7 +104,7 @@ fn is_rounded(text: &str) -> bool {
     text.to_lowercase().contains("e+") && text.replace(',', ".").parse::<f64>().is_ok()
 }
 
-/// `1.000` may be a thousand, so at most two zeros may follow the point.
+/// Parses a whole number such as `4` or `4.00`. At most two zeros may follow the point, because `1.000` may mean a thousand.
 fn whole(text: &str) -> Option<&str> {
     let (number, zeros) = text.split_once(['.', ',']).unwrap_or((text, "0"));
     (number.parse::<u32>().is_ok() && ["0", "00"].contains(&zeros)).then_some(number)

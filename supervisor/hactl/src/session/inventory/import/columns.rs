@@ -3,7 +3,7 @@
 use super::ImportTable;
 use std::collections::BTreeSet;
 
-/// Headers are compared by their letters and digits, in lower case.
+/// Inventory keys, each with the headers that map to it. Headers are compared by their letters and digits, in lower case.
 const HEADERS: &[(&str, &str)] = &[
     (
         "name",
@@ -78,8 +78,8 @@ const UNCLEAR_HEADERS: &[(&str, &str)] = &[
     ("instance.check", "check"),
 ];
 
-/// A header of the form `table.key` is used as the key directly. `*` matches any key and `#` a list index.
-/// Other tools have variables called `bmc` or `ports` too, with keys of their own.
+/// The tables and keys for which a header of the form `table.key` is used directly as the inventory key. `*` matches any key and `#` a list
+/// index. The keys are listed because other tools also have variables called `bmc` or `ports`, with different keys.
 const TABLES: &[(&str, &str)] = &[
     ("bmc", "ca boot_device console"),
     ("identity", "guid serial"),
@@ -101,7 +101,7 @@ const TABLES: &[(&str, &str)] = &[
 pub(super) enum HeaderStyle {
     #[default]
     FreeForm,
-    /// Free-form too, but the host name never comes from a variable.
+    /// Like `FreeForm`, but the host name never comes from a variable.
     Ansible,
     /// Defined by a tool. The function maps a field to its key.
     Fixed(fn(&str) -> Option<&str>),

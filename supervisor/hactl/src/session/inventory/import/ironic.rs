@@ -101,7 +101,7 @@ fn row(number: usize, listed_as: Option<&str>, mut fields: Fields) -> (ImportRow
     row.driver = protocol.filter(|protocol| ["redfish", "ipmi"].contains(protocol));
     row.skip_reason = match protocol {
         None if !driver.is_empty() => Some(format!("its driver {driver:?} speaks neither IPMI nor Redfish")),
-        // With bridging, the address belongs to the chassis, and a power-off would hit the wrong machine.
+        // Skip a node that needs IPMI bridging: its address belongs to the chassis, so a power-off would hit the wrong machine.
         Some("ipmi") if field(("ipmi", "bridging")).is_some_and(|it| !["no", "false"].contains(&it)) => {
             Some("it needs IPMI bridging".to_owned())
         }

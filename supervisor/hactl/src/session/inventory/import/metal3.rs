@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 const MANAGED: &str = "Metal3 powers a fenced host on again while it manages it; annotate each with baremetalhost.metal3.io/detached";
-/// Far above any BMC's limit. Each host gets a copy.
+/// Maximum size of a user name or password, far above any BMC's limit. A limit is needed because each host gets a copy.
 const LOGIN_BYTES_MAX: usize = 1024;
 
 /// Credentials by Secret name, then by namespace.
@@ -55,7 +55,7 @@ fn row(host: &Value, logins: &Logins<'_>) -> (ImportRow, Fields) {
     let (address, namespace) = (text(host, "/spec/bmc/address"), text(host, "/metadata/namespace"));
     row.skip_reason = address.is_empty().then(|| "it has no spec.bmc.address".to_owned());
     row.driver = (!address.contains('/')).then_some("ipmi");
-    // An object without a namespace gets the one that it is applied in.
+    // An object without a namespace gets the namespace that it is applied in, so a missing namespace may match any other.
     let login = logins.get(text(host, "/spec/bmc/credentialsName")).and_then(|all| {
         let only = all.values().next().filter(|_| namespace.is_empty() && all.len() == 1);
         all.get(namespace).or_else(|| all.get("")).or(only)

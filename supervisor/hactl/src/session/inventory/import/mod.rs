@@ -34,7 +34,7 @@ use std::io::IsTerminal;
 use std::path::Path;
 use table::{ImportRow, ImportTable};
 
-/// Five times a cluster's node limit, because `--limit` and `--where` may select a subset.
+/// Maximum number of rows in a file. It is five times a cluster's node limit, because `--limit` and `--where` may select a subset.
 const ROWS_MAX: usize = 50_000;
 
 impl Session {
@@ -94,7 +94,7 @@ impl Session {
     }
 
     async fn confirm_import(&self, documents: &Documents, route: ApplyMode) -> Result<(), CliError> {
-        // Force the dry run, because the real request prompts about lost coverage.
+        // Pass `force` to the dry run, so that lost coverage does not fail it; the real request prompts about that.
         let preview = self.dry_run(documents.clone(), route, true).await?;
         print_stderr(&render::diff(
             &preview.objects,

@@ -1,7 +1,7 @@
 //! Reads the output of `pcs stonith config` or `pcs config`: Pacemaker's fence devices and levels become a row for each node.
 //!
-//! The layout and the quoting follow pcs (`pcs/cli/nvset.py`, `quote` in `pcs/common/str_tools.py`). Up to 0.10 it prints all
-//! attributes on one line, later one on each.
+//! The layout and the quoting follow pcs (`pcs/cli/nvset.py`, `quote` in `pcs/common/str_tools.py`). Up to version 0.10, pcs prints all
+//! attributes on one line; later versions print one per line.
 
 use super::ROWS_MAX;
 use super::table::{Cell, Fields, ImportRow, ImportTable};
@@ -17,7 +17,7 @@ const POWERLESS_AGENTS: [&str; 6] = ["heuristics_ping", "kdump", "mpath", "sbd",
 const ATTRIBUTES_MAX: usize = 64;
 const DEVICES_MAX: usize = 16;
 const VALUE_BYTES_MAX: usize = 256;
-/// One digit, so that `fencing.N` keys sort correctly as text.
+/// Maximum number of fencing levels. It has one digit, so that `fencing.N` keys sort correctly as text.
 const LEVELS_MAX: usize = 9;
 
 #[derive(Default)]
@@ -33,7 +33,7 @@ struct PcsDevice<'a> {
 #[derive(Default)]
 struct PcsConfig<'a> {
     devices: BTreeMap<&'a str, PcsDevice<'a>>,
-    /// Device ids by node, then by level.
+    /// Device ids by node, then by fencing level.
     levels: BTreeMap<&'a str, BTreeMap<u32, Vec<&'a str>>>,
     notes: Vec<String>,
 }
@@ -62,7 +62,7 @@ pub(super) fn read(text: &str) -> Result<ImportTable, String> {
     Ok(ImportTable { notes: config.notes.clone(), warning: Some(MANAGED), ..table })
 }
 
-/// The columns are named after the keys.
+/// Maps a column header to its inventory key. In this format, the columns are named after the keys.
 fn key(header: &str) -> Option<&str> {
     (header != "agent").then_some(header)
 }
@@ -105,7 +105,8 @@ fn parse(text: &str) -> Result<PcsConfig<'_>, String> {
                 (id, target) = (None, None);
             }
             ("Operations" | "Utilization" | "Description" | "Rule" | "Expression", _) => {}
-            // Operations have their names as titles, and are indented like the rest.
+            // Any other capitalized title ends the current device. Lower-case titles do not: they name the device's operations, which are
+            // indented like the other sections.
             _ => id = id.filter(|_| !section.starts_with(char::is_uppercase)),
         }
     }
@@ -216,7 +217,7 @@ impl<'a> PcsDevice<'a> {
     fn built_in(&self, node: &str) -> Option<Fields> {
         let needs_agent = ["target", "hexadecimal_kg"].iter().any(|name| self.attributes.contains_key(name))
             || self.get("cipher").is_some_and(|suite| !["3", "17"].contains(&suite))
-            // IPMI 1.5.
+            // Without `lanplus` the device speaks IPMI 1.5, which needs the fence agent.
             || self.get("lanplus").is_some_and(|it| ["0", "false", "no", "off"].contains(&it.to_lowercase().as_str()));
         if !self.is_bmc() || needs_agent {
             return None;
@@ -237,7 +238,7 @@ impl<'a> PcsDevice<'a> {
         Some(cells.chain(address).chain([driver]).map(|(key, cell)| (format!("bmc.{key}"), cell)).collect())
     }
 
-    /// One device of the driver `agent` for each of the node's plugs.
+    /// Returns the keys of one fence device, with the driver `agent`, for each of the node's plugs.
     fn outlets(&self, node: &str) -> Vec<Fields> {
         let mut shared = Fields::from([("agent".to_owned(), Ok(self.agent.to_owned()))]);
         for (name, cell) in &self.attributes {
@@ -248,7 +249,7 @@ impl<'a> PcsDevice<'a> {
             };
             shared.extend(table.map(|table| (format!("{table}.{name}"), cell.clone())));
         }
-        // Pacemaker gives a shared device the node's name if nothing else names the plug.
+        // If nothing else names the plug of a shared device, Pacemaker passes the node's name as the plug.
         let by_name = (self.hosts.len() > 1).then_some(node);
         let Some(plugs) = self.get("plug").or(self.mapped(node)).or(by_name) else { return vec![shared] };
         let key = if self.is_bmc() && !self.attributes.contains_key("ip") {
@@ -271,7 +272,7 @@ impl<'a> PcsDevice<'a> {
 }
 
 impl PcsConfig<'_> {
-    /// Returns the node's usable levels. A level with an unusable device is dropped, because it would leave a power supply on.
+    /// Returns the node's usable fencing levels. A level with an unusable device is dropped, because it would leave a power supply on.
     fn levels_of(&self, node: &str, own: &[&str], warnings: &mut Vec<String>) -> Vec<Vec<&PcsDevice<'_>>> {
         let mut usable = |id: &str| {
             let device = self.devices.get(id);
@@ -332,7 +333,7 @@ impl PcsConfig<'_> {
         }
         for (number, level) in (first..).zip(levels) {
             fields.insert(format!("fencing.{number}.driver"), Ok("agent".to_owned()));
-            // Pacemaker may list an outlet twice, to switch it off and on.
+            // Remove duplicates: Pacemaker may list an outlet twice, to switch it off and on.
             let outlets = BTreeSet::from_iter(level.iter().flat_map(|device| device.outlets(node)));
             for (at, outlet) in (1..).zip(outlets) {
                 fields.extend(

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub(super) const REQUIRED: [(&str, bool); 4] =
     [("bmc.address", false), ("bmc.user", true), ("bmc.password", true), ("bmc.fingerprint", false)];
 const IPMI_PORT: &str = "623";
-/// Keys that only one of the two drivers has.
+/// Keys that only the Redfish driver has. `IPMI_KEYS` lists those that only the IPMI driver has.
 const REDFISH_KEYS: [&str; 3] = ["bmc.system", "bmc.fingerprint", "bmc.ca"];
 const IPMI_KEYS: [&str; 2] = ["bmc.cipher_suite", "bmc.console"];
 
@@ -148,7 +148,7 @@ fn values(
 }
 
 pub(super) fn fill(servers: &mut [ImportedServer], defaults: &[KeyEdit]) -> Result<(), String> {
-    // The driver and the address decide which of the other keys apply.
+    // Fill in the Redfish keys last, because the driver and the address decide whether they apply.
     let (last, first): (Vec<_>, Vec<_>) =
         defaults.iter().partition(|it| REDFISH_KEYS.contains(&it.key.as_str()));
     for KeyEdit { key, value } in first.into_iter().chain(last) {
@@ -228,7 +228,7 @@ impl ImportedServer {
         self.values.keys().any(|key| key.starts_with(prefix))
     }
 
-    /// Whether it has an HTTPS BMC, and nothing to verify its certificate with.
+    /// Whether the server has an HTTPS BMC, but no CA or fingerprint to verify its certificate.
     fn lacks_trust(&self) -> bool {
         let is_plain =
             [self.address(), self.get("bmc.url")].iter().flatten().any(|it| it.starts_with("http://"));

@@ -8,7 +8,7 @@ const SEPARATORS: [(u8, &str); 4] = [(b',', "commas"), (b';', "semicolons"), (b'
 const TITLE_ROWS_MAX: usize = 50;
 /// Excel's column limit.
 const COLUMNS_MAX: usize = 16_384;
-/// Sentinel appended as the last row to detect an unclosed quote, which would consume it. Input text never contains NUL.
+/// Sentinel row appended to the input. If it is missing after parsing, an unclosed quote has consumed it. Input text never contains NUL.
 const END: &str = "\0";
 
 /// A record's first line number and its cells.
@@ -91,7 +91,7 @@ fn add(table: &mut ImportTable, header: &[String], (line, cells): CsvRecord) -> 
             "line {line} has more cells than the header; quote cells that hold the separator, with no blank before the quote"
         ));
     }
-    // If the header is padded, spaces are only alignment. Otherwise they may be part of a password.
+    // Trim cells only if the header is padded too, which shows that spaces are only alignment. Otherwise they may be part of a password.
     let is_padded = header.iter().any(|cell| cell.trim() != cell);
     let cell = |cell: String| match cell.trim() {
         inner if inner.starts_with('"') && !cell.starts_with('"') => {

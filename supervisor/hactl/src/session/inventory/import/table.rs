@@ -32,7 +32,7 @@ pub(super) struct ImportTable {
 
 #[derive(Default)]
 pub(super) struct ImportRow {
-    /// `line 7` or `host db-1`.
+    /// The row's place in the file, such as `line 7` or `host db-1`.
     pub(super) location: String,
     /// Cells by column index.
     pub(super) cells: BTreeMap<usize, Cell>,
