@@ -4,8 +4,7 @@
 //! signals and the boot service, and writes only to standard error and its watchdogs.
 
 use ha_agent::cli::{DiskVerb, HELP, Invocation};
-use ha_agent::config::disk;
-use ha_agent::config::{Config, EpochSource};
+use ha_agent::config::{Config, EpochSource, disk};
 use ha_agent::disk::guard::Guard;
 use ha_agent::disk::{enable, start};
 use ha_agent::heartbeat::sender::Beacon;

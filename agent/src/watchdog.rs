@@ -14,19 +14,17 @@ mod bmc;
 mod kernel;
 mod support;
 
-use crate::config::WatchdogConfig;
-use crate::config::{FeedRules, bound};
+use crate::config::{FeedRules, WatchdogConfig, bound};
 use crate::node::watched::WatchedFiles;
 use bmc::BmcWatchdog;
 use kernel::KernelWatchdog;
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::mem::{Discriminant, discriminant};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 use support::Caveat;
 use vocabulary::{MemberId, Millis, Mono};
 

@@ -110,7 +110,7 @@ impl<'a> Baremetal<'a> {
     /// Requests a change of a node's provisioning state. `Ok` means that it has begun.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Other`]`(400)` if the transition is not allowed from the node's current state.
+    /// [`CallError`]; [`crate::RefusalKind::Other`]`(400)` if the transition is not allowed from the node's current state.
     pub async fn set_provision(
         &self,
         node: &NodeUuid,
@@ -266,7 +266,7 @@ impl<'a> Baremetal<'a> {
     /// Detach the port from any other node first: Ironic does not check, and would take the port away from that node.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Conflict`] if the port is attached to this node already, or no NIC is free.
+    /// [`CallError`]; [`crate::RefusalKind::Conflict`] if the port is attached to this node already, or no NIC is free.
     pub async fn attach_vif(
         &self,
         node: &NodeUuid,
@@ -289,7 +289,7 @@ impl<'a> Baremetal<'a> {
     /// been given to another node meanwhile, so read the port's `binding:host_id` first.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Other`]`(400)` if it is not attached.
+    /// [`CallError`]; [`crate::RefusalKind::Other`]`(400)` if it is not attached.
     pub async fn detach_vif(
         &self,
         node: &NodeUuid,
@@ -341,7 +341,7 @@ impl<'a> Baremetal<'a> {
     /// Deletes a volume target. Its node must be off.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Other`]`(400)` if the node is on.
+    /// [`CallError`]; [`crate::RefusalKind::Other`]`(400)` if the node is on.
     pub async fn delete_volume_target(
         &self,
         target: &TargetUuid,
@@ -372,7 +372,7 @@ impl<'a> Baremetal<'a> {
     /// Registers an iSCSI initiator name of a node. The node must be off.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Conflict`] if some node has it already.
+    /// [`CallError`]; [`crate::RefusalKind::Conflict`] if some node has it already.
     pub async fn create_volume_connector(
         &self,
         node: &NodeUuid,
@@ -419,7 +419,7 @@ impl<'a> Baremetal<'a> {
     /// because Ironic sets the node's `instance_uuid` in one transaction.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::No::Conflict`] if the name is taken.
+    /// [`CallError`]; [`crate::RefusalKind::Conflict`] if the name is taken.
     pub async fn create_allocation(
         &self,
         spec: &AllocationSpec,

@@ -17,10 +17,8 @@ pub use capability::IncapableReason;
 use crate::detect::abstention::{LivenessTable, MassSilence};
 use crate::detect::observations::Observations;
 use crate::detect::watch::{WatchChange, WatchLimits};
-use crate::model::command::{Command, Object, OperationOwner, Proposal, Step};
-use crate::model::plan::{Phase, Plan, Verdict};
 use crate::model::proposals::{Proposals, topics};
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Command, Object, OperationOwner, Phase, Plan, Proposal, Step, Subject, Verdict, Waiting};
 use crate::planner::{PlanContext, PlanOutput, plan};
 use crate::preflight::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::preflight::readiness::{CheckResult, Checks};
@@ -35,10 +33,6 @@ use crate::util::pace::pause_after;
 use crate::util::schedule::Schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
-use vocabulary::{
-    Action, Capabilities, Check, Confirmation, Contact, DeviceCheck, Effect, Finding, HolderReport, HttpUrl,
-    Initiators, Level, Outcome, Power, Probe, Provider, ReachTarget, Refusal, Report,
-};
 
 /// How often each member reports, even if nothing changed: a third of the age at which a report expires.
 pub const REPORT_EVERY: Millis = Millis(1000);
@@ -609,7 +603,7 @@ fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::Documents;
+    use crate::model::Documents;
 
     /// Configures `n1` with this agent key, and returns the nodes that get a new watch.
     fn described(engine: &mut Engine, index: u64, key: Option<&str>) -> Vec<NodeId> {

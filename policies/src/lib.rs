@@ -46,6 +46,7 @@ pub use query::drift::{Differences, Drift, FieldDrift, ObjectDrift};
 pub use query::order_status::{OrderStatus, OrderTracker};
 pub use query::preview::{BeforeAfter, FenceDecision, LossSummary, Preview, preview};
 pub use query::spares::{SpareUse, spare_uses};
+pub use rules::gates::GateStatus;
 pub use rules::leader_state::REPORT_AGE_MAX;
 pub use state::apply::issued::free_expiry;
 pub use state::apply::ledger::Operation;

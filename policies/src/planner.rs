@@ -13,9 +13,7 @@ mod service;
 mod start;
 
 use crate::detect::observations::Observations;
-use crate::model::command::{Command, OperationOwner, Step};
-use crate::model::plan::*;
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::*;
 use crate::policy::relaxation::format_relaxations;
 use crate::policy::{Acting, After, Mode, Policy};
 use crate::rules::gates::{self, GateInput, Trigger};
@@ -29,7 +27,6 @@ use crate::util::records::Indexed;
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
-use vocabulary::{Action, Check, Effect, Level, Refusal};
 
 /// The pause between attempts of a step grows up to this many times `retry_after`. Lower: more log entries for a dead device. Higher: a
 /// repaired device is noticed later.

@@ -12,9 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::Level;
 use vocabulary::*;
-use vocabulary::{HEARTBEAT_INTERVAL, HEARTBEAT_PATHS_MAX, MacRule, Supervision};
 use window::{Window, WindowPosition};
 
 /// How carefully an instance is protected.

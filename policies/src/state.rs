@@ -11,13 +11,12 @@ pub(crate) mod service_health;
 pub(crate) mod wiring;
 
 use crate::model::access::Access;
-use crate::model::command::{Documents, DrillResult, Pause, Rejected};
 use crate::model::disk_verification::{PendingVerification, VerificationResult};
-use crate::model::plan::{
-    Evidence, FenceProof, Intent, Phase, Plan, RecoveryPoint, Rollback, StartMethod, Verdict,
-};
-use crate::model::waiting::Waiting;
 use crate::model::webhook::Webhook;
+use crate::model::{
+    Documents, DrillResult, Evidence, FenceProof, Intent, Pause, Phase, Plan, RecoveryPoint, Rejected,
+    Rollback, StartMethod, Verdict, Waiting,
+};
 use crate::policy::Policy;
 use crate::policy::window::second;
 use crate::util::records::{Indexed, Records};
@@ -29,9 +28,6 @@ use std::fmt;
 use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
-use vocabulary::{
-    Action, Bytes, Capabilities, CopyStage, HolderStatus, Instance, Level, Node, Provider, Volume, Wiring,
-};
 
 /// Maximum number of finished plans retained for `hactl failover list`; older ones are only in the history.
 pub const PLANS_RETAINED_MAX: usize = 500;

@@ -6,9 +6,9 @@
 
 use crate::base::environment::{BlockStore, MemoryBlockStore, RedbBackend};
 use crate::base::frame::{
-    self, AppendReply, AppendRequest, BallotRequest, CampaignRequest, FRAME_BYTES_MAX, Frame, HELLO_BYTES_MAX,
+    self, AppendReply, AppendRequest, BallotReply, BallotRequest, CampaignRequest, ErrorReply,
+    FRAME_BYTES_MAX, Frame, FrameKind, HELLO_BYTES_MAX, Hello, Welcome,
 };
-use crate::base::frame::{BallotReply, ErrorReply, FrameKind, Hello, Welcome};
 use crate::base::record;
 use crate::base::types::{Entry, EntryContent, LogEntry, LogId, SnapshotHead, SnapshotMeta, Vote};
 use crate::storage::disk::{RaftDisk, engine_settings};

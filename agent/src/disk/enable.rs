@@ -4,14 +4,12 @@ pub(crate) mod discovery;
 pub(crate) mod hooks;
 
 use super::client::LeaderClient;
-use super::device::layout::label;
-use super::device::layout::{DATA, Disk, Layout, METADATA, SECTOR};
+use super::device::layout::{DATA, Disk, Layout, METADATA, SECTOR, label};
 use super::device::local::LocalHalf;
 use super::rules::{DiskContent, DiskLabel};
 use super::start::{PID_FILE, PROGRAMS, program};
 use super::{entries, run};
-use crate::config::Config;
-use crate::config::disk;
+use crate::config::{Config, disk};
 use crate::disk::device::local::{read_setup, write_setup};
 use discovery::{DiskSelection, SystemInspector};
 use hooks::{InitrdGenerator, UNIT};

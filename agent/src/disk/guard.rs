@@ -12,10 +12,9 @@ use crate::node::watched::WatchedFiles;
 use boot_saver::BootSaver;
 use comparer::Comparer;
 use mount_watcher::MountWatcher;
-use std::io;
 use std::path::PathBuf;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 use vocabulary::{
     Bytes, CopyStage, DiskChecks, DiskOrders, DiskReport, DiskResponse, Epoch, Mirror, NodeId, VolumeId,
 };

@@ -14,10 +14,9 @@ use crate::protocol::reply;
 use crate::protocol::roster::ROSTER_BYTES_MAX;
 use crate::protocol::watermark::WatermarkStore;
 use nix::time::{ClockId, clock_gettime};
-use std::fmt;
-use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::{fmt, io};
 use vocabulary::{BootId, Capabilities, DownReport, Heartbeat, MemberId, Mono};
 
 /// Maximum datagrams read from one path at once. Far more than members send between two heartbeats, so only a fast flood displaces

@@ -19,8 +19,10 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 pub use traits::least_important;
-use vocabulary::{BootMode, Bytes, CAPABILITY_LINES_MAX, CAPABILITY_TEXT_MAX, CPUS_MAX, Capabilities};
-use vocabulary::{DiskKind, Disks, Gpus, Nics, PciId, Rdma, Speed};
+use vocabulary::{
+    BootMode, Bytes, CAPABILITY_LINES_MAX, CAPABILITY_TEXT_MAX, CPUS_MAX, Capabilities, DiskKind, Disks,
+    Gpus, Nics, PciId, Rdma, Speed,
+};
 
 /// Delay before the second scan. By then, members that ignored the first inventory have received a heartbeat of this boot.
 const SECOND_SCAN_AFTER: Duration = Duration::from_secs(30);

@@ -8,10 +8,9 @@
 
 use ipmi_rs::connection::{CompletionErrorCode, IpmiCommand, IpmiConnection, Message, NetFn};
 use ipmi_rs::{File, Ipmi, IpmiError};
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
 use vocabulary::Millis;
 
 /// Response timeout. A BMC takes milliseconds; a restarting one takes a minute, and the request is retried.

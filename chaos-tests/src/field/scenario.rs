@@ -9,9 +9,8 @@ pub(crate) mod nodes;
 pub(crate) mod partitions;
 pub(crate) mod resource_limits;
 
-use super::inject::clock;
 use super::inject::control::Controller;
-use super::inject::net;
+use super::inject::{clock, net};
 use super::rig::{ScenarioRig, ScenarioSetup};
 use crate::harness::error::HarnessError;
 use std::path::Path;

@@ -4,7 +4,7 @@ use crate::manifest::{self, Value};
 use std::collections::BTreeSet;
 
 /// Which of our crates each of them may use, in its library and in its tests.
-const ALLOWED: [(&str, &[&str]); 19] = [
+const ALLOWED: [(&str, &[&str]); 20] = [
     ("tidy", &[]),
     ("vocabulary", &[]),
     ("policies", &["vocabulary"]),

@@ -4,8 +4,7 @@
 //! What it never does: send without checking the permit, open sessions, or resend a command that is not idempotent.
 
 use super::codec::LanMessage;
-use super::port::BmcChannel;
-use super::port::DatagramSendError;
+use super::port::{BmcChannel, DatagramSendError};
 use super::session::{DiscardReason, IpmiResponse, IpmiSession, SequenceError};
 use super::sol::SolPacket;
 use crate::power::DriverError;

@@ -4,8 +4,7 @@
 //! The silence of a node that is judged failed is expected. Silent spares can start an abstention but cannot prolong it, because operators
 //! power spares off. Only the silence of most active nodes prolongs an abstention, until those nodes are back or an operator acts.
 
-use crate::model::plan::Verdict;
-use crate::model::waiting::ABSTENTION_SETTLE_TIME;
+use crate::model::{ABSTENTION_SETTLE_TIME, Verdict};
 use std::collections::BTreeMap;
 use vocabulary::{Abstention, Mono, NodeId};
 

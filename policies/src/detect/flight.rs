@@ -6,11 +6,10 @@
 //! Durations are measured on the member's monotonic clock and stored as durations. Timestamps use its wall clock, so that the records
 //! of several members can be aligned.
 
-use crate::model::plan::Verdict;
+use crate::model::Verdict;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::collections::BTreeMap;
 use vocabulary::*;
-use vocabulary::{DownReport, Power};
 
 /// How often a recording member writes a keepalive mark. A period of more than twice this interval without a record counts as unobserved.
 /// Lower: more bytes. Higher: more of a member's last moments are uncertain.

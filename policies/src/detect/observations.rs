@@ -7,7 +7,6 @@ use crate::state::{NodeRecord, NodeState};
 use crate::util::schedule::Schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
-use vocabulary::{DownReport, FewPaths, Observation, ProbeFault, ProbeFaults, ProbeResult};
 
 /// Pause between rounds of probes to a silent node. These probes detect when a degraded node dies.
 pub(crate) const REPROBE_AFTER: Millis = Millis(1000);

@@ -3,12 +3,11 @@
 //! Only the leader uses devices, so only the leader notices when they fail. It reports a few failing devices, and the other members try to
 //! reach those. A member that is cut off keeps trying, even as a follower, and so notices the recovery.
 
-use crate::model::plan::Verdict;
+use crate::model::Verdict;
 use crate::state::{ClusterState, NodeState};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
-use vocabulary::{Contact, ReachTarget, Reachability};
 
 /// Maximum number of failures that a member reports. Lower: dead devices hide a partition longer. Higher: more logins by followers.
 const REPORTED_MAX: usize = 8;

@@ -4,7 +4,7 @@
 //! running. This module never decides or acts: its only outputs change which nodes the runtime watches.
 
 use super::*;
-use crate::model::plan::StartMethod;
+use crate::model::StartMethod;
 use crate::policy::GAP_MIN;
 use crate::util::records::Indexed;
 

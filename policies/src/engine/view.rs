@@ -1,7 +1,7 @@
 //! A read-only snapshot of a member's observations and wait reasons, for `hactl`, the metrics and the console.
 
 use crate::engine::Engine;
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Subject, Waiting};
 use crate::preflight::fence_readiness::FenceReadiness;
 use crate::preflight::readiness::CheckResult;
 use crate::rules::leader_state::REPORT_AGE_MAX;
@@ -11,9 +11,6 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 use vocabulary::*;
-use vocabulary::{
-    Abstention, Finding, Observation, Power, ProbeFault, ReachTarget, Reachability, SecondSender,
-};
 
 /// One member's observations and wait reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

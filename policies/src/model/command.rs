@@ -20,10 +20,6 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
-use vocabulary::{
-    Action, Capabilities, DiskReport, FenceDevice, HolderStatus, Instance, Level, Node, Outcome, Provider,
-    Wiring,
-};
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

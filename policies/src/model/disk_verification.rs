@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
 use vocabulary::*;
-use vocabulary::{Bytes, VerifyOrder};
 
 /// A comparison that was ordered and has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

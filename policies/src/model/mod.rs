@@ -9,3 +9,7 @@ pub(crate) mod proposals;
 pub(crate) mod severity;
 pub(crate) mod waiting;
 pub mod webhook;
+
+pub(crate) use command::*;
+pub(crate) use plan::*;
+pub(crate) use waiting::*;

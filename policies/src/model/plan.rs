@@ -9,12 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::counted;
 use vocabulary::*;
-use vocabulary::{
-    Abstention, Action, Confirmation, Instance, Milestone, Node, Observation, Outcome, Power, Provider,
-    Refusal, SnapshotName, UnknownReason, Volume,
-};
 
 /// The cluster's judgement of a node. The action taken on it is [`crate::NodeState`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

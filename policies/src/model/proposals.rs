@@ -3,7 +3,6 @@
 
 use crate::model::command::{Command, OperationOwner, Step, Topic};
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::Action;
 use vocabulary::*;
 
 /// Pause after a lost or rejected proposal. Lower: a busy loop while the log accepts nothing. Higher: a superseded decision is made

@@ -5,9 +5,7 @@ use crate::policy::window::{WindowPosition, minute, second};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::counted;
 use vocabulary::*;
-use vocabulary::{Check, FenceFault, Finding, INCONCLUSIVE_MAX, Milestone, ProbeFault};
 
 /// How long a member keeps abstaining after a mass silence. Nodes return one by one, because a restarted switch brings up its ports
 /// over seconds. Lower: nodes that are about to return are fenced. Higher: a node that really died waits longer.

@@ -3,14 +3,11 @@
 //! A drill only powers off a spare that it powered on itself, and yields to a failover that needs a spare.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::command::DrillResult::{self, Aborted, Failed, Passed};
-use crate::model::command::{DrillStep, Step};
-use crate::model::plan::{Intent, Verdict};
-use crate::model::waiting::Waiting;
+use crate::model::DrillResult::{self, Aborted, Failed, Passed};
+use crate::model::{DrillStep, Intent, Step, Verdict, Waiting};
 use crate::rules::leader_state::{LastPower, POWER_AGE_MAX};
 use crate::state::{Drill, DrillStage, NodeRecord, NodeState};
 use vocabulary::*;
-use vocabulary::{FenceFault, Observation, Outcome, Power, ProbeResult};
 
 /// Default for `spares.drill_every`.
 const DRILL_EVERY: Millis = Millis(7 * 24 * 3_600_000);

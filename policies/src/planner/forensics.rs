@@ -5,8 +5,7 @@
 //! failover or is part of a fence proof.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::plan::{Intent, Plan};
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Intent, Plan, Subject, Waiting};
 use crate::policy::Policy;
 use crate::state::apply::steps::failover::{CRASH_DUMP, DIAGNOSE, SNAPSHOT};
 use vocabulary::{Action, Millis, Outcome};

@@ -1,9 +1,7 @@
 //! Checks that precede stopping a node on which a member runs.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::command::{Command, Step};
-use crate::model::plan::Gate;
-use crate::model::waiting::Waiting;
+use crate::model::{Command, Gate, Step, Waiting};
 use crate::rules::quorum::Quorum;
 use vocabulary::*;
 

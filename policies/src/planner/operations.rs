@@ -3,9 +3,7 @@
 //! Each is executed once, by the leader that recorded it, and never delays a failover.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::command::{OperationOwner, Step};
-use crate::model::plan::Intent;
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Intent, OperationOwner, Step, Subject, Waiting};
 use crate::policy::Policy;
 use crate::state::apply::steps::contradicts;
 use crate::state::apply::steps::node_operation::{MAKE_VOLUME, OperationRule};

@@ -2,7 +2,7 @@
 //! quarantine.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::plan::{Intent, Verdict};
+use crate::model::{Intent, Verdict};
 use crate::state::apply::steps::node_operation::POWER_ON;
 use crate::state::{NodeRecord, NodeState};
 use vocabulary::{AccessEffect, Action, Millis, NodeId, Observation};

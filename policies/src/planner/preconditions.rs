@@ -1,13 +1,10 @@
 //! Prevents harmful moves: the state may be out of date, the node is still starting, or the move could not finish.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::command::Command;
-use crate::model::plan::Verdict;
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Command, Subject, Verdict, Waiting};
 use crate::rules::gates;
 use crate::state::{InstanceRecord, NodeOperation, NodeRecord, NodeState, Order, Verification};
 use vocabulary::*;
-use vocabulary::{Check, Observation, Outcome};
 
 /// How long a new leader trusts its predecessor's finding that a move cannot finish, while its own checks complete.
 const CHECKS_MAX: Millis = Millis(60_000);

@@ -3,7 +3,7 @@
 //! A fence only lasts if it is monitored. This module never grants the node any access.
 
 use super::*;
-use crate::model::waiting::Subject;
+use crate::model::Subject;
 use crate::rules::leader_state::{LastPower, POWER_AGE_MAX};
 use crate::state::apply::steps::node_operation;
 use vocabulary::Power;

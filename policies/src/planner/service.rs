@@ -3,9 +3,7 @@
 //! These steps send no effect: the holder learns of a step once it is committed, and its report ends the step (`holders.rs`).
 
 use super::{PlanContext, PlanOutput};
-use crate::model::command::Step;
-use crate::model::plan::{Plan, Verdict};
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::state::apply::steps::failover::{POWER_ON, SHUT_DOWN, START_SERVICE};
 use crate::state::{InstanceRecord, NodeRecord};

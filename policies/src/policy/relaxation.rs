@@ -66,7 +66,7 @@ pub fn format_relaxations(relaxations: &[Relaxation]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::Command;
+    use crate::model::Command;
     use crate::policy::Policy;
     use crate::query::preview::tests::{LATER, commit, decided, gates, with_failed_node};
 

@@ -6,8 +6,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
-use vocabulary::schema_as;
-use vocabulary::{Millis, Wall};
+use vocabulary::{Millis, Wall, schema_as};
 
 /// The days of a week, in the order of ISO 8601.
 const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
@@ -259,7 +258,7 @@ impl From<Window> for String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::Command;
+    use crate::model::Command;
     use crate::query::preview::tests::{LATER, commit, gates, with_failed_node};
     use proptest::prelude::*;
     use vocabulary::Now;

@@ -4,7 +4,7 @@
 
 mod speed;
 
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Subject, Waiting};
 use crate::policy::After;
 use crate::preflight::readiness::{REASONS_MAX, TroubleLookup, isolated, spread};
 use crate::state::ClusterState;
@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
-use vocabulary::{DeviceCheck, FenceDevice, FenceFault, FenceFinding, Finding, Node, guid_orders};
 
 /// Mean time between checks. Lower: more logins in the BMC's audit log. Higher: a change that the power poll cannot see, such as
 /// a new password behind an open session, is found later.
@@ -88,7 +87,7 @@ pub(crate) fn unfenceable(
         .collect();
     let needs_power = unprovable.is_empty()
         || unprovable.contains(&true)
-        || !crate::model::plan::unrevocable(&state.providers, instance).is_empty()
+        || !crate::model::unrevocable(&state.providers, instance).is_empty()
         || state.policy_of_node(node)?.1.policy.fencing.isolation_alone == After::Never;
     needs_power.then(|| Waiting::Unfenceable { node: node.clone(), fault })
 }

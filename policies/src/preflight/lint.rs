@@ -79,7 +79,7 @@ impl fmt::Display for LintFinding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Documents, Proposal};
+    use crate::model::{Command, Documents, Proposal};
     use crate::query::coverage::tests::{PROVIDER, instance, node};
     use vocabulary::{LogIndex, Millis, Wall};
 

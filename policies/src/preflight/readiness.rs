@@ -4,14 +4,13 @@
 //! itself, commits no results and never blocks a failover. A spare whose port is known to be missing does not fit, and an instance that
 //! lacks something is uncovered.
 
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Subject, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
-use vocabulary::{Check, CloudNode, Finding, INCONCLUSIVE_MAX, Instance, Node, ProviderKind};
 
 /// Mean interval between checks of one object. Each object uses 0.5 to 1.5 times this, which spreads the load. Lower: more load on storage
 /// and switches (10,000 objects are 170 requests a second). Higher: a lost object is noticed later, possibly only by a failover.
@@ -421,7 +420,7 @@ fn affected_subject(owner: &Subject, state: &ClusterState) -> Subject {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Documents, Proposal};
+    use crate::model::{Command, Documents, Proposal};
     use crate::query::coverage::tests::{PROVIDER, instance, node};
 
     fn apply_inventory(state: &mut ClusterState, text: &str) {

@@ -1,7 +1,6 @@
 //! Why a spare that fits may still fail to start. Such a spare is the last resort, but never excluded: it is better than none.
 
-use crate::model::command::DrillResult;
-use crate::model::plan::StartMethod;
+use crate::model::{DrillResult, StartMethod};
 use crate::state::NodeRecord;
 use serde::{Deserialize, Serialize};
 use std::fmt;

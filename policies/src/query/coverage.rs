@@ -5,8 +5,7 @@
 
 use crate::detect::abstention::is_mass_silence;
 use crate::engine::view::{NodeView, View};
-use crate::model::plan::{Intent, Verdict, unrevocable};
-use crate::model::waiting::Waiting;
+use crate::model::{Intent, Verdict, Waiting, unrevocable};
 use crate::planner::quarantine::unisolated_and_running;
 use crate::policy::relaxation::Relaxation;
 use crate::policy::relaxation_levels::RelaxationLevel;
@@ -28,7 +27,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
-use vocabulary::{Check, Instance, Power};
 
 /// What would happen to each instance if its node were lost now, and to a failure domain's instances if that domain were lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -120,7 +118,7 @@ impl std::fmt::Display for HoldReason {
                 )
             }
             HoldReason::Abstention { silent, watched } => {
-                crate::model::waiting::write_would_abstain(f, *silent, *watched)
+                crate::model::write_would_abstain(f, *silent, *watched)
             }
         }
     }
@@ -543,8 +541,7 @@ impl<'a> NodeCounts<'a> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::model::command::{Command, Documents, Proposal, Step};
-    use crate::model::plan::{Cause, Evidence};
+    use crate::model::{Cause, Command, Documents, Evidence, Proposal, Step};
     use crate::policy::relaxation::format_relaxations;
     use crate::preflight::readiness::lacks;
     use crate::rules::placement::Choice;

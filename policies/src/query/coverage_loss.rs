@@ -5,9 +5,7 @@
 //! may still force it.
 
 use crate::engine::view::View;
-use crate::model::command::{Command, Proposal, Rejected};
-use crate::model::plan::Verdict;
-use crate::model::waiting::Waiting;
+use crate::model::{Command, Proposal, Rejected, Verdict, Waiting};
 use crate::query::coverage::{Cover, Coverage, Loss};
 use crate::state::{ClusterState, NodeState};
 use serde::{Deserialize, Serialize};
@@ -137,7 +135,7 @@ fn assume_seen(state: &mut ClusterState, before: &ClusterState) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Documents, Object};
+    use crate::model::{Documents, Object};
     use crate::query::coverage::tests::{PROVIDER, instance, node};
     use vocabulary::{Millis, Wall};
 

@@ -4,14 +4,11 @@
 //! inventory moves the wrong volume. This module neither reads the cloud nor changes the inventory: it reports differences, and an
 //! operator applies them.
 
-use crate::model::command::Documents;
+use crate::model::Documents;
 use crate::state::apply::inventory::documents::check_node;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
-use vocabulary::{
-    Capabilities, CloudSurvey, Instance, Network, Node, NodeUsage, Remark, SurveyedNode, SwitchPort, Volume,
-};
 
 /// The result of comparing a cloud with the inventory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

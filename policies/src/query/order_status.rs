@@ -2,14 +2,13 @@
 //!
 //! The state alone is not enough, because it may reflect a later order. So the order is tracked through the events that follow it.
 
-use crate::model::command::{DrillResult, Event, Pause, Request};
+use crate::model::{DrillResult, Event, Pause, Request};
 use crate::state::apply::{instance_key, node_key};
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, DrillStage, NodeState};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use vocabulary::*;
-use vocabulary::{Action, Outcome};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderStatus {

@@ -4,9 +4,7 @@
 //! policies, on copies of the engine. It covers only the present; a replay covers the past.
 
 use crate::engine::Engine;
-use crate::model::command::{Command, Rejected, Step};
-use crate::model::plan::Verdict;
-use crate::model::waiting::{Subject, Waiting};
+use crate::model::{Command, Rejected, Step, Subject, Verdict, Waiting};
 use crate::policy::{Detection, Policy, PolicyChange};
 use crate::preflight::lint::LintFinding;
 use crate::query::coverage::{Cover, Coverage, HoldReason, Loss};
@@ -14,7 +12,6 @@ use crate::state::{ClusterState, InstanceRecord, Order, PolicyRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
-use vocabulary::Observation;
 use vocabulary::*;
 
 /// A value that the new policy would change.
@@ -229,8 +226,7 @@ fn changed<K: Ord + Clone, T: Clone + PartialEq>(
 pub(crate) mod tests {
     use super::*;
     use crate::engine::Input;
-    use crate::model::command::{Documents, Proposal};
-    use crate::model::plan::{Cause, Decision};
+    use crate::model::{Cause, Decision, Documents, Proposal};
     use crate::query::coverage::tests::{PROVIDER, instance, node};
     use vocabulary::{ProbeResult, Report, Stamp};
 
@@ -269,7 +265,7 @@ pub(crate) mod tests {
         let alive = Observation::Alive { epoch: Epoch(1), write_stale: None, few_paths: None };
         observe(&mut engine, NOW, 2, "n1", alive);
         let leader = engine.leads().unwrap();
-        let (node, evidence) = ("n1".parse().unwrap(), crate::model::plan::Evidence::default());
+        let (node, evidence) = ("n1".parse().unwrap(), crate::model::Evidence::default());
         let step = Step::Judge { node, verdict: Verdict::Healthy, evidence };
         commit(&mut engine, Command::Lead { leader, step });
         engine
@@ -283,7 +279,7 @@ pub(crate) mod tests {
         commit(&mut engine, Command::SetPolicy { name, policy, check: None, reason: "why not".to_owned() });
         let leader = engine.leads().unwrap();
         let verdict = Verdict::Failed(Cause::Silent);
-        let evidence = crate::model::plan::Evidence::default();
+        let evidence = crate::model::Evidence::default();
         let step = Step::Judge { node: "n1".parse().unwrap(), verdict, evidence };
         commit(&mut engine, Command::Lead { leader, step });
         engine
@@ -299,7 +295,7 @@ pub(crate) mod tests {
     /// The decision's gates other than the fencing limits, or why nothing is decided.
     pub(crate) fn gates(engine: &Engine, now: Now) -> Vec<String> {
         let of_the_policy =
-            |gate: &crate::model::plan::Gate| ["wishes", "window", "approval"].contains(&&*gate.name);
+            |gate: &crate::model::Gate| ["wishes", "window", "approval"].contains(&&*gate.name);
         match decided(engine, now) {
             Some(decision) => {
                 let gates = decision.gates.into_iter().filter(of_the_policy);

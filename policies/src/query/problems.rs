@@ -16,8 +16,7 @@ pub use instances::{Outage, outage};
 pub use nodes::{expected_agents, holder_fault, is_silent};
 
 use crate::engine::view::View;
-use crate::model::plan::Plan;
-use crate::model::waiting::Waiting;
+use crate::model::{Plan, Waiting};
 use crate::query::coverage::Coverage;
 use crate::state::{ClusterState, NodeRecord};
 use serde::{Deserialize, Serialize};

@@ -10,7 +10,6 @@ use crate::rules::placement::{PlacementRequest, SpareCandidate, in_other_failove
 use crate::state::{ClusterState, InstanceRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::Instance;
 use vocabulary::*;
 
 /// Maximum number of reasons shown for one spare.
@@ -97,7 +96,7 @@ fn requirement_groups(state: &ClusterState) -> Vec<RequirementGroup<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Documents, Proposal};
+    use crate::model::{Command, Documents, Proposal};
     use crate::query::coverage::tests::{PROVIDER, instance, node};
 
     #[test]
@@ -115,7 +114,7 @@ mod tests {
         apply(Command::ApplyInventory(Box::new(documents)));
         apply(Command::Cordon { node: "s1".parse().unwrap(), on: true });
         for record in state.nodes.values_mut().filter(|record| record.node.name.as_str().starts_with('n')) {
-            record.verdict = crate::model::plan::Verdict::Healthy;
+            record.verdict = crate::model::Verdict::Healthy;
         }
         let uses = spare_uses(&state, &View::default());
         let of = |name: &str| &uses[&name.parse::<NodeId>().unwrap()];

@@ -2,8 +2,7 @@
 //!
 //! The estimate comes from the log's timestamps. The planner counts on its own clock, and a new leader may wait longer.
 
-use crate::model::plan::Verdict;
-use crate::model::waiting::Waiting;
+use crate::model::{Verdict, Waiting};
 use crate::rules::leader_state::{BRAKE_WINDOW, effect_max};
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeMap;

@@ -3,8 +3,7 @@
 //! The planner checks the gates in sequence, and commits the reason of only the first closed gate. So in the record of a refusal, earlier
 //! gates are open, and later gates show only what the replicated state alone determines.
 
-use crate::model::plan::{Cause, Gate, OWNERS_ORDER, unrevocable};
-use crate::model::waiting::Waiting;
+use crate::model::{Cause, Gate, OWNERS_ORDER, Waiting, unrevocable};
 use crate::policy::{After, Brakes, Mode};
 use crate::preflight::fence_readiness::unfenceable;
 use crate::preflight::readiness::{TroubleLookup, lacks};
@@ -13,6 +12,7 @@ use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use Trigger::{Failure, Operator, Owner, SpareFailed};
 use serde::Serialize;
 use std::cmp::Ordering;
+use utoipa::ToSchema;
 use vocabulary::{DeviceCheck, Wall};
 
 /// Who or what asks for a failover.
@@ -146,7 +146,7 @@ pub(crate) fn failing_step(
 }
 
 /// The gates, in the order of `PlanContext::decide`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum GateName {
     Armed,
@@ -161,8 +161,9 @@ enum GateName {
     Quorum,
 }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct GateStatus {
+/// The status of one gate when a failover was withheld.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct GateStatus {
     name: GateName,
     /// Whether the gate is open. `None` if only the leader could evaluate this gate, and the leader stopped at an earlier gate.
     open: Option<bool>,

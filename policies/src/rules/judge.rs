@@ -1,13 +1,11 @@
 //! Computes a node's verdict from the members' observations. A pure function, one node at a time.
 
-use crate::model::plan::{Cause, Evidence, Verdict};
-use crate::model::waiting::Waiting;
+use crate::model::{Cause, Evidence, Verdict, Waiting};
 use crate::policy::Detection;
 use crate::rules::leader_state::{LeaderState, REPORT_AGE_MAX};
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeSet;
 use vocabulary::*;
-use vocabulary::{DownReport, Observation, ObservedHealth, Power, ProbeFault, Report};
 
 /// True if at least one member has an observation that `counts` as a sign of life, and the members without one are too few to judge the node
 /// failed. Without the second condition, the node could be abandoned just as it starts to serve. An abstaining member's sign of life counts;

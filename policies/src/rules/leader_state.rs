@@ -1,8 +1,7 @@
 //! The leader's volatile state: members' reports, power readings, and timestamps on the leader's own clock. All of it may be lost. A new
 //! leader starts empty and must wait for older commands again (R5), so it is slower but never less safe.
 
-use crate::model::command::Step;
-use crate::model::plan::{Intent, Phase, Verdict};
+use crate::model::{Intent, Phase, Step, Verdict};
 use crate::policy::{Detection, Policy};
 use crate::preflight::fence_readiness::{FenceChecks, start_blocker};
 use crate::preflight::readiness::Checks;
@@ -10,7 +9,6 @@ use crate::preflight::risk::Risk;
 use crate::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
-use vocabulary::{Action, Capabilities, FenceFault, Level, Observation, Outcome, Power, Report, Stamp};
 
 /// A report older than this is ignored. Members report once a second and on each change.
 pub const REPORT_AGE_MAX: Millis = Millis(3000);

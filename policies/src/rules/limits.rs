@@ -1,13 +1,10 @@
 //! The limits on fencing, and the counts that they apply to. `gates.rs` defines when they are checked.
 
-use crate::model::plan::{Gate, Intent, Phase, Plan, Verdict};
-use crate::model::waiting::Waiting;
+use crate::model::{Gate, Intent, Phase, Plan, Verdict, Waiting};
 use crate::policy::Brakes;
 use crate::rules::leader_state::LeaderState;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::counted;
-use vocabulary::first_of;
 use vocabulary::*;
 
 /// Maximum number of failed nodes named in a reason; the rest are only counted.

@@ -3,12 +3,11 @@
 //! A node that loses power still appears alive for a moment, so one reading cannot distinguish a dead node from a wrong outlet. The
 //! fence of a silent node with confirmed outlets is never delayed.
 
-use crate::model::command::Step;
+use crate::model::Step;
 use crate::rules::leader_state::{LeaderState, REPORT_AGE_MAX};
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeMap;
 use vocabulary::*;
-use vocabulary::{Action, Confirmation, FenceDevice, Outcome, Power, Refusal, UnknownReason, Wiring};
 
 /// Interval between outlet readings of one fencing level. Each reading costs a Python process and a login per outlet.
 const READ_EVERY: Millis = Millis(30_000);

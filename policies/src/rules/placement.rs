@@ -1,6 +1,6 @@
 //! Chooses a spare: filters the candidates by a list of requirements, then ranks them. Depends only on its arguments.
 
-use crate::model::plan::{StartMethod, Verdict, is_shared};
+use crate::model::{StartMethod, Verdict, is_shared};
 use crate::policy::Spares;
 use crate::policy::relaxation::{Relaxation, format_relaxations};
 use crate::policy::relaxation_levels::RelaxationLevel;
@@ -10,12 +10,7 @@ use crate::rules::leader_state::{LastPower, Presence};
 use crate::state::{ClusterState, NodeRecord};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use vocabulary::counted;
 use vocabulary::*;
-use vocabulary::{
-    Capabilities, Finding, Instance, MacRule, Network, Power, Provider, ProviderKind, SpareReadiness,
-    SwitchPort,
-};
 
 /// Maximum number of other spares named in a decision. Bounds its log entry.
 const RUNNERS_UP_MAX: usize = 10;

@@ -3,11 +3,9 @@
 //! This is checked before a failover begins, before each step of its fence, and before an operator's power command is sent. The check
 //! depends on members' reports, so `apply` cannot repeat it.
 
-use crate::model::plan::{Intent, Phase, Plan};
-use crate::model::waiting::Waiting;
+use crate::model::{Intent, Phase, Plan, Waiting};
 use crate::rules::leader_state::{LeaderState, effect_max};
 use crate::state::ClusterState;
-use vocabulary::AccessEffect;
 use vocabulary::*;
 
 pub(crate) struct Quorum<'a> {

@@ -69,7 +69,7 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Object, Proposal};
+    use crate::model::{Command, Object, Proposal};
     use crate::query::problems::{MemberFacts, ProblemCode, problems};
     use crate::{Coverage, View};
     use vocabulary::{LogIndex, Wall};

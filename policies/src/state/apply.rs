@@ -16,13 +16,11 @@ pub(crate) mod steps;
 pub(crate) mod users;
 pub(crate) mod webhook;
 
-use crate::model::command::*;
-use crate::model::plan::*;
+use crate::model::*;
 use crate::state::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use vocabulary::*;
-use vocabulary::{Action, Capabilities, Outcome, UnknownReason};
 
 /// Maximum number of objects named in the event of a forced order; a whole inventory may be forced at once.
 const ABOUT_MAX: usize = 20;

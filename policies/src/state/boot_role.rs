@@ -3,11 +3,10 @@
 //! A fenced node that is powered on manually must not resume its old instance. A role grants no access: it only names volumes and
 //! ports, and only a failover assigns them.
 
-use crate::model::plan::{Plan, StartMethod};
+use crate::model::{Plan, StartMethod};
 use crate::policy::Policy;
 use crate::state::{ClusterState, NodeState};
 use vocabulary::*;
-use vocabulary::{Action, Boot, BootAssignment, BootRole, Image, Instance, Mac, Node, PlaceholderValues};
 
 impl ClusterState {
     /// The node with this network card.
@@ -156,7 +155,7 @@ impl ClusterState {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::model::plan::{Cause, Decision, Evidence, Intent, Phase};
+    use crate::model::{Cause, Decision, Evidence, Intent, Phase};
     use crate::state::Order;
     use crate::state::apply::inventory::documents::tests::described;
     use std::sync::Arc;

@@ -1,8 +1,7 @@
 //! Claims of cloud-owned spares. A spare is claimed at its cloud so that nobody else gets it.
 
-use crate::model::plan::Intent;
+use crate::model::Intent;
 use crate::state::{NodeRecord, NodeState};
-use vocabulary::Action;
 use vocabulary::*;
 
 impl NodeRecord {

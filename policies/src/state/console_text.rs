@@ -1,7 +1,7 @@
 //! Hides console text in the state.
 
 use super::ClusterState;
-use crate::model::plan::Plan;
+use crate::model::Plan;
 
 impl ClusterState {
     /// Hides the console text in all failovers. Call this on the copy of the state from which responses are built.

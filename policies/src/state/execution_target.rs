@@ -3,7 +3,6 @@
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use std::sync::Arc;
 use vocabulary::*;
-use vocabulary::{Action, Initiators, Instance, Node, Provider, Refusal, Wiring};
 
 /// One fencing level of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,13 +4,12 @@
 //! With hundreds of instances, operators set a policy once per tier or tenant. A change that makes two matching policies equally
 //! specific is rejected.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::policy::applies::Applies;
 use crate::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::Instance;
 use vocabulary::*;
 
 /// Why a policy protects an instance.
@@ -122,7 +121,7 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Documents, Proposal};
+    use crate::model::{Command, Documents, Proposal};
     use crate::query::coverage::tests::{PROVIDER, node};
     use proptest::collection::{btree_map, btree_set, vec};
     use proptest::option::of;

@@ -1,6 +1,6 @@
 //! Whether an instance's service runs, as far as the cluster knows. Status, metrics and the console only render this.
 
-use crate::model::plan::{Intent, Verdict};
+use crate::model::{Intent, Verdict};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -4,10 +4,9 @@
 //! outlet of the fencing level has reported "on" while the node was alive. This wiring confirmation is stored in the log, because a new
 //! leader cannot repeat the test on a dead node. It is dropped when the device's parameters change.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use vocabulary::*;
-use vocabulary::{AgentDevice, FenceDevice, FenceFault, FenceFinding, Node, Wiring};
 
 /// How long a wiring confirmation stays valid once the node is silent. A weekly drill renews the confirmation of a cold spare. Longer: the
 /// outlets may have been recabled in the meantime.

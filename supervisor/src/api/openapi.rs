@@ -39,7 +39,47 @@ async fn document() -> Json<utoipa::openapi::OpenApi> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::views::facts::Facts;
+    use crate::fixture::{BEGIN, mid_failover, name};
+    use policies::{Coverage, Wall};
+    use serde_json::{Value, json};
     use std::collections::BTreeSet;
+
+    #[test]
+    fn no_schema_is_a_bare_object() {
+        fn check(value: &Value, path: &str) {
+            let is_described =
+                ["properties", "additionalProperties"].iter().any(|key| value.get(key).is_some());
+            let is_object = value["type"] == "object" || value["type"][0] == "object";
+            assert!(!is_object || is_described, "{path} says only that it is an object");
+            let fields = value.as_object().into_iter().flatten().map(|(key, it)| (key.as_str(), it));
+            for (key, part) in fields.chain(value.as_array().into_iter().flatten().map(|it| ("", it))) {
+                check(part, &format!("{path}/{key}"));
+            }
+        }
+        check(&json!(description()), "");
+    }
+
+    /// The schemas are derived separately from the JSON, so a serde attribute can make the two differ.
+    #[test]
+    fn responses_match_their_schemas() {
+        let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
+        compiler.add_resource("urn:api", json!(description())).unwrap();
+        let fixture = mid_failover();
+        let facts = Facts { state: &fixture.state, view: &fixture.view, now: Wall(BEGIN) };
+        for (schema, response) in [
+            ("NodeDetail", json!(facts.node(&name("n1")).unwrap())),
+            ("InstanceDetail", json!(facts.instance(&name("web")).unwrap())),
+            ("FailoverDetail", json!(facts.failover(facts.failovers()[0].id).unwrap())),
+            ("PolicyDetail", json!(facts.policies()[0])),
+            ("Coverage", json!(Coverage::of(&fixture.state, &fixture.view))),
+        ] {
+            let compiled =
+                compiler.compile(&format!("urn:api#/components/schemas/{schema}"), &mut schemas).unwrap();
+            schemas.validate(&response, compiled).unwrap_or_else(|error| panic!("{schema}: {error:#}"));
+            assert!(schemas.validate(&json!({}), compiled).is_err(), "{schema} accepts anything");
+        }
+    }
 
     /// Routes and schemas are pinned because generated clients name their methods and types after them.
     #[test]

@@ -21,9 +21,7 @@ pub(crate) const OPTIONAL: [&str; 3] = ["admin", CONSOLE, CONSOLE_ISSUED];
 pub struct Validity {
     /// `ca`, `member`, `admin`, `console` or `console-issued`: the file's name without `.pem`.
     pub name: String,
-    #[schema(value_type = u64)]
     pub from: Wall,
-    #[schema(value_type = u64)]
     pub until: Wall,
 }
 

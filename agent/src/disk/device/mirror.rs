@@ -14,17 +14,15 @@
 //! linux/blk_types.h). A RAID 1 with a single half reports every failure as a plain I/O error (`call_bio_endio` in drivers/md/raid1.c), so
 //! such a RAID 1 (`ha-mirror-errors`) sits between multipath and the volume.
 
-use super::layout::label;
-use super::layout::{DATA, Disk, Layout, METADATA, SETUP};
+use super::layout::{DATA, Disk, Layout, METADATA, SETUP, label};
 use super::local::LocalHalf;
 use super::mapper::{self, DmTarget, UsedBy, ensure, set};
 use super::superblock::{self, SuperblockReset};
 use super::view;
 use crate::disk::{put, text};
-use std::io;
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 const HEAD: &str = "ha-mirror-head";
 const MIRROR: &str = "ha-mirror";

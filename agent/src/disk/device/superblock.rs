@@ -2,8 +2,7 @@
 //!
 //! They show whether the local disk is stale, and decide which regions the kernel copies.
 
-use super::layout::label;
-use super::layout::{Disk, METADATA};
+use super::layout::{Disk, METADATA, label};
 use crate::disk::rules::Freshness;
 use std::io;
 

@@ -8,8 +8,7 @@
 //! A kernel upgrade may put this program into a RAM disk using the hook from release 1a15dda, which adds neither `partx` nor `dm_zero`. The
 //! server must boot without them.
 
-use super::layout::label;
-use super::layout::{DATA, Disk, Layout, METADATA, Partition};
+use super::layout::{DATA, Disk, Layout, METADATA, Partition, label};
 use super::mapper::{self, DmTarget, UsedBy};
 use crate::disk::start::program;
 use crate::disk::{run, text};

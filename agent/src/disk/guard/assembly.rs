@@ -3,10 +3,8 @@
 use super::{Guard, POLL_EVERY, SPEED_LIMITS};
 use crate::disk::client::LeaderClient;
 use crate::disk::device::iscsi::Initiator;
-use crate::disk::device::layout::label;
-use crate::disk::device::layout::{Disk, Layout, METADATA};
-use crate::disk::device::local::LocalHalf;
-use crate::disk::device::local::read_setup;
+use crate::disk::device::layout::{Disk, Layout, METADATA, label};
+use crate::disk::device::local::{LocalHalf, read_setup};
 use crate::disk::device::mirror::{MirrorDevices, MirrorHealth, MirrorTable};
 use crate::disk::device::superblock::{self, SuperblockReset};
 use crate::disk::guard::boot_saver::BootSaver;

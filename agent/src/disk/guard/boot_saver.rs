@@ -4,16 +4,14 @@
 //! It saves only while the mirror has the volume. Otherwise a spare would get a kernel whose modules the copy lacks.
 
 use crate::disk::device::iscsi;
-use crate::disk::device::layout::label;
-use crate::disk::device::layout::{Disk, Layout};
+use crate::disk::device::layout::{Disk, Layout, label};
 use crate::disk::enable::hooks;
 use crate::disk::start::SYSTEM;
 use crate::disk::{boot_files, text};
-use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 /// Interval between checks for a new kernel.
 const SAVE_EVERY: Duration = Duration::from_secs(30);

@@ -6,10 +6,9 @@ use nix::errno::Errno;
 use nix::libc::PACKET_OTHERHOST;
 use nix::sys::socket::{LinkAddr, recvfrom};
 use socket2::{SockFilter, Socket};
-use std::io;
 use std::os::fd::AsRawFd;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 /// A kernel answers within a millisecond on a LAN. More rounds tolerate more loss, and delay each take-over.
 const ROUNDS: u32 = 3;

@@ -5,12 +5,11 @@
 //! What it never does: depend on what happens; the same seed gives the same script in every version of the product.
 
 use super::array::ProviderFaultMode;
-use super::combinations;
 use super::fault::{Fault, OperatorAction};
 use super::machine::BmcFaultMode;
 use super::services::{self, Site};
-use super::small_modes;
 use super::world::ExitCause;
+use super::{combinations, small_modes};
 use operator::Dice;
 use policies::{After, MemberId, Millis, NodeId, Policy};
 

@@ -1,8 +1,7 @@
 //! Three engines that exchange reports. Elections are simulated: the member chosen for a handover becomes the leader.
 
 use super::*;
-use crate::model::command::Documents;
-use crate::model::plan::Evidence;
+use crate::model::{Documents, Evidence};
 
 const TICK: u64 = 50;
 
@@ -73,7 +72,7 @@ impl Trio {
     fn fail(&mut self, node: &str) {
         self.commit(&Command::Arm { reason: "test".into() });
         let leader = self.engines[&self.leader()].leads().unwrap();
-        let verdict = Verdict::Failed(crate::model::plan::Cause::Silent);
+        let verdict = Verdict::Failed(crate::model::Cause::Silent);
         let step = Step::Judge { node: node.parse().unwrap(), verdict, evidence: Evidence::default() };
         self.commit(&Command::Lead { leader, step });
     }

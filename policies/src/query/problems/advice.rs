@@ -1,9 +1,7 @@
 //! The next step for a problem: as text for people, and as the command that the step would commit to the log.
 
 use super::{ProblemContext, ProblemSubject};
-use crate::model::command::{Command, Pause, PowerAction, Request};
-use crate::model::plan::Verdict;
-use crate::model::waiting::Waiting;
+use crate::model::{Command, Pause, PowerAction, Request, Verdict, Waiting};
 use crate::preflight::risk::{LastResort, Risk};
 use crate::state::apply::steps::node_operation::admit_order;
 use crate::state::{ClusterState, InstanceRecord, NodeState, Order};

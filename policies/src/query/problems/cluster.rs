@@ -1,13 +1,11 @@
 //! Problems of the whole cluster, its members and its users.
 
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
-use crate::model::plan::Verdict;
-use crate::model::waiting::Waiting;
+use crate::model::{Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::Level;
-use vocabulary::{MemberId, Millis, NodeId, ReachTarget};
+use vocabulary::{Level, MemberId, Millis, NodeId, ReachTarget};
 
 /// Member data that only the daemon has. The default treats every member with a report in the view as a healthy voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

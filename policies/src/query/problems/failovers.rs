@@ -2,9 +2,7 @@
 
 use super::advice::power_alone;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
-use crate::model::command::Request;
-use crate::model::plan::{Phase, Plan, Verdict};
-use crate::model::waiting::Waiting;
+use crate::model::{Phase, Plan, Request, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::state::Order;
 use vocabulary::Action;

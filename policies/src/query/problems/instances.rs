@@ -3,8 +3,7 @@
 use super::advice::holder_journal;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::model::disk_verification::VerificationResult;
-use crate::model::plan::Verdict;
-use crate::model::waiting::Waiting;
+use crate::model::{Verdict, Waiting};
 use crate::state::service_health::{ServiceCondition, ServiceHealth};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use std::collections::BTreeSet;

@@ -3,9 +3,7 @@
 use super::advice::{check_agent, holder_journal};
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::engine::view::View;
-use crate::model::command::Request;
-use crate::model::plan::{Intent, Plan, Verdict};
-use crate::model::waiting::Waiting;
+use crate::model::{Intent, Plan, Request, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::query::coverage::Cover;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order};

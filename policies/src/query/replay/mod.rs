@@ -12,7 +12,7 @@ mod tests;
 mod timeline;
 
 use crate::detect::flight::FlightEntry;
-use crate::model::plan::Cause;
+use crate::model::Cause;
 use crate::policy::Policy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -6,7 +6,6 @@ use crate::rules::leader_state::LeaderState;
 use crate::state::NodeRecord;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
-use vocabulary::{Abstention, Identity, Node, Power, Probe, Report, Stamp};
 
 /// One member's view of one node.
 #[derive(Default)]

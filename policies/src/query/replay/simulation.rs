@@ -10,13 +10,11 @@ use crate::detect::abstention::{Liveness, MassSilence};
 use crate::detect::flight::{NodeProfile, NodeRole};
 use crate::detect::observations::LocalObservation;
 use crate::detect::watch::WatchChange;
-use crate::model::plan::Verdict;
-use crate::model::waiting::ABSTENTION_SETTLE_TIME;
+use crate::model::{ABSTENTION_SETTLE_TIME, Verdict};
 use crate::policy::{Detection, Policy};
 use crate::rules::judge::judge;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
-use vocabulary::DEFAULT_POLICY;
 use vocabulary::*;
 
 /// Assumed duration of a fence. BMCs power off in 1 s to 10 s; policies differ only in when the fence begins.

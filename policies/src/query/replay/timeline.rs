@@ -5,7 +5,6 @@ use super::{BadReplay, MEMBERS_MAX, RECORDS_MAX, RecordCoverage};
 use crate::detect::flight::{Fact, FlightEntry, MARK_EVERY, NodeFact, NodeProfile, NodeRole};
 use std::collections::BTreeMap;
 use vocabulary::*;
-use vocabulary::{DownReport, Power};
 
 /// A member's observation, or a committed change.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -1,7 +1,7 @@
 //! Verifies that a disk copy in the stage `Whole` really is complete: compares it with the local disk, and tracks mounts that the mirror
 //! does not cover. Part of `apply`, from cluster level 3 on.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::model::disk_verification::{PendingVerification, VerificationResult};
 use crate::policy::window::Window;
 use crate::state::apply::{Events, instance_key, node_key, not_found};
@@ -9,7 +9,6 @@ use crate::state::{ClusterState, DiskCopy, Order};
 use crate::util::text::printable;
 use serde_json::json;
 use vocabulary::*;
-use vocabulary::{Bytes, CopyStage, DiskComparison, DiskReport, MOUNTS_REPORTED_MAX, Mirror, VerifyOrder};
 
 impl DiskCopy {
     /// The size of the differences found by the last comparison, if there were any.

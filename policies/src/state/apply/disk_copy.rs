@@ -3,18 +3,13 @@
 //! While a copy is whole, its node acknowledges no write that the volume lacks, so revoking the volume fences the disk too (R3).
 //! The node continues without the copy only after [`CopyStage::Apart`] is committed, which never happens once a failover is decided.
 
-use crate::model::command::Rejected;
-use crate::model::plan::{Decision, Phase, RecoveryPoint, Rollback, Verdict};
-use crate::model::waiting::Waiting;
+use crate::model::{Decision, Phase, RecoveryPoint, Rejected, Rollback, Verdict, Waiting};
 use crate::state::apply::{Events, instance_key, node_key, not_found};
 use crate::state::{ClusterState, DiskCopy, InstanceRecord, NodeRecord, NodeState, Order};
 use crate::util::text::printable;
 use serde_json::json;
 use std::sync::Arc;
 use vocabulary::*;
-use vocabulary::{
-    Action, CopyStage, DiskOrders, DiskReport, DiskResponse, DiskVolume, Mirror, SnapshotName, Volume,
-};
 
 /// How many characters of the instance's name go into the volume's name, which is limited to 36.
 const NAME_PART_MAX: usize = 16;

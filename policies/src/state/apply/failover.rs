@@ -313,7 +313,7 @@ impl ClusterState {
         if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare)) {
             // Drop the evidence, which dates from the node's time as a spare.
             if drops_evidence {
-                record.evidence = crate::model::plan::Evidence::default();
+                record.evidence = crate::model::Evidence::default();
             }
             match (stays_stopped, is_warm) {
                 (true, true) => {}

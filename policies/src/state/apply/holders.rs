@@ -5,8 +5,7 @@
 //! force on another node until that node is fenced or reports that it has released the instance. `leftovers.rs` covers orders that no
 //! failover ends.
 
-use crate::model::command::Rejected;
-use crate::model::plan::{Phase, Plan};
+use crate::model::{Phase, Plan, Rejected};
 use crate::state::apply::{Events, instance_key, node_key, plan_keys};
 use crate::state::{ClusterState, HolderRecord, InstanceRecord, NodeRecord, NodeState, Verification};
 use serde_json::json;
@@ -307,7 +306,7 @@ fn push_holder_events(events: &mut Events, node: &NodeId, old: Option<&HolderRec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Step};
+    use crate::model::{Command, Step};
     use crate::state::apply::inventory::services::tests::{SITE, apply, describe, site};
 
     fn report(state: &mut ClusterState, node: &str, status: &HolderStatus) -> HolderOrder {

@@ -2,8 +2,8 @@
 //!
 //! They are recorded with their issuer, so that they end when the issuer's rights do.
 
+use crate::model::Rejected;
 use crate::model::access::{Access, AccessChange, Invitation, JOIN_CODE_TTL_MAX, JoinCode};
-use crate::model::command::Rejected;
 use crate::policy::window::utc;
 use crate::state::apply::Events;
 use crate::state::apply::users::has_room;
@@ -163,7 +163,7 @@ fn record(access: &mut Access, code: JoinCode, now: Wall) -> Result<(), Rejected
 mod tests {
     use super::*;
     use crate::model::access::{Credential, Role};
-    use crate::model::command::{Command, Proposal, Step};
+    use crate::model::{Command, Proposal, Step};
     use crate::state::apply::inventory::documents::tests::described;
     use vocabulary::{LeaderEpoch, LogIndex};
 

@@ -4,16 +4,13 @@
 //! Only this file begins or ends operations. Each operation is stored in the record of its owner (a failover, node or backup), as store
 //! format 1 and the API require, and is removed with that record. `records.rs` keeps the index by token. `steps.rs` decides what may begin.
 
-use crate::model::command::{OperationOwner, Rejected};
-use crate::model::plan::{Intent, Phase, Plan};
+use crate::model::{Intent, OperationOwner, Phase, Plan, Rejected};
 use crate::policy::Policy;
 use crate::state::apply::steps::OperationPermit;
 use crate::state::apply::{Events, enter, instance_key, node_key, not_found, plan_keys};
 use crate::state::{Backup, ClusterState, InstanceRecord, NodeOperation, NodeRecord, NodeState, Order};
 use serde_json::json;
-use vocabulary::counted;
 use vocabulary::*;
-use vocabulary::{Action, Confirmation, Level, Outcome};
 
 /// Maximum number of attempts of one step that a plan retains; the other attempts are only in the history. Bounds the snapshot.
 const TRIES_RETAINED_MAX: usize = 40;

@@ -2,8 +2,7 @@
 //!
 //! No other node gets these volumes and addresses until the node that had them has reported that they are gone, or has been powered off.
 
-use crate::model::command::Rejected;
-use crate::model::waiting::Waiting;
+use crate::model::{Rejected, Waiting};
 use crate::state::apply::instance_key;
 use crate::state::{ClusterState, InstanceRecord, Leftovers, NodeRecord, NodeState};
 use core::net::IpAddr;

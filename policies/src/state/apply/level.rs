@@ -4,8 +4,7 @@
 //! release could not read, and every change to a rule of `apply` is conditional on `state.level` (`docs/upgrading.md`). The cluster level is
 //! never lowered.
 
-use crate::model::command::{OperationOwner, Rejected, Step};
-use crate::model::plan::Plan;
+use crate::model::{OperationOwner, Plan, Rejected, Step};
 use crate::policy::Policy;
 use crate::state::apply::Events;
 use crate::state::apply::orders::withdraw::ORDER_WAIT_MAX;

@@ -13,15 +13,12 @@ pub(crate) mod old_disk;
 pub(crate) mod verify;
 pub(crate) mod withdraw;
 
-use crate::model::command::{Command, PowerAction, Rejected, Request};
-use crate::model::plan::{Phase, Plan, Verdict};
-use crate::model::waiting::Waiting;
+use crate::model::{Command, Phase, Plan, PowerAction, Rejected, Request, Verdict, Waiting};
 use crate::rules::gates::Trigger;
 use crate::state::apply::steps::node_operation::admit_order;
 use crate::state::apply::{Events, enter, instance_key, node_key, not_found, plan_keys, wrong_state};
 use crate::state::*;
 use serde_json::json;
-use vocabulary::Level;
 use vocabulary::*;
 
 impl ClusterState {

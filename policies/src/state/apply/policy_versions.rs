@@ -1,7 +1,7 @@
 //! Policy versioning: each version records its author and reason, past versions are retained, and nothing in use is deleted. Part of
 //! `apply`: total, deterministic, no clock.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::policy::Policy;
 use crate::state::{ClusterState, Order, PolicyRecord};
 use vocabulary::*;
@@ -113,7 +113,7 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Proposal};
+    use crate::model::{Command, Proposal};
 
     fn name(text: &str) -> PolicyId {
         text.parse().unwrap()

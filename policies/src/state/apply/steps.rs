@@ -7,12 +7,10 @@ mod actions;
 pub(crate) mod failover;
 pub(crate) mod node_operation;
 
-use crate::model::command::{OperationOwner, Rejected};
-use crate::model::plan::Phase;
+use crate::model::{OperationOwner, Phase, Rejected};
 use crate::state::apply::not_found;
 use crate::state::{ClusterState, Order};
 use vocabulary::*;
-use vocabulary::{AccessEffect, Action, Effect};
 
 /// Permission to begin an operation, with the data that the ledger records.
 pub(crate) enum OperationPermit {

@@ -1,7 +1,7 @@
 //! Adds, changes and removes users. Part of `apply`.
 
+use crate::model::Rejected;
 use crate::model::access::{Access, AccessChange, Role, USERS_MAX, User};
-use crate::model::command::Rejected;
 use crate::state::apply::Events;
 use serde_json::json;
 use vocabulary::UserId;

@@ -1,6 +1,6 @@
 //! Applies changes to the cluster's webhook, and finds members that have no webhook.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::model::webhook::{ALERTS_MAX, Webhook, WebhookChange};
 use crate::state::ClusterState;
 use crate::state::apply::Events;
@@ -45,11 +45,10 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Proposal};
     use crate::model::severity::Severity;
     use crate::model::webhook::{Alert, SealedEndpoint, WebhookFormat};
-    use vocabulary::{Level, MemberId};
-    use vocabulary::{LogIndex, Sealed, Wall};
+    use crate::model::{Command, Proposal};
+    use vocabulary::{Level, LogIndex, MemberId, Sealed, Wall};
 
     fn apply(state: &mut ClusterState, change: WebhookChange) -> Result<(), Rejected> {
         let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command: Command::Webhook(change) };

@@ -76,11 +76,6 @@ impl FenceDevice {
         if let FenceDevice::Agent { devices } = self { devices } else { &[] }
     }
 
-    /// Mutable access to the outlets, to seal or redact their secrets.
-    pub fn agents_mut(&mut self) -> &mut [AgentDevice] {
-        if let FenceDevice::Agent { devices } = self { devices } else { &mut [] }
-    }
-
     /// The BMC that is contacted directly, if any.
     pub fn bmc(&self) -> Option<&FenceDevice> {
         match self {

@@ -411,17 +411,6 @@ impl ProviderKind {
             ProviderKind::Openstack { secret, .. } => Some(secret),
         }
     }
-
-    pub fn secret_mut(&mut self) -> Option<&mut Sealed> {
-        match self {
-            ProviderKind::Rack { token, .. } => Some(token),
-            ProviderKind::Ovsdb { tls, .. } => tls.as_mut().map(|tls| &mut tls.key),
-            ProviderKind::Boot { .. } | ProviderKind::Agent(_) | ProviderKind::Shared { .. } => None,
-            ProviderKind::Exec { secret, .. } => secret.as_mut(),
-            ProviderKind::Iscsi { token, .. } => Some(token),
-            ProviderKind::Openstack { secret, .. } => Some(secret),
-        }
-    }
 }
 
 impl From<ProviderDocument> for Provider {

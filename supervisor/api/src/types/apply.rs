@@ -11,7 +11,6 @@ use utoipa::ToSchema;
 #[schema(as = Applying)]
 pub struct ApplyRequest {
     /// The documents, with secrets in plain text.
-    #[schema(value_type = Object)]
     pub documents: Documents,
 }
 
@@ -21,10 +20,8 @@ pub struct ApplyRequest {
 #[schema(as = Amending)]
 pub struct AmendRequest {
     /// The objects of `documents` as `/v1/export?sealed=true` returned them. An object that is omitted here must not exist yet.
-    #[schema(value_type = Object)]
     pub before: Documents,
     /// As for `/v1/apply`.
-    #[schema(value_type = Object)]
     pub documents: Documents,
 }
 
@@ -46,7 +43,6 @@ pub struct ApplyResponse {
     /// One entry per object, in document order.
     pub objects: Vec<ObjectChange>,
     /// The log index; absent if nothing changed.
-    #[schema(value_type = Option<u64>)]
     pub index: Option<LogIndex>,
 }
 

@@ -27,6 +27,6 @@ pub struct EventSchema {
     /// Such as `node_judged`; docs/events.md lists them. Absent in events recorded by release f055d52.
     pub code: Option<String>,
     /// Structured details, which depend on `code`.
-    #[schema(value_type = Option<Object>)]
+    #[schema(value_type = Option<std::collections::BTreeMap<String, serde_json::Value>>)]
     pub values: serde_json::Value,
 }

@@ -16,7 +16,6 @@ pub struct Explanation {
     /// How the cluster reached this state.
     pub sections: Vec<ExplanationSection>,
     /// The responding member's time, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub now: Wall,
 }
 
@@ -35,7 +34,6 @@ pub struct ExplanationSection {
 #[schema(as = Line)]
 pub struct ExplanationLine {
     /// When it was recorded; absent for a current observation.
-    #[schema(value_type = Option<u64>)]
     pub at: Option<Wall>,
     /// The fact as text.
     pub text: String,

@@ -8,31 +8,23 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverLine {
     /// Failover id.
-    #[schema(value_type = u64)]
     pub id: PlanId,
     /// When it began.
-    #[schema(value_type = u64)]
     pub at: Wall,
     /// The instance to move; absent if the node is only fenced.
-    #[schema(value_type = Option<String>)]
     pub instance: Option<InstanceId>,
     /// The source node.
-    #[schema(value_type = String)]
     pub from: NodeId,
     /// The target node.
-    #[schema(value_type = Option<String>)]
     pub spare: Option<NodeId>,
     /// What triggered it.
-    #[schema(value_type = String)]
     pub cause: Cause,
     /// True if the instance's owner requested it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_owner: bool,
     /// The current phase.
-    #[schema(value_type = String)]
     pub phase: Phase,
     /// When it entered that phase.
-    #[schema(value_type = u64)]
     pub entered: Wall,
     /// Why it needs an operator, if it is stuck.
     pub stuck: Option<String>,
@@ -44,7 +36,6 @@ pub struct FailoverLine {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverDetail {
     /// The plan.
-    #[schema(value_type = Object)]
     pub plan: Plan,
     /// What it waits for.
     pub waiting: Vec<String>,
@@ -55,7 +46,6 @@ pub struct FailoverDetail {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_abort: bool,
     /// The responding member's time, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub now: Wall,
 }
 
@@ -63,7 +53,6 @@ pub struct FailoverDetail {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailingStep {
     /// The fencing token (log index) of the step's first attempt.
-    #[schema(value_type = u64)]
     pub step: LogIndex,
     /// The action that it performs.
     pub action: String,
@@ -77,7 +66,6 @@ pub struct FailingStep {
 #[schema(as = Confirming)]
 pub struct ConfirmStepRequest {
     /// One of the failover's `confirmable` steps.
-    #[schema(value_type = u64)]
     pub step: LogIndex,
     /// How you verified it; recorded in the event log.
     pub reason: String,

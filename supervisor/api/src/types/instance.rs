@@ -13,22 +13,16 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstanceLine {
     /// Its name.
-    #[schema(value_type = String)]
     pub name: InstanceId,
     /// The node that it is assigned to.
-    #[schema(value_type = String)]
     pub node: NodeId,
     /// The health of that node.
-    #[schema(value_type = Object)]
     pub verdict: Verdict,
     /// Increases each time it is placed on a node.
-    #[schema(value_type = u64)]
     pub epoch: policies::Epoch,
     /// The policy that protects it.
-    #[schema(value_type = String)]
     pub policy: PolicyId,
     /// The failover that moves it.
-    #[schema(value_type = Option<u64>)]
     pub failover: Option<PlanId>,
     /// What blocks its failover.
     pub waiting: Vec<String>,
@@ -46,7 +40,6 @@ pub struct InstanceLine {
     pub needs: BTreeMap<String, String>,
     /// Who owns it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub tenant: Option<TenantId>,
     /// Its labels.
     #[serde(default)]
@@ -55,11 +48,9 @@ pub struct InstanceLine {
     /// `warnings`. Absent for an instance without addresses, mounts or units, unless the instance is stopped or its node's `probe.http`
     /// fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
     pub service: Option<ServiceHealth>,
     /// `shut_down` while it is stopped on purpose, and `starting` until it is up again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub pause: Option<policies::Pause>,
 }
 
@@ -67,13 +58,11 @@ pub struct InstanceLine {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstanceDetail {
     /// The record.
-    #[schema(value_type = Object)]
     pub record: InstanceRecord,
     /// Its entry in `instance list`.
     pub line: InstanceLine,
     /// Why its policy was selected; absent if the member does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
     pub because: Option<SelectionReason>,
     /// True if a move or a drain would stop the instance through the node's holder process, so that the node stays on.
     #[serde(default)]
@@ -82,10 +71,8 @@ pub struct InstanceDetail {
     pub failovers: Vec<FailoverLine>,
     /// Provider checks of its volumes and boot source; reported only by the leader.
     #[serde(default)]
-    #[schema(value_type = Vec<Object>)]
     pub checks: Vec<CheckResult>,
     /// The responding member's time, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub now: Wall,
 }
 
@@ -93,7 +80,6 @@ pub struct InstanceDetail {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstancePower {
     /// The shutdown or start order that suspends the instance's protection. The order's `pause` field is `shut_down` or `starting`.
-    #[schema(value_type = Option<Object>)]
     pub paused: Option<Order>,
     /// True if its console is captured.
     pub console: bool,
@@ -105,12 +91,10 @@ pub struct InstancePower {
 #[schema(as = PowerOrder)]
 pub struct InstancePowerOrder {
     /// The `index` in the response to the order.
-    #[schema(value_type = u64)]
     pub index: LogIndex,
     /// `shutdown`, `start`, `nmi` or `power-off`.
     pub what: String,
     /// Who ordered it, why and when.
-    #[schema(value_type = Object)]
     pub order: Order,
     pub done: bool,
     /// Why the command failed. A command that is not done and has no `trouble` is still in progress.
@@ -126,7 +110,6 @@ pub struct MoveRequest {
     pub reason: String,
     /// The spare. Defaults to the one that a failover would take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub to: Option<NodeId>,
 }
 

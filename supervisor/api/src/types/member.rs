@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberLine {
     /// Member id.
-    #[schema(value_type = u64)]
     pub id: MemberId,
     /// `host:port` of the traffic between members.
     pub address: String,
@@ -52,7 +51,6 @@ impl MemberLine {
 #[schema(as = Members)]
 pub struct MemberList {
     /// The responding member.
-    #[schema(value_type = u64)]
     pub answered_by: MemberId,
     /// The members.
     pub members: Vec<MemberLine>,
@@ -74,14 +72,12 @@ impl MemberList {
 /// An open invitation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InvitationLine {
-    #[schema(value_type = u64)]
     pub id: MemberId,
     /// `host:port` for traffic between members.
     pub address: String,
     /// Who invited it.
     pub by: String,
     /// When it expires, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub until: Wall,
 }
 
@@ -91,7 +87,6 @@ pub struct InvitationLine {
 #[schema(as = NewMember)]
 pub struct AddMemberRequest {
     /// A member ID that was never used before.
-    #[schema(value_type = u64)]
     pub id: MemberId,
     /// `host:port` for traffic between members.
     pub member_addr: String,
@@ -105,7 +100,6 @@ pub struct AddMemberRequest {
 #[schema(as = Transfer)]
 pub struct TransferLeaderRequest {
     /// The voter that becomes leader.
-    #[schema(value_type = u64)]
     pub to: MemberId,
 }
 
@@ -113,12 +107,10 @@ pub struct TransferLeaderRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewInvitation {
-    #[schema(value_type = u64)]
     pub id: MemberId,
     /// `host:port` for traffic between members.
     pub member_addr: String,
     /// Milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub until: Wall,
 }
 

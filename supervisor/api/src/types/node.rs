@@ -14,18 +14,14 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeLine {
     /// Its name.
-    #[schema(value_type = String)]
     pub name: NodeId,
     /// Its lifecycle state.
-    #[schema(value_type = Object)]
     pub state: NodeState,
     /// Its health.
-    #[schema(value_type = Object)]
     pub verdict: Verdict,
     /// The last BMC reading: `on`, `off`, `no answer`; `null` if this member has not queried it.
     pub power: Option<String>,
     /// The instance assigned to it.
-    #[schema(value_type = Option<String>)]
     pub instance: Option<InstanceId>,
     /// True if it is excluded as a failover target.
     pub cordoned: bool,
@@ -35,7 +31,6 @@ pub struct NodeLine {
     pub waiting: Vec<String>,
     /// When the verdict was committed; 0 if there is no verdict yet.
     #[serde(default)]
-    #[schema(value_type = u64)]
     pub judged: Wall,
     /// True if it has an agent; otherwise only probes monitor it.
     #[serde(default)]
@@ -61,23 +56,17 @@ pub struct NodeLine {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeDetail {
     /// The record; its secrets are hidden.
-    #[schema(value_type = Object)]
     pub record: NodeRecord,
     /// What the members see now.
-    #[schema(value_type = Object)]
     pub view: NodeView,
     /// The instance assigned to it.
-    #[schema(value_type = Option<String>)]
     pub instance: Option<InstanceId>,
     /// The policy that applies to it.
-    #[schema(value_type = Option<String>)]
     pub policy: Option<PolicyId>,
     /// Provider checks of its ports; reported only by the leader.
     #[serde(default)]
-    #[schema(value_type = Vec<Object>)]
     pub checks: Vec<CheckResult>,
     /// The responding member's time, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub now: Wall,
     /// The state as one word, such as `active` or `spare`. Older members omit it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -88,7 +77,6 @@ pub struct NodeDetail {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodePower {
     /// The node.
-    #[schema(value_type = String)]
     pub name: NodeId,
     /// A fresh power reading from each fence device, fencing level 1 first.
     pub levels: Vec<LevelPower>,
@@ -111,7 +99,6 @@ pub struct LevelPower {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpareLine {
     /// Its name.
-    #[schema(value_type = String)]
     pub name: NodeId,
     /// The last BMC reading: `on`, `off`, `no answer`; `null` if this member has not queried it.
     pub power: Option<String>,
@@ -119,7 +106,6 @@ pub struct SpareLine {
     pub waits_hot: bool,
     /// Its last takeover: the start method, and the time from the completed fence until the instance was running; `null` if there
     /// was none.
-    #[schema(value_type = Option<Object>)]
     pub takeover: Option<LastTakeover>,
     /// True if it is excluded as a failover target.
     pub cordoned: bool,
@@ -130,17 +116,14 @@ pub struct SpareLine {
     /// Number of logical CPUs, if known.
     pub cpus: Option<u32>,
     /// Its memory, if known.
-    #[schema(value_type = Option<String>)]
     pub memory: Option<Bytes>,
     /// Its declared and detected hardware, one kind per line.
     pub hardware: Vec<String>,
     /// The recorded times at which it was fenced after a failure or a failed start.
-    #[schema(value_type = Vec<u64>)]
     pub strikes: Vec<Wall>,
     /// Its failure domains.
     pub domains: BTreeMap<String, String>,
     /// Instances that would move to it if their node were lost now.
-    #[schema(value_type = Vec<String>)]
     pub covers: Vec<InstanceId>,
     /// Number of instances whose requirements it meets.
     pub fits: u64,
@@ -166,7 +149,6 @@ pub enum HolderState {
 /// The newest check of a node's fence devices.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeCheck {
-    #[schema(value_type = String)]
     pub name: NodeId,
     /// True while a newer check is running; poll again.
     pub pending: bool,
@@ -176,7 +158,6 @@ pub struct NodeCheck {
     pub guid: Option<String>,
     /// For each fencing level: `device`, `power`, `guid`, `peer`, `permission`, `fence_needs`, `start_needs`, `boot_device`, and
     /// `findings` (`fault`, `detail`, `blocks`).
-    #[schema(value_type = Vec<Object>)]
     pub levels: Vec<DeviceCheck>,
 }
 
@@ -192,7 +173,6 @@ pub struct ToggleRequest {
     pub reason: Option<String>,
     /// When maintenance expires, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
 }
 
@@ -205,7 +185,6 @@ pub struct DrainRequest {
     pub reason: String,
     /// Time allowed for the shutdown before the node is fenced, e.g. `5m`. Defaults to the policy's value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub shutdown: Option<Millis>,
 }
 
@@ -237,7 +216,6 @@ pub struct OfferDiskRequest {
 #[schema(as = Renaming)]
 pub struct RenameRequest {
     /// The new name.
-    #[schema(value_type = String)]
     pub to: NodeId,
     /// Reason, recorded in the event log.
     pub reason: String,
@@ -261,7 +239,6 @@ pub struct ConsoleInputRequest {
 #[schema(as = NewBmc)]
 pub struct BmcCheckRequest {
     /// An `ipmi` or `redfish` fencing level, with its password in plain text.
-    #[schema(value_type = Object)]
     pub device: FenceDevice,
     /// The GUID that it must report.
     pub guid: Option<String>,
@@ -280,7 +257,6 @@ pub struct HeartbeatAddress {
 #[schema(as = NewJoinCode)]
 pub struct JoinCodeRequest {
     /// How long it is valid, e.g. `1h`; at most 24 hours.
-    #[schema(value_type = String)]
     pub ttl: Millis,
 }
 
@@ -290,6 +266,5 @@ pub struct JoinCodeRequest {
 pub struct JoinCodeResponse {
     pub code: String,
     /// Milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub expires: Wall,
 }

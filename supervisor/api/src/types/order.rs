@@ -27,7 +27,6 @@ pub struct ExpiringRequest {
     pub reason: String,
     /// Expiry time, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
 }
 
@@ -35,7 +34,6 @@ pub struct ExpiringRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Committed {
     /// Its index in the log.
-    #[schema(value_type = u64)]
     pub index: LogIndex,
     /// The resulting events.
     #[schema(value_type = Vec<EventSchema>)]
@@ -52,21 +50,17 @@ pub struct OrderLine {
     pub by: String,
     pub reason: String,
     /// When it was given, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub at: Wall,
     /// Why it has not begun.
     pub waiting: Vec<String>,
     /// When it expires unless it has begun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
     /// The instance that it moves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub instance: Option<InstanceId>,
     /// The backup, if it is a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
     pub restore: Option<BackupId>,
 }
 
@@ -106,7 +100,6 @@ pub struct OperationLine {
     /// The reason of the order, or the cause of the failover.
     pub reason: String,
     /// The action's log record: its fencing `token`, `leader` epoch, start time (`at`), `action` and `end`.
-    #[schema(value_type = Object)]
     pub intent: Intent,
 }
 

@@ -8,18 +8,14 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyDetail {
     /// Its name.
-    #[schema(value_type = String)]
     pub name: PolicyId,
     /// The log index of this version; 0 for an unmodified preset.
-    #[schema(value_type = u64)]
     pub version: LogIndex,
     /// Who set it, why and when.
-    #[schema(value_type = Object)]
     pub order: Order,
     /// How many instances it protects.
     pub instances: u64,
     /// Its content.
-    #[schema(value_type = Object)]
     pub policy: Policy,
 }
 
@@ -33,11 +29,9 @@ pub struct SetPolicyRequest {
     pub changes: Vec<(String, String)>,
     /// The whole content, instead of changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
     pub policy: Option<Policy>,
     /// The expected version; the request is refused if the current version differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
     pub check: Option<LogIndex>,
     /// Reason, recorded in the policy's history.
     pub reason: String,
@@ -50,7 +44,6 @@ pub struct SetPolicyRequest {
 pub struct DeletePolicyRequest {
     /// The expected version; the request is refused if the current version differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
     pub check: Option<LogIndex>,
     /// Reason, recorded in the policy's history.
     pub reason: String,
@@ -60,18 +53,14 @@ pub struct DeletePolicyRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyVersion {
     /// The log index of this version; 0 for an unmodified preset.
-    #[schema(value_type = u64)]
     pub version: LogIndex,
     /// Who made it, why and when.
-    #[schema(value_type = Object)]
     pub order: Order,
     /// The status of this version.
     pub became: VersionStatus,
     /// Changes from the previous version; empty for the oldest one kept.
-    #[schema(value_type = Vec<Object>)]
     pub changes: Vec<PolicyChange>,
     /// The whole content.
-    #[schema(value_type = Object)]
     pub policy: Policy,
 }
 
@@ -95,10 +84,8 @@ pub struct EffectivePolicy {
     #[serde(flatten)]
     pub detail: PolicyDetail,
     /// The instance.
-    #[schema(value_type = String)]
     pub instance: InstanceId,
     /// Why this policy was selected: the instance names it (`named`), its selector matches the instance (`applies`), or it is the `default`.
-    #[schema(value_type = Object)]
     pub because: SelectionReason,
     /// The other policies that apply to the instance, the most specific first.
     pub others: Vec<OtherPolicy>,
@@ -108,9 +95,7 @@ pub struct EffectivePolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OtherPolicy {
     /// Its name.
-    #[schema(value_type = String)]
     pub name: PolicyId,
     /// Its selector.
-    #[schema(value_type = Object)]
     pub applies: Applies,
 }

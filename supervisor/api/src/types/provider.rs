@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProviderLine {
     /// Its name.
-    #[schema(value_type = String)]
     pub name: ProviderId,
     /// Its kind, as in its document.
     pub kind: String,
@@ -29,7 +28,6 @@ pub const INVENTORY_TIME_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProviderInventory {
     /// The cloud.
-    #[schema(value_type = String)]
     pub provider: ProviderId,
     /// How many nodes it has.
     pub nodes: u64,
@@ -40,10 +38,8 @@ pub struct ProviderInventory {
     /// What was not compared, or not understood.
     pub notes: Vec<RemarkLine>,
     /// Documents of the new objects, for `apply`.
-    #[schema(value_type = Object)]
     pub additions: Documents,
     /// Documents of existing objects with the cloud's current values. Secrets are hidden, and `apply` keeps them.
-    #[schema(value_type = Object)]
     pub changes: Documents,
     /// Why `apply` would refuse the additions as they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -20,10 +20,8 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
     /// The responding member's time, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub now: Wall,
     /// The responding member.
-    #[schema(value_type = u64)]
     pub answered_by: MemberId,
     /// True if this is the member's local state, not confirmed by a quorum.
     pub local: bool,
@@ -32,7 +30,6 @@ pub struct ClusterStatus {
     /// Why failure detection is suspended: so many members abstain that the rest are not a majority.
     pub not_judging: Option<String>,
     /// Whether automatic failover is on.
-    #[schema(value_type = Object)]
     pub armed: Armed,
     /// The members.
     pub members: Vec<MemberLine>,
@@ -71,7 +68,6 @@ impl ClusterStatus {
 #[schema(as = CoverageTold)]
 pub struct CoverageSummary {
     /// Instances that would not fail over automatically if their node failed.
-    #[schema(value_type = Vec<String>)]
     pub instances_uncovered: Vec<InstanceId>,
     /// Failure domains whose loss would cause an outage, e.g. `rack/r1`.
     pub losses_uncovered: Vec<String>,
@@ -96,17 +92,14 @@ pub struct ProblemLine {
     /// Such as `instance_down`; docs/monitoring.md lists them. A later release may add codes.
     pub code: String,
     /// `critical`, `warning`, or `info` for planned work.
-    #[schema(value_type = String)]
     pub severity: Severity,
     #[serde(flatten)]
     pub line: AttentionItem,
     /// The instance that it concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub instance: Option<InstanceId>,
     /// What it means for that instance: `down`, `service_down` or `unprotected`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub impact: Option<Impact>,
 }
 
@@ -159,7 +152,6 @@ pub struct Overview {
     /// The last few finished failovers, newest first.
     pub finished: Vec<FailoverLine>,
     /// The time of this member's latest event; present only if `local` is true.
-    #[schema(value_type = Option<u64>)]
     pub last_event_at: Option<Wall>,
     /// How many instances are stopped on purpose. They need no spare, and are not in `unprotected`.
     #[serde(default)]
@@ -170,23 +162,17 @@ pub struct Overview {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Placement)]
 pub struct InstancePlacement {
-    #[schema(value_type = String)]
     pub instance: InstanceId,
-    #[schema(value_type = String)]
     pub node: NodeId,
     /// The health of that node.
-    #[schema(value_type = Object)]
     pub verdict: Verdict,
     /// The spare that would take over.
-    #[schema(value_type = Option<String>)]
     pub spare: Option<NodeId>,
     /// As in the list of instances.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
     pub service: Option<ServiceHealth>,
     /// As in the list of instances.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub pause: Option<Pause>,
 }
 

@@ -11,15 +11,12 @@ use utoipa::ToSchema;
 pub struct UserLine {
     pub name: String,
     /// `reader`, `operator` or `admin`; `null` if the name is revoked.
-    #[schema(value_type = Option<String>)]
     pub role: Option<Role>,
     /// `null` for the whole cluster.
-    #[schema(value_type = Option<String>)]
     pub project: Option<TenantId>,
     /// `certificate` or `token` for a user; otherwise `ca`, or `file` for the leader's tokens.toml.
     pub credential: String,
     /// When a user's access ends, in milliseconds since 1970.
-    #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
     /// Who last added or changed the user.
     pub by: Option<String>,
@@ -30,18 +27,14 @@ pub struct UserLine {
 #[serde(deny_unknown_fields)]
 #[schema(as = NewUser)]
 pub struct AddUserRequest {
-    #[schema(value_type = String)]
     pub name: UserId,
     /// `reader`, `operator` or `admin`.
-    #[schema(value_type = String)]
     pub role: Role,
     /// Limits the user to the instances of this tenant.
     #[serde(default)]
-    #[schema(value_type = Option<String>)]
     pub project: Option<TenantId>,
     /// When its access ends, in milliseconds since 1970.
     #[serde(default)]
-    #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
     /// Its client certificate in PEM, from any issuer. Without one the user gets a token.
     #[serde(default)]
@@ -64,11 +57,9 @@ pub struct AddUserResponse {
 #[schema(as = UserRights)]
 pub struct SetUserRequest {
     /// `reader`, `operator` or `admin`.
-    #[schema(value_type = String)]
     pub role: Role,
     /// In milliseconds since 1970; `null`: never.
     #[serde(default)]
-    #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
 }
 

@@ -25,12 +25,10 @@ pub struct SetWebhookRequest {
 #[schema(as = Webhooks)]
 pub struct WebhookList {
     /// The last entry that the responding member has applied.
-    #[schema(value_type = u64)]
     pub index: LogIndex,
     /// `null` if the cluster has none.
     pub cluster: Option<WebhookLine>,
     /// The members that are known to have their own webhook.
-    #[schema(value_type = Vec<u64>)]
     pub members: Vec<MemberId>,
 }
 
@@ -42,7 +40,6 @@ pub struct WebhookLine {
     /// Who set it.
     pub by: String,
     /// When, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     pub at: Wall,
 }
 
@@ -59,7 +56,6 @@ pub struct TestWebhookRequest {
     /// The log `index` that `/v1/webhook` returned. A member that has not applied this index answers 503, because it may have an older
     /// webhook.
     #[serde(default)]
-    #[schema(value_type = Option<u64>)]
     pub index: Option<LogIndex>,
 }
 
@@ -67,7 +63,6 @@ pub struct TestWebhookRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = WebhookTested)]
 pub struct TestWebhookResponse {
-    #[schema(value_type = u64)]
     pub member: MemberId,
     /// `null` if the webhook accepted it.
     pub error: Option<String>,

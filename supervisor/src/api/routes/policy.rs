@@ -73,7 +73,7 @@ async fn effective(
 }
 
 /// Lists snapshots and backups that policies require but the storage does not support.
-#[utoipa::path(get, path = "/v1/lint", responses((status = 200, body = Vec<Object>)))]
+#[utoipa::path(get, path = "/v1/lint", responses((status = 200, body = Vec<LintFinding>)))]
 async fn lint(Call(state, caller): Call) -> Json<Vec<LintFinding>> {
     Json(facts(&state, &caller, |facts| LintFinding::all(facts.state, &facts.view.checks)))
 }
@@ -83,7 +83,6 @@ async fn lint(Call(state, caller): Call) -> Json<Vec<LintFinding>> {
 pub(crate) struct PolicyPlan {
     /// `changes`, and `before` and `after` for each object in `protected`, `verdicts`, `fences`, `covers` and `losses`.
     #[serde(flatten)]
-    #[schema(value_type = Object)]
     preview: Preview,
     /// The instances in `covers` that would lose their protection, grouped by reason.
     unprotected: Vec<ReasonGroup>,
@@ -93,7 +92,6 @@ pub(crate) struct PolicyPlan {
 #[schema(as = SameReason)]
 struct ReasonGroup {
     reason: CodedReason,
-    #[schema(value_type = Vec<String>)]
     instances: Vec<InstanceId>,
 }
 

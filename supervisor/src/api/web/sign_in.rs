@@ -51,14 +51,11 @@ struct CallerIdentity {
     /// The name that goes into the event log.
     name: String,
     /// `reader`, `operator` or `admin`.
-    #[schema(value_type = String)]
     role: Role,
     /// The project that the caller is limited to; `null` for the whole cluster.
-    #[schema(value_type = Option<String>)]
     project: Option<TenantId>,
     cluster: String,
     /// The responding member.
-    #[schema(value_type = u64)]
     member: MemberId,
     /// The addresses of the other members' web consoles.
     others: Vec<String>,
@@ -118,7 +115,6 @@ struct SessionResponse {
     /// `null` without a session.
     me: Option<CallerIdentity>,
     /// Clouds whose users can sign in with a password.
-    #[schema(value_type = Vec<String>)]
     clouds: Vec<ProviderId>,
 }
 

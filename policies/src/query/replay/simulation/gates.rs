@@ -3,8 +3,7 @@
 
 use super::{FENCE_DURATION, RETRY, Simulation, Timer};
 use crate::detect::flight::{NodeProfile, NodeRole};
-use crate::model::plan::{Cause, Verdict};
-use crate::model::waiting::Waiting;
+use crate::model::{Cause, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::query::replay::{BlockedFence, ReplayFence};
 use crate::rules::leader_state::BRAKE_WINDOW;

@@ -2,7 +2,7 @@
 //!
 //! Names are never resolved here; `fence_readiness.rs` finds two names for one BMC.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::state::ClusterState;
 use core::net::{IpAddr, Ipv6Addr, SocketAddrV6};
 use std::collections::{BTreeMap, BTreeSet};

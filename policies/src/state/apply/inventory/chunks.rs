@@ -1,6 +1,6 @@
 //! Documents that are too large for one log entry are staged in chunks. The last chunk applies all of them.
 
-use crate::model::command::{Documents, Rejected};
+use crate::model::{Documents, Rejected};
 use crate::state::{ClusterState, OBJECTS_MAX};
 use std::sync::Arc;
 use vocabulary::LogIndex;

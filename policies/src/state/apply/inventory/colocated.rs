@@ -2,7 +2,7 @@
 //!
 //! `quorum.rs` decides when such a node may be stopped.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::state::ClusterState;
 use crate::state::apply::{instance_key, node_key};
 use std::collections::BTreeMap;

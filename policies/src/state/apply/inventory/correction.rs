@@ -3,7 +3,7 @@
 //! A wrong password or a volume that no longer exists must be correctable, or the failover never ends. But a change must not alter what
 //! a completed step refers to, or add anything that the old node was not cut off from.
 
-use crate::model::plan::{Phase, Plan};
+use crate::model::{Phase, Plan};
 use crate::state::ClusterState;
 use vocabulary::{Action, FenceDevice, Instance, Level, Node};
 

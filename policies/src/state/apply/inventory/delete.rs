@@ -4,12 +4,10 @@
 //! deleted, and a node becomes a spare only after every older command against it has drained (R5). Deleting never touches devices:
 //! whatever runs keeps running, with its volumes and ports. Only a held instance is stopped, by its holder.
 
-use crate::model::command::{Object, Rejected};
-use crate::model::plan::Verdict;
+use crate::model::{Object, Rejected, Verdict};
 use crate::state::apply::{Events, instance_key, node_key, not_found};
 use crate::state::{ClusterState, NodeState, Order};
 use serde_json::json;
-use vocabulary::Node;
 use vocabulary::*;
 
 /// Maximum number of a provider's users named in a rejection.

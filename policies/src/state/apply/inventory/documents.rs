@@ -1,7 +1,6 @@
 //! `hactl apply`: applies documents to the state, all or nothing. Checks whatever can be checked without contacting devices.
 
-use crate::model::command::{Documents, Event, Rejected};
-use crate::model::plan::{Evidence, Verdict};
+use crate::model::{Documents, Event, Evidence, Rejected, Verdict};
 use crate::rules::placement::port_mismatch;
 use crate::state::apply::{Events, not_found};
 use crate::state::*;
@@ -9,11 +8,7 @@ use crate::util::flatten::{differing, flatten};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use vocabulary::counted;
 use vocabulary::*;
-use vocabulary::{
-    Boot, FenceDevice, Image, Instance, Network, Node, ProviderKind, SwitchPort, Vlans, is_uuid,
-};
 
 /// Longest serial number. SMBIOS strings have at most 64 bytes in most firmware; printed ones are shorter.
 const SERIAL_MAX: usize = 64;
@@ -311,7 +306,7 @@ impl ClusterState {
         // Refuse a new instance on a node with a pending fence order: the fence would fail the instance over, although it may be running
         // elsewhere.
         if known.is_none() && node.fence_order.is_some() && self.level >= vocabulary::Level::SERVICES {
-            let fence = crate::model::command::Request::Fence(instance.node.clone());
+            let fence = crate::model::Request::Fence(instance.node.clone());
             let why = format!(
                 "an order to {fence} is waiting; take another node, or run `hactl order cancel {fence}`"
             );
@@ -473,7 +468,7 @@ pub(crate) fn check_node(node: &Node) -> Result<(), Rejected> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::model::command::{Command, Proposal};
+    use crate::model::{Command, Proposal};
 
     /// Returns the state of a new cluster with these documents, or the rejection.
     pub(crate) fn described(text: &str) -> Result<ClusterState, String> {

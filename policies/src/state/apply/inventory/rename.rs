@@ -1,12 +1,10 @@
 //! Renames a node in the inventory and in all records that refer to it. Part of `apply`.
 
-use crate::model::command::{Documents, Rejected};
-use crate::model::plan::Intent;
+use crate::model::{Documents, Intent, Rejected};
 use crate::state::apply::{Events, node_key};
 use crate::state::{ClusterState, Destination, NodeRecord, Order};
 use serde_json::json;
 use std::sync::Arc;
-use vocabulary::Node;
 use vocabulary::*;
 
 impl ClusterState {

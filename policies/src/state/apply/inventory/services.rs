@@ -1,6 +1,6 @@
 //! Validates held instances and shared volumes for `hactl apply`.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::state::apply::{instance_key, node_key};
 use crate::state::{ClusterState, NodeRecord};
 use core::net::{IpAddr, SocketAddr};
@@ -137,7 +137,7 @@ fn probe_addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::model::command::{Command, Proposal};
+    use crate::model::{Command, Proposal};
     use vocabulary::{Level, LogIndex, Wall};
 
     pub(crate) const SITE: &str = r#"

@@ -3,7 +3,7 @@
 //! The check walks the serialized form, so new keys are covered automatically. The limits apply from cluster level 3 on, and never to a
 //! value that is already stored.
 
-use crate::model::command::{Documents, Rejected};
+use crate::model::{Documents, Rejected};
 use crate::state::ClusterState;
 use crate::util::text::{HINT_BYTES_MAX, shortened};
 use serde::Serialize;
@@ -93,7 +93,7 @@ fn walk(path: &str, value: &Value, found: &mut BTreeSet<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{Command, Proposal};
+    use crate::model::{Command, Proposal};
     use vocabulary::{LogIndex, Wall};
 
     fn apply(state: &mut ClusterState, text: &str) -> Result<(), String> {

@@ -1,13 +1,11 @@
 //! Operator remedies for a stuck failover: confirm a step, or abort the failover. Part of `apply`.
 
-use crate::model::command::{Pause, Rejected};
-use crate::model::plan::{FenceProof, Intent, Phase, Plan};
+use crate::model::{FenceProof, Intent, Pause, Phase, Plan, Rejected};
 use crate::state::apply::steps::OperationPermit;
 use crate::state::apply::{Events, enter, not_found, plan_keys};
 use crate::state::{ClusterState, NodeState, Order};
 use serde_json::json;
 use vocabulary::*;
-use vocabulary::{Action, Confirmation, Outcome, UnknownReason};
 
 /// The result recorded when an operator confirms `action`. A confirmation does not prove isolation, so the fence then needs a confirmed
 /// power-off (R3).

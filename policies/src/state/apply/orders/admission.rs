@@ -3,7 +3,7 @@
 //! It covers conflicts between an order and other work on the same node or instance. Preconditions of a single kind of order, such as a
 //! backup to restore, are checked where that order is applied.
 
-use crate::model::command::{Command, Object, Rejected};
+use crate::model::{Command, Object, Rejected};
 use crate::state::apply::{instance_key, node_key};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order};
 use AdmissionRule::{Accept as A, Refuse as R, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W};
@@ -186,7 +186,7 @@ impl ClusterState {
                 (!is_repeated(waiting, command)).then(|| pending(&waiting.order, record.request(waiting)))
             }
             Situation::FenceOrdered => {
-                Some(pending(home.fence_order.as_ref()?, crate::model::command::Request::Fence(node.clone())))
+                Some(pending(home.fence_order.as_ref()?, crate::model::Request::Fence(node.clone())))
             }
             Situation::Drill => home.check_no_drill().err(),
             Situation::PowerCommand => {

@@ -4,12 +4,11 @@
 //! and never delays a failover: a failover that begins meanwhile takes precedence, and snapshot requests that have not been sent by
 //! then are dropped.
 
-use crate::model::command::Rejected;
+use crate::model::Rejected;
 use crate::state::apply::{Events, instance_key, node_key, not_found};
 use crate::state::{Backup, ClusterState, Evacuation, InstanceRecord, NodeState, Order};
 use serde_json::json;
 use vocabulary::*;
-use vocabulary::{Action, SnapshotName, Volume};
 
 /// Maximum number of backups in an instance's record. Lower: the results of recent backups are only in the history. Higher: a larger
 /// state, with up to 64 volumes per backup.

@@ -4,13 +4,11 @@
 //! anyone else uses the node. A node that cannot be cleaned returns to quarantine, with the reason. A node is never cleaned without an
 //! operator's release, or without a fence proof.
 
-use crate::model::command::Rejected;
-use crate::model::plan::Intent;
+use crate::model::{Intent, Rejected};
 use crate::state::apply::{Events, node_key};
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use serde_json::json;
 use vocabulary::*;
-use vocabulary::{Action, Outcome, Refusal, UnknownReason};
 
 impl NodeRecord {
     /// The action that cleans the node, if it is fenced and released, and belongs to a cloud.

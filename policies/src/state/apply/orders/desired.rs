@@ -3,14 +3,12 @@
 //! An instance runs unless it has a *pause*: it was stopped on purpose, or is starting again. A paused instance does not fail over, and
 //! its node is allowed to be silent. Below level 3 the pause is stored as a maintenance of the node.
 
-use crate::model::command::{Pause, PowerAction, Rejected};
-use crate::model::plan::{Intent, Verdict};
+use crate::model::{Intent, Pause, PowerAction, Rejected, Verdict};
 use crate::state::apply::{Events, instance_key, node_key, not_found, wrong_state};
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde_json::json;
 use vocabulary::*;
-use vocabulary::{Action, Level, Observation};
 
 impl NodeRecord {
     /// The operator's maintenance order for this node, if any.

@@ -4,8 +4,7 @@
 //! spare (R5): nothing can take a spare while its drill runs, and a failover that takes the spare afterwards waits until the drill's
 //! power-off has drained.
 
-use crate::model::command::{DrillResult, DrillStep, PowerAction, Rejected};
-use crate::model::plan::{Intent, Verdict};
+use crate::model::{DrillResult, DrillStep, Intent, PowerAction, Rejected, Verdict};
 use crate::state::apply::steps::OperationPermit;
 use crate::state::apply::{Events, node_key, not_found, wrong_state};
 use crate::state::*;

@@ -4,8 +4,7 @@
 //! Such a disk offer is the only reason for the cluster to power on a quarantined node. The node gets no volume and no port, and its system
 //! does not start. An offer is refused if the node is not isolated, so that only the power-off keeps it from writing (R3).
 
-use crate::model::command::Rejected;
-use crate::model::plan::Rollback;
+use crate::model::{Rejected, Rollback};
 use crate::policy::window::second;
 use crate::state::apply::steps::OperationPermit;
 use crate::state::apply::{Events, node_key, wrong_state};
@@ -13,7 +12,6 @@ use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, OldDisk,
 use core::net::IpAddr;
 use std::fmt;
 use vocabulary::*;
-use vocabulary::{Action, CopyStage, OFFER_PORT};
 
 impl OldDisk {
     /// The local disk that the instance leaves on its node, unless that disk was never completely filled from the copy.

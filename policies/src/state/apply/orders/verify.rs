@@ -3,8 +3,7 @@
 //! Instances may have moved since that state was written, so acting on the state could start an instance twice or power off its current
 //! node. The cluster therefore only monitors until an operator has compared the state with the servers and armed the cluster.
 
-use crate::model::command::Rejected;
-use crate::model::plan::Verdict;
+use crate::model::{Rejected, Verdict};
 use crate::state::apply::{Events, instance_key, node_key, not_found, wrong_state};
 use crate::state::{ClusterState, NodeState, Order, Verification};
 use serde_json::json;

@@ -2,12 +2,10 @@
 //!
 //! An order can wait behind a fencing limit for minutes, and would then begin when nobody expects it.
 
-use crate::model::command::{Rejected, Request};
-use crate::model::plan::{Cause, Decision, Phase, Plan};
+use crate::model::{Cause, Decision, Phase, Plan, Rejected, Request};
 use crate::state::apply::{Events, instance_key, node_key, not_found};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeState, Order};
 use serde_json::json;
-use vocabulary::Level;
 use vocabulary::*;
 
 /// How long an order to move or fence may wait. Lower: a series of drains expires behind the fence limit. Higher: a server loses power

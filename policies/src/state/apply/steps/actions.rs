@@ -1,6 +1,6 @@
 //! The concrete actions of a failover's steps: which node, volumes and ports. `failover.rs` defines their sequence.
 
-use crate::model::plan::{Cause, Plan, Rollback, StartMethod, is_shared, isolation};
+use crate::model::{Cause, Plan, Rollback, StartMethod, is_shared, isolation};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use vocabulary::{
     Action, Millis, Network, NodeId, ProviderId, ProviderKind, SnapshotName, Vlans, Volume, VolumeId,

@@ -1,8 +1,7 @@
 //! The steps of a failover, in sequence. No step leads from the phase `Fencing` to `Moving`; only the completed fence proof does (R3).
 
 use super::actions;
-use crate::model::command::Rejected;
-use crate::model::plan::{Intent, Phase, Plan, StartMethod};
+use crate::model::{Intent, Phase, Plan, Rejected, StartMethod};
 use crate::policy::Policy;
 use crate::state::ClusterState;
 use vocabulary::{Action, Effect, Millis};

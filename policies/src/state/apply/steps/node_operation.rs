@@ -1,13 +1,11 @@
 //! Operations outside failovers. Each is tried once, by the leader that recorded it, and yields to a failover.
 
 use super::OperationPermit;
-use crate::model::command::{OperationOwner, Rejected};
-use crate::model::plan::Verdict;
+use crate::model::{OperationOwner, Rejected, Verdict};
 use crate::policy::Policy;
 use crate::state::apply::{node_key, not_found, wrong_state};
 use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
 use vocabulary::*;
-use vocabulary::{Action, Level};
 
 /// How long one effect monitors a cleaning. Cleaning takes minutes to hours, so the next effect continues. Lower: more log entries.
 /// Higher: a hung effect is noticed later.

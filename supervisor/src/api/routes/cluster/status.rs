@@ -83,7 +83,7 @@ async fn last_event_at(state: &ApiState) -> Option<policies::Wall> {
 }
 
 /// Returns each instance's spare, and which failure domains can be lost without an outage.
-#[utoipa::path(get, path = "/v1/coverage", responses((status = 200, body = Object)))]
+#[utoipa::path(get, path = "/v1/coverage", responses((status = 200, body = Coverage)))]
 async fn coverage(State(state): State<ApiState>) -> Result<Json<Coverage>, Problem> {
     compute_coverage(&state).await.map(Json)
 }

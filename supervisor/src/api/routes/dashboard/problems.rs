@@ -23,12 +23,9 @@ pub(in crate::api) struct Issue {
     /// `unseen`, `unprotected`, `member_silent`, `member`, `warning`, `starting` or `fenced`.
     code: &'static str,
     /// `critical`, `warning` or `info`.
-    #[schema(value_type = String)]
     severity: Severity,
     /// What it means for the instances: `down`, `service_down` or `unprotected`.
-    #[schema(value_type = Option<String>)]
     impact: Option<Impact>,
-    #[schema(value_type = Option<u64>)]
     since: Option<Wall>,
     /// The first few affected objects.
     about: Vec<AffectedObject>,
@@ -50,11 +47,8 @@ pub(in crate::api) struct Issue {
 struct AffectedObject {
     /// Such as `node/n1` or `user/anna`.
     subject: String,
-    #[schema(value_type = Option<String>)]
     instance: Option<InstanceId>,
-    #[schema(value_type = Option<String>)]
     node: Option<NodeId>,
-    #[schema(value_type = Option<u64>)]
     failover: Option<PlanId>,
     member: Option<u64>,
 }

@@ -34,12 +34,11 @@ pub(in crate::api) struct RefusalRecord {
     index: LogIndex,
     node: String,
     instance: Option<String>,
-    #[schema(value_type = u64)]
     at: Wall,
     /// Each reason that was recorded, in order.
     pub(super) reasons: Vec<RefusalReason>,
     /// Each member's observation, as in a failover's decision; `null` if recorded by release f055d52.
-    #[schema(value_type = Option<Object>)]
+    #[schema(value_type = Option<policies::Evidence>)]
     pub(super) evidence: Value,
     /// The preceding verdict as text, if it is still in the history.
     pub(super) verdict: Option<String>,
@@ -51,12 +50,11 @@ pub(in crate::api) struct RefusalRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[schema(as = Refused)]
 pub(in crate::api) struct RefusalReason {
-    #[schema(value_type = u64)]
     at: Wall,
     pub(super) reason: CodedReason,
     /// The gates checked before a failover, in order: `name`, `open` (`null`: not checked) and `limit`. `null` if recorded by release
     /// f055d52.
-    #[schema(value_type = Option<Vec<Object>>)]
+    #[schema(value_type = Option<Vec<policies::GateStatus>>)]
     pub(super) gates: Value,
 }
 

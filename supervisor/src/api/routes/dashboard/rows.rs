@@ -56,7 +56,7 @@ pub(crate) struct CodedReason {
     /// Such as `hold` or `no_fitting_spare`. A later release may add codes; show `text` for an unknown one.
     pub(super) code: String,
     /// Details that depend on the code; `null` if there are none.
-    #[schema(value_type = Option<Object>)]
+    #[schema(value_type = Option<BTreeMap<String, serde_json::Value>>)]
     pub(super) values: Value,
     /// The reason as text.
     pub(in crate::api) text: String,
@@ -81,22 +81,17 @@ impl CodedReason {
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub(in crate::api) struct NodeRow {
-    #[schema(value_type = String)]
     pub(super) name: NodeId,
     condition: RowCondition,
     /// The instance that it runs, or is reserved for.
-    #[schema(value_type = Option<String>)]
     instance: Option<InstanceId>,
     /// The spare that would take its instance.
-    #[schema(value_type = Option<String>)]
     spare: Option<NodeId>,
     /// The running failover that it is part of.
-    #[schema(value_type = Option<u64>)]
     failover: Option<PlanId>,
     /// The last power reading from the BMC: `on`, `off`, `no answer`.
     power: Option<String>,
     /// Time of its last heartbeat, if its verdict is degraded or failed.
-    #[schema(value_type = Option<u64>)]
     silent_since: Option<Wall>,
     domains: BTreeMap<String, String>,
     reasons: Vec<CodedReason>,
@@ -104,66 +99,49 @@ pub(in crate::api) struct NodeRow {
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub(in crate::api) struct InstanceRow {
-    #[schema(value_type = String)]
     name: InstanceId,
     condition: RowCondition,
-    #[schema(value_type = String)]
     node: NodeId,
     /// When its node's health last changed.
-    #[schema(value_type = u64)]
     since: Wall,
     /// True if it would fail over automatically.
     protected: bool,
     /// The spare that would take over; hidden from tenants.
-    #[schema(value_type = Option<String>)]
     spare: Option<NodeId>,
     /// Why it is not moved, or not protected.
     reasons: Vec<CodedReason>,
-    #[schema(value_type = Option<String>)]
     project: Option<TenantId>,
-    #[schema(value_type = String)]
     policy: PolicyId,
     /// Its running or last failover.
     failover: Option<FailoverRow>,
     /// As in `/v1/instances`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
     service: Option<ServiceHealth>,
 }
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub(in crate::api) struct FailoverRow {
-    #[schema(value_type = u64)]
     id: PlanId,
-    #[schema(value_type = u64)]
     at: Wall,
-    #[schema(value_type = Option<String>)]
     instance: Option<InstanceId>,
-    #[schema(value_type = String)]
     from: NodeId,
-    #[schema(value_type = Option<String>)]
     spare: Option<NodeId>,
-    #[schema(value_type = String)]
     cause: Cause,
-    #[schema(value_type = String)]
     phase: Phase,
     /// True if it needs an operator.
     stuck: bool,
     /// The last heartbeat, if the node was silent; otherwise when the failover began.
-    #[schema(value_type = u64)]
     pub(super) down_since: Wall,
     /// False once the node has a newer verdict than the one that caused the failover. The downtime counted from `down_since` then excludes
     /// the time for which the failover was withheld.
     down_since_exact: bool,
     /// When it was done.
-    #[schema(value_type = Option<u64>)]
     back_at: Option<Wall>,
     /// True if the old node's holder process stops the service, and the node stays on.
     clean: bool,
     /// True if the spare's holder process starts the service.
     starts_service: bool,
     /// When the service first passed its check on the spare.
-    #[schema(value_type = Option<u64>)]
     check_passed_at: Option<Wall>,
     /// What it waits for.
     pub(super) reasons: Vec<CodedReason>,

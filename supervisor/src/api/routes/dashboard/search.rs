@@ -53,7 +53,6 @@ pub(in crate::api) struct SearchQuery {
 /// One page of a list.
 #[derive(Debug, Serialize, ToSchema)]
 pub(in crate::api) struct Page<Row> {
-    #[schema(value_type = u64)]
     index: LogIndex,
     /// Number of matching rows across all pages.
     pub(super) matched: usize,

@@ -30,14 +30,10 @@ const FAILOVERS_MAX: usize = 5;
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Summary)]
 pub(in crate::api) struct OverviewResponse {
-    #[schema(value_type = u64)]
     index: LogIndex,
     /// The responding member's time, in milliseconds since 1970.
-    #[schema(value_type = u64)]
     now: Wall,
-    #[schema(value_type = u64)]
     answered_by: MemberId,
-    #[schema(value_type = Object)]
     armed: Armed,
     members: Vec<MemberLine>,
     /// Number of objects in each condition.
@@ -64,7 +60,6 @@ struct LossRow {
     instances: usize,
     without_spare: usize,
     /// Why the loss of this domain would be left to operators, so that no instance would fail over; `null` otherwise.
-    #[schema(value_type = Option<Object>)]
     held: Option<HoldReason>,
 }
 

@@ -24,7 +24,7 @@ pub(super) fn register(table: &mut RouteTable) {
 }
 
 /// Logs in to a BMC and reads its power state and GUID. Does not change power or store anything.
-#[utoipa::path(post, path = "/v1/bmc-check", request_body = BmcCheckRequest, responses((status = 200, body = Object)))]
+#[utoipa::path(post, path = "/v1/bmc-check", request_body = BmcCheckRequest, responses((status = 200, body = DeviceCheck)))]
 async fn check_bmc(
     State(state): State<ApiState>,
     JsonBody(BmcCheckRequest { device, guid }): JsonBody<BmcCheckRequest>,
