@@ -11,6 +11,8 @@ ALL = --locked --workspace --features simulator/sim
 # What the demo starts.
 DEMO_BINS = demo rack ha-supervisord hactl ha-agent
 CHAOS = $(CARGO) chaos
+SHIPPED = --release --locked --bins --package supervisor --package hactl --package ha-agent --package provisioning
+SHIPPED_BINS = ha-supervisord hactl ha-agent ha-storage
 
 # How long `make fuzz` tries each target, and which one; empty: all.
 SECONDS ?= 60
@@ -41,25 +43,29 @@ demo: ## Watch a hung server come back on other hardware (ONCE=1: every kind of 
 	@$(CARGO) build $(ALL) $(DEMO_BINS:%=--bin %)
 	@target/debug/demo $(DEMO_FLAGS)
 
-bench: build ## Measure failovers; prints medians and ranges (RUNS=10)
+bench: rig-demo ## Measure failovers; prints medians and ranges (RUNS=10)
 	@target/release/demo --bench $(RUNS)
 	@target/release/demo --bench-fence $(RUNS)
 	@target/release/demo --bench-policy $(RUNS)
 
 .PHONY: bench-scale
 NODES ?= 10000
-bench-scale: build ## Measure CPU, memory and detection time with many nodes (NODES=10000; PROGRAMS=DIR: of another build)
+bench-scale: rig-demo ## Measure CPU, memory and detection time with many nodes (NODES=10000; PROGRAMS=DIR: of another build)
 	@target/release/demo --bench-scale $(NODES) $(if $(PROGRAMS),--programs "$(PROGRAMS)")
 
 # If PROGRAMS is a build without the program `cluster`, this tree's starts its members.
-WITH_CLUSTER = $(if $(PROGRAMS),$(if $(wildcard $(PROGRAMS)/cluster),,programs),build)
+WITH_CLUSTER = $(if $(PROGRAMS),$(if $(wildcard $(PROGRAMS)/cluster),,programs),rig-cluster+demo)
 
 .PHONY: bench-peers
 bench-peers: $(WITH_CLUSTER) ## Measure beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root; RUNS=10; PART=failover|service|power|commit|heartbeats)
 	@NODES=$(NODES) chaos-tests/peers/run "$(or $(PROGRAMS),target/release)" $(RUNS) $(PART)
 
-build: ## Build everything that runs, optimised
-	@$(CARGO) build --release --quiet --locked --workspace --bins
+build: ## Build the programs that are shipped, optimised
+	$(CARGO) build $(SHIPPED)
+
+# `rig-NAME` or `rig-NAME+NAME`: the shipped programs, the emulated rack and those test rigs, optimised.
+rig-%:
+	@$(CARGO) build --release --quiet --locked --workspace $(addprefix --bin ,$(SHIPPED_BINS) rack $(subst +, ,$*))
 
 quick: ## Check what a change touches, in seconds: format, lints, quick tests (BASE=main: all that has come since main)
 	@.ci/quick
@@ -80,32 +86,32 @@ test-service: $(if $(PROGRAMS),,programs) ## Fail PostgreSQL over between contai
 soak-service: $(if $(PROGRAMS),,build) ## Fail it over again and again: no committed row lost, never two holders (root; FAILOVERS=30; PROGRAMS=DIR)
 	@chaos-tests/service/run "$(or $(PROGRAMS),target/release)" soak $(FAILOVERS)
 
-test-chaos: build ## Break the real programs (root; otherwise SKIPPED): 26 scenarios; SOAK=1h: by chance, as long (SEED=n)
+test-chaos: rig-field ## Break the real programs (root; otherwise SKIPPED): 26 scenarios; SOAK=1h: by chance, as long (SEED=n)
 	@.ci/chaos-tools
 	@target/release/field $(if $(SEED),--seed $(SEED)) $(if $(SOAK),soak $(SOAK),run --all)
 
-lab: tools build ## Real machines to play with (root): QEMU, ipmi_sim, tgt, Open vSwitch, until Ctrl-C or `make lab-down`
+lab: tools rig-lab ## Real machines to play with (root): QEMU, ipmi_sim, tgt, Open vSwitch, until Ctrl-C or `make lab-down`
 	@target/release/lab up
 
-lab-demo: tools build ## One failover of a real machine, and what `hactl failover show` says of it (root)
+lab-demo: tools rig-lab ## One failover of a real machine, and what `hactl failover show` says of it (root)
 	@target/release/lab demo
 
-lab-test: tools build ## Let everything go wrong with real machines (root): TRIALS="hang thaw", default: all
+lab-test: tools rig-lab ## Let everything go wrong with real machines (root): TRIALS="hang thaw", default: all
 	@target/release/lab test $(if $(TRIALS),$(TRIALS),--all)
 
-lab-bench: tools build ## Measure failovers of real machines, to cold and to hot spares by turns (root; RUNS=10 of each)
+lab-bench: tools rig-lab ## Measure failovers of real machines, to cold and to hot spares by turns (root; RUNS=10 of each)
 	@target/release/lab bench --runs $(RUNS)
 
-lab-soak: tools build ## Let a real machine's instance fail over again and again; no write may be lost or doubled (root; FAILOVERS=30; DISKS=1: from a local disk)
+lab-soak: tools rig-lab ## Let a real machine's instance fail over again and again; no write may be lost or doubled (root; FAILOVERS=30; DISKS=1: from a local disk)
 	@target/release/lab soak --failovers $(FAILOVERS) $(if $(DISKS),--disks)
 
-lab-inside: tools build ## Three real machines and a spare with the members inside the instances (root): TRIALS="power-cut", default: all
+lab-inside: tools rig-lab ## Three real machines and a spare with the members inside the instances (root): TRIALS="power-cut", default: all
 	@target/release/lab inside $(TRIALS)
 
-lab-disks: tools build ## A real machine with Debian on its own disk (root): TRIALS="hang", default: all; INSTALL=ubuntu|encrypted|rhel|hetzner
+lab-disks: tools rig-lab ## A real machine with Debian on its own disk (root): TRIALS="hang", default: all; INSTALL=ubuntu|encrypted|rhel|hetzner
 	@target/release/lab disks $(TRIALS) $(if $(INSTALL),--install $(INSTALL)) $(if $(FIRST_AGENT),--first-agent $(FIRST_AGENT))
 
-lab-bench-disks: tools build ## Measure Debian on a local disk beside Debian on a network volume (root; RUNS=10; DISK_MIB=480)
+lab-bench-disks: tools rig-lab ## Measure Debian on a local disk beside Debian on a network volume (root; RUNS=10; DISK_MIB=480)
 	@target/release/lab bench-disks --runs $(RUNS) $(if $(DISK_MIB),--disk-mib $(DISK_MIB))
 
 lab-down: ## End the lab that is up
@@ -181,7 +187,6 @@ agent-static: ## ha-agent as one static file for any Linux of this architecture
 	ldd target/$(HOST)/release/ha-agent 2>&1 | grep -q 'statically linked'
 
 .PHONY: packages test-packages test-guide
-SHIPPED = --release --locked --bins --package supervisor --package hactl --package ha-agent --package provisioning
 packages: ## .deb, .rpm and a static tar archive in target/packages (PROGRAMS=DIR: pack those, build nothing; docs/install.md)
 ifndef PROGRAMS
 	$(CARGO) build $(SHIPPED)

@@ -31,6 +31,7 @@ pub use base::config::{BadConfig, Config, MemberTls, SnapshotConfig, StoreSettin
 pub use base::connection_limiter::{ConnectionLimiter, Slot, SlotPermit};
 pub use base::event::StoreEvent;
 pub use base::peer_status::Watermark;
+pub use base::state_json;
 pub use base::types::Member;
 pub use safety::rollback::MemberIssue;
 pub use storage::daily_db::DailyDbError;

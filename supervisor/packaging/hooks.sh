@@ -33,7 +33,7 @@ before_removal() {
     if [ "$package" = ha-agent ]; then remove_drop_ins; fi
 }
 
-# They let a unit start only on the holder's order, so it could never start again. agent/src/hold/unit_files.rs writes them.
+# They let a unit start only on the holder's order, so it could never start again. agent/src/hold/system/unit_files.rs writes them.
 remove_drop_ins() {
     for file in /etc/systemd/system/*.d/50-ha-agent-guard.conf /run/systemd/system/*.d/51-ha-agent-mounts.conf; do
         [ -e "$file" ] || continue

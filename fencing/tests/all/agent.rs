@@ -109,7 +109,8 @@ async fn one_supply_is_enough_to_start_a_node_but_not_to_fence_it() {
 
 #[tokio::test]
 async fn a_power_on_does_not_wait_for_the_reading_of_a_silent_device() {
-    let [(lit, _lit), (silent, _silent)] = ["Cold", "Deaf"].map(|behavior| stand_in("fence_wti", behavior));
+    let [(lit, _lit), (silent, _silent)] =
+        ["Cold", "Unresponsive"].map(|behavior| stand_in("fence_wti", behavior));
     let (driver, deadline) = (Outlets::new(vec![silent, lit]).unwrap(), within(PATIENCE));
     assert_eq!(driver.look_for_power_on(deadline).await.unwrap().power, Power::Off);
     assert!(within(Duration::ZERO) < deadline);

@@ -71,7 +71,10 @@ pub enum Waiting {
     /// The instance is new, and its node has not been seen running it.
     NotSeenRunning { node: NodeId },
     /// An ordered move would stop a working service and then be blocked for this reason.
-    CannotFinish { why: Box<Waiting> },
+    CannotFinish {
+        #[schema(no_recursion)]
+        why: Box<Waiting>,
+    },
     /// The node is degraded: it is reachable, so the longer timeout applies.
     #[serde(rename = "gray")]
     Degraded { after: Millis },
@@ -124,6 +127,7 @@ pub enum Waiting {
         /// When the next window begins.
         begins: Wall,
         /// The reason for waiting until then.
+        #[schema(no_recursion)]
         meanwhile: Box<Waiting>,
     },
     /// The failover is decided, but the policy is in shadow mode.

@@ -9,5 +9,6 @@ pub(crate) mod frame;
 pub(crate) mod inbox;
 pub(crate) mod peer_status;
 pub(crate) mod record;
+pub mod state_json;
 pub(crate) mod time;
 pub(crate) mod types;

@@ -20,6 +20,7 @@ pub struct Backup {
     pub cluster: Cluster,
     pub taken: Wall,
     pub members: Vec<Member>,
+    #[serde(with = "raft_store::state_json")]
     pub state: ClusterState,
 }
 

@@ -57,6 +57,7 @@ pub enum FenceDevice {
         /// The BMC from which the power state is read, because Ironic only reports its database. Absent: "off" is trusted only after
         /// Ironic was observed to complete a power-off.
         #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(no_recursion)]
         bmc: Option<Box<FenceDevice>>,
     },
     /// Fence agents: PDUs, hypervisors, other BMCs (`docs/drivers/agent.md`).
