@@ -338,11 +338,9 @@ impl<'a> PlanContext<'a> {
     }
 
     fn failure_counts_among(&self, nodes: impl Iterator<Item = &'a NodeRecord>) -> FailureCounts<'a> {
-        let PlanContext {
-            state, leader_state: memory, observations: sights, leader, now: mono, wall, ..
-        } = *self;
+        let PlanContext { state, leader_state: memory, observations, leader, now: mono, wall, .. } = *self;
         let is_recent = |intent: &Intent| memory.is_recent(intent, leader, Now { mono, wall });
-        FailureCounts::among(nodes, state, &is_recent, &|node| sights.fell_silent(node))
+        FailureCounts::among(nodes, state, &is_recent, &|node| observations.fell_silent(node))
             .settling(state, memory, mono)
     }
 

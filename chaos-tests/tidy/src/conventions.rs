@@ -59,7 +59,8 @@ pub(crate) fn metaphors(path: &str, code: &str) -> Vec<String> {
     const WORDS: &str =
         "brain desk doubt ears errand eye hand keeper mood sight story stranger tell tend told wish";
     let mut findings = vec![];
-    for (at, line) in code.lines().enumerate() {
+    // The names of schemas are pinned.
+    for (at, line) in code.lines().enumerate().filter(|(_, line)| !line.starts_with("#[schema(as")) {
         let mut spaced = String::new();
         for c in line.chars() {
             spaced.extend(c.is_uppercase().then_some(' ').filter(|_| spaced.ends_with(char::is_lowercase)));

@@ -399,7 +399,7 @@ impl RollbackDetector {
                 == RecoveryStage::Current;
         if is_new {
             tracing::warn!(
-                told_by = %reported_by.map_or_else(|| "a node".to_owned(), |id| id.to_string()),
+                "told_by" = %reported_by.map_or_else(|| "a node".to_owned(), |id| id.to_string()),
                 "this member's data is older than what it once confirmed: it was rolled back or cloned. It does not vote \
                  until every other voter has answered and it has caught up"
             );

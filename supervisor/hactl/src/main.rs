@@ -3,13 +3,13 @@
 //! It contains no cluster logic: it reads arguments and files, calls the API and prints the response.
 
 mod args;
+#[cfg(test)]
+#[path = "../../src/fixture.rs"]
+mod fixture;
 mod local;
 mod output;
 mod render;
 mod session;
-#[cfg(test)]
-#[path = "../../src/fixture.rs"]
-mod story;
 
 use crate::session::policy::PolicyVerb;
 use args::{Cli, Verb};

@@ -248,7 +248,7 @@ fn style(tone: Tone, screen: &Screen) -> Style {
 mod tests {
     use super::super::tests::{golden, screen, status_of};
     use super::*;
-    use crate::story::{mid_failover, name};
+    use crate::fixture::{mid_failover, name};
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 

@@ -2,7 +2,7 @@
 
 use super::tests::{golden, screen, status_alone};
 use super::*;
-use crate::story::*;
+use crate::fixture::*;
 use policies::*;
 use supervisor::api::views::explain::explain;
 

@@ -2,7 +2,7 @@
 
 use super::tests::{golden, members, screen, status_alone, status_of, status_with};
 use super::*;
-use crate::story::*;
+use crate::fixture::*;
 use ha_api::types::{ClusterStatus, MemberList};
 use policies::*;
 

@@ -2,7 +2,7 @@
 //! those files; review the diff afterwards.
 
 use super::*;
-use crate::story::*;
+use crate::fixture::*;
 use ha_api::types::{
     ApplyResponse, AttentionItem, ClusterStatus, Committed, LevelPower, MemberLine, MemberList, NodePower,
     OperationLine, ProblemLine,

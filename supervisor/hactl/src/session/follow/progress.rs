@@ -58,8 +58,8 @@ pub(crate) fn transferred(to: MemberId, status: &ClusterStatus) -> OrderProgress
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::{ClusterFixture, mid_failover, name};
     use crate::render::tests::{members, status_of};
-    use crate::story::{ClusterFixture, mid_failover, name};
     use ha_api::progress::{approval, evacuation, fence, manual_power, release};
     use ha_api::types::{FailoverDetail, InstanceDetail};
     use policies::*;

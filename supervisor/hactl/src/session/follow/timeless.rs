@@ -88,8 +88,8 @@ impl<T: Clone + PartialEq> Timeless for Vec<T> {}
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::{mid_failover, name};
     use crate::render::tests::status_of;
-    use crate::story::{mid_failover, name};
     use policies::Verdict;
 
     #[test]

@@ -198,7 +198,7 @@ mod tests {
     fn objects_written_one_by_one_give_the_same_toml() {
         let more = "[[provider]]\nname = 'r'\nkind = 'rack'\nurl = 'http://r'\ntoken = 't'\n\
                     [[node]]\nname = 'a'\nlabels.x = 'y'\nports = [{ provider = 'r', port = '1' }]\n[[node]]\nname = 'b'\n";
-        let mut all = read(&format!("{}\n{more}", crate::story::ORDERS)).unwrap();
+        let mut all = read(&format!("{}\n{more}", crate::fixture::ORDERS)).unwrap();
         let presets = policies::Policy::presets().into_iter();
         all.policies.extend(presets.map(|(name, policy)| policies::PolicyDocument { name, policy }));
         for documents in [all, Documents::default()] {

@@ -61,7 +61,7 @@ fn a_sheet_and_ansible_describe_a_service() {
     let ansible = "all:\n  hosts:\n    n1: {bmc: b1, bmc_user: ha, bmc_password: x, instance: orders, ha_volumes: [nas/orders], \
                    ha_mounts: ['orders:/srv/orders'], ha_addresses: [192.0.2.50/24], ha_units: [postgresql.service], \
                    ha_check: 'tcp:5432', ha_member: 2, links: {lan: bond0}}\n";
-    let mut expected: Documents = toml::from_str(crate::story::ORDERS).unwrap();
+    let mut expected: Documents = toml::from_str(crate::fixture::ORDERS).unwrap();
     expected.instances[0].policy = None;
     for found in [of(&with(headers, cells)).unwrap(), of(ansible).unwrap()] {
         assert_eq!(found.instances, expected.instances);
