@@ -39,7 +39,6 @@ const KERNEL_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub struct Config {
     pub node: NodeId,
     pub key: Key,
-    /// The file that contains the key.
     pub key_file: PathBuf,
     /// The file that stores the members discovered at run time.
     pub members_file: PathBuf,
@@ -50,7 +49,7 @@ pub struct Config {
     pub interval: Millis,
     /// Network paths to the members. Each heartbeat is sent over all of them.
     pub paths: Vec<PathConfig>,
-    /// The source for the age of the last acknowledged disk write.
+    /// Where the age of the last acknowledged disk write comes from.
     pub write_probe: Option<WriteProbe>,
     /// Whether to report the hardware inventory.
     pub inventory: bool,
@@ -74,14 +73,13 @@ pub enum EpochSource {
 pub struct PathConfig {
     /// The path's name in log lines.
     pub name: String,
-    /// Address to send from; it chooses the network. Port 0: any. Absent: the kernel chooses.
+    /// Source address, which selects the network. Port 0 means any port. If absent, the kernel chooses.
     pub bind: Option<SocketAddr>,
     /// Where the members listen. Addresses only: a heartbeat must not depend on a name server.
     pub members: Vec<SocketAddr>,
 }
 
 impl PathConfig {
-    /// The address to bind to.
     pub fn source(&self) -> SocketAddr {
         let any = if self.members.iter().all(SocketAddr::is_ipv4) {
             SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))
@@ -111,7 +109,6 @@ pub enum WriteProbeMode {
 pub enum ConfigError {
     #[error("cannot read {what} {}", file.display())]
     Read {
-        /// The purpose of the file.
         what: &'static str,
         file: PathBuf,
         source: std::io::Error,
@@ -121,7 +118,7 @@ pub enum ConfigError {
         file: PathBuf,
         /// Line, from 1.
         line: usize,
-        /// What is wrong; names the key, shows no value that could be secret.
+        /// What is wrong. It names the key, but never a value that could be secret.
         message: String,
     },
     /// Each line is valid, but the file as a whole is not.
@@ -284,7 +281,6 @@ fn line_of(text: &str, offset: usize) -> usize {
     1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
-/// Validates the constraints that involve several values.
 fn check(paths: &[PathConfig], interval: Millis) -> Result<(), String> {
     if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval) {
         return Err(format!("interval {interval} is not between {INTERVAL_MIN} and {INTERVAL_MAX}"));

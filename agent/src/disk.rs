@@ -1,7 +1,7 @@
 //! Mirrors the node's local disks onto a volume, so that a spare can take over from it (`docs/local-disks.md`).
 //!
-//! The kernel does the mirroring. The disk guard process starts in the initial RAM disk, builds the mirror, and stays in memory. It makes
-//! writes wait for the volume until the leader has committed that writes may continue without the volume. The guard decides nothing else.
+//! The kernel does the mirroring. The disk guard process starts in the initial RAM disk, builds the mirror, and stays in memory. If the
+//! volume is lost, the guard blocks writes until the leader commits a decision to continue without it. The guard decides nothing else.
 
 mod boot_files;
 pub mod client;
@@ -24,7 +24,6 @@ fn failed(operation: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Er
     move |error| io::Error::new(error.kind(), format!("cannot {operation}: {error}"))
 }
 
-/// Runs a program and returns its output if it succeeds.
 fn run(command: &mut Command) -> io::Result<String> {
     let operation = format!("run {command:?}").replace('"', "");
     let output = command.stdin(Stdio::null()).output().map_err(failed(&operation))?;
@@ -58,7 +57,7 @@ pub(crate) fn entries(directory: impl AsRef<Path>) -> Vec<std::path::PathBuf> {
     all
 }
 
-/// Writes to the kernel log and suppresses repeats. The journal may not run yet, or its disk may be stalled.
+/// Writes to the kernel log, because the journal may not run yet or its disk may be stalled. Suppresses repeats.
 #[derive(Default)]
 struct KernelLog(String);
 

@@ -32,7 +32,7 @@ use vocabulary::{Millis, Service, ServiceCheck, UnitName};
 /// Runs until the process is ended.
 ///
 /// # Errors
-/// It cannot start.
+/// The holder process cannot start.
 pub fn run(file: &Path, config: Config) -> Result<Infallible, String> {
     // Abort on any panic: a dead thread would leave the holder reporting a stale status.
     let report_panic = std::panic::take_hook();
@@ -46,8 +46,8 @@ pub fn run(file: &Path, config: Config) -> Result<Infallible, String> {
     HoldReconciler::new(file.to_owned(), config, run_dir)?.run()
 }
 
-/// Waits until the configuration has `[hold]`; without that section the members do not know this node as a holder. A node that still has a
-/// record from before the section was removed continues at once, so that it can release its instance.
+/// Waits until the configuration has `[hold]`, without which the members do not know that this node can run instances. Returns at once if a
+/// record remains from before the section was removed, so that the node can give up its instance.
 fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
     let default = HoldConfig::default();
     if config.hold.is_some() || run_dir::has_record(default.run_dir()) {

@@ -149,7 +149,7 @@ impl std::fmt::Debug for Code {
 }
 
 impl Code {
-    /// Every member computes the same code from a ticket, so none has to be stored.
+    /// Derives the join code. Every member computes the same code from a ticket, so no code has to be stored.
     pub fn new(cluster: &Key, ticket: Ticket) -> Code {
         let secret = digest(blake3::Hasher::new_keyed(cluster.bytes()).update(&ticket.bytes()));
         Code { ticket, secret: Zeroizing::new(secret) }
@@ -188,7 +188,7 @@ impl Code {
         Ok(datagram)
     }
 
-    /// Nothing is parsed before it is authenticated. `blake3::Hash` compares in constant time.
+    /// Authenticates the datagram, then parses it. `blake3::Hash` compares in constant time.
     pub fn decode<M: DeserializeOwned>(&self, kind: JoinMessageKind, datagram: &[u8]) -> Option<M> {
         let (signed, _) =
             datagram.split_at_checked(SIGNED_BYTES).filter(|(signed, mac)| self.mac(signed) == **mac)?;

@@ -1,7 +1,7 @@
 //! The agent's process: parses the arguments, paces the heartbeats, and sends the down report.
 //!
-//! It is a small static binary with no dependencies on the node. Apart from `join`, `hold` and `disk`, it does not fork, acts only on
-//! signals and the boot service, and writes only to standard error and its watchdogs.
+//! It is a small static binary that needs no other software on the node. Except in `join`, `hold` and `disk`, it never forks. It acts only
+//! on signals and the boot service, and writes only to standard error and its watchdogs.
 
 use ha_agent::cli::{DiskVerb, HELP, Invocation};
 use ha_agent::config::{Config, EpochSource, disk};

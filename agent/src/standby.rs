@@ -28,7 +28,6 @@ const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
 
 #[derive(Debug)]
 pub enum StandbyEvent {
-    /// A line to log.
     Log(String),
     /// The instance's kernel is loaded: start it.
     Boot(BootAssignment),
@@ -60,14 +59,12 @@ pub struct Standby<T> {
     services: Vec<HttpUrl>,
     node: NodeId,
     http: Agent,
-    /// The index of the member being polled.
     service_index: usize,
     /// The ETag of the last response.
     etag: Option<String>,
     loaded: Option<BootAssignment>,
-    /// Prefetched image files.
     cache: ImageCache,
-    /// For an instance that starts from the copy of its disk.
+    /// Boots an instance from the copy of its disk.
     spare: CopyBooter,
     /// The last logged line, to suppress repeats.
     last_logged: String,

@@ -2,13 +2,13 @@
 //!
 //! A node that is unreachable, even through its BMC, must stop by itself within a known time. So its watchdogs are fed only while a
 //! quorum of the members acknowledges its heartbeats, and its disk accepts writes.
-//! Nothing is armed until these conditions first hold, so a node can boot while the members are down. A watchdog is disarmed only on a
-//! clean exit while they hold. Each watchdog has its own thread, so a slow device never delays heartbeats.
+//! Nothing is armed until these conditions are first met, so a node can boot while the members are down. A watchdog is disarmed only on a
+//! clean exit, and only if the conditions are met. Each watchdog has its own thread, so a slow device never delays heartbeats.
 //!
 //! The time bound: a reply counts from when its heartbeat was *sent*. So a feed is allowed until `heard_within` after the last heartbeat
-//! that a quorum acknowledged. The process may be paused between reading the clock and feeding, but for at most `timeout`, or the watchdog
-//! has already fired. The watchdog fires `timeout` after the last feed. The sum, `heard_within` plus twice `timeout`, is [`bound`]; without
-//! a pause the watchdog fires one `timeout` sooner.
+//! that a quorum acknowledged. The process may be paused between reading the clock and feeding. That pause lasts at most `timeout`, or else
+//! the watchdog has already fired. The watchdog fires `timeout` after the last feed. So [`bound`] is `heard_within` plus twice `timeout`.
+//! Without a pause, the watchdog fires one `timeout` sooner.
 
 mod bmc;
 mod kernel;
@@ -38,20 +38,15 @@ const ARM_RETRY_EVERY: Duration = Duration::from_secs(1);
 /// this time fits into the unit's `TimeoutStopSec`.
 const DISARM_MAX: Duration = Duration::from_secs(2);
 
-/// The reason why the watchdogs must not be fed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FeedBlocker {
-    /// Too few members have replied.
     TooFewReplies {
-        /// The number of members that have replied.
         replied: usize,
         quorum: usize,
-        /// The time window for replies.
         within: Millis,
     },
     /// The disk does not accept writes.
     OldWrite {
-        /// The age of the last write.
         age: Millis,
         /// The maximum allowed age.
         within: Millis,
@@ -126,7 +121,6 @@ impl FeedState {
     }
 }
 
-/// One watchdog of the node, as configured.
 #[derive(Debug, Clone)]
 enum WatchdogDevice {
     Kernel(PathBuf),
@@ -206,9 +200,7 @@ impl ArmedWatchdog {
 /// The status of one watchdog. Each change is logged.
 #[derive(Debug)]
 enum WatchdogStatus {
-    /// It is not armed yet.
     Unarmed(FeedBlocker),
-    /// It is armed and fed.
     Fed {
         /// The device's effective timeout.
         timeout: Millis,
@@ -231,13 +223,12 @@ impl WatchdogStatus {
 
 #[derive(Debug)]
 struct Feeder {
-    /// A message makes the thread disarm and exit. If this is dropped, the thread exits and the watchdog fires.
+    /// A message makes the thread disarm the watchdog and exit. If this sender is dropped, the thread exits and the watchdog fires.
     end: Sender<()>,
     /// Receives the thread's final log line if a watchdog was armed. Disconnects when the thread ends.
     ended: Receiver<String>,
 }
 
-/// The node's watchdogs.
 #[derive(Debug)]
 pub struct Watchdog {
     config: WatchdogConfig,
@@ -264,7 +255,7 @@ impl Watchdog {
             let (state, timeout, log) = (self.state.clone(), self.config.timeout, log.clone());
             let work = move || {
                 if let Some(last) = run_feeder(&device, timeout, &state, &ends, &log) {
-                    // Fails only if nobody waits for it any more.
+                    // Fails only if nobody waits for the log line any more.
                     ending.send(last).ok();
                 }
             };
@@ -305,7 +296,7 @@ fn run_feeder(
     end: &Receiver<()>,
     log: &impl Fn(String),
 ) -> Option<String> {
-    // Log this at once: arming waits for a majority, which may take long.
+    // Log a device error at once: arming waits for a majority, which may take long.
     if let Err(error) = device.inspect() {
         log(format!("{device}: {error}"));
     }

@@ -1,8 +1,8 @@
 //! The driver `agent`: all outlets of one fencing level, switched by fence agents.
 //!
-//! Why it exists: PDUs, hypervisors and old BMCs each speak their own protocol, and the agents know them.
-//! What it never does: confirm that the outlets belong to the node. That requires observing the node, so the engine decides whether
-//! this driver's "off" counts (`policies/src/state/wiring.rs`).
+//! PDUs, hypervisors and old BMCs each speak their own protocol, which the agents implement. This driver cannot confirm that the outlets
+//! belong to the node. That requires observing the node, so the engine decides whether this driver's "off" counts
+//! (`policies/src/state/wiring.rs`).
 
 use crate::power::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
 use fence_agents::{Agent, Error};

@@ -15,7 +15,7 @@ const PAUSE_SHORT: Duration = Duration::from_secs(60);
 /// password credentials"). Higher: a password that was restored on the device is noticed later.
 const PAUSE_LONG: Duration = Duration::from_secs(15 * 60);
 
-/// The kind of caller that needs a login during the pause.
+/// The kind of caller that needs to log in during the pause after a refused login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
     /// A power command: may try a login at once, then once a minute.

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{BootDevice, DeviceCheck, FenceFault, FenceFinding, Identity, Millis, Permission, Refusal};
 
-/// Requests that a fence needs: a power reading, the command, and two confirming readings. One more reading allows for power that does not
-/// drop at once.
+/// Number of requests that a fence needs: one power reading, the command, two confirming readings, and one extra reading in case the power
+/// does not drop at once.
 const FENCE_REQUESTS: u32 = 5;
 
 /// What a driver can check in addition to the power state.
@@ -69,7 +69,7 @@ pub async fn check(
         peer,
         permission,
         fence_needs: time_for(FENCE_REQUESTS),
-        // After the first power reading, a power-on gives its commands only half of the remaining time, so they count twice.
+        // A power-on allows its commands only half of the time left after the first power reading, so each command counts twice.
         start_needs: time_for(1 + 2 * commands),
         boot_device: boot.map(|(device, _)| device),
         boot_unlisted,
@@ -112,7 +112,7 @@ fn refusal_finding(refusal: &Refusal) -> FenceFinding {
     FenceFinding::blocking(fault, reason)
 }
 
-/// The TLS error among the causes, if there is one, and its fault.
+/// Finds a TLS error among the error's causes, and returns it with the matching fault.
 pub(crate) fn tls_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<(FenceFault, &'a rustls::Error)> {
     if let Some(tls) = error.downcast_ref::<rustls::Error>() {
         // `General` comes from our verifier of pinned certificates.

@@ -68,7 +68,6 @@ impl Console {
         self.output_len.send_modify(|total| *total = total.saturating_add(bytes.len() as u64));
     }
 
-    /// Marks the console as connected.
     pub fn opened(&self, now: jiff::Timestamp) {
         self.state.lock().connection = ConsoleConnection::ConnectedSince(now);
     }
@@ -152,7 +151,6 @@ impl Console {
         self.state.lock().occupant.as_ref().filter(|(name, _)| name == occupant).map(|(_, from)| *from)
     }
 
-    /// Subscribes to notifications of new output.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.output_len.subscribe()
     }
@@ -224,7 +222,7 @@ mod tests {
         assert_eq!(console.since(0), (b"one\r\ntwo\r\n".to_vec(), 10));
         assert_eq!(console.since(5), (b"two\r\n".to_vec(), 10));
         assert_eq!(console.since(10), (vec![], 10));
-        // An offset beyond the end, as a client may have from reading the console at another member.
+        // A client may ask for an offset beyond the end if it last read the console through another member.
         assert_eq!(console.since(99), (vec![], 10));
         console.add(&vec![b'x'; BYTES_MAX]);
         let (bytes, total) = console.since(0);

@@ -50,7 +50,6 @@ pub enum DeviceBehavior {
     NoIdentity,
 }
 
-/// Creates test devices with a given behaviour.
 pub trait Rig {
     /// Creates a device with this behaviour that reports [`GUID`]. Returns a driver for it and a function that lists the commands
     /// received so far, including repetitions.
@@ -64,7 +63,7 @@ pub trait Rig {
         Duration::ZERO
     }
 
-    /// True if another system owns the power state and must be told to keep the node off, even if it already is.
+    /// True if another system owns the power state. That system must be told to keep the node off, even if the node is already off.
     fn has_owner(&self) -> bool {
         false
     }

@@ -1,8 +1,8 @@
-//! The algorithm that proves a node off, after a forced or a graceful power-off. Also its variants for power-on and for a diagnostic
-//! interrupt, which cannot be verified.
+//! The algorithm that proves that a node is off after a forced or graceful power-off. It has variants for a power-on and for a diagnostic
+//! interrupt; an interrupt cannot be verified.
 //!
-//! Why it exists: "accepted" is not "off". Every driver goes through here, so that the proof means the same for all.
-//! What it never does: trust an acknowledgement, reset or power-cycle, or report `Refused` once the command may have reached the
+//! Why it exists: "accepted" is not "off". Every driver uses this algorithm, so the proof that a node is off means the same for all drivers.
+//! What it never does: trust an acknowledgement, reset or power-cycle a node, or report `Refused` once the command may have reached the
 //! device.
 
 use crate::power::{Confidence, DriverError, LOOK_PAUSE_MAX, PowerCommand, PowerDriver, PowerStatus};
@@ -26,7 +26,7 @@ pub async fn fence(
         Err(refusal) => return Outcome::Refused(refusal),
     };
     if first.power == Power::Off && first.confidence == Confidence::Stable {
-        // A failed second reading proves nothing; the command below is harmless if the node is off.
+        // If the second reading fails, send the power-off anyway: it is harmless if the node is off.
         if let Ok(second) = driver.look(deadline).await
             && second == first
         {
@@ -36,8 +36,8 @@ pub async fn fence(
     switch(driver, &first.identity, PowerTransition::Off, permit, deadline).await
 }
 
-/// Requests a shutdown from the node's operating system, once, and proves the node off as [`fence`] does. Already off is success; no
-/// request is sent to a node that reads off, because the power button may switch it on.
+/// Requests a shutdown from the node's operating system, once, and verifies as [`fence`] does that the node is off. A node that is already
+/// off counts as success and gets no request, because a press of the power button could switch it on.
 ///
 /// `Refused` means that no request was sent, or that the BMC does not support it. `Unknown` at the deadline is the usual result when
 /// the operating system hangs or ignores the request; the node may still power off later. The deadline must cover the whole shutdown.
@@ -118,7 +118,6 @@ pub async fn interrupt(
     }
 }
 
-/// Runs the algorithm for the given power command.
 pub async fn carry_out(
     driver: &impl PowerDriver,
     act: PowerCommand,

@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{FenceFault, FenceFinding, Identity, Permit, Power};
 
-/// Timeout for Ironic to accept a command: four calls, one of which may wait for the node's lock. Ironic itself waits two or three
-/// seconds for it before refusing.
+/// Timeout for Ironic to accept a command. That takes four calls, one of which may wait for the node's lock. Ironic itself waits two or
+/// three seconds for the lock before it refuses.
 const ACT_MAX: Duration = Duration::from_secs(10);
 /// Timeout for a power reading from Ironic's database: a log-in at Keystone and one call.
 const LOOK_MAX: Duration = Duration::from_secs(5);
@@ -168,8 +168,8 @@ impl Ironic {
 
 impl IronicProgress {
     /// True if Ironic has completed the accepted command without a new error, which means that Ironic has read the BMC. An error counts as
-    /// old only if it was present before the command and is not about power. Ironic clears the error when it starts a command, except for a
-    /// node whose deployment or cleaning failed.
+    /// old only if it was present before the command and is not about power. An old error remains only on a node whose deployment or
+    /// cleaning failed; otherwise Ironic clears `last_error` when it starts a command.
     fn has_done(&self, node: &Node) -> bool {
         let is_old =
             |error: &String| self.previous_error.as_ref() == Some(error) && !error.starts_with(POWER_FAILED);
@@ -209,7 +209,7 @@ impl PowerDriver for Ironic {
         self.bmc().map_or(LOOK_MAX, Bmc::look_max)
     }
 
-    /// Ironic does the switching, so it must respond too. The BMC is only read, so its user needs only read access.
+    /// Checks Ironic too, because Ironic switches the power. We only read from the BMC, so the BMC user needs only read access.
     async fn access(&self, deadline: Instant) -> Result<DeviceAccess, DriverError> {
         let contact = no_contact(&self.read(deadline).await?, self.bmc.is_some());
         let Some(bmc) = self.bmc() else {

@@ -1,7 +1,7 @@
 //! Power fencing.
 //!
-//! What this is: reading and setting the power of nodes, and the one algorithm that proves a node off.
-//! Why it exists: "the BMC accepted the command" is not "the node is off"; later steps need what was seen.
+//! What this is: reading and setting the power of nodes, and the one algorithm that proves that a node is off. Why it exists: "the BMC
+//! accepted the command" is not "the node is off"; later failover steps need the observed power state.
 //! What it never does: decide which node to fence, or trust an acknowledgement.
 
 #![deny(clippy::wildcard_enum_match_arm)]

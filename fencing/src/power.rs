@@ -83,7 +83,8 @@ pub trait PowerDriver: Send + Sync {
         (waited / LOOK_FRACTION).clamp(waited.clamp(LOOK_PAUSE_FIRST, LOOK_PAUSE), LOOK_PAUSE_MAX)
     }
 
-    /// Reads the power state before a power-on, which needs only one power supply. Unreadable outlets are skipped, so "off" is not proof.
+    /// Reads the power state before a power-on. A power-on needs only one power supply, so unreadable outlets are skipped, and "off" does
+    /// not prove that the node is off.
     ///
     /// # Errors
     /// [`DriverError`], no later than the deadline.
@@ -198,7 +199,7 @@ pub enum DriverError {
 }
 
 impl DriverError {
-    /// A boot override was refused, for this reason.
+    /// The error for a refused boot override.
     pub(crate) fn boot_refused(reason: &str) -> DriverError {
         let fix = FenceFault::BootOverride.fix();
         DriverError::Refused(format!("boot override refused, not powered on: {reason}; {fix}"))

@@ -143,7 +143,6 @@ fn wipe(value: Value) {
 /// A token with its lifetime, project, roles and catalog.
 pub(crate) struct Token {
     pub(crate) secret: Zeroizing<String>,
-    /// When to renew the token.
     pub(crate) renew: Instant,
     /// When the token expires.
     pub(crate) end: Instant,

@@ -27,7 +27,6 @@ pub use model::*;
 /// Maximum length in characters of the error text for an unparsable entry, which may quote the entry.
 const PARSE_ERROR_CHARS_MAX: usize = 300;
 
-/// Ironic's calls.
 #[derive(Clone, Copy, Debug)]
 pub struct Baremetal<'a>(&'a Cloud);
 
@@ -90,8 +89,8 @@ impl<'a> Baremetal<'a> {
         self.0.change(call, permit, deadline).await
     }
 
-    /// Requests a power change. `Ok` means that Ironic will try, and locks the node meanwhile. With a hung BMC the attempt takes minutes to
-    /// an hour, and the change may still happen that late. Powering off an active node also detaches its Cinder volumes.
+    /// Requests a power change. `Ok` means that Ironic will try; it locks the node meanwhile. With a hung BMC the attempt takes minutes to
+    /// an hour, and the power may still change at any time during it. Powering off an active node also detaches its Cinder volumes.
     ///
     /// # Errors
     /// [`CallError`].
@@ -372,7 +371,7 @@ impl<'a> Baremetal<'a> {
     /// Registers an iSCSI initiator name of a node. The node must be off.
     ///
     /// # Errors
-    /// [`CallError`]; [`crate::RefusalKind::Conflict`] if some node has it already.
+    /// [`CallError`]; [`crate::RefusalKind::Conflict`] if the name is already registered for any node.
     pub async fn create_volume_connector(
         &self,
         node: &NodeUuid,

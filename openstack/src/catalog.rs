@@ -95,7 +95,6 @@ impl fmt::Display for Service {
     }
 }
 
-/// Keystone's service catalog.
 #[derive(Debug, Default, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Catalog(Vec<CatalogEntry>);

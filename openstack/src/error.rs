@@ -1,7 +1,7 @@
 //! Why a call failed, and whether its change may have happened anyway.
 //!
-//! An effect ends as done, refused or unknown, and this crate's callers depend on the difference. OpenStack's services use four error
-//! formats. Only a short, readable message is retained from a response.
+//! An effect (one executed action) ends as done, refused or unknown, and this crate's callers depend on the difference. OpenStack's services
+//! use four error formats. Only a short, readable message is retained from a response.
 
 use reqwest::StatusCode;
 use serde_json::Value;

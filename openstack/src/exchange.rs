@@ -32,13 +32,11 @@ pub(crate) const PAGE_MAX: u32 = 500;
 /// Maximum number of objects read from one list. A longer list means that the cloud is too large to support, or that the list never ends.
 pub(crate) const LISTED_MAX: usize = 50_000;
 
-/// A successful response.
 pub(crate) struct SuccessResponse {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Vec<u8>,
 }
 
-/// A failed exchange.
 pub(crate) struct ExchangeError {
     pub(crate) error: CallError,
     /// The response's status, if there was one.
@@ -164,12 +162,12 @@ impl RetryBackoff {
         RetryBackoff { next: PAUSE_MIN, deadline }
     }
 
-    /// Waits for the next pause. Returns false at once if the pause would reach the deadline.
+    /// Sleeps for the next pause. Returns false at once if the pause would reach the deadline.
     pub(crate) async fn wait(&mut self) -> bool {
         self.wait_and_leave(Duration::ZERO).await
     }
 
-    /// Waits for the next pause. Returns false at once if less than `needed` would be left after the pause.
+    /// Sleeps for the next pause. Returns false at once if less than `needed` would be left after the pause.
     pub(crate) async fn wait_and_leave(&mut self, needed: Duration) -> bool {
         if Instant::now() + self.next + needed >= self.deadline {
             return false;

@@ -113,7 +113,7 @@ id!(
     ProjectId, "project id", is_project
 );
 
-/// 8-4-4-4-12 hexadecimal digits, as all these services write it.
+/// True for 8-4-4-4-12 hexadecimal digits, the UUID format of all these services.
 fn is_uuid(text: &str) -> bool {
     text.len() == 36
         && text.bytes().enumerate().all(|(at, byte)| match at {

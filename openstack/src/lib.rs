@@ -4,8 +4,8 @@
 //! is a separate crate because fencing (power through Ironic) and provisioning (ports, volumes) both need it and do not depend on each
 //! other (docs/adr/0022).
 //!
-//! The client never makes decisions, repeats a change whose outcome is unknown, sends a change without a permit (R5), follows a redirect or
-//! a URL in a response, or reveals a secret.
+//! What the client never does: make decisions, repeat a change whose outcome is unknown, send a change without a permit (R5), follow a
+//! redirect or a URL in a response, or reveal a secret.
 //!
 //! Facts about the services were observed on Ironic 39.0, Neutron 29.0, Cinder 29.0 and Keystone 30.0; recorded requests and responses
 //! are in `testdata/`.

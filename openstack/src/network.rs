@@ -17,7 +17,6 @@ use std::net::IpAddr;
 use tokio::time::Instant;
 use vocabulary::Permit;
 
-/// Neutron's calls.
 #[derive(Clone, Copy, Debug)]
 pub struct Network<'a>(&'a Cloud);
 
@@ -37,7 +36,7 @@ pub struct Port {
     pub mac_address: String,
     /// `ACTIVE` (the switch is configured), `DOWN`, `BUILD` or `ERROR`.
     pub status: String,
-    /// The device that it belongs to, as set by whoever attached it.
+    /// The device that the port belongs to, as set by whoever attached the port.
     #[serde(default)]
     pub device_id: String,
     /// Where the port is bound: the UUID of an Ironic node, or empty. Absent if our Keystone token may not see this field.
@@ -134,7 +133,6 @@ pub struct PortChange {
     /// The device that the port belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub device_id: Option<String>,
-    /// Human-readable description.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
 }

@@ -1,7 +1,7 @@
 //! The session with one cloud: logs in and makes calls.
 //!
-//! Tokens, versions, limits, retries and the meaning of a lost response are the same for every call. The session never repeats a change that
-//! may have happened, follows a redirect, or uses plain HTTP once a CA is configured.
+//! All calls share the handling of Keystone tokens, versions, limits, retries and lost responses. What the session never does: repeat a
+//! change that may have happened, follow a redirect, or use plain HTTP once a CA is configured.
 
 pub(crate) mod identity;
 
@@ -307,8 +307,8 @@ impl Cloud {
         parse(call.doing, &response.map_err(|failed| failed.error)?.body)
     }
 
-    /// Sends a change. It is repeated only while another operation holds the node's lock, and once with a new token. The permit is
-    /// checked right before each attempt (R5).
+    /// Sends a change. The change is retried in only two cases: while another operation holds the node's lock, and once after our Keystone
+    /// token was rejected. The permit is checked right before each attempt (R5).
     pub(crate) async fn change(
         &self,
         call: ApiCall,

@@ -1,7 +1,7 @@
 //! Cinder: volumes, access to them (attachments), and snapshots.
 //!
-//! Only Cinder can make its storage revoke access, and it refuses a second attachment of a volume that is not multiattach. This module
-//! never reveals the storage's secrets (CHAP) or resets a volume's state in the database.
+//! Only Cinder can make its storage revoke access. Cinder also refuses a second attachment of a volume that is not multiattach. This module
+//! reveals no storage secrets (CHAP) and never resets a volume's state in the database.
 
 use crate::baremetal::VolumeConnector;
 use crate::catalog::Service;
@@ -20,7 +20,6 @@ use vocabulary::{Chap, Permit};
 /// From this API version on, a snapshot of an in-use volume needs no `force` (`SNAPSHOT_IN_USE` in cinder/api/microversions.py).
 const SNAPSHOT_WITHOUT_FORCE: Microversion = Microversion::new(3, 66);
 
-/// Cinder's calls.
 #[derive(Clone, Copy, Debug)]
 pub struct Volumes<'a>(&'a Cloud);
 
@@ -75,7 +74,7 @@ pub struct Attachment {
     pub id: AttachmentId,
     pub volume_id: VolumeId,
     pub status: AttachmentState,
-    /// The instance that it belongs to, as set by its creator.
+    /// The instance that the attachment belongs to, as set by the attachment's creator.
     pub instance: Option<String>,
     /// The volume's target, once it is connected over iSCSI. Its secrets, if any, are not read.
     #[serde(default, rename = "connection_info", deserialize_with = "target")]
@@ -105,7 +104,7 @@ pub struct IscsiTarget {
 }
 
 impl IscsiTarget {
-    /// Reads the only iSCSI path, or the first of several. The Pure driver returns only the list form of the keys, and so does 3PAR for a
+    /// Reads the only iSCSI path, or the first of several. The Pure driver returns only the list form of the keys; 3PAR does the same for a
     /// multipath connector (cinder/volume/drivers/pure.py, hpe/hpe_3par_iscsi.py).
     fn of(info: &Value) -> Option<IscsiTarget> {
         let path = |end: &str| {
@@ -177,7 +176,7 @@ pub struct Snapshot {
     pub volume_id: VolumeId,
     pub name: Option<String>,
     pub status: SnapshotState,
-    /// The volume's size at the time, in GiB.
+    /// The volume's size when the snapshot was taken, in GiB.
     #[serde(default)]
     pub size: u64,
     /// ISO 8601 in UTC, so it sorts as text.
@@ -417,8 +416,8 @@ impl<'a> Volumes<'a> {
         self.0.change(call, permit, deadline).await
     }
 
-    /// Removes the volume's export, which ends the sessions of *all* its users, and then the attachment. If the attachment is already
-    /// gone the export stays, so a late duplicate request does no harm (`detach_volume` in cinder/volume/manager.py).
+    /// Removes the volume's export, which ends the sessions of *all* its users, and then removes the attachment. If the attachment is
+    /// already gone, the export stays, so a late duplicate request does no harm (`detach_volume` in cinder/volume/manager.py).
     ///
     /// # Errors
     /// [`CallError`].

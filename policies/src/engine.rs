@@ -38,8 +38,8 @@ use vocabulary::*;
 pub const REPORT_EVERY: Millis = Millis(1000);
 /// How often a leader reads each BMC's power. Slow enough for BMCs that take a second to answer.
 pub const POWER_POLL: Millis = Millis(10_000);
-/// The power poll interval for a fenced node that could reach its volumes if it were powered on. It is far less than a server's firmware
-/// needs to start, and is the shortest pause that Ironic recommends between commands to a BMC (`min_command_interval`).
+/// The power poll interval for a fenced node that could reach its volumes if it were powered on. The interval is far shorter than a firmware
+/// boot, and is the shortest pause that Ironic recommends between commands to a BMC (`min_command_interval`).
 const POWER_POLL_UNISOLATED: Millis = Millis(5_000);
 
 /// The delay before retrying a shutdown that could not be sent.
@@ -52,11 +52,9 @@ pub enum Input {
     Tick,
     /// An entry was committed and applied by the store.
     Applied { index: LogIndex, proposal: Proposal },
-    /// The store's state was replaced by a snapshot (or is the first one after the start).
+    /// The store's state was replaced by a snapshot, or was loaded at startup.
     Installed(Box<ClusterState>),
-    /// The current leader, according to the store.
     Leader { leader: Option<MemberId> },
-    /// The voters of the cluster.
     Voters(Vec<MemberId>),
     /// The members that are part of no quorum: their data is out of date, or their disk hangs.
     Unfit(Vec<MemberId>),
@@ -117,8 +115,8 @@ pub enum Input {
 }
 
 impl Input {
-    /// Whether the input advances a failover or an operator's order, and so triggers a pass at once. Such inputs are only as frequent as the
-    /// fencing limits (`brakes`) and the operators' orders allow.
+    /// Whether the input advances a failover or an operator's order, and so triggers a decision pass at once. Such inputs are rare: the
+    /// fencing limits (`brakes`) and the number of operators' orders bound their rate.
     fn is_urgent(&self) -> bool {
         matches!(self, Input::Applied { proposal, .. } if topics(&proposal.command).next().is_none())
             || matches!(self, Input::Ended { .. } | Input::Installed(_) | Input::Leader { .. })
@@ -128,7 +126,6 @@ impl Input {
 /// A request from the engine to the runtime. Each is self-contained: executing it needs no access to the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Propose this command to the log.
     Propose {
         /// Returned in [`Input::ProposalDone`].
         ticket: u64,
@@ -141,17 +138,14 @@ pub enum Output {
         /// What to execute the effect against. A refusal becomes the effect's outcome.
         target: Result<ExecutionTarget, Refusal>,
     },
-    /// Hand the leadership over to this member.
     HandOver(MemberId),
     /// Stop sending heartbeats, so that the other members elect a leader.
     Resign,
-    /// Do not stand for election, for this reason; `None`: stand again.
+    /// `Some`: do not stand for election, for the given reason. `None`: stand for election again.
     Incapable(Option<IncapableReason>),
-    /// Probe the node's kernel.
     Probe(ProbeRequest),
     /// Probe the service of a node that has an agent.
     ProbeHttp { node: NodeId, url: HttpUrl },
-    /// Read the node's power.
     ReadPower(FenceLevel),
     /// Read each outlet of this fencing level, whose driver is `agent`. The runtime must always reply.
     ReadOutlets { at: FenceLevel, ticket: u64 },
@@ -159,11 +153,9 @@ pub enum Output {
     Check { check: Check, provider: Box<Provider>, expected: Initiators },
     /// Try the node's fence devices without switching anything.
     CheckFence { node: NodeId, levels: Vec<FenceLevel>, by_operator: bool },
-    /// Send this report to all other members.
     Broadcast(Report),
     /// Watch this node with these limits, which replace any earlier limits.
     Watch { node: NodeId, limits: WatchLimits, by: WatchedBy },
-    /// Stop watching this node.
     Unwatch { node: NodeId },
 }
 
@@ -172,15 +164,13 @@ pub enum Output {
 pub struct ProbeRequest {
     pub node: NodeId,
     pub probe: Box<Probe>,
-    /// The BMC whose watchdog is read too.
+    /// The BMC whose watchdog is read along with the probes.
     pub watchdog: Option<FenceLevel>,
     /// Time since this member last saw the node.
     pub silent: Millis,
-    /// Maximum number of probes.
     pub count: u32,
-    /// Pause between two probes.
     pub interval: Millis,
-    /// False if nothing waits for the result: the node is fenced, or was never seen alive and is not being started.
+    /// False if nothing waits for the result: either the node is fenced, or it has never been seen alive and is not being started.
     pub urgent: bool,
 }
 
@@ -206,7 +196,6 @@ pub struct Engine {
     boot: BootId,
     domain: String,
     state: ClusterState,
-    /// The current leader, according to the store.
     leader: Option<MemberId>,
     /// This member's leadership epoch (R10). It is set from the commit of this member's `TookOver` until this member learns of another
     /// member's `TookOver`.
@@ -268,7 +257,6 @@ impl Engine {
         self.leads
     }
 
-    /// Handles one input and returns the outputs to execute.
     pub fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
         let mut outputs = vec![];
         let is_urgent = input.is_urgent();
@@ -395,7 +383,8 @@ impl Engine {
             Input::HttpProbed { node, answers } => self.http_probed(node, answers, now),
             Input::Report(report) => {
                 if self.leader_state.voters.contains(&report.member) && report.member != self.me {
-                    // Send a full report to a member that has just started: until it gets one, it can neither judge nor stand for election.
+                    // Send a full report to a member that has just started: without a full report, it can neither judge nodes nor stand for
+                    // election.
                     let is_new = self
                         .leader_state
                         .last_received
@@ -452,8 +441,8 @@ impl Engine {
         }
     }
 
-    /// Whether to retry a shutdown that was not sent because of a transient error, while its deadline allows. Recording the refusal
-    /// would end the step, and a running system would lose its power without notice.
+    /// True if a shutdown was not sent because of a transient error and its deadline has not passed. Such a shutdown is retried: recording
+    /// the refusal would end the step, and a running system would lose power without notice.
     fn is_sent_again(&self, token: LogIndex, outcome: &Outcome, now: Mono) -> bool {
         let is_shutdown =
             |it: &Operation| matches!(it.intent.action, Action::ShutDown { .. }) && it.intent.end.is_none();
@@ -462,7 +451,7 @@ impl Engine {
             (Some(plan), Outcome::Refused(Refusal::LeaseEnded | Refusal::Unreachable(_))) => {
                 plan.decision.shutdown.filter(|_| plan.phase == Phase::Stopping)
             }
-            // For a manual command, only a lost lease is retried: the caller learns at once that the BMC is unreachable.
+            // Retry a manual command only after a lost lease. If the BMC is unreachable, the caller is told at once.
             (None, Outcome::Refused(Refusal::LeaseEnded)) if self.leads == Some(operation.intent.leader) => {
                 self.state.policy_of_operation(&operation).map(|policy| policy.takeover.shutdown_deadline)
             }
@@ -503,7 +492,7 @@ impl Engine {
         &self.waiting
     }
 
-    /// Why this member does not act, if it does not.
+    /// Why this member does not act; `None` if it acts.
     pub fn not_acting(&self) -> Option<Waiting> {
         match (self.leader == Some(self.me), self.leads) {
             (false, _) => Some(Waiting::NotLeader { leader: self.leader }),
@@ -574,14 +563,13 @@ impl Engine {
     }
 }
 
-/// Whether the regular power poll covers the node. Outlets behind a fence agent are read at their own pace instead (`outlets.rs`), except
-/// for a node that must stay off to keep it from writing: that pace is too slow for it.
+/// Whether the regular power poll covers the node. Outlets behind a fence agent have their own, slower schedule (`outlets.rs`), but are
+/// polled too if the node must stay off so that it cannot write.
 fn is_polled(record: &NodeRecord) -> bool {
     record.node.fencing.first().is_some_and(|device| !device.is_agent() || record.must_stay_off())
 }
 
-/// Whether silence from this node indicates a failure: the node carries an instance, and no plan has begun to cut the node off or is
-/// starting it.
+/// Whether silence from this node indicates a failure: the node carries an instance, and no plan is cutting the node off or starting it.
 fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
     let carries = match &record.state {
         NodeState::Active { .. } => true,

@@ -36,7 +36,6 @@ const PAUSE_GROWTH_MAX: u64 = 30;
 /// finished is missed. Higher: a hung node is fenced later.
 const SHUTDOWN_RECHECK_MIN: Millis = Millis(2_000);
 
-/// The result of one planning pass.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct PlanOutput {
     /// Entries for the log.
@@ -51,7 +50,6 @@ pub(crate) struct PlanOutput {
     pub(crate) waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
 
-/// The inputs of a planning pass.
 pub(crate) struct PlanContext<'a> {
     pub(crate) state: &'a ClusterState,
     pub(crate) leader_state: &'a LeaderState,
@@ -202,7 +200,7 @@ impl<'a> PlanContext<'a> {
             }
             Ok(decision) => output.propose(self.leader, Step::Begin(Box::new(decision))),
             Err(reason) => {
-                // A refusal is committed once per kind; numbers in it may change without a new entry.
+                // Commit a refusal only when its kind changes, not when just its numbers change.
                 let kind = std::mem::discriminant(&reason);
                 let step = Step::Withhold { node: node.clone(), why: reason.clone() };
                 if from.withheld.as_ref().map(std::mem::discriminant) != Some(kind)
@@ -274,11 +272,12 @@ impl<'a> PlanContext<'a> {
         );
         gates.extend(self.check_acting_mode(&request, &cause, &policy.policy.acting, &spare)?);
         // Check the quorum last, so that the leader does not hand over for a failover that cannot begin. Skip the check if the node's holder
-        // process gives up the instance, because that stops no member.
+        // process gives up the instance: the node then stays on, and so does its member.
         if shutdown.is_none() || !self.state.can_release(record) {
             gates.extend(self.may_stop(&from.node.name)?);
         }
-        // Older software releases would drop these fields, so the state on members that run them would differ.
+        // Store these fields only at a cluster level that supports them. Older software would drop them, and the members' states would
+        // diverge.
         let is_stored = self.state.level >= Level::SERVICES;
         Ok(Decision {
             instance: Some(instance.name.clone()),
@@ -374,7 +373,7 @@ impl<'a> PlanContext<'a> {
         let window = hour.description().map(|found| gate("window", found));
         let passed = |found| Ok(window.clone().into_iter().chain([gate("approval", found)]).collect());
         let waits = |reason| Err(Waiting::during(reason, &hour));
-        // The approval timeout starts no earlier than the period in which approval is required.
+        // The approval timeout counts from the failure or from when approval became required, whichever is later.
         let failed_for = match request.from.holder.as_ref().filter(|_| *cause == Cause::ServiceFailed) {
             Some(holder) => self.wall.since(holder.since),
             None => self.leader_state.failed_for(from, self.now),
@@ -441,7 +440,7 @@ impl<'a> PlanContext<'a> {
         let requested = plan.intents.iter().find(|intent| intent.action == action);
         let used = requested.map_or(Millis(0), |requested| self.leader_state.age(requested.token, self.now));
         let left = (SHUT_DOWN.limit)(plan, policy).0.saturating_sub(used.0);
-        // A new leader checks again, however little time is left.
+        // Allow a minimum time, so that a new leader can check whether the shutdown has finished.
         Some((action, Millis(left).max(SHUTDOWN_RECHECK_MIN)))
     }
 
@@ -464,7 +463,7 @@ impl<'a> PlanContext<'a> {
         for action in ISOLATE.ready(self.state, plan) {
             self.run_step(plan, policy, &action, output);
         }
-        // Count from the first power-off, which excludes the time spent waiting until older commands could no longer take effect.
+        // Count from the first power-off, so that the preceding wait for older commands is not included.
         let is_power = |intent: &&Intent| matches!(intent.action, Action::PowerOff { .. });
         let has_power = !from.node.fencing.is_empty();
         let first = plan.intents.iter().find(|intent| !has_power || is_power(intent));
@@ -565,8 +564,8 @@ impl<'a> PlanContext<'a> {
         }
     }
 
-    /// Makes a step wait for older commands (R5): every command of another plan that could still undo the step, and this plan's own commands
-    /// that cut off its spare.
+    /// Makes a step wait until older commands can no longer take effect (R5). These are other plans' commands that could undo the step, and
+    /// this plan's own commands that cut off its spare.
     fn contradiction(&self, plan: &Plan, action: &Action) -> Option<Waiting> {
         let target = action.node();
         let planned = self.undrained(|other, intent| {
@@ -687,7 +686,7 @@ fn shutdown(record: &InstanceRecord, from: &NodeRecord, cause: &Cause, policy: &
     limit.filter(|_| may_respond)
 }
 
-/// Why an instance must leave its node, if it must.
+/// Why an instance must leave its node; `None` if it may stay.
 fn must_move(record: &InstanceRecord, from: &NodeRecord) -> Option<Cause> {
     if record.evacuate.is_some() {
         return Some(Cause::Ordered);

@@ -60,19 +60,20 @@ pub struct Detection {
     pub probe_interval: Option<Millis>,
     /// Number of probes sent to a suspected node before it counts as unresponsive.
     pub reprobe_count: u32,
-    /// Time between these probes.
+    /// Time between the probes of a suspected node.
     pub reprobe_interval: Millis,
     /// How long a node may be silent but reply to probes (degraded) before it counts as failed.
     pub gray_after: Millis,
     /// Age of the last acknowledged disk write at which a node that still sends heartbeats is degraded.
     pub write_stale_after: Millis,
-    /// Members that must see the node dead; absent: a majority of the voters.
+    /// Number of members that must see the node as dead; absent: a majority of the voters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members_min: Option<u32>,
-    /// Number of distinct failure domains that these members must be in.
+    /// Number of distinct failure domains that the members who see the node as dead must span.
     pub domains_min: u32,
-    /// Number of network paths on which heartbeats must arrive, capped at those the node has used; a node with fewer is degraded. Absent:
-    /// one. Higher: a node with a cut cable is replaced after `gray_after`, because that cable may serve its clients or storage.
+    /// Number of network paths on which heartbeats must arrive, capped at the number that the node has used. A node with fewer paths is
+    /// degraded. Absent: one. Higher: a node with a cut cable is replaced after `gray_after`, because that cable may serve its clients or
+    /// storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paths_min: Option<u8>,
 }
@@ -176,7 +177,7 @@ pub struct Spares {
     /// How long a fence for a failure or failed start counts towards `strikes_max`.
     #[serde(default = "a_week")]
     pub strikes_within: Millis,
-    /// Requirements that may be relaxed: if no spare fits, the first is dropped, then the first two, and so on.
+    /// Requirements that may be relaxed. If no spare fits, the first requirement is dropped, then the first two, and so on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub give_up: Vec<Relaxation>,
     /// Whether the instance may get a different MAC address on the spare.
@@ -335,7 +336,7 @@ impl LocalDisks {
     }
 }
 
-/// The services of held instances (`docs/services.md`).
+/// The services that nodes' holder processes run (`docs/services.md`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Services {
@@ -345,7 +346,7 @@ pub struct Services {
     pub restarts_max: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts_within: Option<Millis>,
-    /// Time for a service to first respond. Lower: a long recovery counts as a failure.
+    /// Time limit for a service's first response after it starts. Lower: a long recovery counts as a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_max: Option<Millis>,
     /// Move a service, once, if restarts do not help.
@@ -438,15 +439,15 @@ pub enum BadPolicy {
     Unreadable(String),
 }
 
-/// Maximum number of strikes stored per node; no policy limit may be higher.
+/// Maximum number of strikes (fences for a failure or failed start) stored per node; no policy limit may be higher.
 pub const STRIKES_RETAINED_MAX: usize = 10;
 /// Longest name of a domain or label in a section, in bytes.
 const SECTION_TEXT_MAX: usize = 256;
 /// Maximum number of domains, labels and tenants in a section, counting names and values.
 const SECTION_TEXTS_MAX: usize = 64;
 
-/// Maximum number of our snapshots per volume. Storage slows down with each snapshot (LVM) or fills up long before this limit, and the list
-/// of snapshots must fit into a response that a member accepts.
+/// Maximum number of our snapshots per volume. Storage slows down with each snapshot (LVM), or fills up long before this limit. Also, the
+/// list of snapshots must fit within a member's response size limit.
 pub const SNAPSHOTS_RETAINED_MAX: u32 = 100;
 
 /// Upper limit of `services.restarts_max`. Each restart adds several log entries.

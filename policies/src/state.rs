@@ -34,7 +34,6 @@ pub const PLANS_RETAINED_MAX: usize = 500;
 /// Maximum number of nodes, instances, providers or policies. Bounds the snapshot (about 1 kB each).
 pub const OBJECTS_MAX: usize = 20_000;
 
-/// The replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
     pub applied: LogIndex,
@@ -47,7 +46,6 @@ pub struct ClusterState {
     pub providers: BTreeMap<ProviderId, Provider>,
     pub nodes: Records<NodeId, NodeRecord>,
     pub instances: Records<InstanceId, InstanceRecord>,
-    /// Policies, with their versions.
     pub policies: BTreeMap<PolicyId, PolicyRecord>,
     /// Past versions of policies, including deleted ones, oldest first.
     #[serde(default)]
@@ -158,7 +156,6 @@ impl Order {
         self.pause == Some(Pause::Starting)
     }
 
-    /// True if it has expired at `now`.
     pub fn has_expired(&self, now: Wall) -> bool {
         self.until.is_some_and(|until| now >= until)
     }
@@ -196,7 +193,7 @@ pub struct NodeRecord {
     pub fence_order: Option<Order>,
     /// An operator's confirmation that it is off. Consumed by the running fence.
     pub confirmed_off: Option<Order>,
-    /// The latest operations on it outside failovers, oldest first.
+    /// The node's latest operations outside failovers, oldest first.
     #[serde(rename = "by_hand", default, skip_serializing_if = "Vec::is_empty")]
     pub operations: Vec<NodeOperation>,
     /// The hardware that its agent last reported; `None`: no report yet.
@@ -224,7 +221,7 @@ pub struct NodeRecord {
     /// Its name before it was renamed, which its agent uses until it joins again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_name: Option<NodeId>,
-    /// Projects that have had the node with its present agent key (`agent_key.rs`).
+    /// Projects that have used the node while it had its present agent key (`agent_key.rs`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub key_known_to: BTreeSet<TenantId>,
 }
@@ -338,7 +335,7 @@ impl Backup {
 pub struct LastTakeover {
     /// The start method that was finally used.
     pub start: StartMethod,
-    /// From the proof that the old node was cut off until the instance was seen on it.
+    /// The time from the proof that the old node was fenced until the instance was seen on the spare.
     pub took: Millis,
 }
 
@@ -406,7 +403,7 @@ impl Indexed for Plan {
 }
 
 impl NodeRecord {
-    /// The proof of the node's fences since it was last released from quarantine.
+    /// The proof that the node is fenced. Covers all fences since the node last left quarantine.
     pub fn proof(&self) -> Option<&FenceProof> {
         match &self.state {
             NodeState::Quarantined { proof, .. } => Some(proof),
@@ -453,7 +450,7 @@ pub enum NodeState {
     /// Is being fenced.
     Fencing {
         plan: PlanId,
-        /// The earlier proof, if it was already quarantined.
+        /// The earlier fence proof, if the node was already quarantined.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         earlier: Option<FenceProof>,
     },
@@ -462,18 +459,18 @@ pub enum NodeState {
         plan: PlanId,
         /// The proof of the fence.
         proof: FenceProof,
-        /// Why the node could not be cleaned when an operator released it.
+        /// Why the node could not be cleaned after an operator released it from quarantine.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         unclean: Option<String>,
     },
-    /// Released by an operator; becomes a spare once older commands have drained and its cloud has cleaned it.
+    /// Released from use by an operator. The node becomes a spare once older commands have drained and its cloud has cleaned it.
     Cleaning {
-        /// The plan that fenced it; absent if it was not fenced and its instance was deleted.
+        /// The plan that fenced the node; absent if the node was not fenced and its instance was deleted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         plan: Option<PlanId>,
         /// The operator's order that released the node or deleted its instance.
         order: Order,
-        /// The proof of the fence, needed to quarantine it again if cleaning fails.
+        /// The fence proof, needed to quarantine the node again if cleaning fails.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         proof: Option<FenceProof>,
     },
@@ -556,11 +553,11 @@ pub struct DiskCopy {
     /// The epoch in which the instance booted from its own disk. In later epochs it boots the copy's kernel.
     pub began: Epoch,
     pub stage: CopyStage,
-    /// The entry that set the stage, and its time.
+    /// The log entry that set the stage. `since` is its time.
     pub version: LogIndex,
     pub since: Wall,
     pub was_whole: bool,
-    /// What a spare could start from while the copy is not whole.
+    /// The older state that a spare could start from while the copy is incomplete.
     pub older: Option<RecoveryPoint>,
     /// Sync progress: of the volume while it is being copied to, or of the local disk while the volume is whole.
     pub percent: Option<u8>,
@@ -690,7 +687,6 @@ impl Evacuation {
     }
 }
 
-/// A policy and its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRecord {
     pub policy: Policy,
@@ -733,7 +729,6 @@ impl ClusterState {
         self.running().find(|plan| plan.decision.from == *node || plan.decision.spare.as_ref() == Some(node))
     }
 
-    /// The running plan of an instance.
     pub fn plan_of_instance(&self, instance: &InstanceId) -> Option<&Plan> {
         self.running().find(|plan| plan.decision.instance.as_ref() == Some(instance))
     }
@@ -750,7 +745,6 @@ impl ClusterState {
         u32::try_from(self.running().filter(in_flight).count()).unwrap_or(u32::MAX)
     }
 
-    /// The instance that is placed on the node.
     pub fn instance_on(&self, node: &NodeId) -> Option<&InstanceRecord> {
         match &self.nodes.get(node)?.state {
             NodeState::Active { instance } => self.instances.get(instance),

@@ -49,7 +49,7 @@ pub async fn carry_out(
         }
         // In every other stage, send the change. That also retries a change that failed earlier.
         Ok(_) => {}
-        // Only reading was tried, so nothing can have changed.
+        // Nothing was sent except a read, so nothing has changed.
         Err(error) => return Outcome::Refused(error.into_refusal()),
     }
     let sent = Instant::now();
@@ -109,7 +109,7 @@ async fn poll_until_reached(
                 (ChangeStage::Unprovable, ChangeAck::Accepted) => {
                     return Outcome::Done(Confirmation::Asked(reading));
                 }
-                // No reading can show whether the request arrived.
+                // Reading the provider's state cannot show whether the request arrived.
                 (ChangeStage::Unprovable, ChangeAck::Missing { .. }) => return no_answer(sent),
                 // Report a failure only if our change was acknowledged; otherwise the failure may belong to an earlier command.
                 (ChangeStage::Failed, ChangeAck::Accepted) => {

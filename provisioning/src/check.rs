@@ -1,6 +1,6 @@
 //! Checks in advance that a provider has what a failover will need.
 //!
-//! What this is: a single query, which finds that the object works, that it certainly does not, or that this is unknown.
+//! What this is: a single query whose result is "works", "certainly does not work" or "unknown".
 //! Why it exists: to find missing objects while there is still time to repair them.
 //! What it never does: change anything, retry, or treat a missing response as a yes or a no.
 

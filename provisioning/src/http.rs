@@ -10,7 +10,7 @@ use vocabulary::Permit;
 
 /// Longest time for one request, whatever the deadline: a device that hangs must not hold a connection for ever.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
-/// Maximum response size, in bytes. Most responses are a few hundred; a storage host's initiator list is 50 per entry.
+/// Maximum response size, in bytes. Most responses have a few hundred bytes; a storage host's initiator list takes 50 per entry.
 const RESPONSE_MAX: usize = 1024 * 1024;
 
 /// A provider's client, which trusts these authorities and no other.

@@ -19,14 +19,13 @@ use vocabulary::{
 
 mod hardware;
 
-/// Maximum objects that a note names; the rest are counted.
+/// Maximum number of objects that a note names; the rest are only counted.
 const NAMED_MAX: usize = 3;
-/// Characters of the id that are appended to a name that is already taken: 32 bits distinguish a few thousand nodes.
+/// How many characters of the node's UUID are appended to a name that is already taken. 32 bits distinguish a few thousand nodes.
 const ID_PART: usize = 8;
 /// Longest name (`vocabulary::base::primitives`).
 const NAME_MAX: usize = 63;
 
-/// The raw inventory read from a cloud.
 #[derive(Clone, Debug)]
 pub struct CloudInventory {
     pub everything: BaremetalInventory,
@@ -41,7 +40,7 @@ pub struct CloudInventory {
 pub enum SpareRule {
     #[default]
     None,
-    /// All that are available.
+    /// Every available node.
     Available,
     ResourceClass(String),
     Trait(String),
@@ -159,7 +158,6 @@ fn trunks(inventory: &CloudInventory, notes: &mut Notes) -> BTreeMap<String, Str
     }
 }
 
-/// The resources of each node.
 struct ResourcesByNode<'a>(BTreeMap<String, NodeResources<'a>>);
 
 #[derive(Clone, Default)]
@@ -289,7 +287,6 @@ fn owners(nodes: &[::openstack::Node], parts: &ResourcesByNode<'_>) -> Owners {
     in_maintenance
 }
 
-/// Converts one Ironic node.
 struct NodeConverter<'a> {
     provider: &'a Provider,
     node: &'a ::openstack::Node,
@@ -361,7 +358,7 @@ impl NodeConverter<'_> {
         }
     }
 
-    /// The instance on an active node, if all of it can be represented.
+    /// The instance on an active node, if we can represent every part of the instance.
     fn active(&self, names: &mut NameAllocator, notes: &mut Notes) -> NodeUsage {
         if let Some(part) = self.parts.unread.first() {
             return NodeUsage::Unclear(format!("its {part} cannot be parsed"));
@@ -462,8 +459,8 @@ impl NodeConverter<'_> {
     }
 
     fn tenant(&self, about: &str, notes: &mut Notes) -> Option<TenantId> {
-        // Do not take the tenant from a node that we deployed: a failover may use another project's spare, which does not transfer the
-        // instance to that project.
+        // Do not take the tenant from a node that we deployed. A failover may move an instance to another project's spare, but the instance
+        // keeps its tenant.
         let is_novas = self.node.instance_info.as_ref().is_some_and(|info| info.display_name.is_some());
         if self.node.extra.contains_key(crate::providers::openstack::MARK) && !is_novas {
             return None;

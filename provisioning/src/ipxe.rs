@@ -5,7 +5,7 @@
 
 use vocabulary::{BootAssignment, BootRole, HttpUrl, Image};
 
-/// Seconds between two rounds in which no member answered. An election takes less than one.
+/// Seconds before the members are tried again, after none of them answered. An election takes less than a second.
 const PAUSE: u32 = 2;
 /// Seconds between two requests from an idle node.
 const WAIT: u32 = 5;

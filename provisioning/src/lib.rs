@@ -2,8 +2,8 @@
 //!
 //! What this is: the back ends that give a node its volumes, switch ports and boot source and take them away, and
 //! [`carry_out`], the one algorithm by which every such change is made.
-//! Why it exists: a storage array that responds "accepted" has not changed anything yet. An effect ends as done only when the desired
-//! state was read back, as refused only when it certainly did not happen, and otherwise as unknown.
+//! Why it exists: a storage array that responds "accepted" has not changed anything yet. A change counts as done only when the desired state
+//! was read back, and as refused only when it certainly did not happen. Otherwise its outcome is unknown.
 //! What it never does: decide, retry a change on its own, or undo one.
 
 mod carry_out;
@@ -93,7 +93,7 @@ pub trait Provider: Send + Sync {
         deadline: Instant,
     ) -> impl Future<Output = Result<Finding, ProviderError>> + Send;
 
-    /// Like [`Provider::check`]. For storage that identifies nodes by initiator name, also compares those with the configured ones.
+    /// Like [`Provider::check`]. If the storage identifies nodes by initiator name, also compares its names with the configured ones.
     ///
     /// # Errors
     /// As [`Provider::check`].
@@ -130,7 +130,7 @@ pub trait Provider: Send + Sync {
         async move { Err(no_login(volume)) }
     }
 
-    /// The pause before the next reading, given the time waited so far.
+    /// The pause before the state is read again, given the time waited so far.
     fn pause(&self, waited: Duration) -> Duration {
         carry_out::pause(waited)
     }
@@ -175,7 +175,7 @@ pub enum ChangeStage {
 }
 
 impl ProviderReading {
-    /// A state that is reached if `holds`, and otherwise not yet.
+    /// A reading whose stage is `Reached` if `holds` is true, and `NotYet` otherwise.
     pub fn new(holds: bool, reading: String) -> ProviderReading {
         ProviderReading {
             stage: if holds { ChangeStage::Reached } else { ChangeStage::NotYet },
@@ -188,7 +188,7 @@ impl ProviderReading {
         ProviderReading { newest: Some(newest), ..self }
     }
 
-    /// An isolation whose reading proves nothing, with the reason. The change is requested even if it already reads as desired.
+    /// A reading that reports isolation but does not prove it, for `reason`. The change is still requested after such a reading.
     pub fn unprovable(reading: impl std::fmt::Display, reason: impl std::fmt::Display) -> ProviderReading {
         ProviderReading {
             stage: ChangeStage::Unprovable,
@@ -197,12 +197,10 @@ impl ProviderReading {
         }
     }
 
-    /// A state that is not reached, with no change in progress.
     pub fn idle(reading: String) -> ProviderReading {
         ProviderReading { stage: ChangeStage::Idle, reading, newest: None }
     }
 
-    /// A state whose last change failed.
     pub fn failed(reading: String) -> ProviderReading {
         ProviderReading { stage: ChangeStage::Failed, reading, newest: None }
     }
@@ -415,13 +413,11 @@ fn storage_only(desired: impl std::fmt::Display) -> ProviderError {
     ProviderError::Configuration(format!("only a provider of kind `iscsi` or `openstack` can {desired}"))
 }
 
-/// The start of a program's standard error, for a message.
 fn stderr_excerpt(stderr: &str) -> String {
     const CHARS_MAX: usize = 1000;
     stderr.chars().take(CHARS_MAX).collect()
 }
 
-/// Milliseconds since `start`.
 fn waited(start: Instant) -> Millis {
     Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX))
 }

@@ -139,7 +139,8 @@ pub fn store(file: &[u8]) -> Result<String, String> {
     dump(&disk, &identity)
 }
 
-/// Returns a store's dump and file content after each of several writes, as a crash would leave it. The last file was closed cleanly.
+/// Makes several writes, and returns the store's dump and file content after each, as a crash would leave them. The last file was closed
+/// cleanly.
 ///
 /// # Errors
 /// If the store cannot be created or written.

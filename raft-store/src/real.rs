@@ -35,7 +35,7 @@ fn child_config(dir: &Path) -> Config {
     Config { timing, snapshots, ..config(dir, ME, Authority::new().tls("member-1")) }
 }
 
-/// Proposes from several tasks at once until it dies.
+/// The child process: proposes from several tasks at once until the process dies.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "started by the other tests of this file, as a process of its own"]
 async fn child() {

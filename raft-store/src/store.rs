@@ -128,7 +128,7 @@ pub(crate) struct StoreInner {
     pub(crate) transferring: AtomicBool,
     /// Serializes changes of the voters, because two changes that each keep the quorum could together lose it.
     pub(crate) changing_voters: tokio::sync::Mutex<()>,
-    /// While this leader has uncommitted entries: the last index that a majority has stored, and since when that index has not advanced.
+    /// While this leader has uncommitted entries: the last index that a majority has stored, and when that index last advanced.
     pub(crate) uncommitted: Mutex<Option<(Option<LogIndex>, Instant)>>,
     inbox: Arc<Inbox>,
     disk: Arc<RaftDisk>,
@@ -141,7 +141,6 @@ pub(crate) struct StoreInner {
     lock: Mutex<Option<DirLock>>,
 }
 
-/// The parts from which a store is assembled, in any environment.
 struct StoreParts {
     started: Mono,
     store_dir: StoreDir,
@@ -341,8 +340,8 @@ impl Store {
         if found > PROPOSAL_BYTES_MAX {
             return Err(ProposeError::TooLarge { found });
         }
-        // Checked here, because openraft's `ForwardToLeader` does not distinguish "never proposed" from "proposed, then truncated by a
-        // new leader". A third member may still commit the latter.
+        // Check for leadership here, because openraft's `ForwardToLeader` does not distinguish "never proposed" from "proposed, then
+        // truncated by a new leader". A third member may still commit a truncated proposal.
         if !self.is_leader() || self.inner.transferring.load(Ordering::SeqCst) {
             return Err(self.fatal_error().map_or_else(
                 || ProposeError::NotLeader {
@@ -541,7 +540,7 @@ impl Store {
             self.save_watermark().await;
         }
         let mut tasks = std::mem::take(&mut *self.inner.tasks.lock());
-        // Awaited, so that the port is free for the next start.
+        // Wait for the tasks to end, so that the port is free for the next start.
         tasks.shutdown().await;
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(%error, "the Raft core did not stop cleanly");
@@ -558,7 +557,6 @@ impl Store {
         }
     }
 
-    /// Returns the reason if the store has failed.
     pub(crate) fn fatal_error(&self) -> Option<String> {
         let metrics = self.inner.raft.metrics();
         let stopped = metrics.borrow().running_state.as_ref().err().map(|fatal| causes(fatal));
@@ -576,8 +574,8 @@ pub(crate) fn leading(metrics: &RaftMetrics<u64, MemberAddress>, me: MemberId) -
     leads.then_some(())
 }
 
-/// Whether this member leads, its disk hangs, and there are other voters. Its Raft core then waits for the disk, and would not notice that
-/// another member was elected.
+/// Whether this member leads, its disk hangs, and there are other voters. The member's Raft core then waits for the disk, and would not
+/// notice that another member was elected.
 fn is_stalled(metrics: &RaftMetrics<u64, MemberAddress>, disk: &RaftDisk) -> bool {
     metrics.current_leader == Some(metrics.id)
         && disk.hangs()

@@ -299,7 +299,6 @@ fn discover() -> LogEntry {
     LogEntry { id: id(7, 45), content: EntryContent::Proposal(proposal) }
 }
 
-/// An operator's forced deletion.
 fn forced_deletion() -> LogEntry {
     let what = policies::Object::Node("s1".parse().unwrap());
     let order = Box::new(policies::Command::Delete { what, reason: "scrapped".to_owned() });
@@ -309,7 +308,6 @@ fn forced_deletion() -> LogEntry {
     LogEntry { id: id(7, 46), content: EntryContent::Proposal(proposal) }
 }
 
-/// An operator's manual power command.
 fn manual_power() -> LogEntry {
     let (node, reason) = ("n1".parse().unwrap(), "it hangs".to_owned());
     let command = policies::Command::ManualPower { node, action: policies::PowerAction::Interrupt, reason };

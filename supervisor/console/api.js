@@ -1,4 +1,4 @@
-// The API client. Pages send their requests to the member through it.
+// The API client, which all pages use to reach the member.
 
 /** Request timeout; longer than the member's own request timeout. */
 const WAIT_MAX_MS = 15000;
@@ -57,7 +57,7 @@ export function get(path, query = {}) {
   return answers.get(url);
 }
 
-/** Clears the cache. History responses stay unless `history` is set: they change only with an event, and are expensive to search. */
+/** Clears the cache. Keeps history responses unless `history` is set: they change only with an event, and are expensive. */
 export function forget({ history }) {
   session.leaderless = null;
   for (const url of answers.keys()) if (history || !/^\/v1\/(events|refusals)/.test(url)) answers.delete(url);

@@ -1,4 +1,3 @@
-// The event history page.
 
 import { get } from './api.js';
 import { h } from './dom.js';

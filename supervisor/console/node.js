@@ -1,4 +1,3 @@
-// The node page.
 
 import { get, row } from './api.js';
 import { h } from './dom.js';

@@ -1,4 +1,3 @@
-// The sign-in page.
 
 import { send } from './api.js';
 import { $, h, show } from './dom.js';

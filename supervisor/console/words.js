@@ -26,7 +26,7 @@ export function took(ms) {
   return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} days`;
 }
 
-/** A failover is done when the units are started. The service is back when its check has passed. */
+/** True if the failover starts a service whose check has not passed yet. The failover is done earlier, once the units start. */
 export const awaitsCheck = ({ starts_service, check_passed_at }) => starts_service && !check_passed_at;
 export const isOver = (phase) => ['done', 'cancelled', 'replaced', 'failed', 'aborted'].includes(phase);
 

@@ -93,8 +93,8 @@ fn dispatch(verb: Verb) -> Result<()> {
                 "The token is shown only once. This member accepts it immediately. For the other members, append this \
                  to their tokens.toml:\n\n{entry}"
             );
-            // With `> FILE`, print only the token, so that Prometheus and hactl can read the file. Scripts that read a pipe also expect the
-            // advice.
+            // If stdout is a file, print only the token, so that Prometheus and hactl can read it. A pipe also gets the advice, which
+            // scripts expect.
             if std::fs::metadata("/dev/stdout").is_ok_and(|it| it.is_file()) {
                 print(&format!("{}\n", *token))?;
                 return std::io::stderr()

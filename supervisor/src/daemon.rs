@@ -135,7 +135,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     tasks.spawn(api::reconcile_invitations(home.clone(), state.clone()).map(Ok));
     let lock = api::WriteLock::default();
     let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
-    // This task ends only when the heartbeat ingest does. The runtime reports that failure, so the task then stays pending.
+    // `joins` ends only when the heartbeat ingest does. Stay pending then, because the runtime reports that failure.
     tasks.spawn_on(joins.then(|()| std::future::pending()), &requests.handle);
     let boot = boot_listener.map(|boot_listener| {
         api::serve(boot_listener, None, config.api, api::boot_router(state.clone()), stop.clone())
@@ -164,7 +164,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         config.member.heartbeat_addr.clone(),
         ingest_handle.commands.clone(),
     );
-    // This task ends only when the store or the ingest does. The runtime reports that failure, so the task then stays pending.
+    // `roster` ends only when the store or the ingest does. Stay pending then, because the runtime reports that failure.
     tasks.spawn(roster.then(|()| std::future::pending()));
     let witnesses = crate::detect::witnesses::run(store.clone(), ingest_handle.commands.clone(), echoes);
     tasks.spawn(witnesses.then(|()| std::future::pending()));
@@ -252,7 +252,7 @@ async fn open_store(
         heartbeat: times.heartbeat,
         election_min: times.election_min,
         election_max: times.election_max,
-        // A proposal has to survive an election.
+        // A proposal's time limit must outlast an election.
         propose_limit: Timing::default().propose_limit.max(Millis(2 * times.election_max.0)),
         startup_grace: crate::detect::witnesses::WITNESS_WAIT,
     };

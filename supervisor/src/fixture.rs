@@ -205,7 +205,7 @@ impl ClusterFixture {
         self.state.plans.values().next_back().unwrap()
     }
 
-    /// After [`moved`]: the units are started, and the check has not passed.
+    /// Continues [`moved`]: the units are started, but the service's check has not passed yet.
     pub(crate) fn finish_move(&mut self) {
         self.service(65, "n2", ServiceState::Starting { trouble: None });
         self.apply_step(65, Step::Finish { plan: self.last_plan().id, seen: "units started".into() });

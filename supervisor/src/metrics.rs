@@ -43,7 +43,7 @@ pub struct Metrics {
     registry: Registry,
     pub(crate) detection: detection::DetectionMetrics,
     pub(crate) health: health::HealthMetrics,
-    /// The last entry that an earlier run of this member has counted.
+    /// The last log entry that an earlier run of this member counted.
     counted: Option<LogIndex>,
     /// The running failovers that were already counted as stuck. Each retry gets stuck again, and must not be counted again.
     stuck: Arc<Mutex<BTreeSet<PlanId>>>,
@@ -218,8 +218,8 @@ impl Metrics {
         self.effect_seconds.with_label_values(&[action.as_str()]).observe(seconds(took));
     }
 
-    /// An entry was applied; `state` is the state after it. Every member counts every entry, so dashboards take the
-    /// maximum over members and not the sum.
+    /// Counts an applied log entry; `state` is the state after it. Every member counts every entry, so dashboards take the maximum over
+    /// members, not the sum.
     pub fn applied(&self, proposal: &Proposal, state: &ClusterState) {
         if Some(state.applied) <= self.counted {
             return;
@@ -274,7 +274,7 @@ impl Metrics {
         }
     }
 
-    /// This member proposed an entry; `result` is `applied`, `rejected` or `lost`.
+    /// Counts a proposal of this member; `result` is `applied`, `rejected` or `lost`.
     pub fn proposed(&self, result: &str, took: Duration) {
         self.commit_seconds.with_label_values(&[result]).observe(took.as_secs_f64());
     }

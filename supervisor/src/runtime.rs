@@ -40,11 +40,11 @@ const TICK: Duration = Duration::from_millis(20);
 pub const VIEW_EVERY: Duration = Duration::from_millis(100);
 /// How often console capturing is reconciled. Each time scans all nodes.
 const LISTEN_EVERY: Duration = Duration::from_secs(1);
-/// In a large cluster, the view is rebuilt at an interval of this much per node (4 s at 10,000), and consoles are reconciled at twice that
-/// interval. Lower: each of the two takes more than 1 % of a core.
+/// Interval between view rebuilds in a large cluster, per node (4 s at 10,000 nodes). Consoles are reconciled half as often. Lower: each job
+/// takes more than 1 % of a core.
 const PAUSE_PER_NODE: Duration = Duration::from_micros(400);
-/// Maximum number of log entries queued for the loop. Lower: the metrics counters miss entries replayed at start-up, of which there are up
-/// to 5,000. Higher: more memory.
+/// Maximum number of log entries queued for the loop. Lower: the metrics counters miss some of the up to 5,000 entries replayed at start-up.
+/// Higher: more memory.
 const BACKLOG_MAX: usize = 8192;
 /// How often the members' state is read from the store.
 const MEMBERS_EVERY: Duration = Duration::from_millis(250);
@@ -59,7 +59,6 @@ pub enum RuntimeError {
     /// Heartbeats are no longer read, so every node would seem dead.
     #[error("the heartbeat receiver stopped")]
     Ingest(#[source] Option<IngestError>),
-    /// A task panicked.
     #[error("a task failed")]
     Task(#[source] JoinError),
 }
@@ -81,7 +80,6 @@ pub struct Runtime<O> {
     pub store: Store,
     pub events: mpsc::UnboundedReceiver<StoreEvent>,
     pub ingest: IngestHandle,
-    /// The ingest's counters.
     pub ingest_counters: Arc<Counters>,
     pub executor: Executor<O>,
     pub drivers: Arc<O>,
@@ -94,7 +92,6 @@ pub struct Runtime<O> {
     /// Reports from the nodes' holder processes.
     pub reports: mpsc::Receiver<Input>,
     pub me: MemberId,
-    /// This member's failure domain.
     pub domain: String,
     /// Writes observations to the flight record.
     pub flight_writer: FlightWriter,

@@ -84,7 +84,7 @@ pub fn read(file: &Path) -> io::Result<(Config, DiskConfig)> {
     }
 }
 
-/// The configuration with its secrets in it, so that it needs no other file.
+/// Returns the configuration with its secrets inlined, so that it needs no other file.
 ///
 /// # Errors
 /// As [`read`].

@@ -6,8 +6,8 @@ use std::fmt;
 use std::path::PathBuf;
 use vocabulary::Millis;
 
-/// One in this many heartbeats requests a reply, on each path in turn. Lower: members send redundant replies, and older members, which
-/// refuse such requests, accept no heartbeat at all. Higher: the loss of a member is noticed later.
+/// One in this many heartbeats requests a reply, on each path in turn. Lower: more redundant replies, and at 1, older members (which refuse
+/// such requests) accept no heartbeat. Higher: the loss of a member is noticed later.
 pub const REQUEST_REPLY_EVERY: u64 = 4;
 /// Minimum reply requests per path within `heard_within`. Lower: a few lost datagrams reset a healthy node.
 const REPLY_REQUESTS_MIN: u64 = 4;
@@ -26,16 +26,14 @@ const TIMEOUT_MIN: Millis = Millis::secs(2);
 /// Upper limit for each duration in `[watchdog]`. Self-fencing after a longer time would be useless.
 const LONGEST: Millis = Millis::secs(600);
 
-/// Which watchdogs are fed, and under which conditions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchdogConfig {
-    /// The kernel's watchdog device.
     pub device: Option<PathBuf>,
     /// The kernel device of this node's BMC, whose watchdog powers the node off.
     pub bmc: Option<PathBuf>,
-    /// The watchdogs fire if they are not fed for this long. The value that the kernel device accepts applies, and is logged on arming.
+    /// The watchdogs fire if they are not fed for this long. The kernel device may use a different value, which is logged on arming.
     pub timeout: Millis,
-    /// Members of the cluster.
+    /// The number of cluster members.
     pub members: usize,
     pub rules: FeedRules,
 }
@@ -78,8 +76,8 @@ impl RawWatchdog {
         interval: Millis,
         has_write_probe: bool,
     ) -> Result<WatchdogConfig, String> {
-        // A path may omit members that are not in its network, which must not make the cluster look smaller. So the longest list
-        // counts; too large a number only requires more replies.
+        // Count the members of the longest path, because a path may omit members outside its network. Overcounting only requires more
+        // replies.
         let listed = paths.iter().map(|path| path.members.len()).max().unwrap_or(0);
         let members = self.members.unwrap_or(listed);
         if !(listed..=MEMBERS_MAX).contains(&members) {
@@ -125,14 +123,13 @@ impl RawWatchdog {
     }
 }
 
-/// The conditions for feeding the watchdogs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FeedRules {
     /// The number of members that must have replied.
     pub quorum: usize,
     /// A reply counts only while the heartbeat that it acknowledges is at most this old.
     pub reply_within: Millis,
-    /// Maximum age of the last acknowledged disk write, once there was one. `None`: writes are ignored.
+    /// Maximum age of the last acknowledged disk write. Applies only after the first write. `None`: writes are ignored.
     pub write_within: Option<Millis>,
 }
 

@@ -23,7 +23,7 @@ pub(super) struct BootFiles {
     pub(super) layout: Layout,
     /// The kernel's command line.
     pub(super) args: String,
-    /// The names of the network cards, in the order of their slots.
+    /// The names of the network cards, sorted by hardware slot.
     pub(super) nics: Vec<String>,
     /// Length and modification time of the kernel and the RAM disk.
     files: [(u64, i64); 2],
@@ -36,7 +36,7 @@ struct SlotHeader {
     files: BootFiles,
 }
 
-/// Name and MAC address of each physical network card, in the order of their slots.
+/// Name and MAC address of each physical network card, sorted by hardware slot.
 pub(super) fn nics() -> Vec<(String, String)> {
     let card = |at: PathBuf| {
         let name = at.file_name()?.to_str()?.to_owned();

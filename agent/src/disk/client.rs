@@ -1,6 +1,6 @@
 //! The disk guard's client for the leader, using `POST /boot/disk/NODE` at the boot service.
 //!
-//! A replayed request carries an old version, and changes nothing.
+//! A replayed request changes nothing, because it carries an old version.
 
 use crate::protocol::key::Key;
 use crate::protocol::sealed::DISKS;

@@ -108,7 +108,7 @@ fn guarded_disk() -> Option<Disk> {
     Disk::labelled().map(|(disk, _)| disk).find(|disk| !entries(disk.0.join("holders")).is_empty())
 }
 
-/// Replaces the configuration that a former spare got from its standby image with one under its own name.
+/// On a former spare, replaces the configuration that came from the standby image with `config`.
 fn replace_spare_config(system: &Disk, config: &str) -> io::Result<()> {
     let Some(mut setup) = read_setup(system)? else { return Ok(()) };
     let Some(identity) = &mut setup.identity else { return Ok(()) };
@@ -116,8 +116,8 @@ fn replace_spare_config(system: &Disk, config: &str) -> io::Result<()> {
     write_setup(system, &setup)
 }
 
-/// Records the disk layout. A former spare keeps its layout unless a disk is added or removed: its disks may be larger than those that
-/// the system sees.
+/// Records the disk layout. A former spare's physical disks may be larger than the system sees them, so it keeps its layout unless a disk is
+/// added or removed.
 fn record(system: &Disk, further: &[Disk]) -> io::Result<()> {
     let setup = read_setup(system)?;
     if setup.as_ref().is_some_and(|it| it.identity.is_some() && it.layout.further.len() == further.len()) {

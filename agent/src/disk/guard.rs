@@ -28,7 +28,7 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 /// A volume that completes no request for this long counts as lost. Lower: a busy volume is dropped from the mirror. Higher: writes
 /// wait longer.
 const STALL: Duration = Duration::from_secs(2);
-/// The stall limit during the first copy, which restarts after a stall. No protection is at stake yet, but hours of copying are.
+/// The stall limit during the first copy. It is longer because a stall restarts hours of copying, and nothing is protected yet.
 const STALL_OF_FIRST_COPY: Duration = Duration::from_secs(10);
 /// Report interval while the copy is in sync or not wanted. Each report costs the leader a round trip to a quorum.
 const STEADY: Duration = Duration::from_secs(10);
@@ -46,7 +46,7 @@ const SPEED_LIMITS: [&str; 2] = ["/proc/sys/dev/raid/speed_limit_min", "/proc/sy
 pub struct Guard {
     leader: LeaderClient,
     initiator: Initiator,
-    /// The volume of the last login request to the leader, and its time.
+    /// The volume and time of the last login request to the leader.
     login_requested: Option<(VolumeId, Instant)>,
     log: KernelLog,
     node: NodeId,
@@ -107,8 +107,7 @@ impl Guard {
             }
             self.login_requested = Some((volume, Instant::now()));
         }
-        // A spare saves the boot files again, with its own command line. Like the filling of its local disk, this is deferred until the
-        // service runs.
+        // A spare saves the boot files again, with its own command line. Defer that, like the full-speed disk fill, until the service runs.
         let address = self.initiator.address.clone().filter(|_| self.is_attached() && self.slowed.is_none());
         self.boot_saver.save_to(address, self.head());
         self.initiator.reach()
@@ -137,14 +136,15 @@ impl Guard {
                 self.start_system()?;
                 has_started = true;
             }
-            // A mount that the shutdown unmounts still has unprotected data, so report the mounts as unknown from now on.
+            // Report the mounts as unknown during shutdown: an unmounted file system would vanish from the report, but its data is still
+            // unprotected.
             if is_shutting_down() {
                 self.mounts = MountWatcher::default();
             }
             let report = match self.step(watched) {
                 Ok(None) => continue,
                 Ok(Some(report)) => report,
-                // Report `Filling`, because the mirror is not known to be in sync, nor to be able to continue without the volume.
+                // Report `Filling`: it is unknown whether the mirror is in sync, and whether it could continue without the volume.
                 Err(error) if self.is_attached() => {
                     self.report(Mirror::Filling { percent: 0 }, Some(error.to_string()))
                 }
@@ -170,7 +170,7 @@ impl Guard {
             Ok(DiskResponse::Runs(_)) => {
                 self.log.print("the instance was described anew; restart to protect its disk");
             }
-            // Only log this: stopping a running system is the cluster's job.
+            // Only log the reason: stopping a running system is the cluster's job.
             Ok(DiskResponse::Waits(reason) | DiskResponse::Halts(reason)) => {
                 self.log.print(format_args!("no orders for the disk: {reason}"));
             }

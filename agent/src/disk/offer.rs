@@ -1,4 +1,4 @@
-//! Offers a quarantined node's old disk read-only to one host over NBD, until the leader ends that offer.
+//! Exports a quarantined node's old disk read-only to one host over NBD, until the leader ends the export (the "offer").
 
 use super::client::LeaderClient;
 use super::device::layout::{Disk, SECTOR};

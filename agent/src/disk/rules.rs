@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use vocabulary::{CopyStage, DiskOrders, Epoch, InstanceId, Mirror, NodeId};
 
-/// The label that the guard writes on a local disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskLabel {
     pub node: NodeId,
@@ -15,8 +14,8 @@ pub struct DiskLabel {
     pub is_detached: bool,
 }
 
-/// Whether writes continued without the local disk. A disk that dropped out and came back looks unchanged; only the volume's superblock
-/// shows it.
+/// Whether writes continued without the local disk. Only the volume's superblock shows that, because a disk that dropped out and came back
+/// looks unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     Current,
@@ -84,8 +83,8 @@ pub fn start(
     match (content, orders.stage) {
         (Some(DiskContent::Mirrored), CopyStage::Whole) => StartMode::Mirrored,
         (Some(DiskContent::Mirrored), CopyStage::Apart) => StartMode::Alone(DiskContent::Mirrored),
-        // An in-sync report from an earlier boot may still be in flight. Report `Detached` first, so that the next copy stage invalidates
-        // the old report.
+        // An in-sync report from an earlier boot may still be in flight. Report `Detached` first, so that the copy stage advances and the
+        // old report becomes invalid.
         (Some(DiskContent::Mirrored), CopyStage::Copying) => StartMode::Report(Mirror::Detached),
         (Some(DiskContent::Own), _) if orders.was_whole || orders.stage != CopyStage::Apart => {
             StartMode::Report(Mirror::Unguarded)

@@ -1,4 +1,4 @@
-//! Loads an instance's kernel from the copy of its disk on a spare, and adds this machine's own files to the RAM disk.
+//! On a spare, loads an instance's kernel from the copy of the instance's disk, and adds the spare's own files to the RAM disk.
 
 use super::boot_files::{self, BootFiles};
 use super::client::LeaderClient;
@@ -20,7 +20,7 @@ pub(super) const LAYOUT: &str = "/etc/ha-agent/layout.json";
 const LINKS: &str = "/etc/systemd/network";
 const LINK_PREFIX: &str = "10-ha-agent-";
 
-/// Login timeout. Afterwards the members are queried again.
+/// Login timeout. When it expires, the members are queried again.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
@@ -121,7 +121,7 @@ impl CopyBooter {
         };
         let (mut kernel, mut initrd) = (kexec::file_in_memory("kernel")?, kexec::file_in_memory("initrd")?);
         let files = boot_files::load(&volume.node(), volume.sectors()?, [&mut kernel, &mut initrd])?;
-        // Archives that follow each other begin at multiples of 4 (the kernel's `early-userspace/buffer-format.rst`).
+        // Pad the RAM disk: a concatenated archive must start at a multiple of 4 bytes (the kernel's `early-userspace/buffer-format.rst`).
         let length = initrd.metadata()?.len();
         let mut own = Vec::from_iter((length..length.next_multiple_of(4)).map(|_| 0));
         own.extend(archive(&self.own_files(&files)?));
@@ -129,7 +129,7 @@ impl CopyBooter {
         kexec::load(&kernel, Some(&initrd), &arguments(&files.args, &text("/proc/cmdline")?))
     }
 
-    /// The files to add to the RAM disk. The network cards get the names that the system knows, slot by slot.
+    /// The files to add to the RAM disk. Each network card gets the name that the card in its position had on the original node.
     fn own_files(&self, files: &BootFiles) -> io::Result<Vec<(String, String)>> {
         let link = |(name, (_, mac)): (&String, (String, String))| {
             let rule = format!("[Match]\nPermanentMACAddress={mac}\n[Link]\nName={name}\n");

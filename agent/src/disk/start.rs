@@ -33,12 +33,12 @@ const REPLACED: [&str; 4] = ["ha-agent.service", "iscsid.service", "iscsid.socke
 const NEVER_STOPPED: [&str; 2] = ["networking.service", "ifup@.service"];
 /// What the guard prints when the disk may be mounted.
 pub(super) const READY: &str = "ready";
-/// How long to wait for the driver to find the disk.
 const DISK_WAIT: Duration = Duration::from_secs(60);
 /// From linux/prctl.h.
 const PR_SET_IO_FLUSHER: nix::libc::c_int = 57;
 
-/// Returns when the disk may be mounted. A failed guard is restarted: only an operator may decide to boot without one.
+/// Starts the disk guard, and returns when the disk may be mounted. A failed guard is restarted: only an operator may decide to boot without
+/// it.
 ///
 /// # Errors
 /// The guard cannot be started at all.
@@ -104,8 +104,8 @@ pub(super) fn has_argument(argument: &str) -> io::Result<bool> {
     Ok(text("/proc/cmdline")?.split_whitespace().any(|word| word == argument))
 }
 
-/// Invalidates the copy before anything is mounted: `single` and `emergency` never reach the unit that notifies the leader. This is the
-/// emergency boot path, so errors are only logged.
+/// Invalidates the disk's copy before anything is mounted, because a `single` or `emergency` boot never reaches the unit that notifies the
+/// leader. This is the emergency boot path, so errors are only logged.
 fn start_unguarded() {
     let mut log = KernelLog::default();
     log.print("ha.disk=off: starting from the local disk without asking the members");
@@ -169,8 +169,8 @@ fn try_leave_ram_disk() -> io::Result<GuardSettings> {
     Ok(GuardSettings { config, disk, inherited, identity })
 }
 
-/// Stops the kernel from writing pages out to satisfy this process's allocations: that would wait for the mirror, which waits for the
-/// guard. Threads and children inherit the flag (PR_SET_IO_FLUSHER(2const)).
+/// Stops the kernel from writing pages out to satisfy this process's allocations. Such a write would wait for the mirror, which waits for
+/// this process. Threads and children inherit the flag (PR_SET_IO_FLUSHER(2const)).
 fn become_io_flusher() -> nix::Result<()> {
     let (on, unused): (nix::libc::c_ulong, nix::libc::c_ulong) = (1, 0);
     #[expect(unsafe_code, reason = "nix does not wrap this option")]

@@ -1,7 +1,7 @@
 //! Learns members that the configuration does not list, and keeps them in a file.
 //!
-//! An address is used only once it is in the file: a member that has received a node's heartbeats would treat their absence after an
-//! agent restart as a failure. A separate thread writes the file, so that a hung disk delays no heartbeat.
+//! A learnt address is used only once it is saved. Otherwise an agent restart would stop the heartbeats to that member, which would treat
+//! the silence as a failure. A separate thread writes the file, so that a hung disk delays no heartbeat.
 
 use crate::config::Config;
 use crate::node::file::replace;
@@ -17,7 +17,6 @@ use std::thread::JoinHandle;
 pub(crate) struct MemberLearner {
     file: PathBuf,
     key: Key,
-    /// The configured members of each path.
     configured: Vec<Vec<SocketAddr>>,
     /// The roster in the file.
     stored: Roster,

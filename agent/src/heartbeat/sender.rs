@@ -110,7 +110,7 @@ impl Beacon {
         let heartbeat = Heartbeat { boot: self.boot, epoch, write_age, down_report };
         let reply_path = if down_report.is_none() { self.next_reply_path() } else { None };
         let mut notices = vec![];
-        // `PATHS_MAX` is far below 256: no path is left out.
+        // `PATHS_MAX` is far below 256, so the `u8` index covers every path.
         for (path, sender) in (0..=u8::MAX).zip(&mut self.paths) {
             let wants_reply = reply_path == Some(usize::from(path));
             let beat = Beat { node: self.node, path, sequence: self.sequence, wants_reply, heartbeat };
@@ -247,7 +247,7 @@ fn mono(sequence: u64) -> Mono {
     Mono(sequence / 1_000_000)
 }
 
-/// The current time on the clock that sequences come from. The maximum value if that clock is unavailable.
+/// The current time on the clock that heartbeat sequences use. Returns the maximum value if that clock is unavailable.
 pub(crate) fn now() -> Mono {
     match boottime_ns() {
         0 => Mono(u64::MAX),

@@ -7,7 +7,7 @@ use crate::config::{HoldConfig, toml_list};
 use std::path::Path;
 use vocabulary::{MountPath, Service};
 
-/// Returns what `[hold]` does not allow, each with the line that would allow it.
+/// Returns the parts of the service that `[hold]` does not allow, each with the configuration line that would allow it.
 pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Vec<String> {
     let Some(allowed) = allowed else {
         return vec!["agent.toml has no section [hold]; add it".to_owned()];

@@ -13,7 +13,7 @@ use vocabulary::{HttpUrl, Service, ServiceCheck};
 
 /// Timeout of one check. Lower: a busy service is restarted. Higher: a hung one is noticed later.
 const CHECK_MAX: Duration = Duration::from_secs(10);
-/// While a service starts, the reconciler gets a result this often.
+/// While a service starts, the reconciler gets a health check result this often.
 const ROUND: Duration = Duration::from_secs(1);
 
 pub(super) struct Checker {
@@ -27,7 +27,7 @@ impl Checker {
         Some(Checker { check: service.check.clone()?, host })
     }
 
-    /// Tries again after each `pause`, until the check passes or a round is over.
+    /// Repeats the check after each `pause`, until it passes or [`ROUND`] has elapsed.
     pub(super) fn run_until_passed(&self, pause: Duration) -> Result<(), CheckError> {
         let start = Instant::now();
         loop {

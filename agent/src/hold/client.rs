@@ -1,6 +1,6 @@
 //! Polls the members for the leader's orders to this node, and reports the holder's status to them.
 //!
-//! Each member is polled continuously by its own threads, so a dead leader delays nothing and a new one is reached at once.
+//! Each member has its own polling threads, so a dead leader delays nothing and a new leader is reached at once.
 
 use super::exchange::{HolderExchange, PollRequest};
 use super::{log_line, spawn};
@@ -39,7 +39,7 @@ struct MemberClient {
     url: String,
     key: Key,
     http: ureq::Agent,
-    /// The time of its last response, and the latest error since then.
+    /// The time of the member's last response, and the latest error since then.
     contact: Mutex<(Option<Instant>, Option<String>)>,
 }
 

@@ -10,7 +10,7 @@ use vocabulary::{
     PREPARED_MAX, SENTENCE_MAX, ServiceState,
 };
 
-/// An order counts as confirmed for this long after the request that fetched it. It must cover two polls and an election.
+/// The leader's order counts as confirmed for this long after the request that fetched it. This time must cover two polls and an election.
 const CONFIRMED_FOR: Millis = Millis::secs(10);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -19,7 +19,6 @@ pub(super) struct TaggedOrder {
     pub(super) content: HolderOrder,
 }
 
-/// A poll, as it was sent.
 pub(super) struct PollRequest {
     pub(super) report: HolderReport,
     pub(super) known: Option<Arc<TaggedOrder>>,
@@ -39,8 +38,7 @@ struct ExchangeState {
     seen: LogIndex,
     /// When the response with the index `seen` arrived.
     seen_at: Option<Instant>,
-    /// When the last response arrived before the log index went backwards. The index goes backwards when the members are restored from a
-    /// backup.
+    /// The arrival time of the last response before the log index went backwards, as it does when the members are restored from a backup.
     restored_at: Option<Instant>,
     confirmed: Option<Millis>,
     /// `None` until the reconciler has inspected the node.
@@ -59,7 +57,7 @@ impl HolderExchange {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a status other than `unless`, and returns the next request.
+    /// Waits until the status differs from the argument `unless`, and returns the next request.
     pub(super) fn request(&self, unless: Option<&HolderStatus>) -> PollRequest {
         let waiting = |state: &mut ExchangeState| state.status.is_none() || state.status.as_ref() == unless;
         let mut state = self.changed.wait_while(self.lock(), waiting).unwrap_or_else(PoisonError::into_inner);
@@ -197,7 +195,7 @@ mod tests {
         exchange
     }
 
-    /// A response with a release order whose fencing token and tag both equal `index`.
+    /// A response that orders the node to release its instance. Its fencing token and tag both equal `index`.
     fn response(index: u64) -> HolderResponse {
         let service =
             serde_json::json!({ "instance": "db", "mounts": [], "addresses": [], "units": [], "owners": {} });

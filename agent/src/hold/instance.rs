@@ -29,19 +29,19 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct HeldInstance {
     pub(super) record: HoldRecord,
-    /// The order to hold this instance, if it is the current order.
+    /// The leader's order to run this instance. `None` if the current order is a different one.
     pub(super) order: Option<Arc<TaggedOrder>>,
     pub(super) probe: Option<Task<Result<(), String>>>,
     pub(super) announced: Vec<PlacedAddress>,
     pub(super) watch: BackgroundTasks,
-    /// The service's units, if they and the health check's unit were just seen stopped and have no start permit. This saves two systemd
-    /// requests in a take-over.
+    /// Caches the service's units to save two systemd requests in a take-over. Set only if these units and the health check's unit were just
+    /// seen stopped and have no start permit.
     pub(super) stopped_units: Option<Vec<Unit>>,
     /// The service's units, and the units that they require.
     related_units: Vec<String>,
     /// When the node's mounts and addresses are next compared with the service's.
     due: Instant,
-    /// How often in a row reconciling the mounts and addresses has failed.
+    /// The number of consecutive failures to reconcile the mounts and addresses.
     failures: u32,
     /// True once the volumes are mounted and the units have their start permits.
     may_run: bool,
@@ -85,7 +85,7 @@ impl HeldInstance {
         node.run_dir.save(&self.record)
     }
 
-    /// Accepts the assigned service, or records the refusal. Returns false if the order has been replaced meanwhile.
+    /// Accepts the assigned service, or records the refusal. Returns false if the leader has replaced its order meanwhile.
     pub(super) fn accept(
         &mut self,
         node: &NodeContext,
@@ -142,7 +142,7 @@ impl HeldInstance {
             record.lifecycle.forget_check();
         }
         record.service = record.ordered.clone();
-        // Units that are no longer wanted come last, and so are stopped first.
+        // Put units that are no longer wanted last, so that they are stopped first.
         let wanted = Vec::from_iter(units_and_check(&record.service).cloned());
         record.units.retain(|it| !wanted.contains(it));
         record.units.splice(0..0, wanted);
@@ -196,7 +196,7 @@ impl HeldInstance {
             self.probe = None;
             match result {
                 Ok(()) => (self.record.trouble, self.failures, self.due) = (None, 0, Instant::now() + TICK),
-                // The next round follows the new order.
+                // The leader's order has changed, so start the next round at once.
                 Err(_) if node.exchange.order() != order => return Duration::ZERO,
                 Err(_) if systemd::is_shutting_down() == Ok(true) => {
                     (self.may_run, self.due) = (false, Instant::now() + TICK);
@@ -236,7 +236,7 @@ impl HeldInstance {
         });
     }
 
-    /// If a file system has failed, the next round checks and mounts the volumes again.
+    /// Probes the mounts. If a file system has failed, the next round checks and remounts the volumes.
     pub(super) fn probe_mounts(&mut self, node: &NodeContext) {
         self.failed_mount = self.find_failed_mount(node);
         if let Some(reason) = &self.failed_mount {
@@ -258,8 +258,8 @@ impl HeldInstance {
         let unless_it_has_run = |result: &Result<(), String>| if has_run { Ok(()) } else { result.clone() };
         let probing = self.start_probe(node);
         unless_it_has_run(&probing)?;
-        // Probe the mounts again: an operator may have remounted the failed file system since the last attempt, or a restart of the holder
-        // may have lost the failure. During maintenance a known failure is kept, or the units would start while the operator is working.
+        // Probe the mounts again: an operator may have remounted the failed file system, or a restarted holder process may have forgotten
+        // the failure. During maintenance, keep a known failure, or the units would start while the operator is working.
         let stays = self.failed_mount.is_some() && self.record.supervision.is_none();
         if self.is_repairing() && self.record.trouble.is_some() && !stays {
             self.failed_mount = self.find_failed_mount(node);
@@ -307,8 +307,8 @@ impl HeldInstance {
         self.drop_surplus_volumes(node)
     }
 
-    /// Releases everything, or returns the time until the next attempt. `moving` is the service that another node takes over once the
-    /// release is reported.
+    /// Gives up all of the instance's resources, or returns the time until the next attempt. `moving` is the service that another node takes
+    /// over once this node reports the release.
     pub(super) fn release(&mut self, node: &NodeContext, moving: Option<&Service>) -> Result<(), Duration> {
         if self.record.stage != HoldStage::Releasing {
             self.record.service = without_parts(&self.record.service);
@@ -332,8 +332,8 @@ impl HeldInstance {
     }
 }
 
-/// Checks that no unit, mount or address of the service is left. The holder may have no record of them if they were set up manually or
-/// the record was deleted.
+/// Checks that no unit, mount or address of the service is left. These may exist without a record if they were set up manually or the record
+/// was deleted.
 pub(super) fn verify_gone(service: &Service) -> Result<(), String> {
     let Service { units, mounts, addresses, .. } = service;
     let (table, present) = (MountTable::read()?, addresses::present()?);

@@ -23,7 +23,7 @@ use vocabulary::{Address, Cidr};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacedAddress {
     pub address: Address,
-    /// With `vlan`, the VLAN interface, which need not exist yet.
+    /// The interface's name. If the address has a `vlan`, this is the VLAN interface, which may not exist yet.
     pub interface: String,
 }
 

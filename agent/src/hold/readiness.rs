@@ -83,7 +83,7 @@ impl Inspection {
             }
             lacks.extend(missing_program(unit, service));
             let mounts = Vec::from_iter(service.mounts.iter().map(|it| Path::new(it.mount.path.as_str())));
-            // Ignore files that appear only at take-over: those on the mounts, and the start permit that the guard drop-in requires.
+            // Ignore files that appear only at take-over: those on the mounts, and the unit's start permit.
             let later = [mounts.as_slice(), &[&self.run_dir]].concat();
             let missing = conditions::missing_files(name, &systemd::cat(name)?, &later);
             lacks.extend(
@@ -105,7 +105,7 @@ impl Inspection {
         let target = || volumes::target(&self.client, wanted).ok();
         let (target, may_be_refused) = match wanted.source {
             VolumeSource::Shared(_) => (target(), false),
-            // Some providers know an address only for the node that has the volume. Then there is nothing to try.
+            // Some providers return a volume's address only to the node that has the volume. A spare then has nothing to test.
             VolumeSource::Provider => (
                 self.logins.entry(wanted.volume()).or_insert_with(|| (Instant::now(), target())).1.clone(),
                 true,

@@ -28,7 +28,6 @@ const INSPECT_EVERY: Duration = Duration::from_secs(10);
 /// An error that persists is logged again after this long.
 const REPEAT_AFTER: Duration = Duration::from_secs(600);
 
-/// The context that every step needs.
 pub(super) struct NodeContext {
     pub(super) exchange: Arc<HolderExchange>,
     pub(super) client: Arc<Client>,
@@ -64,7 +63,7 @@ pub(super) struct HoldReconciler {
 
 #[derive(Default)]
 struct SpareState {
-    /// The order that `inspection` is for.
+    /// The leader's order that `inspection` was started for.
     order: Option<Arc<TaggedOrder>>,
     inspection: Option<Task<Readiness>>,
     inspected_at: Option<Instant>,
@@ -149,7 +148,7 @@ impl HoldReconciler {
         }
     }
 
-    /// Keeps what the node holds and acquires nothing new. Finishes a release that has begun.
+    /// Keeps the node's current resources and acquires no new ones. If the node has begun to release them, finishes that.
     fn keep(&mut self) -> Duration {
         if let Some(instance) = self.instance.as_mut().filter(|it| it.record.stage != HoldStage::Releasing) {
             return instance.hold(&self.node);
@@ -201,7 +200,7 @@ impl HoldReconciler {
         instance.hold(&self.node)
     }
 
-    /// Prepares the node as a spare. Called when it holds nothing.
+    /// Prepares the node as a spare. Called when the node runs no instance.
     fn prepare(&mut self, order: &Arc<TaggedOrder>, services: &[Service]) -> Duration {
         let (node, spare) = (&self.node, &mut self.spare);
         if !spare.order.as_ref().is_some_and(|it| Arc::ptr_eq(it, order)) {
@@ -209,7 +208,7 @@ impl HoldReconciler {
             spare.prepared.retain(|instance, _| services.iter().any(|it| it.instance == *instance));
         }
         if let Some(Readiness { mut prepared, files, logins }) = Task::finished(&mut spare.inspection) {
-            // Discard the result if the order was replaced, because the inspection was then cut short.
+            // Discard the result if the leader replaced its order, because that cut the inspection short.
             if !node.exchange.order().is_some_and(|it| Arc::ptr_eq(&it, order)) {
                 return Duration::ZERO;
             }

@@ -1,5 +1,5 @@
-//! The record of an instance's resources that this node holds or may hold. It is saved before each step, so that a restarted holder can
-//! resume or undo it.
+//! Records which of an instance's resources this node has or may have acquired. The record is saved before each step, so that a restarted
+//! holder process can resume or undo the step.
 
 use super::instance::lifecycle::Lifecycle;
 use super::network::PlacedAddress;
@@ -16,7 +16,7 @@ use vocabulary::{
 pub(super) struct HoldRecord {
     pub(super) boot: BootId,
     pub(super) epoch: Epoch,
-    /// The most recently ordered service, without `owners`.
+    /// The service definition that the leader sent last, without `owners`.
     pub(super) ordered: Service,
     /// The reason why `ordered` was refused, and so differs from `service`.
     pub(super) refusal: Option<String>,

@@ -20,7 +20,7 @@ pub(super) fn permit_file(run_dir: &Path, unit: &str) -> PathBuf {
     run_dir.join("permits").join(unit)
 }
 
-/// A mount unit names its device by this link, so that the unit can be loaded before the device is known.
+/// The symbolic link by which a mount unit names its device. It lets systemd load the unit before the device is known.
 pub(super) fn device_link(run_dir: &Path, mount_unit: &str) -> PathBuf {
     run_dir.join("devices").join(mount_unit.replace('\\', "+"))
 }
@@ -142,7 +142,7 @@ pub(super) fn remove(file: &Path) -> Result<(), String> {
     }
 }
 
-/// Empty if there is no such directory.
+/// Lists a directory. Empty if it does not exist.
 pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
     match fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(vec![]),

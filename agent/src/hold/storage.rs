@@ -111,7 +111,7 @@ fn wait_for<T>(attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> 
     retry(DEVICE_MAX, attempt)
 }
 
-/// The first `Ok`, or the last `Err` after `limit`.
+/// Repeats `attempt` until it succeeds. After `limit`, returns the last error.
 fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     let began = Instant::now();
     loop {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-/// Dropping it discards the result; the work goes on until its own time limit.
+/// A background job. Dropping it discards the result, but the work continues until its own time limit.
 pub(super) struct Task<T>(Receiver<T>);
 
 impl<T: Send + 'static> Task<T> {
-    /// Wakes the reconciler when the result is there.
+    /// Starts the work, and wakes the reconciler when the result is ready.
     pub(super) fn start(
         exchange: &Arc<HolderExchange>,
         name: &str,

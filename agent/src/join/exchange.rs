@@ -63,12 +63,12 @@ impl<'a> JoinExchange<'a> {
         })?
     }
 
-    /// Waits until every member receives heartbeats under the new key. Returns those that do not.
+    /// Waits until every member receives heartbeats under the new key. Returns the members that still do not at the timeout.
     pub fn wait_for_heartbeats(&mut self, timeout: Duration) -> Result<Vec<SocketAddr>, String> {
         let (mut left, mut first) = (self.join.members.clone(), BTreeMap::new());
         self.request_until(timeout, |reply| {
-            // Wait for the sequence to change: the first one reported may come from a heartbeat under the previous key, but a higher one, or
-            // one from another boot, cannot.
+            // Wait for the sequence to change. The first reported sequence may come from a heartbeat under the previous key; any different
+            // one cannot.
             if let JoinOutcome::Joined { sequence: Some(sequence), .. } = reply.outcome
                 && *first.entry(reply.to).or_insert(sequence) != sequence
             {

@@ -145,7 +145,7 @@ impl Install {
         }
     }
 
-    /// Whether an agent with this configuration would run as this node, with the new key.
+    /// Checks that an agent with this configuration would run as this node and use the new key.
     fn check(&self, file: &Path, text: &str, key_file: &Path, key: &Key) -> Result<Config, String> {
         let read = |named: &Path, what| match named == key_file {
             true => Ok(key.to_hex()),

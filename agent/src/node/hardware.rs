@@ -28,11 +28,11 @@ use vocabulary::{
 const SECOND_SCAN_AFTER: Duration = Duration::from_secs(30);
 /// Interval between later scans. Shorter: more redundant datagrams. Longer: a failed disk is reported later.
 const SCAN_EVERY: Duration = Duration::from_secs(300);
-/// Longest file that is read; only `/proc/cpuinfo` is longer, and its first CPU is enough.
+/// Maximum bytes read from a file. Only `/proc/cpuinfo` is longer, and its first CPU entry is enough.
 const FILE_MAX: u64 = 16_384;
 /// Maximum entries read from one directory. The largest lists the memory blocks: 4 TiB in blocks of 128 MiB.
 const ENTRIES_MAX: usize = 32_768;
-/// Linux counts sectors of 512 bytes, whatever the disk's own are (include/linux/types.h on `sector_t`).
+/// Linux counts 512-byte sectors, whatever the disk's sector size (include/linux/types.h on `sector_t`).
 const SECTOR: u64 = 512;
 const GB: u64 = 1_000_000_000;
 const GIB: u64 = 1 << 30;
@@ -222,7 +222,7 @@ fn nics(root: &Path, remarks: &mut Vec<String>) -> Vec<Nics> {
         }
     };
     for path in entries(&root.join("sys/class/net")).iter().filter(|path| is_port(path)) {
-        // -1, or an error, while there is no link.
+        // Without a link, reading the speed gives -1 or an error.
         let speed = text(&path.join("speed")).and_then(|speed| speed.parse().ok()).filter(|speed| *speed > 0);
         count(&name_of(path), speed, offers_roce(path).then_some(Rdma::Roce));
     }
@@ -241,7 +241,7 @@ fn nics(root: &Path, remarks: &mut Vec<String>) -> Vec<Nics> {
     nics.take(CAPABILITY_LINES_MAX).collect()
 }
 
-/// True for a port of a network card that is built in: no bridge, virtual function, representor, radio or USB device.
+/// True for a port of a built-in network card. False for a bridge, virtual function, representor, radio or USB device.
 fn is_port(path: &Path) -> bool {
     let port_name = text(&path.join("phys_port_name")).unwrap_or_default();
     let stands_for_another =
@@ -294,7 +294,7 @@ fn gpus(root: &Path) -> Vec<Gpus> {
     found.into_iter().map(|(pci, count)| Gpus { pci, count }).take(CAPABILITY_LINES_MAX).collect()
 }
 
-/// The directory exists after a UEFI boot. Otherwise the mode is BIOS, which only x86 machines have.
+/// `/sys/firmware/efi` exists after a UEFI boot. Otherwise the mode is BIOS, which only x86 machines have.
 fn boot_mode(root: &Path, cpu_arch: &str) -> Option<BootMode> {
     let firmware = root.join("sys/firmware");
     match firmware.join("efi").exists() {

@@ -23,7 +23,7 @@ pub fn file_in_memory(name: &str) -> io::Result<File> {
     Ok(File::from(memfd_create(name, MFdFlags::MFD_CLOEXEC)?))
 }
 
-/// Loads a kernel, its concatenated initial RAM disks and its command line. This only replaces a previously loaded kernel. Needs
+/// Loads a kernel, its concatenated initial RAM disks and its command line. Replaces any previously loaded kernel, but boots nothing. Needs
 /// CAP_SYS_BOOT and a kernel with CONFIG_KEXEC_FILE.
 ///
 /// # Errors

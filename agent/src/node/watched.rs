@@ -16,14 +16,13 @@ use vocabulary::{Epoch, Millis};
 /// dead disk starts later.
 const FIRST_READ_MAX: Duration = Duration::from_millis(200);
 
-/// How long the write age stays suspended without renewal, so that a hung disk guard cannot keep a frozen node looking healthy. The guard's
-/// loop may wait for each member in turn, so a lower value would blame the node for a storage pause.
+/// How long the write age stays suspended without renewal. The limit stops a hung disk guard from making a frozen node look healthy. Lower:
+/// a storage pause is blamed on the node, because the guard may wait for each member in turn before it renews.
 const SUSPENSION_MAX: Duration = Duration::from_secs(30);
 
 /// No write has been seen.
 const NEVER: u64 = 0;
 
-/// The latest values read from the files.
 #[derive(Debug)]
 pub struct WatchedFiles {
     epoch: Arc<AtomicU64>,

@@ -26,7 +26,6 @@ use std::fmt;
 use subtle::ConstantTimeEq;
 use vocabulary::{BootId, DownReport, Epoch, Heartbeat, Millis};
 
-/// Length of a heartbeat in bytes.
 pub const BEAT_BYTES: usize = 64;
 
 pub(crate) const MAC_BYTES: usize = 16;
@@ -43,7 +42,6 @@ const WANTS_REPLY: u8 = 8;
 pub struct NodeTag(pub u64);
 
 impl NodeTag {
-    /// The tag of the node with this name.
     pub fn of(name: &str) -> Self {
         NodeTag(hash_of(name))
     }

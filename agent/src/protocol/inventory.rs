@@ -1,7 +1,7 @@
 //! Wire format of a node's hardware inventory, which has its own datagram type. Pure encoding and decoding.
 //!
-//! Sender and receiver share this definition. The inventory uses the heartbeats' port and key, so it needs no configuration; unlike
-//! them it is long and rare.
+//! Sender and receiver share this definition. The inventory uses the heartbeats' port and key, so it needs no configuration. It is larger
+//! than a heartbeat, and rarely sent.
 //! This module has no socket, clock or state; the receiver checks the boot id and the sequence.
 //!
 //! ```text
@@ -28,11 +28,10 @@ const HEAD_BYTES: usize = 32;
 const MAGIC: [u8; 3] = *b"HAI";
 const VERSION: u8 = 1;
 
-/// A node's report of its hardware.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InventoryReport {
     pub node: NodeTag,
-    /// The boot in which it was sent.
+    /// The boot in which the report was sent.
     pub boot: BootId,
     /// Strictly increases within one boot. The counter is shared with the heartbeats.
     pub sequence: u64,
@@ -64,7 +63,6 @@ pub enum BadInventory {
     Content,
 }
 
-/// Whether the datagram starts with the inventory's magic.
 pub fn is_inventory(datagram: &[u8]) -> bool {
     datagram.starts_with(&MAGIC)
 }

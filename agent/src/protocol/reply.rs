@@ -33,9 +33,7 @@ const CONTEXT: &str = "ha-agent 2026-11-29 answers to heartbeats version 1";
 /// A member's acknowledgement of a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
-    /// The member that received the heartbeat.
     pub member: MemberId,
-    /// The node that sent the heartbeat.
     pub node: NodeTag,
     /// The boot in which the node sent it.
     pub boot: BootId,
@@ -44,7 +42,6 @@ pub struct HeartbeatReply {
 }
 
 impl HeartbeatReply {
-    /// Builds the reply of `member` to this heartbeat.
     pub fn to(beat: &Beat, member: MemberId) -> Self {
         HeartbeatReply { member, node: beat.node, boot: beat.heartbeat.boot, sequence: beat.sequence }
     }

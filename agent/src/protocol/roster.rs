@@ -35,7 +35,7 @@ fn mac(signed: &[u8], key: &Key) -> [u8; MAC_BYTES] {
 }
 
 impl Roster {
-    /// Adopts `other` unless it is older. Keeps the addresses that its sender does not know.
+    /// Adopts `other` unless it is older. Keeps a known address if `other` has none for that member.
     pub fn merge(&mut self, mut other: Roster) {
         if other.version >= self.version {
             for (id, address) in &mut other.members {

@@ -34,7 +34,6 @@ pub const HOLDER: SealedChannel = SealedChannel {
     bytes_max: 1 << 20,
 };
 
-/// Seals the response to one request.
 pub struct Responder {
     context: &'static str,
     nonce: XNonce,

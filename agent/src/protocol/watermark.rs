@@ -16,8 +16,8 @@
 //! An agent checks the second MAC and returns the datagram unchanged; a member checks the first. So a node cannot forge a watermark,
 //! and a replayed one is still true.
 //!
-//! A rolled-back member may not know a node or its key. It sends a *query*: its watermark, with an all-zero key in place of the node's.
-//! Anybody can create one, so an agent does not store it, and replies only to a member's address.
+//! A rolled-back member may not know a node or its key. It then sends a *query*: its watermark, with an all-zero key in place of the node's
+//! key. Anybody can forge a query, so an agent never stores one, and replies only to a member's address.
 
 use super::MEMBERS_MAX;
 use crate::protocol::heartbeat::{BEAT_BYTES, MAC_BYTES, mac_of};
@@ -59,7 +59,7 @@ impl MemberWatermark {
         self.encode(members, &Key::new(NO_KEY))
     }
 
-    /// Decodes a watermark that a member created, for any node.
+    /// Decodes a watermark if the members' key authenticates it. The node's MAC is not checked.
     pub fn verify(datagram: &[u8], members: &Key) -> Option<MemberWatermark> {
         let watermark = MemberWatermark::peek(datagram)?;
         let (signed, code) = datagram.split_last_chunk::<MAC_BYTES>()?.0.split_last_chunk::<MAC_BYTES>()?;
@@ -85,9 +85,9 @@ pub struct WatermarkStore {
 }
 
 impl WatermarkStore {
-    /// Stores a watermark addressed to this node, and returns the stored watermarks to echo: those of the member's other incarnations, and
-    /// any later watermark of the same incarnation, which shows a rollback to a memory snapshot. They are returned every time, because an
-    /// echo may be lost.
+    /// Stores a watermark addressed to this node, and returns the stored watermarks to echo. These are the watermarks of the member's other
+    /// incarnations, and any later watermark of the same incarnation (evidence of a rollback to a memory snapshot). They are returned every
+    /// time, because an echo may be lost.
     pub fn receive(&mut self, datagram: &[u8], node: &Key) -> Option<Vec<Datagram>> {
         let watermark = addressed(datagram, node)?;
         let new = (watermark, Datagram::try_from(datagram).ok()?);

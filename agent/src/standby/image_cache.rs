@@ -25,12 +25,11 @@ pub enum HttpGetError {
 pub enum ImageFetchError {
     #[error(transparent)]
     Http(HttpGetError),
-    /// There is no memory for it, or it is too large.
+    /// The file does not fit into memory, or is too large.
     #[error("cannot store {url} in memory")]
     Memory { url: String, source: io::Error },
 }
 
-/// A downloaded file.
 #[derive(Debug)]
 struct CachedFile {
     /// The ETag of this content (RFC 9110 section 8.8.3).
@@ -106,7 +105,6 @@ fn too_large() -> io::Error {
     io::Error::other(format!("the file is larger than {IMAGE_BYTES_MAX} bytes"))
 }
 
-/// The ETag of a response.
 pub(crate) fn etag(response: &Response<Body>) -> Option<String> {
     response.headers().get(header::ETAG)?.to_str().ok().map(ToOwned::to_owned)
 }

@@ -1,7 +1,6 @@
 //! The watchdog of the BMC in this node, through the Linux IPMI driver's device (Documentation/driver-api/ipmi.rst).
 //!
-//! Why it exists: it switches the power *off*, which members can read back, and it works when the kernel does not.
-//! What it never does: change anything else in the BMC.
+//! This watchdog switches the power *off*, which members can verify, and works even if the kernel hangs. Nothing else in the BMC is changed.
 //!
 //! The transport is `ipmi-rs`. It matches responses to requests by number, but a late response stays in the driver's queue and is mistaken
 //! for the response to the next request. So the device is reopened after any failure, which empties the queue.
@@ -27,7 +26,7 @@ const ACTION_OFF: u8 = 2;
 const RUNS: u8 = 0x40;
 /// The mask for the timer use and timeout action values. The other bits are ignored.
 const LOW: u8 = 0x07;
-/// Delay between two reads of a timer that does not report that it runs: more than two ticks.
+/// Delay between two reads of a timer whose running bit is clear. It is longer than two ticks.
 const REREAD_AFTER: Duration = Duration::from_millis(250);
 /// Completion code of a reset if the timer was never set, which means that the BMC has restarted (section 27.5).
 const NEVER_SET: u8 = 0x80;
@@ -185,7 +184,6 @@ impl NamedCommand for SetTimer {
 /// Get Watchdog Timer (section 27.7).
 struct GetTimer;
 
-/// The response to Get Watchdog Timer.
 #[derive(Debug, PartialEq, Eq)]
 struct TimerState {
     timer_use: u8,
@@ -231,7 +229,6 @@ mod tests {
         runs: bool,
         /// Accepts the start command, but does not start.
         ignores_start: bool,
-        /// Does not set the running bit.
         hides_running_bit: bool,
         /// How many times the timer was read since it started.
         read: u8,

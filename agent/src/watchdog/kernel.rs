@@ -16,7 +16,6 @@ const MAGIC_CLOSE: &[u8] = b"V";
 /// Writing any byte other than the magic `V` feeds the watchdog.
 const KEEPALIVE: &[u8] = b"\0";
 
-/// A device that counts down.
 pub(super) struct KernelWatchdog {
     file: File,
     timeout: Millis,

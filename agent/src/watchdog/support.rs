@@ -1,7 +1,7 @@
 //! What a watchdog device can do, from its driver's flags (Linux, include/uapi/linux/watchdog.h).
 //!
-//! Why it exists: `/dev/watchdog` is whichever driver registered first, and some never reset the machine.
-//! What it never does: open a device. Opening a watchdog starts it.
+//! `/dev/watchdog` is whichever driver registered first, and some drivers never reset the machine. This module never opens a device, because
+//! opening a watchdog starts it.
 
 use nix::sys::stat::{major, minor};
 use std::io;

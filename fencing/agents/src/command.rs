@@ -1,7 +1,7 @@
 //! Builds the command that starts a fence agent.
 //!
-//! Why it exists: agents copy their errors to syslog, with command lines and the secrets in them, and no option turns that off
-//! (`SyslogLibHandler` in fence-agents' `lib/fencing.py.py`). What it never does: put a parameter on the command line.
+//! Agents copy their errors to syslog, including command lines with secrets, and no option turns that off (`SyslogLibHandler` in
+//! fence-agents' `lib/fencing.py.py`). So this module disables syslog in Python agents. It never puts a parameter on the command line.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};

@@ -1,7 +1,7 @@
 //! Runs ClusterLabs' fence agents (`doc/FenceAgentAPI.md` there).
 //!
-//! Why it exists: the power driver and the port provider both run agents, and must not depend on each other.
-//! What it never does: interpret a status. Many agents report "off" for anything that is not "on", even a nonexistent outlet.
+//! This is a separate crate because the power driver and the port provider both run agents, and must not depend on each other. It never
+//! interprets a status: many agents report "off" for anything that is not "on", even a nonexistent outlet.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -122,7 +122,8 @@ impl Agent {
     }
 
     /// # Errors
-    /// [`Error`] unless exit code and output agree, because Python also exits with 2 if it cannot open the script.
+    /// [`Error`] if the exit code and the output disagree. Exit code 2 alone does not mean "off": Python also uses it if it cannot open the
+    /// script.
     pub async fn status(&self, deadline: Instant) -> Result<Power, Error> {
         let output = self.run_action("status", None, deadline).await?;
         let stdout = String::from_utf8_lossy(&output.stdout);
@@ -133,7 +134,7 @@ impl Agent {
         }
     }
 
-    /// `Ok` only means that the agent reported success; it proves nothing.
+    /// Switches the power. `Ok` only means that the agent reported success; it does not prove the power state.
     ///
     /// # Errors
     /// [`Error`]; the agent has been killed by then.

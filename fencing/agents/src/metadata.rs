@@ -1,7 +1,7 @@
 //! Parses an agent's parameter metadata (`action=metadata`) and builds requests that match it.
 //!
-//! Why it exists: an agent ignores an unknown parameter and logs the whole line, even if it holds a secret (`_parse_input_stdin` in
-//! fence-agents' `lib/fencing.py.py`). What it never does: put a value into an error.
+//! Requests are checked because an agent ignores an unknown parameter and logs the whole line, even if it holds a secret
+//! (`_parse_input_stdin` in fence-agents' `lib/fencing.py.py`). This module's errors never contain a value.
 
 use roxmltree::{Document, Node};
 use std::collections::BTreeMap;

@@ -59,7 +59,7 @@ impl Firmware {
         }
     }
 
-    /// True if a repeated RAKP 1 makes its answer to the first one invalid.
+    /// True if a repeated RAKP 1 invalidates the firmware's answer to the first RAKP 1.
     pub fn redraws_random(self) -> bool {
         matches!(self, Firmware::Openbmc | Firmware::OpenbmcLoaded)
     }

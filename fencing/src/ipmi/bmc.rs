@@ -51,8 +51,8 @@ const LOOK_MAX: Duration = Duration::from_secs(8);
 /// Timeout for a command: up to three exchanges, queued behind one exchange of a poll. Higher: if a BMC executes the command without
 /// replying, its power state is read later.
 const ACT_MAX: Duration = Duration::from_secs(5);
-/// How long a warm session may be silent before a new one is tried: enough for three transmissions. This is the delay when a BMC has
-/// dropped our session.
+/// How long a warm session may be silent before a new one is opened: enough for three transmissions. A request is delayed this long if the
+/// BMC has dropped our session.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(1);
 /// For slow BMCs, a warm session may be silent for this many times the response time.
 const SESSION_TIMEOUT_FACTOR: u32 = 4;
@@ -282,8 +282,8 @@ impl Bmc {
         Ok(wanted)
     }
 
-    /// Finds the record before `id`. The log is linked forward only, so this tries decreasing ids. It first jumps back by `step`, the
-    /// distance between the previous two records, and accepts that record if no other lies between.
+    /// Finds the record before `id`. The log is linked forward only, so this tries decreasing ids. The first try is `id - step`, where
+    /// `step` is the distance between the last two records found; that record is accepted only if it links to `id`.
     async fn record_before(
         &self,
         id: u16,
@@ -293,7 +293,7 @@ impl Bmc {
         let leap = (step > 1).then_some((step, true));
         let walk = (1..=GAP_MAX).map(|distance| (distance, false));
         for (distance, leaps) in leap.into_iter().chain(walk) {
-            // Id 0 would be the oldest record.
+            // Skip id 0, which selects the oldest record.
             let Some(tried @ 1..) = id.checked_sub(distance) else { continue };
             match require_response(self.query(GetSelRecord { id: tried }, deadline).await)? {
                 Ok(record) if record.id() == tried && (!leaps || record.next == id) => {
@@ -516,7 +516,7 @@ impl BmcInner {
         DriverError::Unreachable { what, source: None }
     }
 
-    /// Returns the session, opening one if needed, and the time until which it may be silent.
+    /// Returns the session, opening one if needed, and the deadline for the BMC's response on it.
     async fn session<'a>(
         &self,
         slot: &'a mut Option<LiveSession>,

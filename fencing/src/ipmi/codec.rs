@@ -2,7 +2,7 @@
 //! outside a session, and the LAN message that they carry.
 //!
 //! Why it exists: our client and the emulated BMC share one pure codec that can be tested with arbitrary bytes.
-//! What it never does: input or output, keeping state, trusting a length, panicking on any input.
+//! What it never does: perform I/O, keep state, trust a length field, or panic on any input.
 
 use super::crypto::{AES_BLOCK, SessionKeys};
 use super::sol;
@@ -35,7 +35,7 @@ const FORMAT_RMCP_PLUS: u8 = 0x06;
 const PROTECTED_IPMI: u8 = 0xc0;
 /// Payload type byte: encrypted, authenticated, Serial over LAN packet.
 const PROTECTED_SOL: u8 = 0xc0 | sol::PAYLOAD;
-/// Next header: fixed (IPMI 2.0 table 13-8).
+/// The fixed value of the Next Header field (IPMI 2.0 table 13-8).
 const NEXT_HEADER: u8 = 0x07;
 /// Where the payload of an RMCP+ packet begins, counted from the start of the datagram.
 const PLUS_HEADER_LEN: usize = 16;
@@ -322,8 +322,8 @@ fn padded_len(plain: &[u8]) -> Option<usize> {
     right.then_some(len)
 }
 
-/// Encrypts and authenticates a LAN message into a datagram. `iv` must be random and new for each packet, `sequence`
-/// greater than in the packet before; `session` is the receiver's session id.
+/// Encrypts and authenticates a LAN message into a datagram. `iv` must be random and new for each packet. `sequence` must be greater than in
+/// the previous packet. `session` is the receiver's session id.
 pub fn seal(
     keys: &SessionKeys,
     session: u32,
@@ -380,7 +380,6 @@ pub fn v15(message: &LanMessage) -> Option<Vec<u8>> {
     Some(packet)
 }
 
-/// An ASF presence ping.
 pub fn ping(tag: u8) -> Vec<u8> {
     let [a, b, c, d] = ASF_IANA;
     vec![RMCP_VERSION, 0, RMCP_NO_ACK, CLASS_ASF, a, b, c, d, ASF_PING, tag, 0, 0]
@@ -412,7 +411,7 @@ fn write_payload_len(packet: &mut [u8]) {
     }
 }
 
-/// A pad length; by construction below 16.
+/// Converts a pad length, which is always below 16, to a byte.
 fn low_byte(len: usize) -> u8 {
     u8::try_from(len).unwrap_or(u8::MAX)
 }

@@ -30,7 +30,6 @@ pub enum ChassisControl {
     On,
     /// Off, and on again after a while.
     Cycle,
-    /// Hard reset.
     Reset,
     /// Diagnostic interrupt, usually an NMI: makes a hung kernel dump.
     Diagnostic,
@@ -134,8 +133,8 @@ pub enum BootSelector {
     Cdrom,
     /// Firmware setup.
     Setup,
-    /// What Supermicro wants for the disk in UEFI mode (Ironic, `ipmitool.py`, `_vendor_aware_boot_device_map`). Elsewhere
-    /// this selector means remote media.
+    /// The selector that Supermicro needs for the disk in UEFI mode (Ironic, `ipmitool.py`, `_vendor_aware_boot_device_map`). On other BMCs
+    /// it means remote media.
     SupermicroUefiDisk,
 }
 
@@ -164,7 +163,7 @@ impl BootSelector {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetBootDevice {
     pub device: BootSelector,
-    /// For all later starts; otherwise for the next one only.
+    /// True: the setting applies to all later boots. False: only to the next boot.
     pub persistent: bool,
     pub uefi: bool,
 }
@@ -307,7 +306,7 @@ pub struct Watchdog {
     /// The timer use; `None` for a reserved value.
     pub used_for: Option<WatchdogUse>,
     pub running: bool,
-    /// What happens at zero; `None`: a reserved value.
+    /// The action on expiry; `None` for a reserved value.
     pub action: Option<WatchdogAction>,
     /// Initial countdown value, in tenths of a second.
     pub initial: u16,
@@ -390,7 +389,6 @@ impl ReadCommand for GetWatchdog {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetWatchdog {
     pub used_for: WatchdogUse,
-    /// What happens at zero.
     pub action: WatchdogAction,
     /// Initial countdown value, in tenths of a second.
     pub initial: u16,
@@ -458,7 +456,7 @@ pub struct GetSelRecord {
 pub struct SelRecord {
     /// Id of the next record; 0xffff: this was the last.
     pub next: u16,
-    /// As the BMC sent it.
+    /// The record as the BMC sent it.
     pub raw: [u8; 16],
     /// The parsed record, if `ipmi-rs-core` knows its type.
     pub entry: Option<Entry>,

@@ -16,7 +16,7 @@ use zeroize::{Zeroize, ZeroizeOnDrop};
 pub const SECRET_MAX: usize = 20;
 /// Longest user name, in bytes (IPMI 2.0 §13.20).
 pub const USER_MAX: usize = 16;
-/// Block of AES-128 and length of its initialisation vector, in bytes (IPMI 2.0 §13.29).
+/// Size of an AES-128 block and of its initialisation vector, in bytes (IPMI 2.0 §13.29).
 pub const AES_BLOCK: usize = 16;
 /// Block size of SHA-1 and SHA-256, in bytes. HMAC pads a shorter key with zeros to this size (RFC 2104), and every RMCP+ key is shorter, so
 /// a key is stored as one padded block.
@@ -150,7 +150,7 @@ impl AuthCode {
         AuthCode { bytes, len: from.len().min(CODE_MAX) }
     }
 
-    /// Its first `len` bytes.
+    /// Truncates the code to `len` bytes.
     pub fn cut(self, len: usize) -> AuthCode {
         AuthCode { len: self.len.min(len), ..self }
     }

@@ -14,11 +14,11 @@ use vocabulary::Power;
 pub const LINES_MAX: usize = 48;
 /// Maximum bytes per line. Well-formed responses give at most about 130; errors may give more.
 pub const LINE_BYTES_MAX: usize = 200;
-/// Newest records of the event log that are read. More: a fence waits longer for its turn at the BMC. Fewer: a burst of
-/// sensor events hides the first cause.
+/// How many of the newest event log records are read. More: a fence waits longer for its turn at the BMC. Fewer: a burst of sensor events
+/// hides the first cause.
 pub const RECORDS_MAX: usize = 16;
-/// Maximum gap between the ids of consecutive records; BMCs need not number them contiguously. Lower: a log with wider steps seems to
-/// end early. Higher: that many exchanges are wasted at the oldest record.
+/// Maximum gap between the ids of consecutive records; BMCs need not number them contiguously. Lower: a log with wider gaps seems to end
+/// early. Higher: more exchanges are wasted searching before the oldest record.
 pub(super) const GAP_MAX: u16 = 32;
 
 /// Timestamps below this are seconds since the log started, because its clock was not set yet (IPMI 2.0 §37).
@@ -26,7 +26,6 @@ const CLOCK_SET: u32 = 0x2000_0000;
 /// "No time" (IPMI 2.0 §37).
 const NO_TIME: u32 = 0xffff_ffff;
 
-/// Lines of text, bounded.
 #[derive(Debug, Default)]
 pub(super) struct DiagnosisLines(Vec<String>);
 
@@ -94,7 +93,7 @@ pub fn log_size(log: &SelInfo) -> String {
     }
 }
 
-/// One record of the event log as a sentence; what is not understood stays as hexadecimal digits.
+/// Formats an event log record as a sentence. Unknown parts are shown in hexadecimal.
 pub fn event(record: &SelRecord) -> String {
     match &record.entry {
         Some(entry @ Entry::System { sensor_type, sensor_number, event_direction, event_type, .. }) => {

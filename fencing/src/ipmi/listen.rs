@@ -1,4 +1,4 @@
-//! Listens to the console of one node, over a session of its own (IPMI 2.0 §15).
+//! Reads the console of one node over a separate IPMI session (IPMI 2.0 §15).
 //!
 //! Why it exists: Serial over LAN must never delay the session used for fencing, and most BMCs allow only one console session.
 //! What it never does: end another client's session, send input that nobody typed, or outlive its BMC's handle.
@@ -21,7 +21,7 @@ const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(20);
 /// How long the BMC may be silent: three unanswered keep-alives.
 const SILENT_MAX: Duration = Duration::from_secs(65);
 
-/// Listens, for ever; ends when the BMC's handle is gone.
+/// Reads the console until the BMC's handle is dropped.
 pub(super) async fn listen(bmc: Weak<BmcInner>, console: Arc<Console>) {
     let mut pause = RETRY_FIRST;
     loop {
@@ -89,7 +89,6 @@ async fn follow(mut live: LiveSession, console: &Console) -> String {
     }
 }
 
-/// Formats a session failure as a message.
 pub(super) fn failure_message(failed: SessionError) -> String {
     match failed {
         SessionError::NoResponse => "no answer from the BMC".to_owned(),

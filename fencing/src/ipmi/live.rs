@@ -17,7 +17,7 @@ use vocabulary::{Identity, Permit};
 /// A request is repeated after twice the BMC's response time, but no sooner than this. Lower: a BMC that stalls briefly receives the request
 /// several times. Higher: a lost datagram costs more.
 const WAIT_MIN: Duration = Duration::from_millis(250);
-/// The wait doubles up to this.
+/// The wait before a retransmission doubles up to this limit.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// The response time assumed until one is measured.
 const RESPONSE_TIME_ASSUMED: Duration = Duration::from_millis(600);
@@ -80,8 +80,8 @@ impl LiveSession {
         self.response_time.unwrap_or(RESPONSE_TIME_ASSUMED)
     }
 
-    /// Sends the request until it is answered. `repeatable`: it may be sent more than once. `sent` counts the
-    /// datagrams that left, over all sessions that were used for this request.
+    /// Sends the request until it is answered, but only once if `repeatable` is false. `sent` counts the datagrams sent for this request,
+    /// across all sessions.
     pub(super) async fn exchange(
         &mut self,
         request: &mut LanMessage,

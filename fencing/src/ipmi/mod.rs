@@ -1,8 +1,8 @@
 //! IPMI 2.0 over LAN (RMCP+).
 //!
 //! Why it exists: nearly every server of the last fifteen years can be powered off this way.
-//! What it never does: cipher suite 0 or any other suite without encryption, authentication and integrity; changing
-//! the configured suite; taking a late or forged packet for an answer.
+//! What it never does: use cipher suite 0 or any other suite that lacks encryption, authentication or integrity; change the configured
+//! suite; or accept a late or forged packet as a response.
 
 mod bmc;
 pub mod codec;

@@ -2,9 +2,9 @@
 //!
 //! Why it exists: the BMC must prove that it knows the password before we send it a command, and each way it can reject a login needs a
 //! clear message.
-//! What it never does: offer a suite other than the configured one, continue after a mismatched response, or send a setup message
-//! twice. OpenBMC draws a new random number for each RAKP 1 and then rejects our RAKP 3 as a wrong password (phosphor-net-ipmid,
-//! `command/rakp12.cpp`); a second Open Session takes a second slot. After a timeout the caller starts over.
+//! What it never does: offer a suite other than the configured one, continue after a mismatched response, or send a setup message twice. A
+//! repeated RAKP 1 makes OpenBMC draw a new random number and then reject our RAKP 3 as a wrong password (phosphor-net-ipmid,
+//! `command/rakp12.cpp`). A repeated Open Session takes a second slot. So after a timeout the caller starts over.
 
 use super::codec::{self, Datagram, LanMessage, Payload};
 use super::commands::GetSystemGuid;
@@ -27,7 +27,6 @@ pub(super) const STEP_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Bit of the role byte: look the user up by name only (IPMI 2.0 table 13-11).
 const BY_NAME_ONLY: u8 = 0x10;
 
-/// Credentials and parameters of a login.
 #[derive(Clone, Debug)]
 pub(super) struct Login {
     pub(super) user: UserName,
@@ -65,8 +64,7 @@ pub(super) async fn open(
     })
     .await
     .inspect_err(|_| {
-        // Free the BMC's slot in both ways: if RAKP 4 was lost, the session is active at the BMC; if RAKP 3 was lost, the session is half
-        // open.
+        // Send both a close and an abort to free the BMC's slot: the session is active if RAKP 4 was lost, and half open if RAKP 3 was lost.
         if let Some(close) = session.pack_close() {
             channel.send_best_effort(&close);
         }
@@ -185,7 +183,6 @@ async fn exchange<T>(
     Err(SessionError::NoResponse)
 }
 
-/// True if `got` is the response payload for `request`.
 fn is_response_to(request: Payload, got: Payload) -> bool {
     match request {
         Payload::OpenRequest => got == Payload::OpenResponse,

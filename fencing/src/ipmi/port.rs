@@ -88,8 +88,8 @@ impl Port {
         })
     }
 
-    /// Sets whether idle sessions stay open (the default). The first `false` closes all of them; each later one closes those that have
-    /// become idle since, so call it regularly.
+    /// Sets whether idle sessions stay open (the default). The first call with `false` closes all idle sessions. Later calls with `false`
+    /// close the sessions that have become idle since, so call this regularly.
     pub fn keep_sessions(&self, wanted: bool) {
         let was_enabled = self.keeps_sessions.swap(wanted, Ordering::Relaxed);
         if !wanted {
@@ -153,9 +153,9 @@ fn bind(v4: bool) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket.into())
 }
 
-/// Reads one socket for ever; ends when the port is dropped.
+/// Reads one socket until the port is dropped.
 async fn read(socket: Arc<UdpSocket>, demux: Arc<Demultiplexer>) {
-    // One byte more than allowed shows that a datagram was longer.
+    // The extra byte reveals a datagram that is too long.
     let mut buffer = [0; DATAGRAM_MAX + 1];
     loop {
         match socket.recv_from(&mut buffer).await {
@@ -197,7 +197,6 @@ impl Demultiplexer {
     }
 }
 
-/// The recipient of a datagram from a BMC.
 enum Addressee {
     Session(u32),
     /// The newest channel to the sending BMC.

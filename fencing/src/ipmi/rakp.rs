@@ -1,7 +1,7 @@
 //! The six messages that open an RMCP+ session (IPMI 2.0 §13.17-13.24), both directions.
 //!
 //! Why it exists: our client and the emulated BMC read and write the same structs.
-//! What it never does: verify an authentication code or choose a value; `crypto`, the client and the emulated BMC do that.
+//! What it never does: verify an authentication code or choose a field's value. Those are left to `crypto`, the client and the emulated BMC.
 
 use super::codec::{Fields, Malformed};
 use super::crypto::{Algorithms, AuthCode, CODE_MAX, USER_MAX, UserName};
@@ -17,7 +17,6 @@ impl RmcpStatus {
     /// The BMC knows no session of that id.
     pub const INVALID_SESSION: RmcpStatus = RmcpStatus(0x02);
     pub const INACTIVE_SESSION: RmcpStatus = RmcpStatus(0x08);
-    /// The role is invalid.
     pub const INVALID_ROLE: RmcpStatus = RmcpStatus(0x09);
     /// The user may not have that role.
     pub const UNAUTHORIZED_ROLE: RmcpStatus = RmcpStatus(0x0a);
@@ -86,7 +85,6 @@ pub struct OpenResponse {
     pub result: Result<SessionGrant, RmcpStatus>,
 }
 
-/// What an Open Session response grants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionGrant {
     /// Highest privilege level that the session can have.
@@ -118,7 +116,6 @@ pub struct Rakp2 {
     pub result: Result<Rakp2Data, RmcpStatus>,
 }
 
-/// What the BMC gives in RAKP 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rakp2Data {
     pub random: [u8; 16],
@@ -217,10 +214,6 @@ impl OpenRequest {
         bytes
     }
 
-    /// Decodes the message.
-    ///
-    /// # Errors
-    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<OpenRequest, Malformed> {
         let mut fields = Fields::new("Open Session request", bytes);
         let [tag, privilege, _, _] = fields.array()?;
@@ -243,10 +236,6 @@ impl OpenResponse {
         }
     }
 
-    /// Decodes the message.
-    ///
-    /// # Errors
-    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<OpenResponse, Malformed> {
         let mut fields = Fields::new("Open Session response", bytes);
         let SetupHeader { tag, session: console_session, granted } = read_head(&mut fields)?;
@@ -270,10 +259,6 @@ impl Rakp1 {
         bytes
     }
 
-    /// Decodes the message.
-    ///
-    /// # Errors
-    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Rakp1, Malformed> {
         let mut fields = Fields::new("RAKP 1", bytes);
         let [tag, _, _, _] = fields.array()?;
@@ -302,10 +287,6 @@ impl Rakp2 {
         }
     }
 
-    /// Decodes the message.
-    ///
-    /// # Errors
-    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Rakp2, Malformed> {
         let mut fields = Fields::new("RAKP 2", bytes);
         let SetupHeader { tag, session: console_session, granted } = read_head(&mut fields)?;
@@ -325,10 +306,6 @@ impl Rakp3 {
         encode_proof(self.tag, self.bmc_session, &self.result)
     }
 
-    /// Decodes the message.
-    ///
-    /// # Errors
-    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Rakp3, Malformed> {
         let (tag, bmc_session, result) = decode_proof("RAKP 3", bytes)?;
         Ok(Rakp3 { tag, bmc_session, result })
@@ -340,10 +317,6 @@ impl Rakp4 {
         encode_proof(self.tag, self.console_session, &self.result)
     }
 
-    /// Decodes the message.
-    ///
-    /// # Errors
-    /// [`Malformed`] if it is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Rakp4, Malformed> {
         let (tag, console_session, result) = decode_proof("RAKP 4", bytes)?;
         Ok(Rakp4 { tag, console_session, result })

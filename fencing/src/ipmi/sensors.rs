@@ -13,12 +13,12 @@ use std::fmt;
 /// Maximum data records read from one BMC. Large servers have about 300. Higher: a BMC that repeats its records in a loop is queried
 /// for longer.
 pub const RECORDS_MAX: usize = 1024;
-/// Sensors of one BMC that are read at a diagnosis. More: the power-off of a failed node waits for longer. Fewer: the one
-/// that failed may not be among them.
+/// Maximum sensors of one BMC that a diagnosis reads. More: the power-off of a failed node waits longer. Fewer: the sensor that shows the
+/// fault may be left out.
 pub const SENSORS_MAX: usize = 64;
 /// Maximum sensors of one kind, so that forty temperatures leave room for the power supplies.
 const KIND_MAX: usize = 16;
-/// Maximum lines for abnormal sensors. With four headlines and the summary they leave room for the event log.
+/// Maximum lines for abnormal sensors. These lines, the four [`HEADLINES`] and the summary must leave room for the event log.
 const BAD_LINES_MAX: usize = 6;
 /// Sensors that share one compact record (IPMI 2.0 table 43-2, a field of four bits).
 const SHARED_MAX: u8 = 15;
@@ -203,18 +203,18 @@ impl Scale {
     }
 }
 
-/// A signed number of ten bits, whose upper two are bits 7 and 6 of another byte.
+/// Decodes a signed 10-bit number whose upper two bits are bits 7 and 6 of `high`.
 fn ten_bits(low: u8, high: u8) -> i16 {
     let value = i16::from(high >> 6) << 8 | i16::from(low);
     if value >= 0x200 { value - 0x400 } else { value }
 }
 
-/// A signed number of the lower four bits.
+/// Decodes the lower four bits as a signed number.
 fn four_bits(byte: u8) -> i8 {
     (byte << 4).cast_signed() >> 4
 }
 
-/// Units that sensors of servers have (IPMI 2.0 table 43-15).
+/// Names the units that server sensors use (IPMI 2.0 table 43-15).
 fn unit(base: u8) -> &'static str {
     match base {
         1 => "°C",
@@ -231,8 +231,8 @@ fn unit(base: u8) -> &'static str {
     }
 }
 
-/// Parses the sensors of a data record: none for other record types or sensors that the BMC does not own, several for a shared record.
-/// `record` includes the header.
+/// Parses the sensors of a data record; `record` includes the header. A shared record yields several sensors. Other record types, and
+/// sensors that the BMC does not own, yield none.
 pub fn parse_record(record: &[u8]) -> Vec<Sensor> {
     read(record).unwrap_or_default()
 }
@@ -271,7 +271,7 @@ fn name(mut body: Fields<'_>) -> Option<String> {
     let (bytes, length) = (body.rest(), usize::from(form & 0x1f));
     let text: String = match form >> 6 {
         3 => bytes.iter().copied().map(char::from).take(length).collect(),
-        // Some BMCs count bytes here and some characters; it is the record's last field anyway.
+        // Ignore the length, which some BMCs give in bytes and some in characters. The name is the record's last field anyway.
         2 => bytes.chunks(3).flat_map(packed).collect(),
         _ => return None,
     };
@@ -280,7 +280,7 @@ fn name(mut body: Fields<'_>) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Up to four characters of six bits, the lowest bits first.
+/// Unpacks up to four 6-bit characters, lowest bits first.
 fn packed(three: &[u8]) -> impl Iterator<Item = char> {
     let bits = three.iter().rev().fold(0u32, |bits, byte| bits << 8 | u32::from(*byte));
     let count = three.len() * 8 / 6;
@@ -304,7 +304,6 @@ pub fn choose(all: impl IntoIterator<Item = Sensor>) -> Vec<Sensor> {
     placed.into_iter().map(|(_, sensor)| sensor).take(SENSORS_MAX).collect()
 }
 
-/// A formatted sensor reading.
 struct FormattedReading<'a> {
     sensor: &'a Sensor,
     text: String,

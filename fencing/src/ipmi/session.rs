@@ -11,9 +11,9 @@ use super::window::ReplayWindow;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An answered request number can be reused this long after its last use. A duplicate delayed for longer could be taken for a newer
-/// response only by a BMC without a sequence window. 64 numbers in this time allow 256 requests a second, far above the fastest polling
-/// rate of [`crate::fence`].
+/// An answered request number can be reused this long after its last use. A duplicate that is delayed for longer can be mistaken for a newer
+/// response only if the BMC has no sequence window. With 64 numbers, this allows 256 requests a second, far above the fastest polling rate
+/// of [`crate::fence`].
 const REUSE_AFTER: Duration = Duration::from_millis(250);
 
 /// Why an incoming datagram is not the expected response.
@@ -177,7 +177,7 @@ impl IpmiSession {
 struct RequestNumbers {
     /// Bit `n` is set while number `n` waits for its answer, however late.
     unanswered: u64,
-    /// Those of `unanswered` that belong to the request in flight.
+    /// The bits of `unanswered` that belong to the request in flight.
     current: u64,
     used: [Option<Instant>; 64],
     next: u8,

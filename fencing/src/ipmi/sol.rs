@@ -169,7 +169,6 @@ impl SolSender {
 #[derive(Clone, Copy, Debug)]
 pub struct ActivateSol;
 
-/// The response to [`ActivateSol`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActivateSolResponse {
     /// UDP port for the payload; usually that of the session.
@@ -260,7 +259,7 @@ mod tests {
         assert!(!typed.is_done());
         assert_eq!((typed.due(start), typed.retransmit_at()), (None, Some(start + RETRANSMIT_AFTER)));
         assert_eq!(typed.due(start + RETRANSMIT_AFTER), Some(first));
-        // An acknowledgement of another packet, then one of this packet except for two characters.
+        // The BMC acknowledges a different packet, then all but two characters of our packet.
         typed.acknowledged_by(&SolPacket { acked: 9, accepted: 5, ..packet(0, b"") }, start);
         typed.acknowledged_by(&SolPacket { acked: 1, accepted: 3, ..packet(2, b"login:") }, start);
         assert_eq!((typed.is_done(), typed.due(start)), (false, None), "it had no room a moment ago");

@@ -5,8 +5,8 @@
 /// How far behind the newest number a number may be, inclusive (IPMI 2.0 §6.12.13 allows 15 or 16 behind).
 const BEHIND_MAX: u32 = 15;
 
-/// Tracks the session sequence numbers seen. Numbers may jump ahead without limit: only the key holder can make such a packet, and a
-/// BMC must be accepted again after a period of packet loss.
+/// Tracks the session sequence numbers seen. Numbers may jump ahead without limit: only a peer with the session key can make a valid packet,
+/// and a BMC's packets must be accepted again after a period of packet loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplayWindow {
     newest: u32,

@@ -1,4 +1,4 @@
-//! Whether our Redfish user may switch the power, read from its account. No reset is ever posted to find out.
+//! Reads our Redfish user's account to check whether the user may switch the power. The check never posts a reset.
 
 use super::model::{Collection, Reset, System};
 use super::{Redfish, boot};
@@ -31,7 +31,7 @@ impl Redfish {
         }
         match self.account(deadline).await {
             Ok(account) => account.as_ref().map(access).unwrap_or_default(),
-            // A fence does not need the account service.
+            // Ignore the error: a fence does not need the account service.
             Err(error) => {
                 tracing::debug!(%error, "cannot read the BMC account; its permission stays unverified");
                 DeviceAccess::default()

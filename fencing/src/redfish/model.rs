@@ -13,7 +13,7 @@ const SYSTEMS_MAX: usize = 64;
 /// Longest text that is shown, in characters.
 const TEXT_MAX: usize = 160;
 
-/// Reads `null` like an absent property: the schemas allow it for nearly all of them.
+/// Treats `null` as an absent property, because the schemas allow `null` for nearly all properties.
 fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
@@ -148,7 +148,7 @@ struct SystemActions {
 struct ResetAction {
     #[serde(default, deserialize_with = "nullable")]
     target: String,
-    /// If absent, the BMC does not list the values here and may report them on request (DSP0266 7.8).
+    /// The allowed values. If the list is absent, the BMC may report them on request (DSP0266 7.8).
     #[serde(rename = "ResetType@Redfish.AllowableValues")]
     allowed: Option<Vec<Option<String>>>,
 }

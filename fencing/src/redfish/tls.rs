@@ -1,8 +1,8 @@
-//! Which certificate of a BMC is trusted, and the TLS configuration that follows from it.
+//! Decides which BMC certificate is trusted, and builds the matching TLS configuration.
 //!
 //! Why it exists: old firmware has certificates that rustls rejects: X.509 version 1 (openbmc/bmcweb, issue 140), RSA keys of 1024 bits. An
 //! operator who pins such a certificate has vouched for it, so only its key is examined.
-//! What it never does: skip the proof that the BMC has that key, or relax anything for a certificate that is not pinned.
+//! What it never does: skip the proof that the BMC has the private key, or relax any check for a certificate that is not pinned.
 
 use ring::signature::{RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

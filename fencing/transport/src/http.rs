@@ -32,7 +32,7 @@ const IDLE_MAX: usize = 32;
 /// Maximum idle time of a pooled connection; well below the idle timeout of firewalls.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// A request that failed to build returns its error when it is sent.
+/// A built request, or its build error, which is returned when the request is sent.
 pub type Request = hyper::http::Result<hyper::Request<Bytes>>;
 
 /// Starts building a request. Call `body` to finish it.
@@ -40,7 +40,7 @@ pub fn request(method: Method, url: &str) -> hyper::http::request::Builder {
     hyper::Request::builder().method(method).uri(url)
 }
 
-/// Reads the CAs of a setting `ca`, in PEM format. Without the setting, nobody is trusted.
+/// Parses the PEM certificates of a `ca` setting. Without the setting, no CA is trusted.
 ///
 /// # Errors
 /// If it contains no certificate, or an invalid one.
@@ -214,7 +214,7 @@ struct Origin {
     port: u16,
 }
 
-/// Moves the server from the URI to the header `Host` (RFC 9112, 3.2.1).
+/// Moves the server's address from the URI to the `Host` header (RFC 9112, 3.2.1).
 fn prepare(request: Request) -> io::Result<(Origin, hyper::Request<Full<Bytes>>)> {
     let mut request = request.map_err(io::Error::other)?.map(Full::new);
     let uri = std::mem::take(request.uri_mut());

@@ -94,12 +94,12 @@ pub async fn run(
     }
 }
 
-/// A watchdog process in the program's group. It is not reaped before the drop, so the group id cannot be reused.
+/// A watchdog process in the program's group. It is reaped only after this value is dropped, so the group id cannot be reused until then.
 struct Guard {
     child: Child,
     group: Pid,
     timeout: Duration,
-    /// A time no later than the guard's last input.
+    /// When the guard process last received input, or slightly earlier.
     fed_at: std::time::Instant,
 }
 
@@ -125,7 +125,7 @@ impl Guard {
         self.fed_at.elapsed() >= self.timeout
     }
 
-    /// Feeds the guard until the program may no longer send commands, then returns the reason.
+    /// Writes to the guard process regularly until the program may no longer send commands, then returns the reason.
     async fn feed(&mut self, permit: Option<&dyn Permit>) -> Error {
         let Some(permit) = permit else { return std::future::pending().await };
         loop {
@@ -152,7 +152,7 @@ impl Drop for Guard {
     }
 }
 
-/// Under `nohup`, children would ignore SIGHUP too. This installs a permanent handler, so that only this process ignores the signal.
+/// Under `nohup`, children would inherit the ignored SIGHUP. This installs a permanent handler, so that only this process ignores it.
 fn restore_sighup_for_children() -> io::Result<()> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let ignored =

@@ -21,8 +21,8 @@ const PREFETCH_TTL: Duration = Duration::from_secs(60);
 pub const REFRESH_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Maximum wait for a name's first result. The resolver tries its second server after 5 s (resolv.conf(5)).
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(7);
-/// A "no such name" that takes this long is treated as a DNS timeout (the shortest that resolv.conf allows) followed by a miss in
-/// another nsswitch.conf source.
+/// If a "no such name" result takes this long, the cached addresses are kept: the result is treated as a DNS timeout followed by a miss in
+/// another nsswitch.conf source. This is the shortest timeout that resolv.conf allows.
 const NOT_FOUND_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of threads per [`Queue`]. They exist only while there is work.
 const THREADS_MAX: usize = 4;

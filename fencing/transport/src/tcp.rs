@@ -1,7 +1,7 @@
 //! TCP connections, including device connections that never deliver data late (R5).
 //!
-//! Why it exists: Linux retransmits for about 15 minutes, and for over a minute from a closed socket. A power-off that was lost and then
-//! abandoned would arrive when the network recovers. What it never does: recall packets that have left this machine.
+//! Why it exists: Linux retransmits for about 15 minutes, and for over a minute from a closed socket. Without a shorter limit, a lost and
+//! abandoned power-off would arrive when the network recovers. What it never does: recall packets that have left this machine.
 
 use crate::resolver;
 use futures::stream::{FuturesUnordered, StreamExt};

@@ -44,12 +44,12 @@ pub struct Node {
     pub driver: String,
     /// The power state that Ironic last read or set; absent if it could not be read. Never refreshed in maintenance.
     pub power_state: Option<PowerState>,
-    /// The power state that Ironic is changing it to.
+    /// The target of a running power change.
     pub target_power_state: Option<PowerState>,
     pub provision_state: ProvisionState,
-    /// The provision state that Ironic is moving it to.
+    /// The target of a running provisioning change.
     pub target_provision_state: Option<ProvisionState>,
-    /// True if Ironic does not manage it automatically.
+    /// True if Ironic does not manage the node automatically.
     pub maintenance: bool,
     #[serde(default, deserialize_with = "line")]
     pub maintenance_reason: Option<String>,
@@ -60,23 +60,23 @@ pub struct Node {
     pub last_error: Option<String>,
     /// The Ironic conductor that holds the node's lock.
     pub reservation: Option<String>,
-    /// Set while the node is used or claimed, to the UUID of its allocation. (Ironic 39.0 returns 500 for a list that requests
-    /// `allocation_uuid`.)
+    /// The UUID of the node's allocation, while the node is used or claimed. (We do not use `allocation_uuid`: Ironic 39.0 returns 500 for a
+    /// list that requests it.)
     pub instance_uuid: Option<String>,
     pub owner: Option<ProjectId>,
     pub lessee: Option<ProjectId>,
-    /// Its kind, for scheduling.
+    /// The node's kind, for scheduling.
     pub resource_class: Option<String>,
-    /// What it can do, for scheduling.
+    /// The node's capabilities, for scheduling.
     #[serde(default)]
     pub traits: BTreeSet<String>,
     /// Its discovered or declared hardware properties.
     #[serde(default)]
     pub properties: BTreeMap<String, Value>,
-    /// True if it must not be undeployed.
+    /// True if the node must not be undeployed.
     #[serde(default)]
     pub protected: bool,
-    /// True if it is not to be used again.
+    /// True if the node must not be used again.
     #[serde(default)]
     pub retired: bool,
     /// How volumes are attached: `cinder`, `noop`, `external`.
@@ -103,7 +103,7 @@ pub struct InstanceInfo {
     pub kernel: Option<String>,
     /// The RAM disk that is booted with `kernel`.
     pub ramdisk: Option<String>,
-    /// The server's name, where Nova has deployed it.
+    /// The server's name, if Nova deployed it.
     pub display_name: Option<String>,
 }
 
@@ -120,7 +120,6 @@ impl Node {
     }
 }
 
-/// Ironic's power state.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub enum PowerState {
     #[serde(rename = "power on")]
@@ -194,9 +193,9 @@ impl fmt::Display for PowerTarget {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProvisionTarget {
-    /// Make it manageable, from a failed state or for the first time.
+    /// Make a new or failed node manageable.
     Manage,
-    /// Clean it and make it available.
+    /// Clean the node and make it available.
     Provide,
     Active(Option<ConfigDrive>),
     /// Undeploy the node, which cleans it and makes it available again. This is not a fence: Ironic does not power off a node that its
@@ -334,7 +333,7 @@ pub struct NodePort {
     /// The switch port that it is plugged into.
     #[serde(default)]
     pub local_link_connection: LinkConnection,
-    /// Neutron's name for the network that it is in.
+    /// Neutron's name for the NIC's physical network.
     pub physical_network: Option<String>,
     pub portgroup_uuid: Option<PortUuid>,
     pub name: Option<String>,
@@ -352,7 +351,7 @@ impl NodePort {
         vif(&self.internal_info, &self.extra)
     }
 
-    /// The client id of its InfiniBand port; an Ethernet NIC has none (Ironic's installation guide, "bare-metal InfiniBand").
+    /// The NIC's InfiniBand client id; an Ethernet NIC has none (Ironic's installation guide, "bare-metal InfiniBand").
     pub fn infiniband(&self) -> Option<&str> {
         self.extra.get("client-id").and_then(Value::as_str)
     }
@@ -456,7 +455,7 @@ pub enum AllocationState {
     Active,
     /// No node could be allocated.
     Error,
-    /// A value that is newer than this program.
+    /// A value that this program does not know.
     #[serde(untagged)]
     Other(String),
 }
@@ -486,7 +485,6 @@ pub struct AllocationSpec {
 pub struct BaremetalInventory {
     /// Ironic's nodes, including their `instance_info`.
     pub nodes: Vec<Node>,
-    /// The nodes' NICs.
     pub ports: Vec<NodePort>,
     pub port_groups: Vec<PortGroup>,
     /// The volumes that are assigned to the nodes.

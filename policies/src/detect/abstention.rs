@@ -1,8 +1,8 @@
 //! When a member abstains because it suspects its own connectivity, and when that ends.
 //!
-//! An abstaining member casts no vote, so permanently silent nodes must not prolong the abstention, or no node would ever be judged again.
-//! The silence of a node that is judged failed is expected. Silent spares can start an abstention but cannot prolong it, because operators
-//! power spares off. Only the silence of most active nodes prolongs an abstention, until those nodes are back or an operator acts.
+//! An abstaining member casts no vote, so permanently silent nodes must not prolong the abstention: no node would ever be judged again.
+//! Nodes that are judged failed are expected to be silent. Silent spares can start an abstention but cannot prolong it, because operators
+//! power spares off. An abstention is prolonged only while most active nodes are silent, until they are back or an operator acts.
 
 use crate::model::{ABSTENTION_SETTLE_TIME, Verdict};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(crate) enum Liveness {
 
 impl Liveness {
     /// Classifies a node. Returns `None` if no member has ever seen the node, because its silence says nothing about this member's
-    /// connectivity. `is_silent(true)` also counts a node that this member has never seen as silent.
+    /// connectivity. If the argument of `is_silent` is true, a node that this member has never seen counts as silent too.
     pub(crate) fn of(is_spare: bool, verdict: &Verdict, is_silent: impl Fn(bool) -> bool) -> Option<Self> {
         Some(match (is_spare, is_silent(true)) {
             (_, true) if *verdict == Verdict::Unknown && !is_silent(false) => return None,
@@ -120,7 +120,7 @@ impl MassSilence {
         let alive = counts.active_alive + counts.spare_alive;
         let unexplained = counts.active_silent + counts.spare_silent;
         let silent = unexplained + counts.failed;
-        // The abstention ends when most nodes are alive, not when a fence reduces the number that could be silent.
+        // A running abstention ends only when most nodes are alive, even if a fence brings the silent count below the minimum.
         let most = unexplained > alive && (self.until.is_some() || silent >= ABSTAIN_SILENT_MIN);
         let begins = !self.is_ongoing && self.until.is_none();
         let is_cut_off = alive == 0 || counts.active_silent > counts.active_alive;

@@ -29,7 +29,6 @@ pub struct FlightEntry {
     pub fact: Fact,
 }
 
-/// The content of a flight record entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
     /// The full state is recorded again from here on: the member started, a new partition began, or records were lost.
@@ -93,14 +92,12 @@ pub struct NodeProfile {
     pub has_probe: bool,
     /// Whether the node has an agent. Without an agent, its kernel is probed at the active policy's interval.
     pub has_agent: bool,
-    /// The node's failure domains.
     pub domains: BTreeMap<String, String>,
 }
 
-/// A node's role.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeRole {
-    /// It carries an instance that this policy protects.
+    /// The node carries an instance that the given policy protects.
     Protected(PolicyId),
     /// The node carries no instance and has been seen alive.
     Spare,
@@ -140,7 +137,6 @@ fn truncate(text: &str) -> String {
     text.char_indices().take_while(|(at, c)| at + c.len_utf8() <= TEXT_BYTES_MAX).map(|(_, c)| c).collect()
 }
 
-/// An error from decoding a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadFlightEntry {
     /// The input is truncated.

@@ -90,7 +90,6 @@ impl LocalObservation {
         silent && has_probe
     }
 
-    /// Records a probe result.
     pub(crate) fn record_probe(&mut self, replied: Option<bool>) {
         self.probe = match replied {
             Some(true) => ProbeResult::Replied,
@@ -134,7 +133,7 @@ impl Observations {
         needs_probe
     }
 
-    /// Records a probe result. `without_after` is how long the probe may have this fault before the node is judged without the probe.
+    /// Records a probe result. If the probe stays unusable for `without_after`, the node is judged without it.
     pub(crate) fn record_probe(
         &mut self,
         node: &NodeId,

@@ -1,7 +1,8 @@
 //! Finds the devices that this member cannot reach although another member can.
 //!
 //! Only the leader uses devices, so only the leader notices when they fail. It reports a few failing devices, and the other members try to
-//! reach those. A member that is cut off keeps trying, even as a follower, and so notices the recovery.
+//! reach them. A member that is cut off from a device keeps trying it, even as a follower, and so notices when the device is reachable
+//! again.
 
 use crate::model::Verdict;
 use crate::state::{ClusterState, NodeState};
@@ -23,7 +24,8 @@ const AGENT_RETRY: Millis = Millis(300_000);
 pub(crate) struct CheckTiming {
     /// Pause between two attempts on one target.
     retry: Millis,
-    /// How long a target must keep failing here after another member has reached it. Lower: a BMC restart moves the leadership.
+    /// How long a target must keep failing for this member after another member has reached it, before this member counts as cut off. Lower:
+    /// a BMC restart moves the leadership.
     confirm: Millis,
 }
 
@@ -142,8 +144,8 @@ impl Targets {
                 (true, false) => Reachability::Unreached,
                 (false, _) => Reachability::Reached,
             };
-            // Do not report a failing device that is not among this member's own failures. Otherwise the members would keep making each
-            // other check ever more devices.
+            // Report a failing device only if `own_failures` selected it. Otherwise the members would make each other check ever more
+            // devices.
             if entry.contact.is_some() && (!entry.fails() || own.contains(target) || !target.is_device()) {
                 report.push((target.clone(), reach));
             }

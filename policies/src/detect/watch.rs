@@ -39,7 +39,7 @@ pub struct WatchLimits {
     pub suspect_after: Millis,
     /// Its disk is stale if the last acknowledged write is older than this. `Millis(u64::MAX)`: never.
     pub write_stale_after: Millis,
-    /// Number of network paths on which heartbeats must arrive, capped at the number that the node has. At most [`HEARTBEAT_PATHS_MAX`].
+    /// Number of network paths on which heartbeats must arrive; at most [`HEARTBEAT_PATHS_MAX`]. A node with fewer paths needs all of them.
     /// With 0 or 1, any path will do.
     pub paths_min: u8,
 }
@@ -62,7 +62,7 @@ pub enum WatchChange {
         /// The epoch that the node reports; 0 on a spare.
         epoch: Epoch,
     },
-    /// It has been silent for `suspect_after`.
+    /// The node has been silent for `suspect_after`.
     Silent {
         /// The time of its last heartbeat.
         since: Mono,
@@ -72,7 +72,7 @@ pub enum WatchChange {
         /// When it was enrolled.
         since: Mono,
     },
-    /// It sent a down report.
+    /// The node sent a down report.
     DownReport(DownReport),
     /// Its last acknowledged disk write is older than `write_stale_after`.
     WriteStale {
@@ -129,7 +129,6 @@ const UNSCHEDULED: u16 = u16::MAX;
 /// Marks a record that has no write age.
 const NO_AGE: u32 = u32::MAX;
 
-/// One node.
 #[derive(Clone, Copy)]
 struct WatchRecord {
     /// The time of the last heartbeat, or of the enrollment if there was none.
@@ -441,7 +440,7 @@ impl Watch {
     }
 }
 
-/// The first step at whose beginning `due` has passed.
+/// The first wheel step that begins at or after `due`.
 fn step_of(due: Mono) -> u64 {
     due.0.div_ceil(STEP_MS)
 }

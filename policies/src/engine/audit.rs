@@ -16,14 +16,13 @@ pub(super) struct Audit {
 }
 
 impl Engine {
-    /// Makes the engine audit after every pass.
     #[must_use]
     pub fn always_audited(mut self) -> Self {
         self.audit.always = true;
         self
     }
 
-    /// How often an incremental pass has differed from the full one, counting nodes and plans. Must stay 0.
+    /// The number of nodes and plans for which an incremental pass has differed from the full pass. Must stay 0.
     pub fn differences(&self) -> u64 {
         self.audit.differences
     }

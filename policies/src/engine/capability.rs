@@ -8,8 +8,8 @@ const ASSESS_EVERY: Millis = Millis(250);
 /// How long a leader keeps the leadership after the other members' reports have expired. After a stall of all members, new reports take two
 /// rounds to arrive.
 const NO_REPORTS_MAX: Millis = Millis(2 * REPORT_EVERY.0);
-/// How long a commit failure disqualifies a member from leading. A timeout is needed because a member can show only as leader that it can
-/// commit again. Lower: the member may be elected while it still has the fault.
+/// How long a commit failure disqualifies a member from leading. This must time out, because only a leader can show that it can commit
+/// again. Lower: the member may be elected while it still has the fault.
 const NO_COMMITS_FOR: Millis = Millis(600_000);
 /// A member that has given up the leadership within [`HANDOVERS_WITHIN`] and is elected again stays leader for at least this long. The time
 /// doubles with each further handover. This stops an intermittent fault from moving the leadership constantly.
@@ -106,8 +106,8 @@ impl Engine {
             if receives_heartbeats { Contact::Answered } else { Contact::Failed },
             now,
         );
-        // Holder processes poll the members at different moments. Record no result for one poll interval, so that a holder that stops does
-        // not look like a difference between the members.
+        // Holder processes poll the members at different moments. After the polls stop, record no result for one interval, so that a stopped
+        // holder does not appear to reach some members but not others.
         match self.capability.holder_polled.map(|at| now.since(at).0 / HOLDER_POLL.0) {
             Some(0 | 1) => targets.record(ReachTarget::Holders, Contact::Answered, now),
             Some(2) => targets.forget(&ReachTarget::Holders),
@@ -138,8 +138,8 @@ impl Engine {
         }
     }
 
-    /// The voters that reach a target that this member cannot, and are cut off from fewer targets. Targets that a failover needs now count
-    /// first. A voter that only ties is not returned, so the leadership does not rotate.
+    /// The voters that reach a target that this member cannot, and that have fewer unreachable targets. Targets that a failover needs now
+    /// are compared first. A tie is not enough, so that the leadership does not rotate.
     fn better_placed(&self, now: Mono) -> Vec<MemberId> {
         let cut_off = |reach: &[(ReachTarget, Reachability)]| {
             let targets = reach.iter().filter(|(_, reach)| *reach == Reachability::CutOff);
@@ -163,8 +163,7 @@ impl Engine {
         let tenure = own.handovers.len().checked_sub(1).map_or(0, |more| TENURE_MIN.0 << more.min(8));
         let Some((reason, since)) = own.incapable.filter(|_| now.since(elected).0 >= tenure) else { return };
         let mut successors = match reason {
-            // No successor can catch up with the log, so resign and let the other voters elect a leader. With only two voters, they could
-            // not.
+            // No successor can catch up with the log, so resign and let the other voters elect a leader. That needs at least three voters.
             IncapableReason::NoCommits => {
                 if self.leader_state.voters.len() > 2 && !own.capable.is_empty() && self.may_try_handover(now)
                 {

@@ -44,7 +44,6 @@ impl Engine {
         }
     }
 
-    /// Starts the checks of providers and fence devices that are due.
     fn check(&mut self, now: Mono, outputs: &mut Vec<Output>) {
         for check in self.leader_state.checks.due(now) {
             let Ok(provider) = self.state.provider(check.provider()) else { continue };
@@ -161,7 +160,7 @@ impl Engine {
         }
     }
 
-    /// Judges the nodes that are not known to be settled.
+    /// Judges the nodes whose verdict may have changed.
     pub(super) fn judge_pending(
         &mut self,
         leader: LeaderEpoch,
@@ -189,7 +188,7 @@ impl Engine {
             true
         });
         self.leader_state.unjudged = nodes;
-        // First verdicts go last, so that a failure does not queue behind the thousands from a new inventory.
+        // Nodes' first verdicts go last, so that a failure does not queue behind thousands of first verdicts from a new inventory.
         commands.append(&mut first_verdicts);
         commands
     }
@@ -219,8 +218,8 @@ impl Engine {
     }
 }
 
-/// The steps for operators' orders that have expired. This uses the wall clock, because operators specify a time of day. So a clock that is
-/// wrong by an hour arms the cluster an hour early or late.
+/// The steps for operators' orders that have expired. This uses the wall clock, because operators specify a time of day. If that clock is
+/// wrong by an hour, a timed disarm ends an hour early or late.
 fn expiry_steps(state: &ClusterState, now: Wall) -> Vec<Step> {
     let armed =
         (!state.armed.armed && state.armed.order.has_expired(now)).then_some(Step::Expire { node: None });

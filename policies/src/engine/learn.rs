@@ -8,7 +8,7 @@ use crate::model::StartMethod;
 use crate::policy::GAP_MIN;
 use crate::util::records::Indexed;
 
-/// The first power readings are spread at one per millisecond, in groups of this size. Later readings keep that spacing.
+/// The first power readings are staggered in groups of this size, at an average of one per millisecond. Later readings keep that spacing.
 const POLLS_AT_ONCE: u64 = 20;
 /// When more intent timestamps than this are stored, the timestamps of removed plans are dropped.
 const INTENTS_REMEMBERED_MAX: usize = 20_000;
@@ -61,7 +61,7 @@ impl Engine {
         let result = self.state.apply_unsettled(index, proposal);
         let touched = self.state.settle();
         self.proposals.applied(index, &proposal.command, result.is_err(), now);
-        // A rejection changed nothing, and the store reports it to the proposer.
+        // A rejected entry changed nothing, and the store reports the rejection to the proposer.
         if result.is_err() {
             return;
         }
@@ -170,8 +170,8 @@ impl Engine {
                 }
             }
             Step::Discover { node, found } => {
-                // A hardware report that differs from the logged one stays pending. If it is the older of the two, the agent will report
-                // again.
+                // Keep a pending hardware report that differs from the one just logged. If the pending report is the older one, the agent
+                // will report again.
                 self.leader_state.found.retain(|other, reported| other != node || reported != found);
                 self.leader_state.discovered.insert(node.clone(), now);
             }
@@ -231,7 +231,6 @@ impl Engine {
         self.leader_state.phases.retain(|plan, _| state.plans.contains_key(plan));
     }
 
-    /// Drops the local state of deleted nodes.
     fn forget_deleted_nodes(&mut self) {
         let nodes = &self.state.nodes;
         self.leader_state.retain_nodes(|node| nodes.contains_key(node));
@@ -268,7 +267,6 @@ impl Engine {
         }
     }
 
-    /// How the node should be watched.
     pub(super) fn watch_of(&self, name: &NodeId) -> Option<WatchSpec> {
         let NodeRecord { node, agent_name, .. } = self.state.nodes.get(name)?;
         let rules = &self.state.policy_of_node(name)?.1.policy.detection;
@@ -305,7 +303,7 @@ impl Engine {
                 outputs.push(Output::Unwatch { node: node.clone() });
                 self.watched.remove(node);
                 self.observations.forget(node);
-                // A partial report cannot express that a node is gone.
+                // A partial report cannot express that a node is gone, so send a full report.
                 self.sent.request_full();
             }
         }

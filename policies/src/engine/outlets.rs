@@ -17,8 +17,8 @@ impl Engine {
         let Some(record) = self.state.nodes.get(&node) else { return };
         let described = record.node.fencing.first().map_or(0, |device| device.agents().len());
         let is_whole = outlets.is_some_and(|outlets| outlets.len() == described);
-        // A power reading of only some outlets is no evidence about a node, but is enough to start a spare. If those outlets read off while
-        // the node is alive, the node runs on its other outlets, so the reading is discarded.
+        // A reading of only some outlets is no evidence for a verdict, but is enough to start a spare. Discard such a reading if it shows
+        // "off" while the node is alive: the node then runs on its other outlets.
         let is_spare = matches!(record.state, NodeState::Spare | NodeState::Reserved { .. });
         let is_enough =
             |power| is_spare && (power == Power::On || !self.leader_state.is_seen(&node, now.mono));
@@ -31,7 +31,8 @@ impl Engine {
         self.leader_state.record_power(node, power, took, now.mono);
     }
 
-    /// Records a fence check, and adds a finding that the device cannot provide: whether an "off" from this device would be trusted.
+    /// Records a fence check, and adds a finding that the device itself cannot provide: whether the cluster would trust its power reading
+    /// "off".
     pub(super) fn fence_checked(&mut self, now: Now, node: &NodeId, mut levels: Vec<DeviceCheck>) {
         for (level, check) in levels.iter_mut().enumerate() {
             check

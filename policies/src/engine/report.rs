@@ -58,7 +58,8 @@ impl Engine {
         self.sent.has_changes |=
             own.abstention != abstention || !self.leader_state.missed.is_subset(&own.series.missed);
         own.abstention = abstention;
-        // The reachability of heartbeats and holders is compared slowly, and can wait for the next report.
+        // Only a change in a device's reachability is sent at once. Changes for heartbeats and holder processes are compared slowly, and can
+        // wait.
         let devices = |reach: &[(ReachTarget, Reachability)]| {
             Vec::from_iter(reach.iter().filter(|it| it.0.is_device()).cloned())
         };

@@ -1,4 +1,4 @@
-//! Nodes under whose name a second machine sends heartbeats, usually one that was installed from an image of the node.
+//! Tracks second senders: machines that send heartbeats under another node's name, usually because they were installed from its image.
 
 use super::*;
 use core::net::IpAddr;
@@ -22,8 +22,8 @@ struct SenderEntry {
 }
 
 impl SecondSenders {
-    /// Records that the node's heartbeats come from this boot. If the boot is the second sender's, the node may be dead but look healthy, so
-    /// the finding lasts as long as that boot.
+    /// Records the boot id in the node's heartbeats. If it is the second sender's boot id, the real node may be dead but look healthy, so
+    /// the finding is kept until the boot id changes.
     pub(super) fn record_boot(&mut self, node: &NodeId, boot: BootId) {
         match self.0.get_mut(node) {
             Some(entry) if entry.boot == boot => entry.sender.has_replaced = true,

@@ -13,7 +13,7 @@ const HTTP_EVERY: Millis = Millis(5_000);
 /// The leader's service state. It is lost with the leadership.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceTracker {
-    /// Boot, sequence and `seen` of each holder's newest report.
+    /// The boot id, sequence number and `seen` index of each holder process's newest report.
     newest: BTreeMap<NodeId, (BootId, u64, LogIndex)>,
     /// Reports that the log may not have yet.
     reports: BTreeMap<NodeId, HolderReport>,
@@ -27,7 +27,7 @@ pub(super) struct ServiceTracker {
 }
 
 impl Engine {
-    /// Records a holder's report, unless it may be replayed or superseded.
+    /// Records a holder process's report. Ignores a report that may be a replay or out of date.
     pub(super) fn holder_reported(&mut self, node: NodeId, report: HolderReport, now: Mono) {
         let is_current = self.leads.is_some_and(|leader| report.seen.0 >= leader.0);
         let is_newer =
@@ -44,7 +44,7 @@ impl Engine {
         }
     }
 
-    /// Restarts the holder's silence timer, so that a node that has just started gets the full timeout.
+    /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
     pub(super) fn await_holder(&mut self, node: &NodeId, now: Mono) {
         if self.services.silent_at.contains(node) {
             self.services.silent_at.set(node, Some(now + HOLDER_SILENT_AFTER));
@@ -108,7 +108,7 @@ impl Engine {
             outputs.push(Output::ProbeHttp { node, url: url.clone() });
         }
         for node in services.silent_at.take_due(now) {
-            // The holder of a node that is off is expected to be silent.
+            // Report a silent holder process only if its node is seen alive.
             match (state.nodes.contains_key(&node), self.leader_state.is_seen(&node, now)) {
                 (true, true) => drop(services.silent.insert(node)),
                 (true, false) => services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER)),

@@ -19,15 +19,12 @@ pub struct View {
     pub at: Wall,
     /// The leadership epoch under which the member acts; `None` if it does not act.
     pub leads: Option<LeaderEpoch>,
-    /// Why it does not act.
+    /// Why the member does not act.
     pub not_acting: Option<Waiting>,
-    /// What it knows of the other members.
     pub members: BTreeMap<MemberId, MemberView>,
-    /// What it knows of the nodes.
     pub nodes: BTreeMap<NodeId, NodeView>,
     /// Why instances are not moved.
     pub instances: BTreeMap<InstanceId, Vec<Waiting>>,
-    /// What failovers wait for.
     pub plans: BTreeMap<PlanId, Vec<Waiting>>,
     /// Results of the advance checks of ports, volumes and boot images; known to the leader only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -67,13 +64,12 @@ impl View {
 /// A member as seen through its reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Its failure domain.
     pub domain: String,
     pub report_age: Millis,
-    /// Why it abstains.
+    /// Why the member abstains from verdicts.
     #[serde(rename = "doubt")]
     pub abstention: Option<Abstention>,
-    /// Some of the targets that it cannot reach although another member can.
+    /// Some of the targets that this member cannot reach although another member can.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut_off: Vec<ReachTarget>,
 }
@@ -90,7 +86,7 @@ pub struct NodeView {
     pub second_sender: Option<SecondSender>,
     /// The last power reading and its age. An inner `None` means that the BMC did not respond.
     pub power: Option<(Option<Power>, Millis)>,
-    /// Whether it could be fenced; known to the leader only.
+    /// Whether the node could be fenced; known to the leader only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<FenceReadiness>,
     /// Why the node is not judged, moved, fenced or released from quarantine.
@@ -107,7 +103,7 @@ impl NodeView {
         members.iter().map(|(fault, members)| format!("probe from {}: {fault}", members.join(", "))).collect()
     }
 
-    /// The newest epoch in its heartbeats, if any member receives them.
+    /// The newest epoch in the node's heartbeats, if any member receives them.
     pub fn heartbeat_epoch(&self) -> Option<Epoch> {
         let epoch = |observation: &Observation| {
             if let Observation::Alive { epoch, .. } = observation { Some(*epoch) } else { None }
@@ -115,7 +111,7 @@ impl NodeView {
         self.observations.values().filter_map(epoch).max()
     }
 
-    /// True if any member sees it waiting as a hot spare.
+    /// True if any member sees the node waiting as a hot spare.
     pub fn is_hot_standby(&self) -> bool {
         self.observations.values().any(Observation::is_hot_spare)
     }

@@ -1,4 +1,4 @@
-//! Who may use the API: the cluster's users, the revoked credentials of other kinds, invitations and join codes.
+//! Who may use the API: users, invitations, join codes, and revoked credentials that do not belong to users.
 //!
 //! This state holds no secrets: tokens and certificates are stored as hashes.
 
@@ -8,7 +8,7 @@ use std::fmt;
 use utoipa::ToSchema;
 use vocabulary::{Level, MemberId, Millis, NodeId, TenantId, UserId, Wall};
 
-/// Maximum number of users, and of revoked names. Each request with a bearer token is compared with all users.
+/// Maximum number of users, and of revoked names. Each request's bearer token is compared with every user's.
 pub const USERS_MAX: usize = 1000;
 /// Maximum lifetime of a join code. It is short because anybody who sees the code can use it.
 pub const JOIN_CODE_TTL_MAX: Millis = Millis::secs(24 * 3600);
@@ -92,7 +92,7 @@ pub struct JoinCode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     pub users: BTreeMap<UserId, User>,
-    /// Revoked names of CA-issued certificates and of tokens in files, as they appear in the event log.
+    /// The names of revoked CA-issued certificates and file-based bearer tokens, as they appear in the event log.
     pub revoked: BTreeSet<String>,
     /// The salt with which every web session is sealed. A former member has the sealing key, but not this salt.
     pub session_salt: String,
@@ -143,7 +143,7 @@ impl Access {
         *self == Access::default()
     }
 
-    /// Returns the user who has this credential, even if it has expired.
+    /// Returns the user who has this credential, even if the user's access has expired.
     pub fn user_by_credential(&self, credential: &Credential) -> Option<(&UserId, &User)> {
         self.users.iter().find(|(_, user)| user.credential == *credential)
     }

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
 
-/// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     /// Set by the proposer; `apply` never reads the clock.
@@ -193,7 +192,6 @@ pub enum Command {
     },
     /// Change where notices go, or record which alerts are firing.
     Webhook(WebhookChange),
-    /// Enable automatic failover.
     Arm {
         reason: String,
     },
@@ -207,7 +205,7 @@ pub enum Command {
     /// Stop placing new instances on this node.
     Cordon {
         node: NodeId,
-        /// True to cordon, false to lift it.
+        /// True to cordon the node, false to lift the cordon.
         on: bool,
     },
     /// Start or end the maintenance of a node.
@@ -235,7 +233,6 @@ pub enum Command {
         instance: InstanceId,
         reason: String,
     },
-    /// Give a node another name.
     Rename {
         node: NodeId,
         /// The node's configuration under the new name.
@@ -253,20 +250,21 @@ pub enum Command {
         plan: PlanId,
         reason: String,
     },
-    /// Move an instance after a fence of its node, whatever the node's health.
+    /// Fence an instance's node, whatever its health, and then move the instance.
     Evacuate {
         instance: InstanceId,
         reason: String,
     },
-    /// Cordon a node and move its instance gracefully: its system is asked to shut down, and the node is fenced once it is off or the
+    /// Cordon a node and move its instance gracefully. The node's OS is asked to shut down, and the node is fenced once it is off or the
     /// timeout expires.
     Drain {
         node: NodeId,
         reason: String,
-        /// How long its system has to shut down.
+        /// How long the node's OS has to shut down.
         shutdown: Millis,
     },
-    /// Move an instance as a drain does, without the cordon. A held instance is stopped by the node's holder process, and the node stays on.
+    /// Move an instance as a drain does, without the cordon. If a holder process runs the instance, that process stops it and the node stays
+    /// on.
     Move {
         instance: InstanceId,
         /// The spare to move to; `None` selects the best spare.
@@ -278,7 +276,7 @@ pub enum Command {
         node: NodeId,
         reason: String,
     },
-    /// An operator confirms that a node being fenced is off. This replaces the power proof, but not the isolation.
+    /// An operator confirms that a node being fenced is off. This replaces the confirmed power-off, but isolation is still required.
     ConfirmOff {
         node: NodeId,
         /// How the operator knows that the node is off.
@@ -426,7 +424,6 @@ impl std::fmt::Display for Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PowerAction {
-    /// Power the node on.
     PowerOn,
     /// Power the node off, and confirm that it is off.
     PowerOff,
@@ -437,7 +434,6 @@ pub enum PowerAction {
 }
 
 impl PowerAction {
-    /// Converts this to the action that is executed.
     pub fn action(self, node: &NodeId) -> Action {
         let node = node.clone();
         match self {
@@ -508,7 +504,7 @@ pub enum Step {
         token: LogIndex,
         outcome: Outcome,
     },
-    /// The fence proof is complete: the instance now belongs to the spare, under a new epoch.
+    /// The old node is proven to be fenced: the instance now belongs to the spare, under a new epoch.
     Place {
         plan: PlanId,
         /// How long the power-off has been attempted, on the leader's clock.
@@ -579,7 +575,7 @@ pub enum Step {
         node: NodeId,
         found: Box<Capabilities>,
     },
-    /// The state read from the outlets of this fencing level, configured as `device`, while the node was sending heartbeats.
+    /// The outlet states read while the node was sending heartbeats. `device` is the configuration of the fencing level that was read.
     Wired {
         node: NodeId,
         level: usize,
@@ -636,7 +632,6 @@ pub enum DrillResult {
 }
 
 impl Command {
-    /// Returns the command without its `Forced` wrapper.
     pub fn unforced(&self) -> &Command {
         if let Command::Forced { order, .. } = self { order } else { self }
     }
@@ -688,7 +683,6 @@ impl Step {
     }
 }
 
-/// What an applied command did.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     /// The events for the history, oldest first.
@@ -708,7 +702,7 @@ pub struct Event {
     /// What happened, as a machine-readable code (`docs/events.md`). Empty if software release f055d52 recorded the event.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub code: String,
-    /// Structured data for `code`. It reveals nothing to a tenant beyond the text and the tenant's own instances and failovers.
+    /// Structured data for `code`. It shows a tenant only what the text shows, plus that tenant's own instances and failovers.
     #[serde(default, skip_serializing_if = "Values::is_empty")]
     pub values: Values,
 }

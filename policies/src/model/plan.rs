@@ -20,7 +20,7 @@ pub enum Verdict {
     Unknown,
     /// Enough members see it alive.
     Healthy,
-    /// Its kernel responds, but its agent is silent or its writes are stale. A longer timeout applies.
+    /// The node's kernel responds, but its agent is silent or its disk writes are stale. A longer timeout applies.
     #[serde(rename = "gray")]
     Degraded,
     /// Dead, for this reason.
@@ -53,7 +53,7 @@ pub enum Cause {
     Silent,
     /// The node is silent and its BMC reports the power as off. This proves the failure, so there is no wait.
     PowerOff,
-    /// It sent a down report.
+    /// The node reported that it is going down.
     #[serde(rename = "gasped")]
     ReportedDown,
     #[serde(rename = "gray_too_long")]
@@ -140,17 +140,17 @@ pub struct Decision {
     pub gates: Vec<Gate>,
     /// The spares that were not taken, best first, each with the reason.
     pub runners_up: Vec<(NodeId, String)>,
-    /// How long the system of the old node has to shut down before the node is fenced; absent: it is fenced at once.
+    /// How long the old node's OS has to shut down before the node is fenced. If absent, the node is fenced at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown: Option<Millis>,
     /// How the spare is made to run the instance.
     #[serde(default, skip_serializing_if = "StartMethod::is_power_on")]
     pub start: StartMethod,
-    /// Set if the instance restarts from an older state. Revoking the volumes then does not stop the old node, so its power must be
+    /// Set if the instance restarts from an older state. Revoking the volumes then does not stop the old node, so that node must be powered
     /// off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
-    /// The instance is stopped: the spare gets everything, but does not start it.
+    /// The instance is stopped: the spare gets all its resources, but does not start it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stays_stopped: bool,
     /// The [`crate::Order::id`] of the operator's or owner's order that the plan carries out.
@@ -182,7 +182,7 @@ impl Decision {
         self.spare.as_ref() == Some(&self.from)
     }
 
-    /// The spare, unless it is the node that is fenced.
+    /// The spare; `None` if there is no spare or it is the fenced node itself.
     pub(crate) fn other_node(&self) -> Option<&NodeId> {
         self.spare.as_ref().filter(|spare| **spare != self.from)
     }
@@ -254,7 +254,7 @@ pub struct Plan {
     /// The epoch that the instance gets with the new placement.
     pub epoch: Epoch,
     pub phase: Phase,
-    /// Exactly what a stuck plan is missing. Set until an operator acts or the external cause clears.
+    /// What a stuck plan is missing. Stays set until an operator acts or the external cause clears.
     pub stuck: Option<String>,
     /// The intents of all its steps, oldest first.
     pub intents: Vec<Intent>,
@@ -276,7 +276,7 @@ impl Plan {
         std::iter::once(&self.decision.from).chain(self.decision.other_node())
     }
 
-    /// Whether the plan was begun for the move order accepted at this log index. A repeated order has the id of the original order.
+    /// Whether the plan carries out the move order that was accepted at this log index. A repeated order keeps the original order's id.
     pub fn carries_out(&self, order: LogIndex) -> bool {
         let Decision { cause, instance, order: own, .. } = &self.decision;
         self.id.0 > order.0
@@ -383,7 +383,6 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// True if nothing is left to do.
     pub fn is_over(self) -> bool {
         match self {
             Phase::Reserved | Phase::Stopping | Phase::Fencing | Phase::Moving | Phase::Starting => false,
@@ -489,7 +488,7 @@ impl Intent {
     }
 }
 
-/// The method, of those that a policy allows, that completed the proof.
+/// How the old node was proven to be fenced. The policy decides which methods are allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProofMethod {
@@ -500,7 +499,7 @@ pub enum ProofMethod {
         /// How long the power-off was attempted.
         tried: Millis,
     },
-    /// Two power readings showed off; the instance has nothing that could be revoked provably.
+    /// Two power readings showed off; the instance has no resources whose revocation could be verified.
     PowerAlone,
     /// An operator confirmed that the node is off; volumes revoked, ports closed.
     OperatorAndIsolation { by: String, reason: String },
@@ -540,8 +539,8 @@ impl FenceProof {
     pub(crate) fn note_nothing_isolated(&mut self, instance: &InstanceId) {
         self.unrevoked.push(format!("running {instance}"));
     }
-    /// Takes over what the `earlier` fence left unrevoked or unproven, because a later fence of a quarantined node proves nothing about
-    /// that.
+    /// Copies the resources that the `earlier` fence left unrevoked or unproven. Fencing a quarantined node again proves nothing about those
+    /// resources.
     pub(crate) fn inherit(&mut self, earlier: &FenceProof) {
         let aborted = earlier.is_aborted().then(|| "the work of an aborted failover".to_owned());
         let new = earlier.unrevoked.iter().cloned().chain(aborted).filter(|it| !self.unrevoked.contains(it));
@@ -550,7 +549,6 @@ impl FenceProof {
             self.unproven.clone_from(&earlier.unproven);
         }
     }
-    /// The method that completed the proof.
     pub fn accepted(&self) -> &ProofMethod {
         &self.accepted
     }
@@ -562,7 +560,7 @@ impl FenceProof {
     pub fn holds_only_while_off(&self) -> bool {
         !self.unproven.is_empty() || !self.unrevoked.is_empty() || self.is_aborted()
     }
-    /// The intents whose outcomes it rests on.
+    /// The intents whose outcomes the fence proof rests on.
     pub fn rests_on(&self) -> impl Iterator<Item = LogIndex> {
         self.power.into_iter().chain(self.isolation.iter().copied())
     }
@@ -608,8 +606,8 @@ pub(crate) fn is_shared(providers: &Providers, volume: &Volume) -> bool {
     providers.get(&volume.provider).is_some_and(|provider| provider.kind.shared_volumes().is_some())
 }
 
-/// The resources that isolation cannot revoke from the instance's node: shared volumes, and addresses that are behind none of its
-/// networks' ports.
+/// The resources that isolation cannot revoke from the instance's node: shared volumes, and addresses that no port of the instance's
+/// networks carries.
 pub fn unrevocable(providers: &Providers, instance: &Instance) -> Vec<String> {
     let vlans = || instance.networks.iter().filter_map(|network| network.vlans());
     let is_behind_port = |vlan: Option<u16>| match vlan {
@@ -673,7 +671,7 @@ pub fn prove(
         });
     }
     let unrevoked = instance.map_or(vec![], |instance| unrevocable(providers, instance));
-    // A power-off alone is also accepted for an instance with shared volumes or a holder process: configuring those implies it.
+    // A power-off alone is also accepted for an instance with shared volumes or a holder process: configuring either implies consent.
     let isolated = !required.is_empty()
         || !unrevoked.is_empty()
         || policy.fencing.power_alone

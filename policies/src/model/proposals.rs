@@ -1,5 +1,5 @@
-//! Tracks this member's open proposals. Allows one in flight per subject, and enforces a pause after a failure. It never proposes
-//! anything itself.
+//! Tracks this member's open proposals. Allows one proposal in flight per subject, and enforces a pause after a failure. This module never
+//! proposes anything itself.
 
 use crate::model::command::{Command, OperationOwner, Step, Topic};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +12,8 @@ const RETRY_AFTER: Millis = Millis(100);
 /// Maximum number of open proposals that only record something about a node (`Step::topic`). Lower: a large cluster gets its verdicts later
 /// after startup. Higher: Raft heartbeats and failover steps queue behind these proposals.
 const OPEN_MAX: usize = 16;
-/// Minimum and maximum steps per batch. Below the minimum each step gets its own entry, so that a rejected one blocks no other. The
-/// maximum is about 50 kB.
+/// Minimum and maximum steps per batch. With fewer steps, each gets its own entry, so that a rejected step blocks no others. A full batch is
+/// about 50 kB.
 const BATCH: (usize, usize) = (8, 100);
 
 /// Open proposals by ticket.
@@ -98,7 +98,6 @@ impl Proposals {
         }
     }
 
-    /// An entry was applied here, or rejected.
     pub(crate) fn applied(&mut self, index: LogIndex, command: &Command, rejected: bool, now: Mono) {
         for open in self.open.values_mut().filter(|open| rejected && open.command == *command) {
             open.status = ProposalStatus::Failed { retry_at: now + RETRY_AFTER };
@@ -140,7 +139,7 @@ pub(crate) fn topics(command: &Command) -> impl Iterator<Item = (Topic, &NodeId)
 fn same_subject(a: &Command, b: &Command) -> bool {
     match (a, b) {
         (Command::Lead { step: a, .. }, Command::Lead { step: b, .. }) => match (a, b) {
-            // Begin one plan at a time, so that the second is decided on the fencing limits and spares that the first has left.
+            // Begin one plan at a time, so that each decision accounts for the fences and spares that the previous plan uses.
             (Step::Begin(_) | Step::Replace { .. }, Step::Begin(_) | Step::Replace { .. }) => true,
             // Propose one drill step at a time, so that policies never begin two drills at once.
             (Step::Drill { .. }, Step::Drill { .. }) => true,

@@ -16,7 +16,6 @@ pub(crate) const ABSTENTION_SETTLE_TIME: Millis = Millis(30_000);
 pub enum Subject {
     Node(NodeId),
     Instance(InstanceId),
-    /// A failover.
     Plan(PlanId),
 }
 
@@ -48,7 +47,7 @@ pub enum Waiting {
         #[serde(rename = "doubting")]
         abstaining: u32,
         needed: u32,
-        /// The reason given by one of them.
+        /// The reason given by one of the abstaining members.
         why: String,
     },
     /// Enough members see the node as dead, but they are in too few failure domains.
@@ -70,7 +69,7 @@ pub enum Waiting {
     NeverHeard,
     /// The instance is new, and its node has not been seen running it.
     NotSeenRunning { node: NodeId },
-    /// An ordered move would stop a working service and then be blocked for this reason.
+    /// The ordered move does not begin: it would stop a working service and then be blocked for this reason.
     CannotFinish {
         #[schema(no_recursion)]
         why: Box<Waiting>,
@@ -83,7 +82,7 @@ pub enum Waiting {
     Hold {
         /// Where: `the cluster` or a failure domain.
         place: String,
-        /// Failed or just fenced nodes there.
+        /// Number of failed or recently fenced nodes in `place`.
         failed: u32,
         max: u32,
         /// What the failed nodes have in common, if anything.
@@ -115,11 +114,11 @@ pub enum Waiting {
         /// Voters that are down, or about to be stopped.
         missing: Vec<MemberId>,
     },
-    /// The leader runs on the node, so the leader must hand over its leadership first.
+    /// The leader runs on the node, so it must hand over the leadership before the node is stopped.
     HandsOver {
         node: NodeId,
         member: MemberId,
-        /// The members that can succeed it.
+        /// The members that can succeed the leader.
         heirs: Vec<MemberId>,
     },
     /// The failover is decided, but the time is outside the policy's windows, so a stricter mode applies.
@@ -160,7 +159,8 @@ pub enum Waiting {
         /// Each spare that was considered, and what it lacks.
         missing: Vec<(NodeId, String)>,
     },
-    /// A failover would begin but not finish: a provider lacks something that it needs, or a check has been inconclusive for too long.
+    /// A failover would begin but not finish: a provider lacks an object that the failover needs, or a check has been inconclusive for too
+    /// long.
     NotReady {
         /// Each object and its provider's finding.
         lacks: Vec<(Check, Finding)>,
@@ -169,7 +169,7 @@ pub enum Waiting {
     Unfenceable { node: NodeId, fault: FenceFault },
     /// One more failed node would suspend automatic fencing ([`Waiting::Hold`]). Only the coverage reports this reason; it is never logged.
     WouldHold { place: String, max: u32, failed: Vec<String> },
-    /// If the node failed too, so many would be silent that the members would abstain.
+    /// If this node failed too, so many nodes would be silent that the members would abstain.
     #[serde(rename = "would_doubt")]
     WouldAbstain { silent: u32, watched: u32 },
     /// Volumes and ports of the old node are not all cut off.
@@ -202,7 +202,7 @@ pub enum Waiting {
     /// The old node's kernel was interrupted and may be writing its crash dump; its power is cut after that.
     CrashDump {
         node: NodeId,
-        /// The time limit, from the NMI.
+        /// The time limit for the dump, counted from the NMI.
         max: Millis,
     },
     /// The hot spare sent no heartbeat in time after kexec, so it is power-cycled.

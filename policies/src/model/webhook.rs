@@ -1,6 +1,6 @@
 //! The cluster's webhook, and the alerts that were sent to it as firing.
 //!
-//! The alerts are in the log so that a new leader continues them without waiting out their delays again.
+//! The alerts are in the log so that a new leader keeps them firing without waiting out their delays again.
 
 use crate::model::severity::Severity;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ pub struct SealedEndpoint {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
     pub endpoint: SealedEndpoint,
-    /// Who set it, and when.
+    /// Who set the webhook, and when.
     pub by: String,
     pub at: Wall,
     /// The firing alerts, keyed by [`Alert::key`].

@@ -1,7 +1,7 @@
 //! Claims spares that are unallocated in their cloud.
 //!
-//! A spare is only reliable if the cloud cannot give it to anyone else. A new claim is never based on a check result that is older than the
-//! last claim, and concurrency is limited so that the cloud's services keep up.
+//! A spare is only reliable if the cloud cannot give it to anyone else. A claim is repeated only after a check that is newer than the last
+//! claim. Concurrency is limited so that the cloud's services keep up.
 
 use super::{PlanContext, PlanOutput};
 use crate::state::NodeRecord;
@@ -9,7 +9,7 @@ use crate::state::apply::steps::node_operation::CLAIM;
 use vocabulary::Millis;
 
 /// Maximum number of concurrent claims. Lower: a new cluster with a thousand spares takes longer to claim them. Higher: more load on a cloud
-/// that has just recovered; Ironic on SQLite failed three of five claims.
+/// that has just recovered (with Ironic on SQLite, three of five claims failed).
 const CLAIMS_IN_FLIGHT_MAX: usize = 4;
 /// The pause before a retry grows by this much after each failed claim, at most `CLAIM_PAUSES_MAX` times. Lower: a log entry every minute
 /// for a faulty spare. Higher: a repaired spare becomes usable later.

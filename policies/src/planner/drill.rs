@@ -11,11 +11,12 @@ use vocabulary::*;
 
 /// Default for `spares.drill_every`.
 const DRILL_EVERY: Millis = Millis(7 * 24 * 3_600_000);
-/// Delay before an aborted drill is due again. Lower: a lasting obstacle fills the history. Higher: the drill misses its window.
+/// Delay before an aborted drill is due again. Lower: a lasting obstacle fills the history with retries. Higher: the drill misses its
+/// window.
 const ABORTED_RETRY_AFTER: Millis = Millis(3_600_000);
 /// Power-off attempts before the drill fails and leaves the spare to an operator. A leader change can use up one attempt.
 const OFF_TRIES_MAX: usize = 3;
-/// Time beyond `suspect_after` for every member to probe a powered-off spare and report it silent.
+/// Extra time after `suspect_after`, in which every member can probe a powered-off spare and report it silent.
 const SILENCE_MARGIN: Millis = Millis(10_000);
 
 impl PlanContext<'_> {
@@ -85,7 +86,7 @@ impl PlanContext<'_> {
             ))));
         }
         let waited = self.leader_state.age(on.token, self.now);
-        // Keep the spare on until its outlets are confirmed, which is possible only while it runs.
+        // Keep the spare on until its outlets' wiring is confirmed, which is possible only while the spare runs.
         let record = self.state.nodes.get(node)?;
         let is_confirmed =
             (0..record.node.fencing.len()).all(|level| record.untrusted_reason(level, self.wall).is_none());

@@ -87,8 +87,8 @@ impl PlanContext<'_> {
         }
     }
 
-    /// Sends an effect, or refuses it if it would stop a needed member. Such an effect is not queued, because it would then run when nobody
-    /// expects it.
+    /// Sends an effect, or refuses it if it would stop a member that the quorum needs. A refused effect is not queued, because it would then
+    /// run when nobody expects it.
     fn send(&self, effect: Effect, limit: Millis, output: &mut PlanOutput) {
         let node = effect.action.node();
         let serves =

@@ -1,4 +1,4 @@
-//! Automatically powers on nodes after a power cut, if the policy enables it, and a node that runs a member and was released from
+//! Powers nodes on automatically in two cases: after a power cut, if the policy enables that, and when a member's node is released from
 //! quarantine.
 
 use super::{PlanContext, PlanOutput};
@@ -81,7 +81,8 @@ impl PlanContext<'_> {
             .find(|it| matches!(it.action, Action::PowerOn { .. }))
     }
 
-    /// True if the node ran before the members started, no member has seen it since, and the policy powers such nodes on again.
+    /// True if the node seems to have lost power and its policy powers it on again. The sign is that the node ran before the members
+    /// started, and no member has seen it since.
     fn lost_power(&self, record: &NodeRecord) -> bool {
         let node = &record.node.name;
         let mut observations = self.leader_state.fresh_observations(node, self.now).peekable();

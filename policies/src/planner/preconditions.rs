@@ -1,4 +1,4 @@
-//! Prevents harmful moves: the state may be out of date, the node is still starting, or the move could not finish.
+//! Prevents a move while the state may be out of date, while the node is still starting, or if the move could not finish.
 
 use super::{PlanContext, PlanOutput};
 use crate::model::{Command, Subject, Verdict, Waiting};
@@ -72,9 +72,8 @@ impl PlanContext<'_> {
         output
     }
 
-    /// Detects a failover that was forgotten because all members' data was rolled back. The signs are that no member has seen the instance's
-    /// node since that member started, and that a spare is running. This scans every spare, so call it only when a failover is about to
-    /// begin.
+    /// Detects a failover that was forgotten because all members' data was rolled back. There are two signs: the members have not seen the
+    /// instance's node since they started, and a spare is running. This scans every spare, so call it only just before a failover.
     pub(super) fn forgotten_failover(&self, record: &InstanceRecord) -> Option<Command> {
         let is_never_seen =
             |observation: &Observation| matches!(observation, Observation::Silent { never: true, .. });
@@ -99,7 +98,8 @@ impl PlanContext<'_> {
                 Observation::Alive { epoch: Epoch::STANDBY, .. }
                 | Observation::Silent { .. }
                 | Observation::ReportedDown(_) => false,
-                // A holder process always reports the epoch, so a spare that reports none is not running a held instance.
+                // A holder process always reports the epoch. So if the instance uses a holder process, a spare that reports no epoch is not
+                // running it.
                 Observation::Alive { epoch: Epoch(0), .. } => woke && !record.instance.is_held(),
                 Observation::Alive { epoch, .. } => *epoch > record.epoch,
             })
@@ -110,7 +110,7 @@ impl PlanContext<'_> {
         Some(Command::MarkUnverified { reason })
     }
 
-    /// A node that an operator has powered on without maintenance gets as long to start as a spare does.
+    /// Delays the failover of a node that an operator has powered on outside maintenance. The node gets as long to start as a spare does.
     pub(super) fn may_be_starting(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Waiting> {
         let NodeOperation { order, intent } = from.operations.last()?;
         let ordered = self.leader_state.intents.get(&intent.token).map(|(began, _)| began);

@@ -66,8 +66,8 @@ impl PlanContext<'_> {
     }
 
     /// Makes the plan wait if a former node of its instance is not isolated and may be on. Any sign of life counts, even an old one or one
-    /// from right after the fence, because a false alarm only delays the failover. So a false BMC reading cannot start a second writer while
-    /// any member sees the node alive.
+    /// from just after the fence, because a false alarm only delays the failover. While any member sees the node alive, a false BMC reading
+    /// therefore cannot lead to a second writer.
     pub(super) fn second_writer(&self, plan: &Plan) -> Option<Waiting> {
         let may_be_on = |node: &NodeId| {
             self.leader_state.presence(node, self.now).power == LastPower::Read(Power::On)
@@ -84,8 +84,8 @@ impl PlanContext<'_> {
         Some(if is_fading { Waiting::StillRunning { node } } else { Waiting::OldNodeOn { node } })
     }
 
-    /// Powers a fenced node off again, whoever powered it on. If the node would become a second writer, neither a disarm nor maintenance
-    /// prevents this.
+    /// Powers a fenced node off again, whoever powered it on. If the node would become a second writer, this happens even while the cluster
+    /// is disarmed or the node is in maintenance.
     fn power_off_again(&self, record: &NodeRecord, output: &mut PlanOutput) {
         let is_suspended =
             (!self.state.armed.armed || record.maintenance.is_some()) && !record.must_stay_off();

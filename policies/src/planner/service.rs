@@ -56,8 +56,8 @@ impl PlanContext<'_> {
         );
     }
 
-    /// Powers on a cold spare, instructs its holder process, and waits for the service's units. The deadline applies only until the
-    /// addresses are added: the recovery time after that depends on the service's log, and would be the same on the next spare.
+    /// Powers on a cold spare, instructs its holder process, and waits for the service's units. The deadline ends once the addresses are
+    /// added. After that, the recovery time depends on the service's log, and would be the same on any other spare.
     pub(super) fn start_service(
         &self,
         plan: &Plan,
@@ -101,7 +101,8 @@ impl PlanContext<'_> {
         }
     }
 
-    /// True if the service has failed for good and the policy moves it. It moves only once: a corrupt database would fail everywhere.
+    /// True if the service has failed for good and the policy moves it. A service is moved only once: a corrupt database would fail on every
+    /// node.
     pub(super) fn moves_failed_service(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
         let is_allowed = self.state.policies.get(&record.policy).is_some_and(|it| it.policy.services.moves);
         is_allowed

@@ -67,8 +67,8 @@ impl PlanContext<'_> {
         failed.clone().count() >= DEPLOY_TRIES_MAX && failed.any(has_failed)
     }
 
-    /// Time spent on the spare's cold start. For a hot spare it counts from the power-off, minus the time in which that command may still
-    /// take effect (`power_effect_max`).
+    /// Time spent on the spare's cold start. For a hot spare, the count begins `power_effect_max` after the power-off, when that command can
+    /// no longer take effect.
     pub(super) fn cold_start_elapsed(&self, plan: &Plan, policy: &Policy) -> Millis {
         if plan.phase != Phase::Starting {
             return Millis(0);
@@ -99,9 +99,9 @@ impl PlanContext<'_> {
             .or_else(|| RESTART.current_alternative(self.state, plan))
     }
 
-    /// Returns the evidence that the instance runs on the spare: a heartbeat in the plan's epoch. Without a boot provider the node does
-    /// not know its epoch, so any heartbeat after its start counts. Without an agent, a probe reply counts: the HTTP probe's if there
-    /// is one, because a slow service start is not a failure. After a power-off of the spare, observations count only once it would
+    /// Returns the evidence that the instance runs on the spare: a heartbeat in the plan's epoch. Without a boot provider the node does not
+    /// know its epoch, so any heartbeat after its start counts. Without an agent, a probe reply counts. The HTTP probe is used if there is
+    /// one, because a slow service start is not a failure. After the spare is powered off, observations are ignored until the spare would
     /// have fallen silent.
     fn sign_of_life(
         &self,

@@ -24,7 +24,6 @@ impl Applies {
         self.tenants.is_empty() && self.labels.is_empty()
     }
 
-    /// Whether the selector matches this instance.
     pub fn matches(&self, instance: &Instance) -> bool {
         let is_owner = |tenant: &TenantId| self.tenants.contains(tenant);
         let owned = self.tenants.is_empty() || instance.tenant.as_ref().is_some_and(is_owner);

@@ -13,7 +13,6 @@ pub enum ValueKind {
     /// A length of time, or `never`.
     TimeOrNever,
     Count,
-    /// `true` or `false`.
     Bool,
     /// One of a fixed set of words.
     Choice,
@@ -80,7 +79,7 @@ impl ValueKind {
     }
 }
 
-/// Splits a list of windows. Commas separate both windows and the days within one, so a window ends with its hours.
+/// Splits a list of windows. Commas separate both windows and the days within a window, so the split comes after each range of hours.
 fn windows(text: &str) -> Vec<String> {
     let mut windows: Vec<String> = vec![];
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -92,13 +91,12 @@ fn windows(text: &str) -> Vec<String> {
     windows
 }
 
-/// A key of a policy document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PolicyKey {
     /// `section.key`
     pub name: &'static str,
     pub kind: ValueKind,
-    /// Whether a document may leave the key out without a default taking its place. Setting such a key to an empty value removes the key.
+    /// Whether the key may be absent and has no default. Setting such a key to an empty value removes the key.
     pub optional: bool,
     /// A short description. The rationale for each value is documented on its field.
     pub meaning: &'static str,
@@ -340,7 +338,6 @@ pub(crate) fn find(name: &str) -> Option<&'static PolicyKey> {
     KEYS.iter().find(|key| key.name == name)
 }
 
-/// The error message for an unknown key.
 pub(crate) fn unknown(name: &str) -> String {
     let name = crate::util::text::shortened(name, crate::util::text::HINT_BYTES_MAX);
     match crate::util::text::most_like(&name, KEYS.iter().map(|key| key.name)) {

@@ -24,7 +24,6 @@ schema_as!(Relaxation, String);
 const NAMES: [(Relaxation, &str); 3] =
     [(Relaxation::Strikes, "strikes"), (Relaxation::Labels, "labels"), (Relaxation::DiffersIn, "differs_in")];
 
-/// The error for an unknown relaxation name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a rule that can be given up; did you mean {nearest:?}?")]
 pub struct BadRelaxation {

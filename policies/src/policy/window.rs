@@ -24,7 +24,7 @@ const TEXT_MAX: usize = 100;
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Window {
-    /// On which days it begins, Monday first.
+    /// The days on which the window begins, Monday first.
     days: [bool; 7],
     /// Minute of the day at which it begins.
     from: u64,
@@ -34,7 +34,6 @@ pub struct Window {
 
 schema_as!(Window, String);
 
-/// Why a text is not a window.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a window: {why}")]
 pub struct BadWindow {
@@ -55,13 +54,13 @@ impl Window {
         ends.min().unwrap_or_default()
     }
 
-    /// When it begins next, after this moment.
+    /// The window's next start after `at`.
     fn next(&self, at: Wall) -> Wall {
         let ahead = self.begins().map(|begin| WEEK * MINUTE - since(begin, at).0).min();
         Wall(at.0.saturating_add(ahead.unwrap_or_default()))
     }
 
-    /// The minutes of the week at which it begins.
+    /// The minutes of the week at which the window begins.
     fn begins(&self) -> impl Iterator<Item = u64> {
         (0..).zip(self.days).filter(|(_, on)| *on).map(|(day, _)| day * DAY + self.from)
     }
@@ -107,7 +106,7 @@ impl WindowPosition {
             .map_or(WindowPosition::Any, |(since, begins)| WindowPosition::Outside { since, begins })
     }
 
-    /// Time since this state began; `None` if there are no windows.
+    /// How long the current time has been inside, or outside, the windows; `None` if there are no windows.
     pub(crate) fn since(&self) -> Option<Millis> {
         match self {
             WindowPosition::Any => None,

@@ -36,7 +36,7 @@ const PLACEHOLDER_GUIDS: [&str; 3] = [
 /// What the leader knows about the fence devices of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceReadiness {
-    /// One for each fencing level; empty until the first check has ended.
+    /// One result per fencing level; empty until the first check has ended.
     pub levels: Arc<[DeviceCheck]>,
     pub age: Millis,
     /// Whether the first check, or one that an operator requested, is still pending.
@@ -65,14 +65,14 @@ fn blocker(levels: &[DeviceCheck]) -> Option<FenceFault> {
     levels.first()?.blocker().filter(|_| levels.iter().all(|level| level.blocker().is_some()))
 }
 
-/// Why a spare could not be powered on through its first fencing level. If the check did not read the power, the more recent power poll
-/// decides.
+/// Why a spare could not be powered on through its first fencing level. Returns `None` if the check did not read the power, because the
+/// power poll has more recent data for that case.
 pub(crate) fn start_blocker(levels: &[DeviceCheck]) -> Option<FenceFault> {
     let lasts = [FenceFault::Wiring, FenceFault::Identity, FenceFault::Permission, FenceFault::SharedAddress];
     levels.first().filter(|level| level.power.is_some())?.blocker().filter(|fault| lasts.contains(fault))
 }
 
-/// Why the instance on this node would not fail over, if it needs the power proof.
+/// Why the instance on this node would not fail over, if its failover needs a confirmed power-off.
 pub(crate) fn unfenceable(
     state: &ClusterState,
     node: &NodeId,
@@ -92,7 +92,6 @@ pub(crate) fn unfenceable(
     needs_power.then(|| Waiting::Unfenceable { node: node.clone(), fault })
 }
 
-/// A leader's checks and their results.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FenceChecks {
     nodes: BTreeMap<NodeId, FenceCheckEntry>,
@@ -192,7 +191,7 @@ impl FenceChecks {
             }
             let Some(entry) = self.nodes.get_mut(&node) else { continue };
             let by_operator = entry.progress == CheckProgress::Requested { by_operator: true };
-            // A failover needs exclusive use of the BMC.
+            // Postpone the check: a failover needs exclusive use of the BMC.
             if !by_operator && state.plan_of_node(&node).is_some() {
                 self.schedule(&node, now + CHECK_AGAIN);
                 continue;
@@ -219,7 +218,7 @@ impl FenceChecks {
             self.compare_at.get_or_insert(compare_at);
         }
         let is_fine = levels.iter().all(|level| level.findings.is_empty());
-        // Fence agents cannot detect a wrong password, so they do not back off. Repeat their check early only once.
+        // Fence agents cannot detect a wrong password, so they do not back off. If their findings are unchanged, use the normal interval.
         let is_same = entry.result.0.iter().map(|it| &it.findings).eq(levels.iter().map(|it| &it.findings));
         let rests = is_fine || entry.has_agents() && is_same;
         entry.result = (levels, now);
@@ -255,7 +254,6 @@ impl FenceChecks {
         self.nodes.get(node).map_or(&[], |entry| &entry.levels)
     }
 
-    /// Each node's readiness to be fenced, sorted by node name.
     pub(crate) fn readiness(&self, now: Mono) -> impl Iterator<Item = (&NodeId, FenceReadiness)> {
         self.nodes.iter().map(
             move |(node, FenceCheckEntry { levels, result: (_, at), progress: turn, .. })| {

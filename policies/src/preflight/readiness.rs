@@ -1,8 +1,8 @@
 //! Checks in advance the ports, volumes and boot images that a failover will need from providers.
 //!
-//! Without this, a missing port, deleted volume or unserved image is only found during a failover. This module sends no requests
-//! itself, commits no results and never blocks a failover. A spare whose port is known to be missing does not fit, and an instance that
-//! lacks something is uncovered.
+//! Without these checks, only a failover would reveal a missing port, deleted volume or unserved image. This module does not send requests,
+//! commit results or block failovers. A spare whose port is known to be missing does not fit, and an instance that lacks an object is
+//! uncovered.
 
 use crate::model::{Subject, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeState};
@@ -21,10 +21,10 @@ const RECHECK_AFTER: Millis = Millis(10_000);
 /// Maximum concurrent checks per provider. Lower: a slow provider is checked too rarely. Higher: a slow provider is even slower when a
 /// failover needs it.
 const CHECKS_IN_FLIGHT_MAX: usize = 4;
-/// How often the reasons are recomputed. Lower: an unavailable provider causes repeated passes over all its objects. Higher: the
-/// displayed reasons are staler.
+/// How often the wait reasons are recomputed from the check results. Lower: an unavailable provider causes repeated passes over all its
+/// objects. Higher: the displayed reasons are staler.
 const REASONS_EVERY: Millis = Millis(1000);
-/// Maximum number of spares and instances in the reasons; the coverage lists all. Bounds the work per input.
+/// Maximum number of spares and instances that get a wait reason, which bounds the work per input. The coverage lists all of them.
 pub(crate) const REASONS_MAX: usize = 100;
 /// Maximum stored length of a provider's message, in characters.
 const MESSAGE_CHARS_MAX: usize = 300;
@@ -34,16 +34,15 @@ fn pause(check: &Check) -> Millis {
     spread(&check.to_string(), CHECK_EVERY)
 }
 
-/// Between a half and one and a half times `mean`; always the same for one name.
+/// A duration between 0.5 and 1.5 times `mean`, determined by `name`.
 pub(crate) fn spread(name: &str, mean: Millis) -> Millis {
-    // FNV-1a with a final mix for names that differ in one letter. Any hash will do that is the same everywhere.
+    // FNV-1a, plus a final mix that separates names that differ in one letter. Any hash that is the same on all members would do.
     let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let hash: u64 = name.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
     let hash = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
     Millis(mean.0 / 2 + hash % mean.0)
 }
 
-/// Truncates the finding's message to `MESSAGE_CHARS_MAX`.
 fn clipped(finding: Finding) -> Finding {
     let clip = |message: String| match message.char_indices().nth(MESSAGE_CHARS_MAX) {
         Some((end, _)) => format!("{}...", message.get(..end).unwrap_or_default()),
@@ -102,7 +101,7 @@ pub(crate) fn isolated(instance: &Instance, from: &Node) -> impl Iterator<Item =
     instance.all_volumes().cloned().map(Check::Volume).chain(ports(from))
 }
 
-/// One object at the provider that a failover would need, with its instance if it is a volume.
+/// Picks any one object at this provider that a failover would need. For a volume, also returns the volume's instance.
 pub(crate) fn any_check<'a>(
     state: &'a ClusterState,
     at: &ProviderId,
@@ -149,7 +148,7 @@ fn claim_checks(node: &Node) -> impl Iterator<Item = Check> {
     })
 }
 
-/// Why a spare cannot be used: someone else has it or could get it in its cloud. If our start failed, we would fence their machine.
+/// Why a spare cannot be used: another user of its cloud has it or could get it. If our start failed, we would fence that user's machine.
 pub(crate) fn taken(node: &Node, trouble: TroubleLookup) -> Option<Finding> {
     claim_checks(node).find_map(|check| trouble(&check).map(|checked| checked.finding).filter(is_unusable))
 }
@@ -199,7 +198,6 @@ pub(crate) struct Checks {
     reasons: Option<(Mono, Vec<(Subject, Waiting)>)>,
 }
 
-/// The checks for one provider.
 #[derive(Clone, Debug)]
 struct CheckQueue {
     /// The provider's configuration. If it changes, all checks are repeated.
@@ -280,7 +278,6 @@ impl Checks {
         self.reasons = None;
     }
 
-    /// The instance that a volume belongs to.
     pub(crate) fn user_of(&self, check: &Check) -> Option<&InstanceId> {
         let owner = self.objects.get(check)?.owners.first()?;
         if let (Check::Volume(_), Subject::Instance(instance)) = (check, owner) {

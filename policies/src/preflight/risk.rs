@@ -1,4 +1,4 @@
-//! Why a spare that fits may still fail to start. Such a spare is the last resort, but never excluded: it is better than none.
+//! Why a spare that fits may still fail to start. Such a spare is chosen last, but is never excluded: it is better than no spare.
 
 use crate::model::{DrillResult, StartMethod};
 use crate::state::NodeRecord;

@@ -94,16 +94,16 @@ pub enum HoldReason {
     Brake {
         policy: PolicyId,
         key: String,
-        /// Nodes that would have failed.
+        /// Number of nodes that would have failed.
         failed: u32,
         max: u32,
     },
     /// So many nodes would be silent that the members would abstain.
     #[serde(rename = "doubt")]
     Abstention {
-        /// Nodes that would be silent.
+        /// Number of nodes that would be silent.
         silent: u32,
-        /// Nodes that are watched.
+        /// Number of watched nodes.
         watched: u32,
     },
 }
@@ -146,8 +146,8 @@ impl Coverage {
         Coverage::compute(state, view, &counts, view.would_abstain.as_ref())
     }
 
-    /// Like `of`, but as if no node had failed or been fenced: the fencing limits block only temporarily, and an operator's order does not
-    /// affect them.
+    /// Like `of`, but as if no node had failed or been fenced. The fencing limits are ignored because they block only temporarily, and an
+    /// operator's order does not affect them.
     pub(crate) fn without_limits(state: &ClusterState, view: &View) -> Coverage {
         Coverage::compute(state, view, &FailureCounts::default(), None)
     }
@@ -249,7 +249,7 @@ impl FailedChecks {
     }
 }
 
-/// Instances with the same requirements, and the spares (in name order) that fit them regardless of their current node.
+/// Instances with the same requirements, and the spares (in name order) that fit those instances wherever they currently run.
 struct RequirementClass<'a> {
     instance: &'a Instance,
     spares: &'a Spares,
@@ -259,7 +259,6 @@ struct RequirementClass<'a> {
 struct CoverageBuilder<'a> {
     state: &'a ClusterState,
     now: Wall,
-    /// The relaxation levels of each policy.
     relaxation_levels: &'a BTreeMap<PolicyId, Vec<RelaxationLevel>>,
     candidates: &'a [SpareCandidate<'a>],
     troubles: &'a FailedChecks,

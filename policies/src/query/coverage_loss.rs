@@ -28,10 +28,10 @@ impl fmt::Display for CoverageLoss {
     }
 }
 
-/// The coverage that this command would remove. Not reported: what is already uncovered, new nodes that have not been seen yet, and
+/// The coverage that this command would remove. The result omits anything already uncovered, new nodes that have not been seen yet, and
 /// nodes in maintenance, which are unprotected on purpose.
 ///
-/// An order that would be refused leaves everything as it is.
+/// An order that would be refused removes no coverage.
 pub fn coverage_losses(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<CoverageLoss> {
     let mut before = state.clone();
     assume_seen(&mut before, state);
@@ -76,8 +76,8 @@ fn is_intended(cover: &Cover) -> bool {
     matches!(cover, Cover::Uncovered(Waiting::Maintenance { .. } | Waiting::NoDiskCopy { .. }))
 }
 
-/// Why the loss of a domain would no longer be covered; `None` if it still would be, or was not before. An instance that is uncovered
-/// even when it fails alone is reported separately.
+/// Why the loss of a domain would no longer be covered; `None` if it stays covered or was not covered before. An instance that is uncovered
+/// even when only its own node fails is reported separately.
 fn newly_uncovered(
     before: &Loss,
     after: &Loss,

@@ -13,7 +13,6 @@ use vocabulary::*;
 /// The result of comparing a cloud with the inventory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Differences {
-    /// The objects that differ.
     pub lines: Vec<ObjectDrift>,
     /// Documents that would add the new objects.
     pub additions: Documents,
@@ -44,7 +43,6 @@ pub enum Drift {
     Gone,
 }
 
-/// A key that differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldDrift {
     /// The key, as in a document.
@@ -84,7 +82,7 @@ impl Differences {
     }
 }
 
-/// Maps each VIF and volume to its instance. Each belongs to one instance only, so it identifies an instance that has moved.
+/// Maps each VIF and volume to its instance. A VIF or volume belongs to only one instance, so it identifies that instance after a move.
 fn holders(state: &ClusterState) -> BTreeMap<Claim<'_>, &InstanceRecord> {
     let records = state.instances.values();
     records.flat_map(|record| claims(&record.instance).map(move |claim| (claim, record))).collect()
@@ -234,7 +232,7 @@ impl<'a> DriftScan<'a> {
         let others = ours.volumes.iter().filter(|volume| volume.provider != *provider);
         let merged = Instance {
             networks: merged(&ours.networks, &theirs.networks, |network| network.vif().is_some()),
-            // The order matters: the instance boots from the first volume.
+            // The sequence of volumes matters: the instance boots from the first.
             volumes: theirs.volumes.iter().chain(others).cloned().collect(),
             tenant: theirs.tenant.clone().or_else(|| ours.tenant.clone()),
             // For an instance with a local disk, keep our boot source: what the cloud has deployed only serves to start the disk's copy.
@@ -316,7 +314,7 @@ fn too_long(instance: &Instance) -> Option<String> {
     (longest > LIST_MAX).then(|| format!("it has {longest} networks or volumes, more than {LIST_MAX}"))
 }
 
-/// Returns our items in their order, without those that the cloud has dropped, followed by the cloud's new items.
+/// Returns the inventory's items in their sequence, minus those that the cloud has dropped, followed by the cloud's new items.
 fn merged<T: Clone + PartialEq>(ours: &[T], theirs: &[T], is_clouds: impl Fn(&T) -> bool) -> Vec<T> {
     let retained = ours.iter().filter(|item| !is_clouds(item) || theirs.contains(item));
     retained.chain(theirs.iter().filter(|item| !ours.contains(item))).cloned().collect()

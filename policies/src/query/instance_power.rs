@@ -26,7 +26,7 @@ pub struct PowerOrder<'a> {
     pub by_owner: bool,
 }
 
-/// Why an order is refused. The text follows the instance's name.
+/// Why a power order is refused. Each message is printed after the instance's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PowerRefusal {
     #[error("has had {ORDERS_MAX} power commands in {ORDERS_WITHIN}")]

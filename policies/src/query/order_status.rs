@@ -52,7 +52,7 @@ pub enum Goal {
     Backup,
     Drill,
     Stop,
-    /// Start an instance. A held instance has started when its service runs; any other instance has started when its node has power.
+    /// Start an instance. If a holder process runs it, the start is complete when its service runs; otherwise, when its node has power.
     Start {
         is_held: bool,
     },
@@ -174,8 +174,8 @@ impl OrderTracker {
     fn end_by_failover(&mut self, event: &Event) -> Option<bool> {
         self.failovers.last().filter(|id| value(event, "failover") == Some(**id))?;
         let is_fence = self.goal == Goal::Fence;
-        // A fence order goes back to waiting if a clean move has left the node on, or if the failover was cancelled because another order
-        // was withdrawn.
+        // An operator's order to fence goes back to waiting if a clean move has left the node on, or if the failover was cancelled because
+        // another order was withdrawn.
         let fence_waits_again = event.code == "node_vacated"
             || event.code == "failover_cancelled" && self.other_withdrawn == Some(event.index);
         if is_fence && fence_waits_again {
@@ -302,7 +302,8 @@ impl OrderTracker {
                     condition => open(condition.map(|it| it == ServiceCondition::Stopping), Running),
                 }
             }
-            // A node that was already up before its power-on ended has not rebooted, so its holder process has no change to report.
+            // A node that was healthy before the power-on command ended has not rebooted, so do not wait for a new report from its holder
+            // process.
             Goal::Start { is_held: true }
                 if let Some((_, ended)) =
                     state.operation(self.index).and_then(|it| it.intent.end.as_ref())

@@ -196,7 +196,6 @@ fn no_loss() -> LossSummary {
 }
 
 impl LossSummary {
-    /// Summarizes the loss.
     pub fn of(loss: &Loss) -> Self {
         let covered = loss.spares.values().flatten().count() as u64;
         LossSummary { covered, of: loss.spares.len() as u64, held: loss.held.clone() }

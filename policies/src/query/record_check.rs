@@ -8,7 +8,6 @@ pub struct RecordDifference {
     /// `node/n1`, `failover/f12`, `volume/data`.
     pub about: String,
     pub what: String,
-    /// The suggested next step.
     pub next: String,
 }
 

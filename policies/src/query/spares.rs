@@ -20,7 +20,7 @@ const REASONS_MAX: usize = 3;
 pub struct SpareUse {
     /// Instances that would move to this spare if their node were lost now.
     pub covers: Vec<InstanceId>,
-    /// Number of instances that it fits.
+    /// Number of instances that the spare fits.
     pub fits: u64,
     /// Why the spare does not fit the remaining instances; truncated if there are many reasons.
     pub misses: Vec<String>,

@@ -4,7 +4,7 @@ use crate::query::problems::expected_agents;
 use crate::{ClusterState, MemberId, NodeId, Observation, View};
 use std::collections::BTreeMap;
 
-/// Returns, for each member, the nodes that run an instance and send heartbeats to another member, but have never reached this one.
+/// For each member, returns the active nodes whose heartbeats reach another member but have never reached that member.
 pub fn unseen_nodes<'a>(state: &'a ClusterState, view: &View) -> BTreeMap<MemberId, Vec<&'a NodeId>> {
     let mut unseen: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in expected_agents(state) {

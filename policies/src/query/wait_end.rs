@@ -52,7 +52,7 @@ fn blocking_fence(state: &ClusterState, begun: u32, max: u32, now: Wall) -> Opti
     starts.get(begun.checked_sub(max)? as usize).copied()
 }
 
-/// When a command ended, and for how long it may still take effect.
+/// When a command ended, and for how long after that it may still take effect.
 fn cool_down(state: &ClusterState, token: LogIndex) -> Option<(Wall, Millis)> {
     let operation = state.operation(token)?;
     Some((

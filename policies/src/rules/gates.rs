@@ -1,7 +1,7 @@
 //! The gates: conditions for starting a failover. The planner enforces them, and the coverage forecast evaluates them.
 //!
-//! The planner checks the gates in sequence, and commits the reason of only the first closed gate. So in the record of a refusal, earlier
-//! gates are open, and later gates show only what the replicated state alone determines.
+//! The planner checks the gates in sequence, and commits only the reason of the first closed gate. So in the record of a refusal, earlier
+//! gates are open. A later gate has a status only if the replicated state alone determines it.
 
 use crate::model::{Cause, Gate, OWNERS_ORDER, Waiting, unrevocable};
 use crate::policy::{After, Brakes, Mode};
@@ -60,7 +60,7 @@ struct GateRule {
     check: fn(&GateInput) -> Result<Option<String>, Waiting>,
 }
 
-/// The gates before the limits on fencing.
+/// The gates that are checked before the fencing limits.
 const GATES: [GateRule; 4] = [
     GateRule {
         name: "order",
@@ -145,7 +145,7 @@ pub(crate) fn failing_step(
     levels.and_then(fence).or_else(|| lacks(instance, &from.node, trouble))
 }
 
-/// The gates, in the order of `PlanContext::decide`.
+/// The gates, in the sequence in which `PlanContext::decide` checks them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum GateName {

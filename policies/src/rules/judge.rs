@@ -7,9 +7,9 @@ use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeSet;
 use vocabulary::*;
 
-/// True if at least one member has an observation that `counts` as a sign of life, and the members without one are too few to judge the node
-/// failed. Without the second condition, the node could be abandoned just as it starts to serve. An abstaining member's sign of life counts;
-/// its silence does not.
+/// True if at least one member sees a sign of life (as defined by `counts`), and the members that see none are too few to judge the node
+/// failed. Without the second condition, the node could be abandoned just as it starts to serve. An abstaining member counts only if it sees
+/// a sign of life.
 pub(crate) fn is_alive_for_enough(
     node: &NodeId,
     counts: impl Fn(&Observation) -> bool,
@@ -28,8 +28,8 @@ pub(crate) fn is_alive_for_enough(
     alive > 0 && blind < rules.members_min.unwrap_or(leader_state.majority())
 }
 
-/// Whether a starting node is up. Its verdict and the members' reports may date from before the node was off, so they count only once the
-/// silence of the powered-off node would have been reported. For an unwatched node, only the power state is known.
+/// Whether a starting node is up. Its verdict and the members' reports may date from before the power-off, so they count only after the
+/// members have had time to report the node silent. For an unwatched node, only the power state is known.
 pub(crate) fn has_started(
     state: &ClusterState,
     record: &NodeRecord,
@@ -99,8 +99,8 @@ fn unclear_reason(record: &NodeRecord, rules: &Detection, leader_state: &LeaderS
     }
 }
 
-/// True for the usual cases, in which [`judge`] changes nothing however much time passes: a healthy node that every non-abstaining
-/// member sees, and a spare that may be off and that no member sees.
+/// True if [`judge`] would change nothing, however much time passes. This covers the two usual cases: a healthy node that every
+/// non-abstaining member sees, and a spare that is allowed to be off and that no member sees.
 pub(crate) fn is_settled(record: &NodeRecord, leader_state: &LeaderState, now: Mono) -> bool {
     let node = &record.node.name;
     let sees_alive = |report: &Report| {
@@ -153,7 +153,7 @@ pub(crate) fn judge(
         }
         if let Some(abstention) = &report.abstention {
             evidence.abstentions.insert(*member, abstention.clone());
-            // An abstaining member's sign of life counts; its silence does not.
+            // Count an abstaining member only if it sees the node alive.
             let seen = report
                 .observations
                 .get(node)
@@ -235,7 +235,8 @@ pub(crate) fn judge(
         (Verdict::Failed(_), Verdict::Failed(_)) => false,
         // Stay failed. This case arises only on a new leader, whose timers for degraded nodes start again.
         (Verdict::Failed(Cause::DegradedTooLong), Verdict::Degraded) => false,
-        // Stay failed if the only evidence is the node's down report: it predates the power reading "off", which has merely expired.
+        // Stay failed if the only evidence is the node's down report. That report is older than the power reading "off", which has merely
+        // expired.
         (Verdict::Failed(Cause::PowerOff), Verdict::Degraded) => {
             !evidence.members.values().all(|observation| matches!(observation, Observation::ReportedDown(_)))
         }

@@ -39,8 +39,8 @@ pub(crate) struct PowerReading {
 }
 
 impl PowerReading {
-    /// The power state, if it is fresh enough to act on. "Off" helps to judge a node failed, so its age counts from the request. The age of
-    /// "on" counts from the response: "on" only causes a fenced node to be powered off again, which must work with a slow BMC too.
+    /// The power state, if it is fresh enough to act on. "Off" helps to judge a node failed, so its age counts from the request. "On" only
+    /// causes a fenced node to be powered off again. That must work with a slow BMC too, so the age of "on" counts from the response.
     fn fresh(&self, now: Mono) -> Option<Power> {
         let since = match self.power? {
             Power::Off => self.requested,
@@ -56,9 +56,9 @@ pub(crate) struct Presence {
     pub(crate) power: LastPower,
     /// Whether some member sees the node waiting as a hot spare. One member is enough: if that member is wrong, the spare is started cold.
     pub(crate) waits_hot: bool,
-    /// Whether some member sees it alive.
+    /// Whether some member sees the node alive.
     pub(crate) is_seen: bool,
-    /// Why its fence device could not start it.
+    /// Why the node's fence device could not power it on.
     pub(crate) fence_fault: Option<FenceFault>,
     pub(crate) boot_risk: Option<Risk>,
 }
@@ -73,13 +73,12 @@ impl LastPower {
 /// Observations and timestamps that are not replicated.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaderState {
-    /// The voters of the Raft cluster.
     pub(crate) voters: BTreeSet<MemberId>,
     /// Members that report, but whose data is out of date. They do not count toward any quorum.
     pub(crate) unfit: BTreeSet<MemberId>,
     /// The highest cluster level that every member supports.
     pub(crate) supported: Level,
-    /// The newest report of each member, including this member, with a local time that is known to precede the writing of the report.
+    /// The newest report of each member, including this member, with a lower bound (on the local clock) for when the report was written.
     pub(crate) reports: BTreeMap<MemberId, (Report, Mono)>,
     /// The timestamp of each other member's newest report, which is echoed back to that member.
     pub(crate) last_received: BTreeMap<MemberId, Stamp>,
@@ -111,8 +110,8 @@ pub(crate) struct LeaderState {
     pub(crate) unsent: BTreeMap<LogIndex, Mono>,
     /// The current phase of each plan, and when this member applied the entry that began the phase.
     pub(crate) phases: BTreeMap<PlanId, (Phase, Mono)>,
-    /// Effects that this process is executing (`None`), or whose outcome is not in the log yet. They outlast a leadership: a re-elected
-    /// leader must not send a duplicate of one that still runs.
+    /// Effects that this process is executing (`None`), or whose outcome is not in the log yet. They are kept across leader changes: a
+    /// re-elected leader must not resend an effect that still runs.
     pub(crate) in_flight: BTreeMap<LogIndex, Option<Outcome>>,
     /// Hardware that agents have reported and that may not be in the log yet.
     pub(crate) found: BTreeMap<NodeId, Box<Capabilities>>,
@@ -122,7 +121,7 @@ pub(crate) struct LeaderState {
     pub(crate) checks: Checks,
     /// Results of the advance checks of fence devices. Also lost with the leadership.
     pub(crate) fences: FenceChecks,
-    /// The last moment at which a fencing hold (too many failed nodes) kept this leader from acting.
+    /// The last time at which this leader could not act because too many failed nodes had suspended fencing.
     pub(crate) held: Option<Mono>,
     /// When this member last tried to hand its leadership over, and to whom.
     pub(crate) handed_over: Option<(Mono, MemberId)>,
@@ -134,7 +133,6 @@ pub(crate) struct LeaderState {
 }
 
 impl LeaderState {
-    /// More than half of the voters.
     pub(crate) fn majority(&self) -> u32 {
         u32::try_from(self.voters.len() / 2 + 1).unwrap_or(u32::MAX)
     }
@@ -151,8 +149,8 @@ impl LeaderState {
         }
     }
 
-    /// Records another member's report. The only bound on the report's age is the timestamp of this member that the report echoes. A report
-    /// without such an echo may be arbitrarily old, and is ignored.
+    /// Records another member's report. The report echoes a timestamp from this member, which is the only bound on the report's age. A
+    /// report without that echo may be arbitrarily old, and is ignored.
     pub(crate) fn record_report(&mut self, report: Report, me: MemberId, boot: BootId, now: Mono) {
         let (member, written) = (report.member, report.written);
         let overtaken = |known: &Stamp| known.boot == written.boot && known.moment > written.moment;
@@ -175,14 +173,14 @@ impl LeaderState {
                     old.iter().zip(report.observations.values()).filter(|((_, old), new)| old != new);
                 self.unjudged.extend(changed.map(|((node, _), _)| node.clone()));
             }
-            // Every node is judged again.
+            // Clearing this list makes the next pass judge every node.
             Some(_) | None => self.last_reporters.clear(),
         }
         self.missed.remove(&report.member);
         self.reports.insert(report.member, (report, after));
     }
 
-    /// Applies a partial report. It counts as lost if this member does not have the full report of its series.
+    /// Applies a delta report. The delta is dropped if this member does not have the full report that it builds on.
     fn record_partial(&mut self, mut report: Report, after: Mono) {
         let series = |it: &Report| (it.written.boot, it.series.number);
         let known = self.reports.get_mut(&report.member).filter(|(old, _)| series(old) == series(&report));
@@ -268,7 +266,6 @@ impl LeaderState {
         }
     }
 
-    /// Fresh power reading of a node.
     pub(crate) fn power(&self, node: &NodeId) -> Option<Power> {
         self.powers.get(node)?.fresh(self.judged_at)
     }
@@ -316,9 +313,9 @@ impl LeaderState {
         self.fresh_reports(now).filter_map(|report| report.observations.get(node))
     }
 
-    /// True if no duplicate of this intent's command can still take effect, so that later steps need not wait for it (R5). That is the case
-    /// once its device class's `effect_max` has passed since the intent ended, or since its leader lost the right to send. Even a command
-    /// that was confirmed, or that the device refused, may have a late duplicate in flight.
+    /// True if no duplicate of this intent's command can still take effect, so that later steps need not wait for it (R5). This takes the
+    /// device class's `effect_max`, counted from the intent's end or from when its leader lost the right to send. Even a command that was
+    /// confirmed, or that the device refused, may have a late duplicate in flight.
     pub(crate) fn is_drained(
         &self,
         intent: &Intent,
@@ -329,7 +326,7 @@ impl LeaderState {
         if self.in_flight.contains_key(&intent.token) {
             return false;
         }
-        // "Not sent" counts only for this leadership's own intents: an earlier leader may have sent an older intent.
+        // Trust "not sent" only for intents of this leadership: an earlier leader may already have sent an older intent's command.
         let unsent = matches!(&intent.end, Some((Outcome::Refused(refusal), _)) if refusal.is_unsent());
         if intent.is_final || intent.leader == leader && unsent {
             return true;

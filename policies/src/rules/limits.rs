@@ -97,7 +97,7 @@ impl<'a> FailureCounts<'a> {
         }
     }
 
-    /// Sets `settles` (whether a fencing hold has just ended), which only the leader knows.
+    /// Sets `settles`. Only the leader knows whether a suspension of fencing has just ended.
     pub(crate) fn settling(self, state: &ClusterState, leader_state: &LeaderState, now: Mono) -> Self {
         FailureCounts { settles: settles(state, leader_state, now), ..self }
     }
@@ -127,7 +127,7 @@ impl<'a> FailureCounts<'a> {
 /// be fenced just because the others are back. Higher: a node that really died in the incident waits longer.
 pub(crate) const HOLD_SETTLES: Millis = Millis(30_000);
 
-/// Whether a fencing hold ended recently. A new leader infers this from the refusals that the old leader committed.
+/// Whether a suspension of fencing ended recently. A new leader infers this from the refusals that the old leader committed.
 fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mono) -> bool {
     let held = |record: &NodeRecord| {
         matches!(record.withheld, Some(Waiting::Hold { .. } | Waiting::HoldSettles { .. }))

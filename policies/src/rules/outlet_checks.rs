@@ -11,7 +11,7 @@ use vocabulary::*;
 
 /// Interval between outlet readings of one fencing level. Each reading costs a Python process and a login per outlet.
 const READ_EVERY: Millis = Millis(30_000);
-/// Minimum and maximum pause after a failed reading. It doubles, because the password may be wrong and devices lock users out.
+/// Minimum and maximum pause after a failed outlet reading. The pause doubles, because the password may be wrong and devices lock users out.
 const RETRY: (Millis, Millis) = (Millis(10_000), Millis(300_000));
 /// Maximum number of fencing levels read concurrently. Higher: the fence agents starve the member of CPU.
 const READINGS_MAX: usize = 4;
@@ -35,11 +35,11 @@ struct OutletCheck {
     retry: Option<Millis>,
     /// The ticket of the reading in flight, and whether the node was alive when it began.
     in_flight: Option<(u64, bool)>,
-    /// Since when the node has been alive without a reading; `None` while it is silent.
+    /// Since when the node has been alive without an outlet reading; `None` while it is silent.
     alive_since: Option<Mono>,
-    /// The wiring fault that the last outlet reading suggests. Cleared unless the node has been alive ever since that reading.
+    /// The wiring fault that the last outlet reading suggests. Cleared when the node falls silent or comes back.
     suspected: Option<Wiring>,
-    /// A result that is not committed yet.
+    /// A wiring result that is not committed yet.
     uncommitted: Option<Wiring>,
 }
 
@@ -91,7 +91,7 @@ impl OutletCheck {
         }
     }
 
-    /// Evaluates a reading that began while the node was alive.
+    /// Evaluates an outlet reading that began while the node was alive.
     fn compare(&mut self, outlets: &[Power], committed: Wiring, settle_time: Millis, now: Now) {
         let suspected = self.suspected.take();
         let Some(outlet) = outlets.iter().position(|power| *power == Power::Off) else {
@@ -134,7 +134,7 @@ impl OutletChecks {
         self.levels.len()
     }
 
-    /// Updates each node's liveness. Returns the results to commit.
+    /// Updates each node's liveness. Returns the wiring results to commit.
     pub(crate) fn update(
         &mut self,
         state: &ClusterState,

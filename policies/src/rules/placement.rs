@@ -17,7 +17,6 @@ const RUNNERS_UP_MAX: usize = 10;
 /// Maximum number of spares named in a refusal, each with what it lacks. Bounds its log entry.
 const MISFITS_MAX: usize = 20;
 
-/// A chosen spare.
 pub(crate) struct Choice {
     pub(crate) spare: NodeId,
     /// How the spare is made to run the instance.
@@ -354,8 +353,8 @@ pub(crate) fn misfit(instance: &Instance, spares: &Spares, spare: &SpareCandidat
     NEEDS.iter().find_map(|need| need(instance, spares, spare))
 }
 
-/// Rejects a node that became a spare again (released from quarantine and cleaned) while the failover away from it still runs, unless that
-/// failover is being replaced.
+/// Rejects a spare while a failover away from it still runs, unless that failover is being replaced. This happens if the node was released
+/// from quarantine and cleaned before the failover ended.
 pub(crate) fn in_other_failover(spare: &SpareCandidate, own: Option<PlanId>) -> Option<String> {
     let plan = spare.plan?;
     let replaced = own == Some(plan);
@@ -466,7 +465,7 @@ pub(crate) struct Preference<'a> {
 }
 
 impl Preference<'_> {
-    /// Whether no later candidate can be better, given that hot ones come first.
+    /// Whether no later candidate can be better, given that hot spares come first.
     pub(crate) fn is_best(&self) -> bool {
         self.risk.is_none() && self.shared == 0 && !self.has_member && self.start <= StartMethod::PowerOn
     }

@@ -51,7 +51,7 @@ impl Quorum<'_> {
         is_in_instance || plan.decision.from == *home && plan.phase <= Phase::Fencing && !plan.is_released()
     }
 
-    /// True while a command that stops the node may still take effect (R5).
+    /// True while an older command that stops the node may still take effect (R5).
     fn has_pending_stop(&self, node: &NodeId) -> bool {
         let (Some(record), Some((_, policy))) = (self.state.nodes.get(node), self.state.policy_of_node(node))
         else {

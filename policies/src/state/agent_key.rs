@@ -11,7 +11,7 @@ use vocabulary::{Instance, InstanceId, Level, NodeId, TenantId};
 const PROJECTS_MAX: usize = 2;
 
 impl NodeRecord {
-    /// Whether a project other than the instance's has had the node with its present key.
+    /// Whether a project other than the instance's knows the node's present agent key.
     pub fn exposes_key(&self, instance: &Instance) -> bool {
         self.key_known_to.iter().any(|project| Some(project) != instance.tenant.as_ref())
     }

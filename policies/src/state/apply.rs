@@ -409,8 +409,8 @@ impl ClusterState {
     }
 
     fn apply_batch(&mut self, events: &mut Events, steps: &[Step]) -> Result<(), Rejected> {
-        // Before changing anything, check everything that could reject a step. Working on a copy of the state instead would cost a pointer
-        // per node.
+        // Check everything that could reject a step before changing the state. Working on a copy instead would mean copying one pointer per
+        // node.
         for step in steps {
             let why = || "one of its steps needs an entry of its own".to_owned();
             let (_, node) = step

@@ -49,7 +49,7 @@ impl ClusterState {
                 why: format!("{instance} is in epoch {}, no longer in {runs}", placed.epoch),
             };
         }
-        // A hot spare boots its role at once, so it must not get it before the `SetBoot` intent is committed (R1).
+        // A hot spare boots at once, so it must not get its boot role before the `SetBoot` intent is committed (R1).
         let has_set_boot =
             |plan: &Plan| plan.intents.iter().any(|i| matches!(i.action, Action::SetBoot { .. }));
         let takes_over = self.plan_of_node(node).filter(|plan| plan.decision.spare.as_ref() == Some(node));
@@ -111,7 +111,7 @@ impl ClusterState {
         }
     }
 
-    /// What a hot spare boots, and what it prepares for.
+    /// The image that a hot spare boots, and the instance that it prepares for.
     fn standby_role(&self, node: &Node) -> BootRole {
         match node.standby.as_ref().and_then(|boot| Some((boot, self.rendered_image(boot, None, node)?))) {
             None => BootRole::Halts { why: format!("{} has no standby image on this service", node.name) },

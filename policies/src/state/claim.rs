@@ -11,7 +11,6 @@ impl NodeRecord {
         Some(Action::Claim { node: self.node.name.clone(), provider: self.cloud()?.clone() })
     }
 
-    /// The cloud that owns the node, if any.
     pub(crate) fn cloud(&self) -> Option<&ProviderId> {
         self.node.fencing.iter().find_map(|device| device.cloud())
     }

@@ -1,4 +1,3 @@
-//! Hides console text in the state.
 
 use super::ClusterState;
 use crate::model::Plan;

@@ -35,7 +35,7 @@ impl ClusterState {
     }
 
     /// # Errors
-    /// [`Refusal::NotConfigured`] if there is none of that name.
+    /// [`Refusal::NotConfigured`] if no provider has that name.
     pub fn provider(&self, name: &ProviderId) -> Result<Box<Provider>, Refusal> {
         let provider = self.providers.get(name).cloned().map(Box::new);
         provider.ok_or_else(|| Refusal::NotConfigured(format!("provider {name}")))

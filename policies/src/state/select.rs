@@ -44,7 +44,7 @@ pub struct Selection {
     pub others: Vec<(PolicyId, Applies)>,
 }
 
-/// The policies that apply to something, the most specific first, then by name.
+/// The policies that have an `applies` section, the most specific first, then by name.
 struct Selector<'a>(Vec<(&'a PolicyId, &'a Applies)>);
 
 impl<'a> Selector<'a> {

@@ -95,8 +95,7 @@ fn stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -> Ser
 }
 
 impl ClusterState {
-    /// The health of the instance's service. `None` for an instance that is not held, unless the instance is stopped or its node's
-    /// `probe.http` fails.
+    /// The health of the instance's service. Known only if the instance is held, is stopped, or runs on a node whose `probe.http` fails.
     pub fn service_health(&self, record: &InstanceRecord) -> Option<ServiceHealth> {
         let home = self.nodes.get(&record.node)?;
         if let Some(order) = self.pause_of(record).filter(|order| !order.is_start()) {

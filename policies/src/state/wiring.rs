@@ -70,7 +70,7 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// Records the leader's wiring result. Returns the line for the history, unless a confirmation was only renewed.
+    /// Records the leader's wiring result. Returns the line for the history; `None` if a confirmation was only renewed.
     pub(crate) fn record_wiring(
         &mut self,
         node: &NodeId,

@@ -94,7 +94,7 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
         keys.filter_map(|key| self.get(key)).find(|record| record.home() == Some(node))
     }
 
-    /// The record that has the operation.
+    /// The record that has the operation with this fencing token.
     pub fn owner_of(&self, token: LogIndex) -> Option<&V> {
         let keys = self.0.by_token.get(&token).into_iter().chain(&self.0.touched);
         keys.filter_map(|key| self.get(key)).find(|record| record.tokens().any(|it| it == token))

@@ -35,7 +35,6 @@ pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     format!("{}...{}", head.unwrap_or_default(), tail.unwrap_or_default()).into()
 }
 
-/// The candidate that is most similar to the text.
 pub(crate) fn most_like<'a>(text: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let text = shortened(text, HINT_BYTES_MAX).to_ascii_lowercase();
     let rated = candidates

@@ -1,4 +1,3 @@
-//! The values of an event.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -49,7 +49,7 @@ pub struct Node {
     /// Permanent MAC addresses of its boot NICs, by which the boot service identifies it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub boot_macs: Vec<Mac>,
-    /// The image that it boots while it has no instance: an in-memory system that runs its agent. While powered on, it is a hot spare.
+    /// The image that the node boots while it has no instance: an in-memory system that runs its agent. While on, the node is a hot spare.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<Boot>,
     /// The name by which storage knows this node (IQN, host id).
@@ -111,7 +111,7 @@ impl Node {
         if self.fencing.first().is_some_and(FenceDevice::is_agent) { "fence device" } else { "BMC" }
     }
 
-    /// What the device of this fencing level must report. Fence agents report no identity.
+    /// The identity that the device of this fencing level must report. Fence agents report none.
     pub fn identity_at(&self, level: usize) -> Identity {
         match self.fencing.get(level).is_some_and(FenceDevice::is_agent) {
             true => Identity::default(),
@@ -153,7 +153,6 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Whether no probe is configured.
     pub fn is_empty(&self) -> bool {
         self.tcp.is_none() && self.icmp.is_none() && self.http.is_none() && !self.bmc_watchdog
     }
@@ -164,7 +163,7 @@ impl Probe {
 #[serde(deny_unknown_fields)]
 pub struct Instance {
     pub name: InstanceId,
-    /// The node that it runs on when first configured. After that, the cluster's own record applies.
+    /// The instance's initial node. Afterwards, the cluster tracks where the instance runs.
     pub node: NodeId,
     /// The policy that protects the instance; absent: the most specific policy that applies to the instance, or the default policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -223,7 +222,7 @@ impl Instance {
         self.is_held() || self.boot.is_some() || self.disk.is_some()
     }
 
-    /// True if it cannot share a node with a member that runs on the node's own system.
+    /// True if the instance cannot share a node with a member that runs on the node's own system.
     pub fn replaces_system(&self) -> bool {
         self.boot.is_some() || self.disk.is_some() || self.member.is_some()
     }
@@ -236,7 +235,7 @@ impl Instance {
         self.labels.get("start-order").map_or(Ok(0), |order| order.parse())
     }
 
-    /// Every volume that moves with it.
+    /// Every volume that moves with the instance.
     pub fn all_volumes(&self) -> impl Iterator<Item = &Volume> + Clone {
         self.volumes.iter().chain(self.disk.as_ref().map(|disk| &disk.volume))
     }

@@ -100,7 +100,7 @@ fn nics(ports: &[&NodePort], flags: &BTreeMap<String, String>, report: &mut impl
             (None, None) => {}
         }
     }
-    // The speed of the fastest NIC found by inspection, so at least one such NIC exists.
+    // `nic_capacity` is the speed of the fastest NIC that inspection found, so at least one NIC has that speed.
     let fastest =
         flags.get("nic_capacity").and_then(|text| format!("{}ps", text.trim_end_matches("ps")).parse().ok());
     match (counts.is_empty(), fastest) {

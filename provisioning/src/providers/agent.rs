@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{AgentSwitch, Check, Finding, LogIndex, Permit, Power};
 
-/// How long a reading of "on" validates a later "off": longer than the retries of a fence, shorter than replacing a switch.
+/// How long after a port was read as "on" a later "off" is trusted. This outlasts a fence's retries, but not the replacement of a switch.
 const SEEN_ON_MAX: Duration = Duration::from_secs(600);
 const NOT_SEEN_ON: &str =
     "the port was not seen enabled recently, and a wrong port may also read as disabled; check its name";
@@ -64,8 +64,8 @@ impl AgentPorts {
         Ok(match (reading?, self.switch.vlan) {
             (PortReading::Enabled, _) | (PortReading::Disabled, Some(_)) => Finding::Fine,
             (PortReading::Unverified, Some(_)) => Finding::Unprovable(NOT_SEEN_ON.to_owned()),
-            // A disabled port that carries no instance network is a problem: no failover opens such a port, so a spare would start without
-            // it.
+            // Report a disabled port that carries no instance network. No failover enables such a port, so a spare would start with the port
+            // disabled.
             (PortReading::Disabled | PortReading::Unverified, None) => Finding::Absent(
                 "it is disabled; enable it at the switch once the node is released".to_owned(),
             ),

@@ -109,7 +109,7 @@ enum ExecDesiredState<'a> {
 struct ExecLookResponse {
     holds: bool,
     reading: String,
-    /// Set if the reading proves nothing: the reason why it would be the same if the old node still had access.
+    /// Set if the reading proves nothing. Explains why the reading would be the same if the old node still had access.
     unprovable: Option<String>,
     /// The newest fencing token that the device has seen for the object.
     newest: Option<LogIndex>,
@@ -167,7 +167,7 @@ enum ExecCheckResponse {
 }
 
 impl Exec {
-    /// The program of this name in the member's directory of programs.
+    /// A provider that runs the named program from the member's program directory.
     ///
     /// # Errors
     /// [`ProviderError::Configuration`] if the secret is not UTF-8. A missing program is only detected when it is run.
@@ -289,7 +289,7 @@ impl Exec {
             program::Error::Io(error) => garbled(format!("cannot communicate with {program}: {error}")),
         })?;
         if !status.success() {
-            // Redact before truncating, which could otherwise leave part of the secret.
+            // Redact the secret before truncating: truncating first could leave part of the secret in the text.
             let message = crate::stderr_excerpt(&self.redact(&stderr));
             return Err(ProviderError::Garbled {
                 doing: doing.to_owned(),

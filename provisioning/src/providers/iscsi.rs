@@ -11,8 +11,7 @@ use std::net::IpAddr;
 use tokio::time::Instant;
 use vocabulary::{Check, Finding};
 
-/// A client for the `ha-storage` at `url`. `ca` is the authority that signed its certificate, PEM; absent only for plain
-/// HTTP on loopback.
+/// A client for the `ha-storage` at `url`. `ca` is the PEM certificate of the server's CA; it is absent only for plain HTTP on loopback.
 ///
 /// # Errors
 /// [`ProviderError::Configuration`] if the URL, the CA or the bearer token cannot be used.
@@ -31,7 +30,7 @@ pub(crate) fn client(url: &str, ca: Option<&str>, token: &[u8]) -> Result<Storag
     StorageClient::new(http, base, token).map_err(unusable)
 }
 
-/// The protocol's check. For a volume, the storage host must also know the initiators of the spares.
+/// Runs the storage protocol's check. For a volume, also checks that the storage host knows the spares' initiators.
 pub(crate) async fn check(
     client: &StorageClient,
     check: &Check,

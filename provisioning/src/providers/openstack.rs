@@ -36,8 +36,8 @@ pub(crate) use claim::Claimant;
 /// Key in a node's `extra`: the instance and epoch that we deployed on it.
 pub(crate) const MARK: &str = "ha_boots";
 
-/// Maximum time reserved for the last read-back of a snapshot or claim. Lower: a slow service responds too late to report its last state.
-/// Higher: a snapshot that uses all of its time leaves one surplus snapshot behind until the next snapshot is taken.
+/// Maximum time reserved for the last read-back of a snapshot or claim. With less, a slow service cannot report its last state in time. With
+/// more, a slow snapshot leaves one surplus snapshot behind until the next snapshot is taken.
 const FINAL_READ_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
@@ -211,8 +211,8 @@ impl Openstack {
         Ok(all.into_iter().filter_map(named).collect())
     }
 
-    /// Creates a snapshot: for a failover only of an unattached volume, for a backup also of an attached one. Cinder itself would allow
-    /// duplicate names and volumes in use. Older snapshots are deleted only once the new one exists, because it may fail.
+    /// Creates a snapshot. A failover snapshot requires an unattached volume; a backup does not. Cinder itself would allow duplicate names
+    /// and volumes in use. Older snapshots are deleted only once the new one exists, because creating it may fail.
     async fn snapshot(
         &self,
         desired: &DesiredState,
@@ -242,7 +242,7 @@ impl Openstack {
         Ok(())
     }
 
-    /// Deletes our surplus snapshots other than `name`. Failures are only logged; the next snapshot retries them.
+    /// Deletes our surplus snapshots other than `name`. A failed deletion is only logged, and is retried with the next snapshot.
     async fn prune_snapshots(
         &self,
         name: SnapshotName,
@@ -272,7 +272,7 @@ impl Openstack {
     ) -> Result<Option<BTreeMap<SnapshotName, Snapshot>>, ProviderError> {
         let (started, until) = (Instant::now(), poll_deadline(deadline));
         loop {
-            // Ignore a failed reading; the next one may succeed.
+            // Ignore a failed query; the next one may succeed.
             let known = self.snapshots(volume, deadline).await.unwrap_or_default();
             match known.get(&name) {
                 Some(Snapshot { status: SnapshotState::Available, .. }) => return Ok(Some(known)),
@@ -369,7 +369,6 @@ fn mark_of(node: &Node) -> Option<&str> {
     node.extra.get(MARK).and_then(Value::as_str)
 }
 
-/// Why the node is in maintenance.
 fn maintenance_reason(node: &Node) -> &str {
     node.maintenance_reason.as_deref().unwrap_or("no reason given")
 }
@@ -414,7 +413,7 @@ fn refused(desired: &DesiredState, reason: String) -> ProviderError {
     ProviderError::Refused { doing: desired.to_string(), reason: Refusal::DeviceRefused(reason) }
 }
 
-/// Converts the error of a read that failed before any change was sent into a refusal, because there is no result to wait for.
+/// Converts a read error into a refusal. Use it before any change is sent, when there is no result to wait for.
 fn unsent(desired: &DesiredState) -> impl FnOnce(ProviderError) -> ProviderError {
     move |error| ProviderError::Refused { doing: desired.to_string(), reason: error.into_refusal() }
 }

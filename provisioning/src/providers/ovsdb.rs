@@ -30,12 +30,12 @@ use wire::{OvsdbConnection, Stream, map, rows, set, uuid};
 
 /// Longest time for a connection, TLS included. A database on the management network answers in a millisecond.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// Key in `external_ids` of a port: the newest fencing token that was written (R8).
+/// Key in a port's `external_ids`: the newest fencing token that was written. The highest token wins (R8).
 const TOKEN_KEY: &str = "ha-token";
 /// Key in `external_ids` of a port that we have ever blocked. Only OpenFlow can confirm that such a port is open.
 const OPENFLOW_KEY: &str = "ha-openflow";
-/// Longest time to read a port over OpenFlow; it takes milliseconds. Longer: a listener behind a firewall delays every fence. Shorter: a
-/// busy switch times out, and the isolation is then not proven.
+/// Timeout for reading a port over OpenFlow, which takes milliseconds. With a higher value, a listener behind a firewall delays every fence.
+/// With a lower one, a busy switch times out and the isolation is not proven.
 const OPENFLOW_MAX: Duration = Duration::from_secs(3);
 
 /// `vlan_mode` of a port that passes one VLAN, untagged (ovs-vswitchd.conf.db(5)).
@@ -54,7 +54,7 @@ pub struct Settings<'a> {
     pub ca: Option<&'a str>,
     /// For `ssl`: our certificate, PEM.
     pub certificate: Option<&'a str>,
-    /// For `ssl`: its key, PEM. Empty without TLS.
+    /// For `ssl`: our private key, PEM. Empty without TLS.
     pub key: &'a [u8],
 }
 
@@ -202,8 +202,8 @@ impl Ovsdb {
             Err(reason) if !wanted.protected && port.may_be_blocked() => {
                 return Err(refused(Refusal::Unreachable(reason)));
             }
-            // Without an OpenFlow channel, the port is still moved to the park VLAN. The next reading reports why that alone does not prove
-            // isolation.
+            // Without an OpenFlow channel, the port is still moved to the park VLAN. The next read-back reports why the move alone does not
+            // prove isolation.
             channel => channel.ok(),
         };
         let operations = change(name, &port, &wanted, token, wanted.protected && channel.is_some(), &doing);
@@ -326,7 +326,7 @@ async fn within<T>(limit: Instant, work: impl Future<Output = Result<T, Error>>)
     timeout_at(limit, work).await.unwrap_or_else(|_| Err(Error::from(ErrorKind::TimedOut)))
 }
 
-/// Converts an error from before the change was sent into a refusal.
+/// Converts an error into a refusal. Use it only before the change is sent.
 fn unsent(error: ProviderError) -> ProviderError {
     match error {
         ProviderError::NoAnswer { doing, .. } => ProviderError::Refused {

@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 use vocabulary::{Check, Epoch, Finding, InstanceId, LogIndex, Permit, vlans};
 
-/// How a switch port is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state", deny_unknown_fields)]
 pub enum PortSetting {
@@ -22,7 +21,7 @@ pub enum PortSetting {
     Open {
         /// VLAN id, untagged.
         vlan: u16,
-        /// Further VLANs that it passes, tagged (IEEE 802.1Q).
+        /// Additional VLANs that the port passes, tagged (IEEE 802.1Q).
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         tagged: BTreeSet<u16>,
         /// The MAC address expected behind the port.
@@ -30,7 +29,6 @@ pub enum PortSetting {
     },
 }
 
-/// A port's state as the switch reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortState {
     pub setting: PortSetting,

@@ -1,10 +1,10 @@
-//! Volumes that every node can reach. Members do not talk to this storage: each spare's holder checks its own path to it.
+//! Volumes that every node can reach. Members do not talk to this storage: each spare's holder process checks the spare's path to it.
 
 use crate::{DesiredState, ProviderError};
 use vocabulary::{Check, Finding};
 
-/// Checks a shared volume. A failover has no step for such a volume, so the check never reports it as unprovable. The coverage reports
-/// instead that the failover needs a confirmed power-off.
+/// Checks a shared volume. A failover has no step for such a volume, so the check never reports it as unprovable. Instead, the coverage
+/// report says that the failover needs a confirmed power-off.
 pub(crate) fn check(check: &Check) -> Finding {
     match check {
         Check::Volume(_) => Finding::Fine,

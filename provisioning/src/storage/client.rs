@@ -184,7 +184,7 @@ impl StorageClient {
         self.put(&desired.to_string(), [kind, volume.as_str()], body, token, permit, deadline).await
     }
 
-    /// Sends a change once. `body` is its JSON, which contains `token`.
+    /// Sends a change once. `body` is the change as JSON, and contains the fencing token `token`.
     pub(crate) async fn put(
         &self,
         doing: &str,
@@ -274,8 +274,8 @@ fn not_ok(doing: &str, token: LogIndex, status: StatusCode, body: &[u8]) -> Prov
     ProviderError::Refused { doing, reason }
 }
 
-/// A volume counts as revoked only if no initiator has it, because any other initiator name may be the old node's real name. That other name
-/// may also belong to a healthy machine, so its access is not revoked.
+/// A volume counts as revoked only if no initiator has access, because an unexpected initiator name may be the old node's real name. Such a
+/// name may also belong to a healthy machine, so we do not revoke its access.
 fn revoked(state: &VolumeState, initiator: &String) -> Result<ProviderReading, Refusal> {
     let (users, reading) = (state.users(), describe_volume(state));
     let read = match (users.first(), &state.unprovable) {

@@ -35,7 +35,7 @@ const SECRET_MAX: usize = 255;
 pub struct Config {
     /// The address at which members reach `ha-storage`.
     pub listen: SocketAddr,
-    /// Its certificate chain, PEM; absent only on loopback.
+    /// The server's certificate chain, PEM; absent only on loopback.
     pub certificate: Option<PathBuf>,
     /// The certificate's private key, PEM.
     pub key: Option<PathBuf>,
@@ -45,18 +45,18 @@ pub struct Config {
     pub state: PathBuf,
     #[serde(default = "tgtadm")]
     pub tgtadm: PathBuf,
-    /// tgtd's control socket without the number at its end (`TGT_IPC_SOCKET`); absent: tgt's own.
+    /// The path of tgtd's control socket, without its trailing number (`TGT_IPC_SOCKET`). If absent, tgt's default is used.
     pub socket: Option<PathBuf>,
     /// tgtd's control port (`tgtd -C`).
     #[serde(default)]
     pub control_port: u16,
     /// The program that snapshots the volumes' backings; if absent, snapshots are unsupported.
     pub snapshot_program: Option<PathBuf>,
-    /// True if the program's snapshots are point-in-time even while the volume is written to, as with LVM and ZFS but not with a copy.
-    /// Required for backups of volumes in use.
+    /// True if the snapshot program's snapshots are point-in-time even while the volume is written to. That holds for LVM and ZFS, but not
+    /// for a plain copy. Required for backups of volumes in use.
     #[serde(default)]
     pub snapshot_in_use: bool,
-    /// True if the program also has the action `restore`.
+    /// True if the snapshot program supports `restore`.
     #[serde(default)]
     pub snapshot_restores: bool,
     /// Where to create the volumes that members request; if absent, such requests fail.
@@ -102,7 +102,7 @@ pub enum BackingType {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InitiatorConfig {
-    /// Its iSCSI name: `initiator` of the node.
+    /// The initiator's iSCSI name, as in the node's `initiator` setting.
     pub name: String,
     /// Its CHAP account, which must be unique.
     pub chap_user: Option<String>,
@@ -165,7 +165,7 @@ impl Config {
         self.all_volumes()?.iter().try_for_each(|volume| open(&volume.backing).map(drop))
     }
 
-    /// Refuses two volumes on one disk. A backing that cannot be resolved yet is compared when it is used.
+    /// Fails if two volumes overlap on a disk. A backing whose path cannot be resolved yet is checked when it is used.
     pub(super) fn check_overlaps(&self) -> Result<(), ConfigError> {
         let mut disks = DiskResolver::default();
         for (at, one) in self.volumes.iter().enumerate() {

@@ -21,7 +21,7 @@ const SECTOR: u64 = 512;
 pub(super) struct DiskResolver(BTreeMap<PathBuf, DiskExtent>);
 
 impl DiskResolver {
-    /// Whether a write through one path can change what is read through the other; an error if nobody can tell.
+    /// Whether a write through one path can change what is read through the other path. Fails if that cannot be determined.
     pub(super) fn overlap(&mut self, one: &Path, other: &Path) -> Result<bool, String> {
         Ok(one == other || self.resolve(one)?.overlaps(&self.resolve(other)?))
     }

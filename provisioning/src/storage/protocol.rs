@@ -6,16 +6,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use vocabulary::{Bytes, LogIndex, SnapshotName};
 
-/// A volume's state as the storage reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeState {
     /// Initiators with a right to the volume; an exclusive array has one at most.
     pub holders: Vec<String>,
     /// Initiators with live sessions.
     pub sessions: Vec<String>,
-    /// The newest token seen for it.
+    /// The newest fencing token seen for the volume.
     pub newest: LogIndex,
-    /// Why somebody who is not listed may still reach the disk.
+    /// Why an initiator that is not listed may still reach the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unprovable: Option<String>,
     /// The address at which nodes reach a volume that was created on a member's request.
@@ -24,7 +23,7 @@ pub struct VolumeState {
 }
 
 impl VolumeState {
-    /// All initiators with a right or a session; either one counts as access (R3).
+    /// All initiators with an access right or a session. Either counts as access (R3).
     pub(super) fn users(&self) -> BTreeSet<&String> {
         self.holders.iter().chain(&self.sessions).collect()
     }
@@ -56,15 +55,14 @@ pub struct RestoreChange {
     pub token: LogIndex,
 }
 
-/// Whether a volume can be restored, and has been.
+/// The snapshots that a volume can be restored to, and its last restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreState {
     pub snapshots: BTreeSet<SnapshotName>,
-    /// The snapshot that it was restored to, if it has not been attached since.
+    /// The snapshot that the volume was restored to, if the volume has not been attached since.
     pub restored: Option<SnapshotName>,
 }
 
-/// A volume's snapshots as the storage reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotState {
     /// Our snapshots only.

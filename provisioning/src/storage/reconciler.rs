@@ -3,8 +3,8 @@
 //! What this is: one lock around the records and every change to tgt. [`Reconciler::look`] and [`Reconciler::change`] serve members;
 //! [`Reconciler::reconcile`] runs periodically. Each reconciles first, so no caller sees a state that is about to change.
 //! [`Reconciler::snapshots`] and [`Reconciler::snapshot`] list and create snapshots. A snapshot is made only while nobody may write to the
-//! volume (except a backup, if the site's snapshot program supports that). That program runs without the lock, because it may be slow and a
-//! revocation must not wait for it.
+//! volume (except a backup, if the site's snapshot program supports that). The snapshot program runs without the lock, because it may be
+//! slow and a revocation must not wait for it.
 //! Why it exists: the rights in tgt must always be a subset of those on disk, even if tgtd or this process is killed between any two
 //! steps. The records and tgt are the only state, so [`Reconciler::reconcile`] resumes after any interruption.
 //! What it never does: grant access to any initiator but the volume's recorded holder, or on any target but the recorded one.
@@ -82,7 +82,6 @@ pub enum ReconcileError {
     )]
     TimedOut {
         volume: VolumeId,
-        /// The pending step.
         next: String,
     },
 }
@@ -257,7 +256,7 @@ impl Reconciler {
             .map_err(ChangeError::Unknown)
     }
 
-    /// The snapshots of a volume, as the program lists them.
+    /// The snapshots of a volume, as the snapshot program lists them.
     ///
     /// # Errors
     /// [`ChangeError::NotFound`] if there is no such volume or no snapshot program; [`ChangeError::Unknown`] if the program fails.
@@ -296,8 +295,8 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Creates the snapshot. If the program fails or the volume is attached in the meantime, the snapshot's content is unknown, so it is
-    /// deleted again.
+    /// Creates the snapshot. If the snapshot program fails or the volume is attached meanwhile, deletes the snapshot, because its content is
+    /// unknown.
     async fn make(
         &self,
         snapshots: &SnapshotProgram,
@@ -369,7 +368,6 @@ impl Reconciler {
         self.config.volume(name).ok_or_else(not_there)
     }
 
-    /// The record after the change.
     fn next_record(&self, record: VolumeRecord, change: &VolumeChange) -> Result<VolumeRecord, ChangeError> {
         let (VolumeChange::Attach { initiator, token } | VolumeChange::Revoke { initiator, token }) = change;
         let record = advance_token(record, *token)?;
@@ -625,7 +623,7 @@ enum TgtStep {
     Bind(u32, String),
     Unbind(u32, String),
     EndConnection(u32, u64, u32),
-    /// Waits for a session that has no connection left. It ends once its pending disk command completes.
+    /// Waits for the end of a session that has no connection left. Such a session ends once its pending disk command completes.
     Wait,
     UnbindAccount(u32, String),
     DeleteTarget(u32),

@@ -33,7 +33,7 @@ pub(super) struct VolumeRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Generation {
-    /// The target of this number.
+    /// The target with this number.
     Current(u32),
     /// No target; numbers up to this one have been used.
     Spent(u32),

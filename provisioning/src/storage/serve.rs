@@ -129,8 +129,8 @@ pub async fn serve(
     }
 }
 
-/// Binds the address, and waits if this host does not have it yet, as can happen after a power cut. Reconciliation restores the initiators'
-/// access meanwhile.
+/// Binds the address. Waits if this host does not have the address yet, as can happen after a power cut. Meanwhile, reconciliation restores
+/// the initiators' access.
 async fn listen(address: std::net::SocketAddr) -> Result<TcpListener, ServeError> {
     let mut is_logged = false;
     loop {
@@ -293,7 +293,6 @@ fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, StorageApiError> {
     serde_json::from_slice(body).map_err(StorageApiError::InvalidBody)
 }
 
-/// The reason why a request failed.
 enum StorageApiError {
     /// The request body is not a valid change.
     InvalidBody(serde_json::Error),

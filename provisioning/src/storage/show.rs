@@ -58,7 +58,7 @@ pub enum ShowError {
     TooLong,
     #[error("cannot parse line {line} of tgtadm's output")]
     Line {
-        /// Counts from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
     #[error("tgtadm's output {0}")]

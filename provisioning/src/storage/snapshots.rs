@@ -14,22 +14,19 @@ use tokio::time::Instant;
 use transport::program;
 use vocabulary::{SnapshotName, VolumeId};
 
-/// Timeout for one run of the snapshot program. Real snapshots are nearly instant, and a failover waits only for the policy's
-/// `takeover.snapshot_max`. The member keeps waiting for the reply, though, so this limit ends a hung program. It should not exceed the
-/// request timeout.
+/// Timeout for one run of the snapshot program; it should not exceed the request timeout. Real snapshots are nearly instant. A failover
+/// waits only for the policy's `takeover.snapshot_max`, but the member keeps waiting for the reply, so a hung program must be ended.
 const RUN_MAX: Duration = Duration::from_secs(20);
 /// Longest standard output, in bytes.
 const STDOUT_MAX: usize = 64 * 1024;
 
-/// Runs the snapshot program.
 #[derive(Debug)]
 pub(super) struct SnapshotProgram {
     program: PathBuf,
-    /// One lock per volume and kind, so volumes do not wait for each other and a failover does not wait for a backup.
+    /// One lock per volume and snapshot kind, so volumes do not wait for each other and a failover does not wait for a backup.
     locks: Mutex<BTreeMap<VolumeId, SnapshotLocks>>,
 }
 
-/// The locks of one volume.
 #[derive(Clone, Debug, Default)]
 struct SnapshotLocks {
     failover: Arc<Mutex<()>>,

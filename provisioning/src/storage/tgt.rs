@@ -63,7 +63,6 @@ impl Tgt {
         self.execute(&doing, &["--mode", "target", "--op", "new", "--tid", &tid, "-T", &volume.target]).await
     }
 
-    /// Creates the target's logical unit.
     pub(super) async fn make_lun(&self, tid: u32, volume: &VolumeConfig) -> Result<(), TgtError> {
         let path = volume.backing.to_string_lossy();
         let doing = format!("create the logical unit of target {tid} from {path} (does it exist?)");
@@ -93,7 +92,7 @@ impl Tgt {
         self.execute(&doing, &args).await
     }
 
-    /// Fails while somebody is logged in.
+    /// Deletes the target. Fails while an initiator is logged in.
     pub(super) async fn delete_target(&self, tid: u32) -> Result<(), TgtError> {
         let doing = format!("delete target {tid}");
         self.execute(&doing, &["--mode", "target", "--op", "delete", "--tid", &tid.to_string()]).await

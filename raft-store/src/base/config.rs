@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub struct Config {
     /// This member's private directory. Created if missing.
     pub dir: PathBuf,
-    /// Our id. Written into the store at its first opening; later openings must give the same.
+    /// Our member id. It is written into the store when the store is first opened, and must not change afterwards.
     pub me: MemberId,
     /// Id of the cluster, 1 to 128 bytes. Sent in every hello; a peer with a different id is refused.
     pub cluster: String,
@@ -25,7 +25,7 @@ pub struct Config {
     pub timing: Timing,
     /// When to make snapshots and how much log to keep behind them.
     pub snapshots: SnapshotConfig,
-    /// Days of history that are older than this are dropped. Losing history never affects the cluster.
+    /// History older than this is dropped, a day at a time. Losing history never affects the cluster.
     pub history_keep: Millis,
 }
 
@@ -57,8 +57,8 @@ pub struct Timing {
     pub election_max: Millis,
     /// After this long a proposal or barrier returns "outcome unknown".
     pub propose_limit: Millis,
-    /// After a restart the member joins no quorum for this long. Nodes can thus first echo the progress watermarks that it published, which
-    /// reveals a rolled-back store.
+    /// After a restart the member joins no quorum for this long. That gives nodes time to echo the member's progress watermarks, which would
+    /// reveal a rolled-back store.
     pub startup_grace: Millis,
 }
 
@@ -103,7 +103,7 @@ pub enum BadConfig {
     },
     #[error("the cluster id must have 1 to {CLUSTER_BYTES_MAX} bytes, but has {found}")]
     Cluster {
-        /// Its length in bytes.
+        /// The cluster id's length in bytes.
         found: usize,
     },
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-/// Limits the connections of one listener.
 pub struct ConnectionLimiter {
     free: Arc<Semaphore>,
     /// Unauthenticated connections, oldest first, with the time from which each may be evicted.
@@ -21,7 +20,6 @@ struct Flags {
     evicted: Notify,
 }
 
-/// One connection's slot in the limiter.
 #[derive(Clone, Debug)]
 pub struct Slot(Arc<Flags>);
 
@@ -39,7 +37,7 @@ impl Slot {
 pub struct SlotPermit(OwnedSemaphorePermit);
 
 impl ConnectionLimiter {
-    /// `grace` is the time that every peer gets to authenticate, however many are waiting.
+    /// `grace` is the time that every peer gets to authenticate, no matter how many peers are waiting.
     pub fn new(max: usize, grace: Duration) -> ConnectionLimiter {
         ConnectionLimiter { free: Arc::new(Semaphore::new(max)), unauthenticated: VecDeque::new(), grace }
     }

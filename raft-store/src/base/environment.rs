@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A boxed future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Byte storage for a store. Writes are durable only after a sync.
@@ -76,13 +75,11 @@ pub struct Incoming {
 
 /// Opens authenticated connections to other members.
 pub trait Dialer: Send + Sync + 'static {
-    /// Connects to `member` at `address`.
     fn dial(&self, member: u64, address: &str) -> BoxFuture<io::Result<Box<dyn PeerStream>>>;
 }
 
 /// Accepts connections from other members. Closed on drop.
 pub trait Listener: Send + Sync + 'static {
-    /// Waits for the next incoming connection.
     fn accept(&self) -> BoxFuture<io::Result<Incoming>>;
 }
 

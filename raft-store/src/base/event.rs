@@ -3,13 +3,12 @@
 use policies::{ClusterState, LogIndex, MemberId, Proposal};
 use std::sync::Arc;
 
-/// An event from the member's store.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StoreEvent {
     /// A committed entry was applied. Entries arrive in order, and each arrives only once between two [`StoreEvent::Installed`] events of
     /// this process.
     Applied { index: LogIndex, proposal: Arc<Proposal> },
-    /// The whole state was replaced: at opening, and when a snapshot came from the leader.
+    /// The whole state was replaced, because the store was opened or the leader sent a snapshot.
     Installed(Arc<ClusterState>),
     /// Leadership changed, as far as we can see.
     Leader { term_leader: Option<MemberId>, me: bool },

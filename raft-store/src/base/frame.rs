@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The protocol version. A hello with a different version is refused with an error that names both.
+/// The protocol version. A hello with a different version is refused with an error that names both versions.
 pub(crate) const PROTOCOL: u32 = 1;
 /// Size of a frame's kind and id.
 const HEAD_BYTES: usize = 9;
@@ -230,7 +230,6 @@ pub(crate) enum AppendReply {
     HigherVote(Vote),
 }
 
-/// A candidate's vote request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BallotRequest {
     pub(crate) vote: Vote,
@@ -265,7 +264,6 @@ pub(crate) fn snapshot_frame(chunk: &SnapshotChunk, data: &[u8]) -> Result<Frame
     })
 }
 
-/// Splits a snapshot frame into its chunk header and data.
 pub(crate) fn parse_snapshot(frame: &Frame) -> Result<(SnapshotChunk, Vec<u8>), BadFrame> {
     let (&length, rest) = frame.body.split_first_chunk::<4>().ok_or(BadFrame::Snapshot)?;
     let length = usize::try_from(u32::from_be_bytes(length)).map_err(|_too_large| BadFrame::Snapshot)?;
@@ -278,7 +276,7 @@ pub(crate) fn parse_snapshot(frame: &Frame) -> Result<(SnapshotChunk, Vec<u8>), 
 /// A leader's request that tells a caught-up voter to start an election now (see `members.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CampaignRequest {
-    /// The leadership that is being handed over; a newer one makes the request void.
+    /// The leadership that is being handed over. The request is void if a newer leadership exists.
     pub(crate) vote: Vote,
 }
 

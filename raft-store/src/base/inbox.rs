@@ -1,4 +1,4 @@
-//! Unread messages from other members. A slow reader loses the oldest, so it never falls behind.
+//! Unread messages from other members. The oldest messages are dropped if the reader is slow, so the reader never falls behind.
 
 use parking_lot::Mutex;
 use policies::MemberId;

@@ -1,4 +1,4 @@
-//! The status that members exchange in every handshake, and the record that a member checks it against. No I/O.
+//! The status that members exchange in every handshake, and the record against which a member checks that status. No I/O.
 //!
 //! A store cannot detect its own rollback. So each member publishes *watermarks* of its progress, each persisted first, and the other
 //! members and the nodes echo them back. An echoed watermark that is not on the member's disk proves that the disk is an old copy. A
@@ -33,7 +33,7 @@ pub(crate) struct IncarnationLog {
     /// The newest watermark of each other member.
     pub(crate) seen: BTreeMap<u64, Watermark>,
     pub(crate) old_copy: bool,
-    /// The rollback was detected only after the member had followed a new leadership, or the rollback is unexplained (see
+    /// True if this store's rollback was detected only after the member had followed a new leadership, or is unexplained (see
     /// [`IncarnationLog::is_unexplained`]).
     pub(crate) found_late: bool,
     /// Creation time of the store file, in nanoseconds since 1970. A copied file has a different one.
@@ -46,13 +46,13 @@ pub(crate) struct IncarnationLog {
     /// Whether the watermark in `lost` was echoed by a node rather than a member.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lost_by_node: bool,
-    /// Confirmed changes may be lost, and the log does not record that yet.
+    /// Confirmed changes may be lost, and the Raft log does not record that yet.
     #[serde(rename = "doubts", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) suspects_loss: bool,
 }
 
 impl IncarnationLog {
-    /// Returns a log that accepts every watermark up to this sequence number and continues above it.
+    /// Returns an incarnation log that accepts every watermark up to `sequence`, and numbers new watermarks above it.
     pub(crate) fn after(sequence: u64) -> IncarnationLog {
         IncarnationLog { forgotten_upto: sequence, ..IncarnationLog::default() }
     }
@@ -79,7 +79,7 @@ impl IncarnationLog {
         self.insert(Watermark { incarnation, sequence });
     }
 
-    /// Marks this store as an old copy, and adds the lost watermark to it, so that the same rollback is detected only once.
+    /// Marks this store as an old copy (rolled back). Records the lost watermark, so that the same rollback is detected only once.
     pub(crate) fn record_rollback(&mut self, lost: Watermark, by_node: bool, incarnation: u64) {
         self.old_copy = true;
         if self.lost.is_none_or(|known| known.sequence < lost.sequence) {
@@ -124,7 +124,7 @@ pub(crate) struct PeerStatus {
     pub(crate) incarnation: u64,
     #[serde(rename = "mark")]
     pub(crate) watermark: Watermark,
-    /// The newest watermark of the receiver that the sender knows.
+    /// The receiver's newest watermark, as far as the sender knows.
     pub(crate) yours: Option<Watermark>,
     pub(crate) old_copy: bool,
     pub(crate) found_late: bool,
@@ -132,7 +132,7 @@ pub(crate) struct PeerStatus {
     pub(crate) diverged: bool,
     /// The receiver was removed from the cluster, as of this log index.
     pub(crate) removed_at: Option<u64>,
-    /// Set only in a welcome sent to an old copy.
+    /// The sender's term and log position. Set only in a welcome to a member whose store was rolled back.
     pub(crate) witness: Option<PeerPosition>,
     /// Where the sender receives heartbeats.
     pub(crate) heartbeats: Option<std::net::SocketAddr>,
@@ -141,7 +141,7 @@ pub(crate) struct PeerStatus {
     /// Time since the sender's last contact with a leader. Earlier releases omit it.
     pub(crate) leader_silence_ms: Option<u64>,
     pub(crate) disk_hangs: bool,
-    /// The members that connect to the sender while it cannot connect to them, with the error.
+    /// The members that can connect to the sender but that the sender cannot connect to, each with the connection error.
     pub(crate) one_way: BTreeMap<u64, String>,
     /// The sender's clocks (`time.rs`), in milliseconds since 1970.
     pub(crate) steady: i64,

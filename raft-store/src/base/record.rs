@@ -10,7 +10,7 @@ use policies::ClusterState;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The record format version. A program reads its own and all earlier ones.
+/// The record format version. A program reads this version and all earlier ones.
 pub(crate) const VERSION: u8 = 1;
 /// The version for a state above the first cluster level; the format is that of `VERSION`. A program that predates cluster levels would skip
 /// the state's `level` field and apply the wrong rules, so this version makes it reject the record.

@@ -1,7 +1,7 @@
 //! The JSON of a `ClusterState` inside another crate's type: `#[serde(with = "raft_store::state_json")]`.
 //!
-//! serde's derived code is generic, so each crate that uses it compiles it again, which takes a minute for the state. These functions
-//! pass the raw JSON to this crate, which has that code already.
+//! serde's derived code is generic, so every crate that uses it compiles it again. For `ClusterState` that takes a minute. These functions
+//! pass the raw JSON to this crate, where the code is already compiled.
 
 use policies::ClusterState;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};

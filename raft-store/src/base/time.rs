@@ -25,7 +25,7 @@ pub(crate) fn system() -> i64 {
 }
 
 /// Returns the cluster's time: the median of the steady clocks. If two clocks are in the middle, the earlier wins, so that nothing expires
-/// too soon. Our own clock is used instead if it agrees with the median, because it is read without network delay.
+/// too soon. If our own clock agrees with the median, returns our clock, because it is read without network delay.
 pub(crate) fn agreed(steady: i64, others: &[i64]) -> i64 {
     let mut all = [others, &[steady]].concat();
     all.sort_unstable();

@@ -28,7 +28,6 @@ pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, MemberAddress>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ApplyReply(pub(crate) Option<Result<Applied, Rejected>>);
 
-/// Where a member is reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberAddress {
     /// `host:port` of the traffic between members.

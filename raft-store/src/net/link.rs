@@ -207,7 +207,6 @@ async fn handshake(route: &LinkConfig, mut stream: Box<dyn PeerStream>) -> io::R
     Ok(stream)
 }
 
-/// The channel for a call's reply.
 type ReplySender = oneshot::Sender<Result<Frame, PeerCallError>>;
 
 /// Calls awaiting a reply, by id, with their send times.

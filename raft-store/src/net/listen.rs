@@ -376,14 +376,14 @@ impl PeerSession<'_> {
         Ok(Vote::from(vote))
     }
 
-    /// Handles a leadership transfer to this member. The request is refused if we had contact with the leader within `election_max`: it may
-    /// have arrived late, after the leader resumed leading, and campaigning would then break the leader's lease.
+    /// Handles a leadership transfer to this member. Refuses if we had contact with the leader within `election_max`. The request may then
+    /// have arrived late, after the leader resumed leading, and campaigning would break the leader's lease.
     async fn campaign(&self, campaign: CampaignRequest) -> Result<(), PeerRequestError> {
         self.must_be_of_peer(campaign.vote)?;
         self.campaign_after(campaign.vote, Duration::from_millis(self.service.timing.election_max.0)).await
     }
 
-    /// Campaigns when it is our turn, unless a leader makes contact first.
+    /// Campaigns to succeed a leader whose process has ended. Waits for our turn, and gives up if a leader makes contact first.
     async fn succeed(&self, leader: Vote, lease: Millis) -> Result<(), PeerRequestError> {
         let timing = self.service.timing;
         let turn = succession::turn(&self.service.raft, leader, lease, timing.heartbeat);

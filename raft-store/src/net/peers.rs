@@ -21,7 +21,6 @@ use std::time::Duration;
 /// Timeout of one call of a snapshot transfer. The last call returns only when the state is on disk.
 pub(crate) const SNAPSHOT_CALL_LIMIT: Duration = Duration::from_secs(10);
 
-/// Why a peer is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerRejected {
     #[error(
@@ -102,7 +101,6 @@ impl PeerRegistry {
     }
 }
 
-/// The links to one member.
 #[derive(Debug, Clone)]
 pub(crate) struct Links {
     pub(crate) heartbeat: PeerLink,
@@ -111,7 +109,6 @@ pub(crate) struct Links {
     message: PeerLink,
 }
 
-/// The links to all members.
 pub(crate) struct Peers {
     identity: StoreIdentity,
     dialer: Arc<dyn Dialer>,

@@ -1,7 +1,7 @@
 //! openraft's view of the network: calls to one member.
 //!
-//! Why it exists: it routes each call to the right connection and records, for the lease, the send time of each request that a voter
-//! acknowledged.
+//! Why it exists: it routes each call to the right connection. For the leader's lease, it also records the send time of each request that a
+//! voter acknowledged.
 //! What it never does: serve incoming calls; that is `listen.rs`.
 
 use crate::base::clock::boottime;
@@ -38,7 +38,7 @@ pub(crate) struct RaftClientFactory {
     pub(crate) tail: Tail,
     /// When we last sent an append call or heartbeat to anybody, in [`boottime`] milliseconds.
     pub(crate) last_sent: Arc<AtomicU64>,
-    /// Pause of openraft's replication after a call that did not reach the member.
+    /// How long openraft pauses replication after a call that did not reach the member.
     pub(crate) pause: Duration,
 }
 

@@ -12,7 +12,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// Opens outgoing TLS connections.
 pub(crate) struct TlsDialer(TlsConnector);
 
 impl TlsDialer {
@@ -21,7 +20,6 @@ impl TlsDialer {
     }
 }
 
-/// Accepts incoming TLS connections.
 pub(crate) struct TlsListener {
     listener: Arc<TcpListener>,
     acceptor: TlsAcceptor,

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a peer must be reachable in one direction only before that is reported. With a lower value, a restarting or overloaded member is
-/// reported. With a higher one, operators learn the cause later.
+/// How long a peer must be reachable in one direction only before that is reported. With a lower value, a member that is only restarting or
+/// overloaded is reported. With a higher one, operators learn the cause later.
 const ONE_WAY_AFTER: Duration = Duration::from_secs(5);
 /// A peer counts as still connecting to us if it did so within this time. Every member sends a handshake every 10 s.
 const CALLED_WITHIN: Duration = Duration::from_secs(15);
@@ -58,8 +58,8 @@ impl DialState {
     }
 }
 
-/// Determines which members are at fault. `one_way` maps each member to the peers that it cannot connect to, with the error. A member that
-/// has several peers and can connect to none is itself at fault; otherwise the unreachable peers are.
+/// Determines which members are at fault. `one_way` maps each member to the peers that it cannot connect to, with the error. A member is at
+/// fault if it has several peers and can connect to none. Otherwise the unreachable peers are at fault.
 pub(crate) fn issues(
     one_way: &BTreeMap<u64, BTreeMap<u64, String>>,
     members: usize,

@@ -21,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// %; 2 % leaves room for virtual machines.
 const CLOCK_RATE_PART: u64 = 50;
 
-/// The newest time such that a quorum of every voter set acknowledged something sent at or after it. `None` if a set
-/// has no quorum or there is no set.
+/// The latest time T such that, in every voter set, a quorum acknowledged a request sent at or after T. `None` if a set has no quorum or
+/// there is no set.
 pub(crate) fn quorum_time(
     voter_sets: &[BTreeSet<u64>],
     acknowledged: impl Fn(u64) -> Option<Mono>,

@@ -26,33 +26,32 @@ const STATUS_AGE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of one-way peers reported in a status: all peers in a cluster of seven.
 const ONE_WAY_MAX: usize = 6;
 
-/// A problem with a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberIssue {
-    /// Its store was rolled back, so it does not vote.
+    /// The member's store was rolled back, so the member does not vote.
     OldCopy,
-    /// The member's store was rolled back, and confirmed changes may be lost. Either the member may have helped to elect a leader that lacks
-    /// them before the rollback was detected, or only nodes knew of the lost data, so other members may have been rolled back too.
+    /// The member's store was rolled back, and confirmed changes may be lost. Before the rollback was detected, the member may have helped
+    /// to elect a leader that lacks those changes. Or only nodes knew of the lost data, so other members may have been rolled back too.
     FoundLate,
-    /// It has committed entries that the leader lacks.
+    /// The member has committed entries that the leader lacks.
     Diverged,
-    /// A second process connects under its id, from this address.
+    /// A second process connects under the member's id, from this address.
     Clone {
         from: String,
     },
     Removed,
-    /// Its wall clock differs from the cluster's time.
+    /// The member's wall clock differs from the cluster's time.
     Clock {
         ahead_ms: i64,
     },
-    /// A write to its store neither completes nor fails.
+    /// A write to the member's store neither completes nor fails.
     DiskHangs,
-    /// It connects to these members, but they cannot connect to it.
+    /// The member connects to these peers, but they cannot connect to it.
     NoIncoming {
         from: Vec<MemberId>,
         reason: String,
     },
-    /// The other members connect to it, but it cannot connect to them.
+    /// The peers connect to the member, but it cannot connect to them.
     NoOutgoing {
         reason: String,
     },
@@ -102,16 +101,16 @@ impl From<DiskError> for Ineligible {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RecoveryStage {
     Current,
-    /// An old copy that is collecting the other voters' positions. It rejects leaders and candidates.
+    /// This member's store was rolled back. The member is collecting the other voters' log positions, and rejects leaders and candidates.
     CollectingPositions(BTreeMap<u64, PeerPosition>),
-    /// An old copy whose term is now above any term that it can have forgotten. It follows a leader, and votes only for a candidate whose
-    /// log reaches this position.
+    /// This member's store was rolled back, but its term is now above any term that it can have forgotten. The member follows a leader, and
+    /// votes only for a candidate whose log reaches this position.
     CatchingUp(Option<LogId>),
 }
 
 #[derive(Debug, Default)]
 struct PeerState {
-    /// The incarnation that responds at the peer's address. Only its status is authoritative.
+    /// The incarnation (process) that responds at the peer's address. Only this incarnation's status is authoritative.
     incarnation: Option<u64>,
     /// The peer's last status, with the clocks as offsets from our CLOCK_BOOTTIME.
     status: Option<(PeerStatus, Instant)>,
@@ -130,7 +129,6 @@ struct PeerState {
 
 #[derive(Debug)]
 pub(crate) struct DetectorState {
-    /// The persisted record.
     pub(crate) incarnations: IncarnationLog,
     pub(crate) stage: RecoveryStage,
     pub(crate) seen: BTreeMap<u64, Watermark>,
@@ -318,8 +316,8 @@ impl RollbackDetector {
         Ok(ours)
     }
 
-    /// Processes a welcome and checks that the connection may be used. Raft calls require that we may lead; a connection for messages, which
-    /// carry observations of nodes, is always allowed.
+    /// Processes a welcome and checks that the connection may be used. A connection for Raft calls is allowed only if we may lead. A
+    /// connection for messages, which carry observations of nodes, is always allowed.
     pub(crate) async fn on_welcome(
         &self,
         peer: u64,
@@ -369,7 +367,7 @@ impl RollbackDetector {
         self.changed.send_replace(());
     }
 
-    /// Checks whether the peer's status shows that we are an old copy.
+    /// Checks whether the peer's status shows that our store was rolled back.
     async fn check(&self, peer: u64, status: &PeerStatus) -> Result<(), DiskError> {
         let Some(lost) = status.yours.filter(|watermark| !self.lock().incarnations.covers(*watermark)) else {
             return Ok(());
@@ -377,8 +375,8 @@ impl RollbackDetector {
         self.record_rollback(lost, Some(MemberId(peer))).await
     }
 
-    /// Like `check`, for a watermark that a node echoed. Ignores watermarks from a rollback that is already resolved, which a node that was
-    /// unreachable may still echo.
+    /// Like `check`, for a watermark that a node echoed. Ignores watermarks from a rollback that is already resolved, because a node that
+    /// was unreachable may still echo them.
     pub(crate) async fn check_echo(&self, watermark: Watermark) -> Result<(), DiskError> {
         let is_known = {
             let inner = self.lock();
@@ -392,7 +390,7 @@ impl RollbackDetector {
         if is_known { Ok(()) } else { self.record_rollback(watermark, None).await }
     }
 
-    /// Records that this member was rolled back. `reported_by` is `None` for a node.
+    /// Records that this member was rolled back. `reported_by` is `None` if a node reported the rollback.
     async fn record_rollback(&self, lost: Watermark, reported_by: Option<MemberId>) -> Result<(), DiskError> {
         let is_new =
             std::mem::replace(&mut self.lock().stage, RecoveryStage::CollectingPositions(BTreeMap::new()))
@@ -414,8 +412,8 @@ impl RollbackDetector {
         .await
     }
 
-    /// Ends the recovery of an old copy that is the only voter, and so has no peer to catch up with, and sets `suspects_loss`. Does nothing
-    /// if a member that joined after the copy was made has connected, because the cluster has then grown since.
+    /// If this rolled-back member is the only voter, it has no peer to catch up with, so this ends its recovery and sets `suspects_loss`.
+    /// Does nothing if a member that the old store does not list has connected, because the cluster has then grown.
     pub(crate) fn resume_if_sole_voter(&self) {
         let RecoveryStage::CollectingPositions(positions) = self.lock().stage.clone() else { return };
         let (alone, callers) = (BTreeSet::from([self.me]), Vec::from_iter(self.lock().peers.keys().copied()));
@@ -429,7 +427,7 @@ impl RollbackDetector {
         }
     }
 
-    /// Sets `suspects_loss` if the rollback is unexplained. Call it once every other voter has responded to an old copy.
+    /// Sets `suspects_loss` if our rollback is unexplained. Call it once every other voter has reported its position.
     pub(crate) async fn assess_rollback(
         &self,
         positions: &BTreeMap<u64, PeerPosition>,
@@ -445,7 +443,7 @@ impl RollbackDetector {
         self.record(|incarnations| (incarnations.found_late, incarnations.lost_by_node) = (true, false)).await
     }
 
-    /// Rejects a process that runs in addition to the one at the member's address.
+    /// Rejects a caller that is a clone: a second process besides the one at the member's address.
     pub(crate) fn admit_caller(&self, peer: u64, incarnation: u64) -> Result<(), Ineligible> {
         if self.lock().peers.get(&peer).is_none_or(|it| it.caller != Some((incarnation, true))) {
             return Ok(());
@@ -497,7 +495,8 @@ impl RollbackDetector {
     }
 
     /// Checks whether we may accept an append, and marks this member as diverged if the append contradicts our last applied entry. A leader
-    /// that is not older than that entry must have it, unless a rollback went unnoticed when the leader was elected.
+    /// whose leadership is at least as new as that entry must have the entry. It can lack the entry only if a rollback went unnoticed at its
+    /// election.
     pub(crate) fn admit_append(&self, append: &AppendRequest) -> Result<(), Ineligible> {
         self.lock().leader_last_seen = Instant::now();
         let is_newer = |it: &LogId| (append.vote.term, append.vote.member) >= (it.term, it.member);

@@ -13,8 +13,8 @@ use openraft::Raft;
 use policies::Millis;
 use std::time::Duration;
 
-/// Number of campaign turns per heartbeat interval. With more, a vote request may arrive before its receiver's own turn. With fewer,
-/// the election is later.
+/// Number of campaign turns per heartbeat interval. With more, a vote request may reach a follower before that follower's own turn. With
+/// fewer, the election takes longer.
 const TURNS_PER_HEARTBEAT: u64 = 3;
 
 /// How long after the last contact with the leader we may campaign; `None` if we are not a voter.
@@ -25,7 +25,8 @@ pub(crate) fn turn(raft: &Raft<Types>, leader: Vote, lease: Millis, heartbeat: M
     Some(Duration::from_millis(lease.0.saturating_add(before * heartbeat.0 / TURNS_PER_HEARTBEAT)))
 }
 
-/// Whether nothing listens at the leader's address. A closed connection is not enough: a live leader closes stalled ones.
+/// Whether nothing listens at the leader's address. A closed connection does not prove that, because a live leader closes stalled
+/// connections.
 pub(crate) async fn is_gone(raft: &Raft<Types>, dialer: &dyn Dialer, leader: u64, heartbeat: Millis) -> bool {
     let members = raft.server_metrics().borrow().membership_config.clone();
     let Some(address) = members.membership().get_node(&leader) else { return false };

@@ -11,14 +11,13 @@ use parking_lot::{Mutex, MutexGuard};
 use policies::{Millis, Mono};
 use std::collections::BTreeSet;
 
-/// The gate, and the lease that it guards.
+/// The filter for vote requests, and the leader's lease that it protects.
 #[derive(Debug)]
 pub(crate) struct VoteGate {
     lease: Mutex<LeaderLease>,
     opens_at: Mono,
 }
 
-/// Why a vote request was held back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum VoteBlocked {
     #[error("this member has just started and cannot vote for another {0}")]
@@ -38,7 +37,6 @@ impl VoteGate {
         self.lease.lock()
     }
 
-    /// Admits or rejects a vote request.
     pub(crate) fn admit(&self, now: Mono, candidate: Vote) -> Result<PendingVote<'_>, VoteBlocked> {
         if now < self.opens_at {
             return Err(VoteBlocked::JustStarted(self.opens_at.since(now)));

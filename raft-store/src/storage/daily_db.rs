@@ -43,7 +43,6 @@ pub enum DailyDbError {
     Stopped(#[source] tokio::task::JoinError),
 }
 
-/// The databases, by day.
 #[derive(Debug)]
 pub(crate) struct DailyDb {
     /// The name of the stored data, for log messages.
@@ -138,7 +137,7 @@ impl DailyDb {
         Ok(days)
     }
 
-    /// Deletes days that are older than `keep` by both our clock *and* the newest stored day, so that a clock jump or one bad timestamp
+    /// Deletes days that are more than `keep` before both today *and* the newest stored day, so that a clock jump or one bad timestamp
     /// cannot wipe the history.
     fn drop_old(&mut self) -> Result<(), DailyDbError> {
         let stored = self.stored()?;
@@ -151,7 +150,6 @@ impl DailyDb {
         Ok(())
     }
 
-    /// Deletes one day's database.
     pub(crate) fn drop_day(&mut self, day: Date) -> Result<(), DailyDbError> {
         self.open.remove(&day);
         let path = self.path(day);

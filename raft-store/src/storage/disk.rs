@@ -164,7 +164,6 @@ impl RaftDisk {
         RaftDisk::fill(&Database::create(path).map_err(engine("create the store"))?, identity)
     }
 
-    /// Like `create`, on a block store.
     pub(crate) fn create_on(
         block_store: &Arc<dyn BlockStore>,
         identity: &StoreIdentity,
@@ -182,7 +181,6 @@ impl RaftDisk {
         transaction.commit().map_err(engine("write the identity"))
     }
 
-    /// Opens an existing store.
     pub(crate) fn open(path: &Path) -> Result<(RaftDisk, StoreIdentity), DiskError> {
         RaftDisk::from_database(engine_settings().open(path).map_err(engine("open the store"))?)
     }
@@ -193,7 +191,6 @@ impl RaftDisk {
         RaftDisk::start(db.map_err(engine("open the store"))?, Workers::Tasks(Arc::clone(block_store)))
     }
 
-    /// Opens an existing store from a database that is already open.
     pub(crate) fn from_database(db: Database) -> Result<(RaftDisk, StoreIdentity), DiskError> {
         RaftDisk::start(db, Workers::Threads)
     }
@@ -279,7 +276,7 @@ impl RaftDisk {
         self.begin_append(EncodedEntries::of(entries)?).await
     }
 
-    /// Queues the records at once; the future only waits.
+    /// Queues the entries at once; the returned future only waits for the write.
     pub(crate) fn begin_append(
         &self,
         records: EncodedEntries,
@@ -307,8 +304,8 @@ impl RaftDisk {
         Ok(())
     }
 
-    /// Replaces the stored snapshot unless that is newer. This happens if the leader's snapshot was installed while ours was being built.
-    /// Ours must then be discarded, because the log may be purged up to the leader's. `data` is already encoded.
+    /// Replaces the stored snapshot, unless the stored one is newer. It is newer if the leader's snapshot was installed while ours was being
+    /// built. Ours must then be discarded, because the log may be purged up to the leader's snapshot. `data` is already encoded.
     pub(crate) async fn save_snapshot(&self, head: &SnapshotHead, data: Vec<u8>) -> Result<(), DiskError> {
         let record = encode("the snapshot's header", head)?;
         self.write(DiskWrite::Snapshot { last: head.last, head: record, data }).await

@@ -1,9 +1,9 @@
 //! The flight recorder: what this member observed, in blocks, one sled database a day.
 //!
 //! Why it exists: a policy can be replayed on real observations before it is put in force (docs/policies.md).
-//! What it never does: stop or slow the member. Recording only enqueues. Records that cannot be written are counted as lost and logged once,
-//! and the full state is then recorded again. The age limit and the size limit both delete whole days; if a single day exceeds the size
-//! limit, the rest of that day is not stored.
+//! What it never does: stop or slow the member. Recording only enqueues. Records that cannot be written are counted as lost, the failure is
+//! logged once, and the full state is recorded again. The age limit and the size limit both delete whole days; if a single day exceeds the
+//! size limit, the rest of that day is not stored.
 //!
 //! A block is a sequence of records (`policies::detect::flight`). Keys are `time of its first record: u64 big endian | number: u64 big endian`;
 //! a day is a UTC day by the member's own clock.
@@ -23,7 +23,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 const QUEUE_MAX: usize = 4096;
 /// Maximum block size: large enough to make sled's overhead negligible, small enough for one insert.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
-/// The directory size is measured each time this many bytes were written. That walks some tens of files.
+/// The directory size is measured each time this many bytes were written. A measurement visits some tens of files.
 const MEASURE_EVERY_BYTES: usize = 1 << 20;
 /// Minimum number of bytes that one read returns, if available.
 const READ_BYTES: usize = 1 << 20;
@@ -64,7 +64,6 @@ impl FlightWriter {
         FlightWriter { to: None }
     }
 
-    /// Whether records are stored.
     pub fn is_enabled(&self) -> bool {
         self.to.is_some()
     }
@@ -78,7 +77,7 @@ impl FlightWriter {
         }
     }
 
-    /// Returns true once after a new day began or records were lost. The caller must then record the full state again.
+    /// Returns true, once, when a new day has begun or records were lost. The caller must then record the full state again.
     pub fn take_needs_full_state(&self) -> bool {
         self.to.as_ref().is_some_and(|(_, state)| state.needs_full_state.swap(false, Relaxed))
     }
@@ -95,7 +94,6 @@ pub struct Cursor {
     key: Option<[u8; 16]>,
 }
 
-/// One page of blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocks {
     /// Oldest first.
@@ -292,7 +290,6 @@ mod tests {
         records
     }
 
-    /// Returns a block writer and a reader for the same directory.
     fn writer(dir: &std::path::Path, keep: u64, bytes_max: u64) -> (BlockWriter, FlightReader) {
         let days = Arc::new(Mutex::new(DailyDb::new("flight record", dir.to_owned(), Millis(keep))));
         let state = Arc::default();

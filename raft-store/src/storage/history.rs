@@ -221,7 +221,7 @@ fn after(
     at: Wall,
     is_visible: impl Fn(&Event) -> bool,
 ) -> Result<Vec<Event>, DailyDbError> {
-    /// How far the clock of a later leader may be behind.
+    /// How far a later leader's clock may be behind the entry's timestamp.
     const SKEW_MAX: Millis = Millis(3_600_000);
     let (mut found, first) = (Vec::new(), day_of(Wall(at.0.saturating_sub(SKEW_MAX.0))));
     for day in days.stored()?.into_iter().filter(|day| *day >= first) {

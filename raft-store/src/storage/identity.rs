@@ -98,7 +98,7 @@ pub(crate) fn damaged(dir: &Path, me: MemberId, error: &DiskError) -> OpenError 
     OpenError::Damaged { path, me, what }
 }
 
-/// Whether an I/O error concerns the file's content and not access to the file.
+/// Whether an I/O error concerns the file's content rather than access to the file.
 fn is_content(kind: io::ErrorKind) -> bool {
     matches!(kind, io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }

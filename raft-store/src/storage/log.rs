@@ -102,9 +102,9 @@ impl RaftLogStorage<Types> for RaftLog {
         self.disk.save_vote(Vote::from(*vote)).await.map_err(wrap(IoError::write_vote))
     }
 
-    /// Returns our own vote as not committed, so that a restarted leader must win an election. Given our own committed vote, openraft
-    /// resumes leadership in the same term without an election (0.9.25 `engine_impl.rs:157`), and may serve reads that miss entries that it
-    /// had acknowledged. That happened in 7 of 1,000 simulated seeds.
+    /// Returns our own vote as not committed, so that a restarted leader must win an election. If the vote were committed, openraft would
+    /// resume leadership in the same term without an election (0.9.25 `engine_impl.rs:157`), and could serve reads that miss acknowledged
+    /// entries. That happened in 7 of 1,000 simulated seeds.
     async fn read_vote(&mut self) -> Result<Option<openraft::Vote<u64>>, StorageError<u64>> {
         let vote = self.disk.vote().map_err(wrap(IoError::read_vote))?;
         let ours = |vote: Vote| Vote { committed: vote.committed && vote.member != self.me, ..vote };

@@ -22,7 +22,6 @@ use tokio::task::JoinError;
 type IoError = StorageIOError<u64>;
 type StoredMembership = openraft::StoredMembership<u64, MemberAddress>;
 
-/// The replicated state, shared with readers.
 pub(crate) type SharedState = Arc<RwLock<ClusterState>>;
 
 /// The epoch of the newest `TookOver` entry applied here, with the term and the id of the leader that appended that entry.
@@ -127,7 +126,8 @@ impl StateMachine {
             let proposal = Arc::clone(&proposal);
             precomputed = Some(self.disk.workers.run(move || (next.apply(index, &proposal), next)).await?);
         }
-        // The event is sent under the lock, so a reader of this state finds it already queued. Neither recording nor sending blocks.
+        // Send the event under the state lock, so that whoever reads the new state finds the event already queued. Neither recording nor
+        // sending blocks.
         let mut state = self.state.write();
         let result = match precomputed {
             Some((result, next)) => {

@@ -1,4 +1,4 @@
-//! Makes a cluster of one from a stopped member's store, or from the state in a backup.
+//! Makes a single-member cluster from a stopped member's store, or from the state in a backup.
 //!
 //! It cannot check that the other members are gone; the caller must.
 
@@ -118,8 +118,8 @@ impl Survivor {
         // Also append `MarkUnverified` as a log entry, so that it appears in the event history.
         let id = LogId { index: index.saturating_add(1), ..last };
         disk.append(&[LogEntry { id, content: EntryContent::Proposal(mark_unverified) }]).await?;
-        // Continue above all old watermarks, because nodes still hold them, including some that this disk lacks. The skip is large enough,
-        // because sequence numbers grow more slowly than the new log index jumps ahead.
+        // Number new watermarks above all old ones, because nodes still remember old watermarks, including some that this disk lacks. The
+        // skip is large enough, because sequence numbers grow more slowly than the new log index jumps ahead.
         let sequence = disk.incarnations()?.watermark().sequence.saturating_add(SKIP_MIN).max(index);
         disk.save_incarnations(&IncarnationLog::after(sequence)).await
     }

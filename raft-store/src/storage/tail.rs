@@ -1,4 +1,4 @@
-//! The newest entries: kept in memory, and on a leader sent to the followers while they are still being written.
+//! The newest log entries, kept in memory. A leader sends them to its followers while it is still writing them to disk.
 //!
 //! openraft 0.9 waits for the leader's fsync of each entry before it replicates that entry or accepts the next. This module lets the leader
 //! write and replicate in parallel. That is safe if the leader's own copy counts towards a commit only once it is on disk (Raft
@@ -23,7 +23,7 @@ struct Appends {
     /// The newest append and all unwritten ones, oldest first.
     retained: VecDeque<TailAppend>,
     begun: u64,
-    /// The number of the newest append on disk. The disk writes appends in sequence, and writes nothing more after a failure.
+    /// The number of the newest append on disk. Appends are written in sequence, and none is written after a failure.
     written: u64,
     failed: Option<DiskError>,
 }

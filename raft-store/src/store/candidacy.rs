@@ -12,8 +12,8 @@ use policies::MemberId;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An incapable member stands for election after this long without a leader, which spans several elections. With a lower value, it competes
-/// with capable members. With a higher one, the cluster is leaderless for longer when only an incapable member can win.
+/// An incapable member stands for election after this long without a leader; that is time for several elections. With a lower value, the
+/// member competes with capable members. With a higher one, the cluster is leaderless for longer when only an incapable member can win.
 const LAST_RESORT_AFTER: Duration = Duration::from_secs(3);
 /// Maximum age of a peer's status for the last-resort decision. An incapable member exchanges statuses every second.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(2);

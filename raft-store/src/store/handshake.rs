@@ -24,8 +24,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How often a watermark is recorded for the other members. If lower, there are more fsyncs and handshakes.
 const WATERMARK_EVERY: Duration = Duration::from_secs(1);
-/// Minimum interval between two watermarks published to the nodes. A rollback can go unnoticed if it is shorter than this interval plus one
-/// heartbeat. A lower value causes more fsyncs while the log grows, and sequence numbers could overtake the range that `survivor.rs` skips.
+/// Minimum interval between two watermarks published to the nodes. A rollback can go unnoticed if it goes back less than this interval plus
+/// one heartbeat. A lower value causes more fsyncs while the log grows, and sequence numbers could overtake the range that `survivor.rs`
+/// skips.
 const PROMPT_WATERMARK_PAUSE: Duration = Duration::from_millis(200);
 /// The handshake interval when nothing changes. Bounds the age of other members' clock readings.
 const HANDSHAKE_EVERY: Duration = Duration::from_secs(10);
@@ -94,7 +95,7 @@ async fn exchange_loop(raft: &Raft<Types>, peers: &Peers) -> Result<(), Ineligib
     }
 }
 
-/// Advances an old copy to its next recovery stage, if possible.
+/// Advances a rolled-back member to its next recovery stage, if possible.
 async fn advance_recovery(raft: &Raft<Types>, detector: &RollbackDetector) -> Result<(), Ineligible> {
     let stage = detector.lock().stage.clone();
     let next = match &stage {
@@ -103,7 +104,8 @@ async fn advance_recovery(raft: &Raft<Types>, detector: &RollbackDetector) -> Re
         RecoveryStage::CollectingPositions(positions) => {
             let Some((term, last)) = bound(detector.me, positions) else { return Ok(()) };
             detector.assess_rollback(positions).await?;
-            // Vote for nobody in a new term, so that no vote is cast twice and a leader that still counts lost entries is deposed.
+            // Vote for nobody in a new term. This prevents a second vote in an old term, and deposes a leader that still counts on entries
+            // that we lost.
             let vote = Vote { term: term.saturating_add(1), member: 0, committed: false };
             let request = VoteRequest::new(vote.into(), detector.disk.bounds()?.last.map(Into::into));
             // A dead core is reported by `store::watch`.
@@ -173,14 +175,14 @@ impl Store {
         }
     }
 
-    /// Sets the flag that means: confirmed changes may be lost, and the log does not record that yet. While the flag is set, no lease is
-    /// issued. The flag survives a restart.
+    /// Sets the flag that means: confirmed changes may be lost, and the Raft log does not record that yet. While the flag is set, no lease
+    /// is issued. The flag survives a restart.
     pub fn set_suspects_loss(&self, suspects_loss: bool) {
         self.detector().lock().suspects_loss = suspects_loss;
         self.detector().handshake_now.notify_one();
     }
 
-    /// See [`Store::set_suspects_loss`]. The store also sets it by itself.
+    /// See [`Store::set_suspects_loss`]. The store can also set the flag by itself.
     pub fn suspects_loss(&self) -> bool {
         self.detector().lock().suspects_loss
     }
@@ -200,8 +202,8 @@ impl Store {
         self.detector().time()
     }
 
-    /// Whether this store's file and those of all members seen so far are copies, so that the whole cluster may be out of date. There
-    /// is no lease until [`Store::accept_copy`] is called.
+    /// Whether the store files of this member and of all members seen so far are copies. The whole cluster may then be out of date, so no
+    /// lease is issued until [`Store::accept_copy`] is called.
     pub fn is_copy(&self) -> bool {
         self.detector().lock().copied
     }

@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Maximum number of entries that a learner may lack when it is promoted. With more, the new quorum could stall until it has caught up.
+/// Maximum number of entries that a learner may lack when it is promoted. With more, the new quorum could stall until the learner catches
+/// up.
 const BEHIND_MAX: u64 = 100;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -181,8 +182,8 @@ impl Store {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id.0])), true).await
     }
 
-    /// Finishes a change of the voters that a timeout or a new leader interrupted between its two log entries. Until it is finished, every
-    /// commit needs a majority of the old voters too. Does nothing if no change is pending.
+    /// Finishes a pending change of the voters, if any. A change takes two log entries, and a timeout or a new leader can interrupt it
+    /// between them. Until it is finished, every commit also needs a majority of the old voters.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -259,7 +260,7 @@ impl Store {
         if elected { Ok(()) } else { Err(not_elected) }
     }
 
-    /// Stops heartbeats until the others have elected a leader, or have had time to. Use it when no successor can catch up.
+    /// Stops heartbeats until the other members have elected a leader, or have had time to do so. Use it when no successor can catch up.
     ///
     /// # Errors
     /// [`MemberError`].

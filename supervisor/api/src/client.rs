@@ -28,7 +28,7 @@ use zeroize::Zeroizing;
 /// Header in which a cloud user sends a Keystone token, as for any OpenStack service.
 pub const TENANT_TOKEN: &str = "x-auth-token";
 
-/// Header that names the cloud that issued the token, if there are several.
+/// Header that names the cloud that issued the Keystone token, if there are several clouds.
 pub const TENANT_PROVIDER: &str = "x-ha-provider";
 
 /// Timeout of one connection attempt. A member in the same site responds within milliseconds, and a dead one must not delay trying the
@@ -88,14 +88,13 @@ impl std::fmt::Debug for TenantLogin {
     }
 }
 
-/// How a client authenticates.
 #[derive(Clone, Debug)]
 enum ClientAuth {
     /// With its client certificate, or not at all.
     Certificate,
     /// With a token issued by the cluster.
     Token(Zeroizing<String>),
-    /// With a Keystone token, and optionally the name of the cloud's provider.
+    /// With a Keystone token, and optionally the name of the provider that represents the cloud.
     Tenant { by: TokenSource, provider: Option<String> },
 }
 
@@ -115,7 +114,6 @@ impl std::fmt::Debug for TokenSource {
     }
 }
 
-/// The authentication headers sent with each request.
 enum AuthHeaders {
     Nothing,
     Bearer(HeaderValue),
@@ -273,7 +271,6 @@ impl Client {
         Ok(Client { endpoints, timeout, ..self.clone() })
     }
 
-    /// Returns a copy whose timeout is longer by `by`.
     #[must_use]
     pub fn with_extra_timeout(&self, by: Duration) -> Client {
         Client { timeout: self.timeout + by, ..self.clone() }
@@ -303,7 +300,7 @@ impl Client {
         read_response(response).await
     }
 
-    /// Like [`Client::order`], for orders whose response has no body.
+    /// Like [`Client::order`], for requests whose response has no body.
     pub async fn order_no_content(
         &self,
         method: Method,
@@ -379,7 +376,7 @@ impl Client {
                     AttemptOutcome::Responded(response) => {
                         let problem = read_problem(response).await?;
                         match problem.code {
-                            // Prefer the leader's error, which is more informative than that of a member that sees no leader.
+                            // Keep the leader's `NotYet` error: it says more than `NoQuorum` from a member that sees no leader.
                             ErrorCode::NoQuorum
                                 if matches!(refused, Some(Problem { code: ErrorCode::NotYet, .. })) => {}
                             ErrorCode::NoQuorum | ErrorCode::NotYet | ErrorCode::Broken => {
@@ -410,8 +407,8 @@ impl Client {
                     }
                 }
             }
-            // Report an authentication error only if more endpoints are untrusted than unreachable: a few may be stale addresses that
-            // another cluster now uses.
+            // Report an authentication error only if more endpoints are untrusted than unreachable. A few untrusted endpoints may just be
+            // stale addresses that another cluster now uses.
             let is_foreign = refused.is_none() && untrusted.len() > failures.len();
             if let Some(reason) = untrusted.first().filter(|_| is_foreign) {
                 let error = format!("cannot authenticate with {reason}");

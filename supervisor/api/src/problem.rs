@@ -10,7 +10,7 @@ use policies::Rejected;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Maximum length of an error or hint. Many of them quote the request.
+/// Maximum length of an error text or hint, which may quote the request.
 const TEXT_BYTES_MAX: usize = 8192;
 
 /// An error response.

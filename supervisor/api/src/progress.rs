@@ -13,11 +13,11 @@ use policies::{
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderProgress {
-    /// Not done yet; the steps so far, and what it waits for.
+    /// The order is not done yet. Holds the steps so far, and what the order waits for.
     UnderWay(Vec<String>),
     /// Finished. Holds the steps; the last one reports the result.
     Done(Vec<String>),
-    /// It will not finish without an operator. Holds the steps and the reason.
+    /// The order cannot finish without an operator. Holds the steps and the reason.
     Ended(Vec<String>, String),
 }
 
@@ -39,8 +39,8 @@ pub fn evacuation(order: LogIndex, detail: &InstanceDetail, plans: &[FailoverDet
 
 /// Progress of `failover approve`, committed at `order`. `plans` is as for [`evacuation`].
 ///
-/// `node` is the instance's node. Read it before `detail`: if the approval is gone from the node, its failover is then visible, unless the
-/// approval was withdrawn. `node` is `None` if the caller may not see the node; such a caller waits until its timeout.
+/// `node` is the instance's node. Read it before `detail`, so that an approval that is gone from the node has either a visible failover or
+/// was withdrawn. `node` is `None` if the caller may not see the node; such a caller cannot detect a withdrawal and times out.
 pub fn approval(
     order: LogIndex,
     node: Option<&NodeDetail>,
@@ -194,7 +194,6 @@ pub fn fence(order: LogIndex, detail: &NodeDetail, plans: &[FailoverDetail]) -> 
     }
 }
 
-/// Progress of `node release`.
 pub fn release(detail: &NodeDetail) -> OrderProgress {
     let name = &detail.record.node.name;
     match &detail.record.state {
@@ -322,7 +321,6 @@ fn with(mut lines: Vec<String>, more: impl IntoIterator<Item = String>) -> Vec<S
     lines
 }
 
-/// Formats the outcome of an effect.
 pub fn outcome_text(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Done(Confirmation::OffTwice { already: true, .. }) => {

@@ -1,4 +1,4 @@
-//! The top-level commands of `hactl` and the options that commands share. The verbs of a noun stand beside their code in `session/`.
+//! The top-level commands and shared options of `hactl`. Subcommands are defined next to their code in `session/`.
 
 pub(crate) mod complete;
 #[cfg(test)]
@@ -25,7 +25,6 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Exit codes, as documented in `--help`.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0  success

@@ -42,7 +42,7 @@ pub(crate) enum CliError {
     Local(String),
     /// The cluster refused the request or is unreachable.
     Cluster(ClientError),
-    /// Wraps any other error for commands that use exit code 1 as a result. Exits with 255.
+    /// Any error of a command whose exit code 1 reports a result, not a failure. Exits with 255.
     NoResult(Box<CliError>),
     /// The order will not complete without operator action.
     Ended(String),
@@ -158,7 +158,7 @@ impl Session {
         };
         let context = file.show(cluster)?;
         let printer = Printer::new(cli);
-        // Tenants never fail fast: that requires the cluster status, which shows whether the quorum is lost, and tenants may not read it.
+        // Tenants never fail fast on a lost quorum: detecting it needs the cluster status, which they may not read.
         let fail_fast = printer.is_human_readable() && cli.timeout <= DEFAULT_TIMEOUT && os_cloud.is_none();
         Ok(Session {
             client: client.fail_fast(fail_fast),

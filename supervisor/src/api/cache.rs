@@ -11,7 +11,7 @@ pub struct ApiCache {
     sign_ins: Mutex<SignInTracker>,
     own_webhooks: Mutex<BTreeMap<MemberId, bool>>,
     pub(super) dashboards: DashboardCache,
-    /// Locked from the check of an instance owner's order until its commit, because the check of the next order depends on the result.
+    /// Held from checking an instance owner's order until committing it, because the next order's check depends on that commit.
     pub(super) owner_order_lock: tokio::sync::Mutex<()>,
 }
 

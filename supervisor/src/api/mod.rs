@@ -1,7 +1,7 @@
 //! A member's HTTPS API: routes, authentication and authorization.
 //!
-//! It is the only interface for `hactl`, Prometheus and other programs. Handlers read committed state, or propose and return. They
-//! never act on devices or make decisions, and they never serve state that a quorum has not confirmed without saying so.
+//! It is the only interface for `hactl`, Prometheus and other programs. Handlers read committed state, or propose a command and return. They
+//! never act on devices or make decisions. Any state that a quorum has not confirmed is marked as such.
 
 pub(crate) mod agents;
 mod cache;

@@ -15,7 +15,7 @@ pub(super) fn register(table: &mut RouteTable) {
 ))]
 struct ApiDoc;
 
-/// Describes every route but its own, tagged by resource.
+/// Describes every route except `/openapi.json`, tagged by resource.
 pub fn description() -> utoipa::openapi::OpenApi {
     let mut description = ApiDoc::openapi().merge_from(super::route_table().description);
     description.merge(super::web::sign_in::session_routes().into_openapi());

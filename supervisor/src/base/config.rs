@@ -24,7 +24,7 @@ pub enum ConfigError {
     #[error("{file}: {key}: {reason}")]
     Value {
         file: String,
-        /// The key, with its table.
+        /// The configuration key, with its TOML table.
         key: &'static str,
         reason: String,
     },
@@ -104,7 +104,7 @@ impl Home {
         self.dir.join("webhook.url")
     }
 
-    /// The context of `hactl` for the first operator.
+    /// The `hactl` context of the first operator.
     pub fn hactl(&self) -> PathBuf {
         self.dir.join("hactl.toml")
     }
@@ -162,7 +162,7 @@ pub struct Cluster {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// The member's id. Never reused for another store.
+    /// Never reused for a member with a different store.
     pub id: u64,
     /// The member's failure domain (a site, a room, a rack). Policies may require verdicts from several domains.
     #[serde(default = "default_domain")]
@@ -173,16 +173,16 @@ pub struct Member {
     pub api_addr: String,
     /// `host:port` where agents send heartbeats (UDP) and the nodes' holder processes fetch their orders (TCP).
     pub heartbeat_addr: String,
-    /// Where it listens for members, if not at `member_addr`.
+    /// Listen address for other members, if not `member_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_listen: Option<SocketAddr>,
-    /// Where it listens for the API, if not at `api_addr`.
+    /// Listen address of the API, if not `api_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_listen: Option<SocketAddr>,
-    /// Where it listens for heartbeats, if not at `heartbeat_addr`.
+    /// Listen address for heartbeats, if not `heartbeat_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_listen: Option<SocketAddr>,
-    /// Where it serves booting nodes (plain HTTP, `docs/drivers/boot.md`); disabled if absent.
+    /// Listen address for booting nodes (plain HTTP, `docs/drivers/boot.md`); disabled if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_listen: Option<SocketAddr>,
 }
@@ -214,7 +214,7 @@ impl Default for Raft {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct History {
-    /// Older days are dropped. 90 d is enough for a quarterly report.
+    /// How long events are kept. 90 d is enough for a quarterly report.
     pub keep: Millis,
 }
 
@@ -228,7 +228,7 @@ impl Default for History {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Flight {
-    /// Older days are dropped. 30 d covers a monthly cycle of backups, maintenance and incidents.
+    /// How long records are kept. 30 d covers a monthly cycle of backups, maintenance and incidents.
     pub keep: Millis,
     /// Maximum size on disk. 10,000 nodes with ten records a day each fill a third of 1 GiB in 30 days.
     pub bytes_max: u64,

@@ -1,4 +1,4 @@
-//! The member's use of [`transport::resolver`].
+//! Fills the cache of [`transport::resolver`].
 //!
 //! Only the leader contacts devices, and a follower may take over when the name server is already down. So every member resolves the
 //! inventory's names in advance, without ever waiting for a name server.

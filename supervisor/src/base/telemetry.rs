@@ -56,7 +56,7 @@ fn is_journal() -> bool {
     stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
 }
 
-/// Escapes messages and fields: they quote devices and clients, which must not forge a line or control the reader's terminal.
+/// Escapes messages and fields, so that text from a device or client cannot forge a log line or control a terminal.
 struct Printable;
 
 impl<'w> FormatFields<'w> for Printable {

@@ -20,7 +20,7 @@ pub(super) fn new_home(dir: Dir, start: bool) -> Result<Home> {
         !start || service::is_service(&home),
         "the service runs in {SERVICE_DIR}; leave out --dir or --start"
     );
-    // Give the directory to the service's user first. On a new file system root owns it, and would own every file created in it.
+    // Give the directory to the service's user first. On a new file system, root owns the directory and would own every new file.
     if let Some(owner) = service::owner_of(&home)?
         && !home.config().exists()
     {

@@ -83,7 +83,7 @@ impl RecordedNode {
         (self.last, self.probed, self.power) = (Some(last), None, None);
     }
 
-    /// Returns all values, in the order that a replay needs.
+    /// Returns all values, in the sequence that a replay needs.
     fn all(&self, now: Mono) -> impl Iterator<Item = NodeFact> {
         let last = self.last.as_ref().map(|last| match last {
             LastHeartbeat::Received(epoch) => NodeFact::Alive { epoch: *epoch },
@@ -105,7 +105,6 @@ impl RecordedNode {
 }
 
 impl Recorder {
-    /// Creates a recorder for this boot of the member.
     pub fn new(writer: FlightWriter, boot: BootId, domain: &str) -> Self {
         Recorder {
             writer,
@@ -169,7 +168,7 @@ impl Recorder {
         }
     }
 
-    /// Records whether this member abstains, as reported to the others.
+    /// Records whether this member has told the other members that it abstains.
     pub fn set_abstains(&mut self, now: Now, abstains: bool) {
         if self.writer.is_enabled() && std::mem::replace(&mut self.abstains, abstains) != abstains {
             self.write(now, Fact::Abstains(abstains));

@@ -56,7 +56,7 @@ pub enum Command {
     /// Watch a node. Repeating it updates the key and limits, and keeps the heartbeat state.
     Enroll {
         node: NodeId,
-        /// Set if the node was renamed, and its agent still uses this name.
+        /// The old name of a renamed node, which its agent still uses.
         agent_name: Option<NodeId>,
         key: Key,
         /// Thresholds for reporting a change.
@@ -93,7 +93,7 @@ pub struct Counters {
     pub duplicate: AtomicU64,
     /// Older than the newest heartbeat of its boot: replayed or reordered.
     pub replayed: AtomicU64,
-    /// Authentic, but from a boot other than the current one, or from a superseded one: a cloned node, or a replay.
+    /// Authentic, but not from the node's current boot, or from a superseded boot: a cloned node, or a replay.
     pub other_boot: AtomicU64,
     /// Not authenticated with the node's key.
     pub bad_mac: AtomicU64,
@@ -105,12 +105,12 @@ pub struct Counters {
     pub inventories: AtomicU64,
     /// Watermarks of this member that agents echoed.
     pub watermarks: AtomicU64,
-    /// Replies, which are counted separately.
+    /// Counts of replies, which are separate from the counts above.
     pub replies: ReplyCounters,
 }
 
 impl Counters {
-    /// Name and value of each, for the metrics.
+    /// Returns each counter's name and value.
     pub fn totals(&self) -> [(&'static str, u64); 9] {
         [
             ("accepted", &self.accepted),
@@ -177,7 +177,7 @@ impl Ingest {
         })
     }
 
-    /// Enables writing heartbeat gaps to the flight record if they are too short to report as a change.
+    /// Makes the flight record include heartbeat gaps that are too short to report as a change.
     pub fn recording(mut self, flight_writer: FlightWriter) -> Self {
         self.table.gaps = flight_writer.is_enabled().then(Vec::new);
         self.flight_writer = flight_writer;
@@ -365,7 +365,7 @@ impl IngestTable {
         let Some(place) = self.peers.get_mut(slot.0 as usize) else { return };
         match place {
             Some(peer) if peer.node != node => {
-                // Two names have the same tag with a chance of 2^-64 per pair, and renaming fixes it. The collision must not go unreported.
+                // Report the tag collision. Its chance is 2^-64 per pair of names, and renaming a node fixes it.
                 error!(%node, other = %peer.node, %tag, "cannot monitor node: two node names have the same tag; rename one");
                 return;
             }

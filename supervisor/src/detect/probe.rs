@@ -50,8 +50,8 @@ impl ProbeResponse {
         }
     }
 
-    /// Ranks responses; the highest counts. An unusable probe ranks lowest. A fault that shows that this member is cut off outranks the
-    /// silence of the other probes.
+    /// Ranks probe responses; the highest wins. An unusable probe ranks lowest. Evidence that this member is cut off outranks other probes'
+    /// silence.
     fn weight(&self) -> (u8, Option<ProbeFault>) {
         match self {
             ProbeResponse::Replied => (3, None),
@@ -67,11 +67,11 @@ impl ProbeResponse {
 pub enum ProbePurpose {
     /// Whether the node's service works. If the inventory names an HTTP address, only that one is probed.
     Service,
-    /// Whether its kernel is alive. Every method that the inventory names is used.
+    /// Whether the node's kernel is alive. Uses every method that the inventory names.
     Kernel,
 }
 
-/// One key of a node's `probe`.
+/// One method in a node's `probe` setting.
 #[derive(Clone, Copy)]
 enum ProbeMethod<'a> {
     Http(&'a HttpUrl),
@@ -143,7 +143,7 @@ impl Prober {
         responses.into_iter().max_by_key(ProbeResponse::weight).unwrap_or(ProbeResponse::NoReply)
     }
 
-    /// Tries the addresses of a name in turn.
+    /// Tries each address of a host name in turn.
     async fn probe_once(
         &self,
         method: ProbeMethod<'_>,

@@ -5,8 +5,8 @@ use ha_agent::protocol::roster::Roster;
 use raft_store::Store;
 use tokio::sync::mpsc;
 
-/// Runs until the store or the ingest is gone. A member whose `heartbeat_addr` is a name is not announced: agents use no name
-/// server, and a machine's own name often resolves to its loopback.
+/// Runs until the store or the ingest is gone. Omits a member whose `heartbeat_addr` is a host name: agents use no name server, and a
+/// machine's own name often resolves to its loopback.
 pub(crate) async fn run(store: Store, heartbeat_addr: String, ingest_tx: mpsc::Sender<Command>) {
     store.announce(heartbeat_addr.parse().ok().filter(|it: &std::net::SocketAddr| !it.ip().is_unspecified()));
     let (mut news, mut sent) = (store.status_changes(), Roster::default());

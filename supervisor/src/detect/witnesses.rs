@@ -1,5 +1,5 @@
-//! Uses the nodes as witnesses of this member's progress: sends its watermarks to the ingest, and passes those that agents echo to the
-//! store.
+//! Uses the nodes as witnesses of this member's progress. Gives the ingest this member's watermarks, and gives the store those that agents
+//! echo.
 
 use crate::detect::ingest::{Command, Echoes};
 use ha_agent::protocol::watermark::MemberWatermark;

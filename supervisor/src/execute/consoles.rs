@@ -59,8 +59,8 @@ pub(crate) fn occupant(record: &InstanceRecord) -> String {
     format!("{} {} {:?}", record.instance.name, record.epoch, record.instance.tenant)
 }
 
-/// Whether two device handles share a console. A handle is new on each call, but its console is not, so comparing only handles would log in
-/// to the BMC every second.
+/// Whether two device handles share a console. Each look-up returns a new handle, so comparing only handles would cause a BMC login every
+/// second.
 fn is_same<P: PowerDriver>(a: &Arc<P>, b: &Arc<P>) -> bool {
     Arc::ptr_eq(a, b) || a.console().zip(b.console()).is_some_and(|(a, b)| Arc::ptr_eq(&a, &b))
 }

@@ -11,7 +11,7 @@ pub(crate) const STORAGE_MAX: Duration = Duration::from_secs(8);
 /// Commits the changes in a disk guard's report, and returns the resulting disk state.
 ///
 /// # Errors
-/// The reason why this member cannot reply: only a leader with a quorum can.
+/// Why this member cannot reply; only a leader with a quorum replies.
 pub async fn handle_report(
     store: &Store,
     node: &NodeId,

@@ -97,7 +97,7 @@ impl ScanSchedule {
     }
 }
 
-/// Compares what was read from a cloud with the inventory as it is after the read.
+/// Awaits a cloud's inventory, then compares it with the cluster's current one.
 pub(crate) async fn compare(
     store: &Store,
     cloud: &ProviderId,

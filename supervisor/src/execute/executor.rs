@@ -1,8 +1,8 @@
 //! Executes effects: finds the device, checks the lease, and reports one of three outcomes.
 //!
-//! Only the executor changes external systems. It checks that this member holds the lease and that the failover still needs the effect,
-//! both when the effect starts and right before each write to a device, after the last await (R5). It never chooses, retries or undoes
-//! an action.
+//! Only the executor changes external systems. It checks that this member holds the lease (R5) and that the failover still needs the effect.
+//! The check runs when the effect starts, and again after the last await before each write to a device. The executor does not choose, retry
+//! or undo actions.
 
 use crate::base::clock;
 use crate::execute::drivers::Drivers;
@@ -22,17 +22,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{Instrument, info_span};
 
-/// Lease time that must remain at the last lease check, so that the request reaches the device in time: a socket write and a trip across a
-/// LAN. Lower: a scheduling pause after the check is not covered. Higher: a leader whose heartbeats are slow cannot act. Waiting for older
-/// commands (`power_effect_max`, `provider_effect_max`) covers requests that arrive even later.
+/// Lease time that must remain at the last lease check, to cover a socket write and a trip across a LAN. Lower: a scheduling pause after the
+/// check is not covered. Higher: a leader whose heartbeats are slow cannot act. Requests that arrive even later are covered by the wait for
+/// older commands (`power_effect_max`, `provider_effect_max`).
 const SEND_MAX: Millis = Millis(50);
 
-/// Time limit for one advance check at a provider. Longer: a hung provider is reported late and delays the checks behind it. Shorter: a
-/// storage controller that takes seconds appears to be down.
+/// Time limit for one pre-failover check at a provider. Longer: a hung provider is reported late and delays other checks. Shorter: a storage
+/// controller that takes seconds appears to be down.
 const CHECK_MAX: Duration = Duration::from_secs(5);
 
-/// Time limit for checking a fence device. Shorter: the check of a slow Redfish service does not get as far as its accounts. Longer: a
-/// device that stops responding halfway delays other nodes' checks.
+/// Time limit for checking a fence device. Shorter: a slow Redfish service times out before its accounts are checked. Longer: a device that
+/// hangs halfway delays other nodes' checks.
 const FENCE_CHECK_MAX: Duration = Duration::from_secs(60);
 
 /// Permission to send one effect, valid while this member holds the lease of the leadership epoch that decided the effect. A task that
@@ -63,7 +63,7 @@ impl Permit for Lease {
     }
 }
 
-/// Sentinel for [`Lease::current_epoch`]: no log index is 0, so no leadership epoch is.
+/// [`Lease::current_epoch`] when this member does not lead. Epochs are log indexes, which are never 0.
 const NOT_LEADING: u64 = 0;
 
 /// Runs effects on the devices of the inventory, under the store's lease.
@@ -88,7 +88,6 @@ enum JobTarget<O: Drivers> {
 }
 
 impl<O: Drivers> Executor<O> {
-    /// Creates an executor that uses `drivers` under the lease of `store`.
     pub fn new(store: Store, drivers: Arc<O>) -> Self {
         Executor { store, current_epoch: Arc::new(AtomicU64::new(NOT_LEADING)), drivers }
     }

@@ -19,8 +19,8 @@ pub(crate) fn leadership(store: &Store) -> Option<LeaderEpoch> {
     store.lease_end_of(leader).filter(|end| clock::mono() < *end).map(|_| leader)
 }
 
-/// Forwards the holder's report to the engine, and waits for an order whose tag differs from `known`. `events` signals state changes.
-/// Returns `None` if this member does not lead.
+/// Forwards the holder process's report to the engine, and waits until its order has a tag other than `known`. `events` signals state
+/// changes. Returns `None` if this member does not lead.
 pub async fn poll(
     store: &Store,
     reports: &mpsc::Sender<Input>,

@@ -1,4 +1,4 @@
-//! Gauges for what hinders detection. They are set from the member's view, because the committed state has none of this.
+//! Gauges for obstacles to failure detection. They come from the member's view, because the committed state lacks them.
 
 use super::{MetricsError, add};
 use ha_api::base::variant::variant_name;

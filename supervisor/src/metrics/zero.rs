@@ -88,7 +88,7 @@ mod tests {
         state.apply(LogIndex(1), &Proposal { at: Wall(0), by: "test".into(), command }).unwrap();
         let before = text(&Metrics::new("demo", MemberId(1)).unwrap(), &state);
         let after = everything();
-        // The loop copies these totals ten times a second, zeros included. Requests have no closed set of labels.
+        // Exempt: totals that the loop copies ten times a second, zeros included, and API requests, whose labels are open-ended.
         let exempt = ["#", "ha_heartbeat", "ha_flight_", "ha_api_"];
         let counts = after.lines().filter(|line| line.contains("_total") || line.contains("_count"));
         for line in counts.filter(|line| !exempt.iter().any(|prefix| line.starts_with(prefix))) {

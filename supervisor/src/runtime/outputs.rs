@@ -29,8 +29,8 @@ fn contact(target: ReachTarget, contact: Contact) -> TaskResult {
     TaskResult::Input(Input::Contact { target, contact })
 }
 
-/// Classifies a refusal as a failed or an answered contact. If the device itself refused, it has answered, and another member would do no
-/// better. A missing program is this member's own fault, and counts as failed.
+/// Classifies a refusal as a failed or an answered contact. A refusal by the device counts as answered, because another member would do no
+/// better. A missing program counts as failed, because the fault is this member's.
 fn contact_of(refusal: &Refusal) -> Contact {
     match matches!(refusal, Refusal::Unreachable(_) | Refusal::NotConfigured(_)) {
         true => Contact::Failed,
@@ -181,7 +181,8 @@ impl<O: Drivers> Loop<O> {
         let job = self.executor.prepare(effect.clone(), execution_target, limit);
         let (metrics, results) = (self.metrics.clone(), self.results.clone());
         self.spawn_device_task(async move {
-            // Report a delay only for a provider. A long step may be normal, so the engine then checks the provider; it reads BMCs anyway.
+            // Report only a provider's delay. A long step may be normal, so the engine reacts by checking the provider. BMCs are polled
+            // anyway.
             let provider = target.clone().filter(|it| matches!(it, ReachTarget::Provider(_)));
             let began = clock::mono();
             let outcome = reporting_delay(provider, results, Executor::execute(job)).await;

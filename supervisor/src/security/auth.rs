@@ -1,7 +1,7 @@
 //! Authentication: identifies the caller of a request and its permissions.
 //!
-//! The caller's name is logged with each command. This module never accepts a request without a certificate or bearer token, never stores a
-//! token, and never reveals why a token was refused.
+//! The caller's name is logged with each command. Every request needs a certificate or a bearer token. This module neither stores tokens nor
+//! reveals why one was refused.
 //!
 //! Tokens are 256 random bits, so a plain hash protects them at rest; BLAKE3's key-derivation mode makes the hash useless elsewhere.
 //! Comparison timing can leak at most information about a hash.
@@ -207,8 +207,7 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(Caller, blake3::Hash
     read.token.into_iter().map(one).collect()
 }
 
-/// Adds a token to a member's file and returns it; it is shown once and can never be shown again. Also returns the
-/// entry, to be copied to the other members' files.
+/// Adds a token to a member's file. Returns the token, which cannot be retrieved later, and its entry for the other members' files.
 ///
 /// # Errors
 /// [`AuthError`]; the file is then unchanged.

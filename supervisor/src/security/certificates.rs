@@ -1,4 +1,4 @@
-//! A running member's certificates: their dates, and the signing of other members' with the CA's key.
+//! Tracks the dates of members' certificates, and signs other members' certificates with the CA's key.
 
 use crate::base::config::Home;
 use crate::security::expiry::Validity;
@@ -29,7 +29,7 @@ pub enum RenewalError {
     Tls(#[from] TlsError),
 }
 
-/// A running member's certificates, and the last known dates of the other members'.
+/// This member's certificates, and the last known certificate dates of the other members.
 pub struct Certificates {
     pub(crate) home: Home,
     pub(crate) credentials: Credentials,

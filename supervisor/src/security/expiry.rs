@@ -31,7 +31,7 @@ impl Validity {
         Ok([Validity::read(home, "ca")?, Validity::read(home, "member")?])
     }
 
-    /// Reads the dates of all certificates in the directory. Skips an unreadable optional one, which `ha-supervisord check` reports.
+    /// Reads the dates of all certificates in the directory. Skips unreadable optional ones; `ha-supervisord check` reports those.
     pub fn watched(home: &Home) -> Result<Vec<Validity>, TlsError> {
         let optional = OPTIONAL.iter().filter_map(|name| Validity::read(home, name).ok());
         Ok(Validity::of_member(home)?.into_iter().chain(optional).collect())

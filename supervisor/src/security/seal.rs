@@ -57,7 +57,7 @@ pub enum SealError {
     },
     #[error("{what} is stored for another address, driver or certificate, and does not follow this change")]
     Redirected {
-        /// Owner and position.
+        /// The secret's owner and position.
         what: String,
     },
 }
@@ -150,7 +150,7 @@ impl Seal {
         &self.cluster_id
     }
 
-    /// From the key's 32 bytes; `None` if it has another length.
+    /// Returns `None` unless the key has 32 bytes.
     pub fn new(key: &[u8], cluster_id: &str) -> Option<Seal> {
         let cipher = XChaCha20Poly1305::new_from_slice(key).ok()?;
         let join_key = Key::new(blake3::derive_key("ha-supervisor join codes version 1", key));
@@ -186,15 +186,15 @@ impl Seal {
         Ok(Sealed(format!("{SEALED_V1}{}{}", hex(&nonce), hex(&sealed))))
     }
 
-    /// Builds a nonce that binds the record to its destination. The associated data are not used for this, so that earlier releases can
-    /// decrypt the record too.
+    /// Builds a nonce that binds the record to its destination. Binding through the associated data would keep older software from
+    /// decrypting it.
     fn nonce(&self, random_part: &[u8], destination: &str) -> Vec<u8> {
         let mut hasher = blake3::Hasher::new_keyed(&self.destination_key);
         let hash = hasher.update(random_part).update(destination.as_bytes()).finalize();
         random_part.iter().chain(hash.as_bytes()).copied().take(NONCE_BYTES).collect()
     }
 
-    /// Whether the record was sealed for this destination. Meaningful only if it decrypts.
+    /// Whether the record was sealed for this destination. Meaningful only for a record that decrypts.
     fn was_sealed_for(&self, sealed: &Sealed, destination: &str) -> bool {
         let bytes = sealed.0.strip_prefix(SEALED_V1).and_then(from_hex).unwrap_or_default();
         bytes

@@ -25,11 +25,11 @@ pub(crate) const CACHE_TTL_MAX: Duration = Duration::from_secs(60);
 const CACHED_TOKENS_MAX: usize = 4096;
 /// Time limit for Keystone: `hactl` tries two members at worst and gives up after 10 s. A response takes about 100 ms.
 const VALIDATE_MAX: Duration = Duration::from_secs(3);
-/// Maximum number of concurrent validations. Anyone can present a token, and must not overload Keystone.
+/// Maximum number of concurrent validations, so that anonymous callers cannot overload Keystone.
 const VALIDATIONS_MAX: usize = 8;
 /// Backoff after a cloud has not responded.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Maximum length in bytes of a logged user name; for a longer one the id is logged.
+/// Maximum length in bytes of a logged user name. The user's id replaces a longer name.
 const USER_BYTES_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,8 +86,8 @@ impl Tenants {
         token: &Zeroizing<String>,
         now: Wall,
     ) -> Result<Caller, TenantAuthError> {
-        // Keystone tokens are base64 with dots. Reject malformed input here: it must not cost a request to Keystone, nor look as if our own
-        // token were refused.
+        // Keystone tokens are base64 with dots. Reject malformed input here: it would cost a Keystone request, and could look like a refusal
+        // of our own token.
         let is_well_formed =
             (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic());
         if !is_well_formed {

@@ -33,7 +33,6 @@ impl Credentials {
         Credentials::load(&home.ca_cert(), &home.member_cert(), &home.member_key())
     }
 
-    /// From three PEM files.
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Self, TlsError> {
         let pair = read_pair(cert, key)?;
         let [own, console] = [pair.clone(), pair].map(|pair| Arc::new(ReloadableCert::new(pair)));
@@ -59,7 +58,7 @@ impl Credentials {
         server(Arc::new(KnownClients { ca: self.ca_verifier()?, store }), self.own.clone(), HTTP)
     }
 
-    /// Client that presents this certificate.
+    /// TLS client settings that present this certificate.
     pub fn client(&self) -> Result<ClientConfig, TlsError> {
         Ok(client_builder(self.roots.clone())?.with_client_cert_resolver(self.own.clone()))
     }

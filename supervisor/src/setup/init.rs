@@ -57,8 +57,7 @@ struct Bundle {
 
 /// The bundle format that this program reads.
 const BUNDLE_FORMAT: u32 = 1;
-/// Prefix of a bundle line that holds a member's API endpoint. The line is a TOML comment because the first software release rejects unknown
-/// keys.
+/// Prefix of a bundle line with a member's API endpoint. It is a TOML comment, because the first software release rejects unknown keys.
 const ENDPOINT: &str = "# endpoint: ";
 
 impl Drop for Bundle {
@@ -82,7 +81,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// The member's part of a configuration. Where an address is a name, the member listens on all its interfaces.
+    /// Builds `[member]` of the configuration. For an address that is a host name, the member listens on all interfaces.
     fn into_member(self, id: MemberId) -> Member {
         let everywhere = |addr: &str| {
             let (host, port) = host_port(addr)?;
@@ -130,7 +129,7 @@ pub fn init(
     Ok(config)
 }
 
-/// Writes the files of a member with a new CA, and no store.
+/// Writes a member's files, including a new CA. Creates no store.
 pub(crate) fn first_member(
     home: &Home,
     id: MemberId,

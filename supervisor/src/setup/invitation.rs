@@ -74,7 +74,7 @@ fn pending(home: &Home) -> Result<Vec<PathBuf>, FileError> {
     Ok(found.map(std::fs::DirEntry::path).collect())
 }
 
-/// Sends with this member's certificate, so that the invitation ends if this member is removed.
+/// Sends the invitation with this member's certificate, so that removing this member ends the invitation.
 async fn send(home: &Home, config: &Config, new: &NewInvitation) -> Result<(), InvitationError> {
     let context = Context::with_certificate("member", vec![format!("https://{}", config.member.api_addr)]);
     let sent = async {

@@ -1,8 +1,8 @@
 //! Checks that the service's user can use a member's directory, and implements `ha-supervisord fix-owner`.
 //!
-//! A new file system belongs to root, and a directory copied from another machine has that machine's user id. No file outside the
-//! directory may be changed: this runs as root in a directory that the service can write, so it follows no symbolic link and skips
-//! files with several hard links.
+//! A new file system belongs to root, and a directory copied from another machine has that machine's user id. `fix-owner` runs as root in a
+//! directory that the service can write. To change nothing outside it, the command follows no symbolic link and skips files with several
+//! hard links.
 
 use crate::base::config::Home;
 use ha_api::base::files::{self, FileError};
@@ -48,8 +48,8 @@ pub fn prepare(home: &Home, owner: FileOwner) -> Result<(), FileError> {
         .map_err(failed(home.dir()))
 }
 
-/// Makes `owner` own the directory, the member's files, and everything owned by another non-root user. Root keeps the other files that it
-/// owns, such as `ca.key`, bundles and `lost+found`. Returns the number of changed files.
+/// Gives `owner` the directory, the member's files, and all files of other non-root users. Root keeps its remaining files, such as `ca.key`,
+/// bundles and `lost+found`. Returns the number of changed files.
 pub fn fix(home: &Home, owner: FileOwner) -> Result<usize, FileError> {
     let needed = needed(home);
     let keeps = |path: &Path| path == home.ca_key() || !needed.iter().any(|it| path.starts_with(it));

@@ -1,7 +1,7 @@
 //! `recover` and `restore`: create a one-member cluster from a surviving member or a backup.
 //!
-//! Two clusters that manage the same servers would fence each other's instances. So nothing is written while a former member responds,
-//! or before an operator has confirmed that each one is permanently off.
+//! Two clusters that manage the same servers would fence each other's instances. So these commands write only once no former member responds
+//! and an operator has confirmed that each is permanently off.
 
 use crate::base::clock;
 use crate::base::config::{Config, Home};

@@ -22,8 +22,7 @@ pub async fn run(store: Store) {
     let mut reported: Vec<(MemberId, Discriminant<MemberIssue>)> = vec![];
     let mut old_copies = OldCopies::default();
     let mut entries: Vec<(Instant, Command)> = vec![];
-    // Pass `suspects_loss` to the store only when it changes, so as not to overwrite a suspicion of data loss that the store raises
-    // meanwhile.
+    // Pass `suspects_loss` to the store only when it changes, or it could overwrite a suspicion that the store has raised itself.
     let mut suspects_loss = false;
     let mut forward = |entries: &[(Instant, Command)]| {
         if std::mem::replace(&mut suspects_loss, disarms(entries)) != suspects_loss {
@@ -96,8 +95,8 @@ impl OldCopies {
     }
 }
 
-/// Returns the command that marks the state as unverified. At the first cluster level it returns a plain disarm, which is all that members
-/// of the first software release support.
+/// Returns the command that marks the state as unverified. At cluster level 1 that is a plain disarm, because the first software release
+/// supports nothing else.
 fn mark_unverified(store: &Store, reason: String) -> Command {
     match store.read(|state| state.level.is_first()) {
         true => Command::Disarm { reason, until: None },

@@ -29,7 +29,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// How often the coverage is computed. Each computation runs placement for every instance.
 const COVERAGE_EVERY: Duration = Duration::from_secs(60);
-/// Finding the cluster's problems scans all nodes, so the pause between two scans grows by this per node (20 s at 10,000).
+/// Pause between two scans for problems, per node (20 s at 10,000 nodes), because each scan visits all nodes.
 const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
 /// Maximum number of notices queued for a webhook. Further ones are only logged.
 const QUEUE_MAX: usize = 1024;
@@ -44,7 +44,7 @@ struct Alerts {
     cluster: Option<Vec<Notice>>,
 }
 
-/// The cluster's problems as the leader tracks them. Their alerts are not resolved when it steps down: the next leader inherits them.
+/// The cluster's problems as the leader tracks them. A leader that steps down leaves their alerts firing for the next leader.
 struct LeaderAlerts {
     epoch: LeaderEpoch,
     problems: AlertTracker,
@@ -135,7 +135,7 @@ fn own_problems(member: &ApiState) -> problems::ActiveProblems {
     let is_leaderless = leader.is_none() && store.members().iter().any(|it| it.id == me);
     let mut found = problems::of_member(me, is_leaderless, &member.certificates.of(me), time::system_now());
     let has_own = member.cache.own_webhooks().clone();
-    // A leader without a webhook cannot report that fault itself, so members with their own webhook report it.
+    // A leader without a webhook cannot report that it has none, so members that have their own webhook report it.
     if has_own.get(&me) == Some(&true) {
         let faults = store.read(|state| policies::query::problems::webhook_faults(state, &has_own));
         found.extend(faults.iter().filter(|it| Some(it.id) == leader).map(problems::of_leader));

@@ -54,7 +54,7 @@ pub(crate) async fn run(member: ApiState) {
                 }
             }
         }
-        // Wake early if the member list changes: a member that has just joined could not get its console's certificate before.
+        // Wake early if the member list changes: a member can obtain its console's certificate only once it has joined.
         for _ in (0..CHECK_EVERY_S).take_while(|_| other_members().len() == others.len()) {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }

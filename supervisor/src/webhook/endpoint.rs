@@ -65,7 +65,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Without a format, it is inferred from the URL. An Alertmanager URL may omit the API path.
+    /// Infers a missing format from the URL. An Alertmanager URL may omit the API path.
     pub fn new(
         url: &str,
         format: Option<WebhookFormat>,

@@ -29,7 +29,7 @@ pub(crate) const DISKS_MAX: usize = 16;
 pub(crate) struct Layout {
     /// Total size of all disks.
     pub(crate) sectors: u64,
-    /// The sectors of each disk after the system disk.
+    /// The size in sectors of each additional disk.
     #[serde(default)]
     pub(crate) further: Vec<u64>,
     /// Unused, but a standby image built from release 1a15dda cannot read a layout that lacks this field.
@@ -41,7 +41,7 @@ impl Layout {
         Layout { sectors: system + further.iter().sum::<u64>(), further, partitions: vec![] }
     }
 
-    /// The sectors of the system disk.
+    /// The size of the system disk in sectors.
     pub(crate) fn system(&self) -> u64 {
         self.further.iter().fold(self.sectors, |rest, sectors| rest.saturating_sub(*sectors))
     }
@@ -114,7 +114,6 @@ impl Disk {
         entries(&self.0).iter().any(|it| it.join("partition").exists())
     }
 
-    /// The partitions that the kernel knows.
     pub(crate) fn partitions(&self) -> io::Result<Vec<Partition>> {
         let read = |at: PathBuf| {
             let [number, start, sectors] = ["partition", "start", "size"].map(|name| number(at.join(name)));

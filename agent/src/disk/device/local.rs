@@ -1,4 +1,4 @@
-//! The local half of the mirror: which disks of this machine hold it.
+//! Selects the disks of this machine that form the local half of the mirror.
 
 use super::layout::label::{self, framed, unframed};
 use super::layout::{DATA, DISKS_MAX, Disk, LABEL, Layout, SETUP};
@@ -75,8 +75,8 @@ struct CandidateDisk {
     is_labelled: bool,
 }
 
-/// Assigns one physical disk to each disk of the layout if possible, because only then can the system also boot without the guard.
-/// Otherwise concatenates as many disks as needed.
+/// Assigns one physical disk to each disk of the layout if possible, because only then can the system boot without the disk guard. Otherwise
+/// concatenates as many disks as needed.
 fn assign(layout: &Layout, mut free: Vec<CandidateDisk>) -> Option<LocalHalf> {
     // Prefer the labelled disk, so that the machine does not get a second label.
     free.sort_by_key(|it| (!it.is_labelled, it.sectors));

@@ -48,7 +48,6 @@ impl DmTarget {
     }
 }
 
-/// Who uses a device.
 #[derive(Clone, Copy)]
 pub(crate) enum UsedBy<'a> {
     Guard,
@@ -81,7 +80,7 @@ impl DmRequest<'_> {
         bytes.extend(self.uuid.bytes());
         bytes.resize(HEADER, 0);
         bytes.extend(self.data);
-        // At least one zero ends the data's text.
+        // Terminate the data with at least one zero byte.
         bytes.resize(BUFFER.max(bytes.len() + 1), 0);
         bytes.try_into().map_err(|_| io::Error::other("the request is too long"))
     }
@@ -163,7 +162,7 @@ fn create(name: &str, table: &[DmTarget], used_by: UsedBy) -> io::Result<String>
     })
 }
 
-/// The table takes effect at the next [`resume`].
+/// Loads a table, which takes effect at the next [`resume`].
 pub(crate) fn load(name: &str, table: &[DmTarget]) -> io::Result<()> {
     let (mut data, mut start) = (vec![], 0);
     for target in table {
@@ -205,7 +204,7 @@ pub(crate) fn status(name: &str) -> io::Result<String> {
     Ok(first_target(&request(TABLE_STATUS, name).send_to("read the status of")?).1)
 }
 
-/// The table of a device that has one linear target, if it exists.
+/// Returns the table of a device with a single linear target, or `None` if the device does not exist.
 pub(crate) fn linear_table(name: &str) -> io::Result<Option<DmTarget>> {
     let table =
         |_| DmRequest { flags: TABLE_FLAG, ..request(TABLE_STATUS, name) }.send_to("read the table of");

@@ -38,7 +38,6 @@ const FULL_SPEED: &str = "max_recovery_rate 100000000";
 /// How long to wait for requests to a stalled volume to fail; longer than the session's timeouts. Writes continue meanwhile.
 const FAILURE_WAIT: Duration = Duration::from_secs(10);
 
-/// The device-mapper table of `ha-mirror`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MirrorTable {
     /// The local disk, with no record of what is written.
@@ -87,7 +86,7 @@ fn region(sectors: u64) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MirrorHealth {
     InSync,
-    /// After a start, the regions where writes may have been under way are copied. Neither half lacks an acknowledged write.
+    /// After a start, the kernel copies the regions that may have had writes in flight. Both halves have every acknowledged write.
     Resyncing,
     /// The kernel is copying data to the volume.
     VolumeBehind {
@@ -131,7 +130,7 @@ fn status(line: &str) -> Option<(MirrorHealth, Scrub)> {
         _ => MirrorHealth::LocalBehind { percent },
     };
     let mismatches = words.next()?.parse().ok()?;
-    // A scrub that is requested but not started still shows the final progress of the previous one.
+    // A scrub that is requested but has not started still shows the previous scrub's final progress, so report 0.
     let percent = if done == all { 0 } else { percent };
     Some((health, if is_scrubbing { Scrub::Running { percent } } else { Scrub::Idle { mismatches } }))
 }
@@ -189,7 +188,8 @@ impl MirrorDevices {
         mapper::message(PATH, &format!("reinstate_path {errors}"))
     }
 
-    /// Maps the partition table and boot loader of `disk`, or else of the volume. Requests for these never wait for a lost volume.
+    /// Maps the partition table and boot loader from `disk`, or from the volume if `disk` is `None`. I/O to them never waits for a lost
+    /// volume.
     pub(crate) fn use_head(&mut self, disk: Option<&Disk>) -> io::Result<()> {
         let local = disk.map(Disk::id).transpose()?.map(|id| (id.clone(), id));
         let (source, below) = local.or_else(|| self.path.clone()).ok_or(io::ErrorKind::NotFound)?;
@@ -230,8 +230,8 @@ impl MirrorDevices {
             partitions.iter().try_for_each(|it| it.load().map(drop))?;
             self.view = disks.into_iter().chain(partitions).collect();
         } else if table.has_volume() {
-            // A device passes flushes on only if one below it had a write cache when its table was loaded
-            // (`dm_table_set_restrictions`). The volume may have one where the local disk has none.
+            // Reload the upper devices, because the volume may have a write cache while the local disk has none. A device forwards flushes
+            // only if a device below it had a write cache when its table was loaded (`dm_table_set_restrictions`).
             self.view.iter().try_for_each(view::ViewDevice::reload)?;
         }
         self.wait_for_volume(table.has_volume())?;
@@ -241,9 +241,9 @@ impl MirrorDevices {
 
     /// Switches from a table that has the volume to [`MirrorTable::Tracking`], so that the bitmap keeps every write that the volume has missed.
     ///
-    /// The kernel reads the superblocks when it loads a table, and keeps the old bitmap only if they record the volume as failed.
-    /// Loading also needs memory, and a suspended mirror cannot swap. So this waits for the failure, and loads the table before
-    /// suspending.
+    /// The kernel reads the superblocks when it loads a table, and keeps the old bitmap only if they record the volume as failed. So this
+    /// function first waits for that record. It loads the table before suspending the mirror, because loading needs memory and swapping to a
+    /// suspended mirror would block.
     pub(crate) fn track(&mut self, local: &Disk, is_stalled: bool) -> io::Result<()> {
         self.wait_for_volume(false)?;
         let began = Instant::now();

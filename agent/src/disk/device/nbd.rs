@@ -11,7 +11,7 @@ const REPLY_MAGIC: u32 = 0x6744_6698;
 const FIXED_NEWSTYLE: u16 = 1;
 /// `NBD_FLAG_HAS_FLAGS` and `NBD_FLAG_READ_ONLY`.
 const READ_ONLY: u16 = 3;
-/// Clients may count on requests of this length.
+/// Maximum read length. Clients may assume that this length is supported.
 const READ_MAX: u32 = 32 << 20;
 
 const OPT_EXPORT_NAME: u32 = 1;
@@ -59,7 +59,7 @@ pub(crate) fn serve(from: &mut impl Read, to: &mut impl Write, disk: &File, byte
     }
 }
 
-/// False if the client gives up.
+/// Runs the handshake. Returns false if the client gives up.
 fn negotiate(from: &mut impl Read, to: &mut impl Write, bytes: u64) -> io::Result<bool> {
     to.write_all(&[b"NBDMAGIC", OPTION_MAGIC, &FIXED_NEWSTYLE.to_be_bytes()].concat())?;
     // Ignore the client's flags: the server offers no optional feature.

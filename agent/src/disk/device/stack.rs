@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 pub(crate) struct SystemMount {
     pub(crate) point: PathBuf,
     kind: String,
-    /// Its block device's directory in sysfs.
+    /// The sysfs directory of the mount's block device.
     pub(crate) device: Option<PathBuf>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn mounts(root: &Path, mountinfo: &str) -> Vec<SystemMount> {
     mountinfo.lines().filter_map(mount).collect()
 }
 
-/// The local disks that a spare would need for `device`, apart from the devices for which `has` is true.
+/// The local disks below `device` that a spare would lack. `has` says which devices the spare already has.
 pub(crate) fn lacking(device: &Path, has: &dyn Fn(&Path) -> bool) -> BTreeSet<Disk> {
     if has(device) {
         return BTreeSet::new();

@@ -17,7 +17,7 @@ const SECTORS: u64 = 16;
 struct Superblock {
     /// Grows with each update.
     events: u64,
-    /// A bit for each half; the local disk's is the lowest.
+    /// One bit per failed half. The lowest bit is the local disk.
     failed_halves: u64,
     /// How far the copy onto this half has progressed; `u64::MAX` if the half is complete.
     recovered: u64,
@@ -67,7 +67,7 @@ pub(crate) enum SuperblockReset {
     Cleared,
     /// Unlike md's own superblocks, dm-raid's superblock says "clean" even while writes are under way (`super_sync` in dm-raid.c).
     Clean,
-    /// A copy resumes where it was interrupted, but regions before that place may have been marked again.
+    /// The kernel resumes an interrupted copy where it stopped, but earlier regions may have been marked again since.
     PartialCopy,
     /// The kernel trusts a half that is marked complete, regardless of its event count.
     Complete,

@@ -18,7 +18,7 @@ use std::process::Command;
 
 const SYSTEM: &str = "ha-disk";
 const FURTHER: &str = "ha-data";
-/// The types of an MBR's extended partition, which only contains others.
+/// The MBR types of an extended partition, which only contains other partitions.
 const EXTENDED: [&str; 3] = ["0x5", "0xf", "0x85"];
 
 pub(crate) struct ViewDevice {
@@ -76,7 +76,7 @@ pub(crate) fn disks(layout: &Layout, head: &str, mirror: &str, has_zero: bool) -
     disks
 }
 
-/// Reads the partition table of `disk`, which is loaded and has this id. `source` is the device with the system disk's table.
+/// Reads the partitions of `disk`, which must be loaded as device `id`. `source` is the device that holds the system disk's partition table.
 pub(crate) fn partitions(disk: &ViewDevice, id: &str, source: &Disk) -> io::Result<Vec<ViewDevice>> {
     let (node, is_system) = (mapper::node(id)?, disk.name == SYSTEM);
     let found =
@@ -87,7 +87,7 @@ pub(crate) fn partitions(disk: &ViewDevice, id: &str, source: &Disk) -> io::Resu
         uuid: format!("part{number}-{}", disk.uuid),
         table: vec![DmTarget::linear(sectors, id, start)],
     };
-    // A partition before `DATA` is a BIOS boot partition, which a UEFI machine does not use.
+    // Skip a partition before `DATA`: it is a BIOS boot partition, which a UEFI machine does not use.
     Ok(found.into_iter().filter(|it| !is_system || it.start >= DATA).map(device).collect())
 }
 

@@ -268,7 +268,7 @@ impl SystemInspector<'_> {
         String::from_utf8_lossy(&std::fs::read(self.root.join(file)).unwrap_or_default()).into_owned()
     }
 
-    /// The first four fields of each entry.
+    /// Reads a table such as fstab, and returns the first four fields of each entry.
     fn table(&self, file: &str) -> Vec<[String; 4]> {
         let fields = |line: &str| {
             let mut command = line.split_whitespace().take_while(|word| !word.starts_with('#')).fuse();

@@ -8,7 +8,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A tool that generates initial RAM disks.
 pub(crate) struct InitrdGenerator {
     /// The command that regenerates all RAM disks.
     pub(crate) command: &'static [&'static str],

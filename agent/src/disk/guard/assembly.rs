@@ -18,7 +18,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 use vocabulary::{DiskOrders, DiskReport, DiskResponse, Mirror};
 
-/// Delay before a retry.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long a boot waits for the volume before reporting the volume as missing.
 const VOLUME_WAIT: Duration = Duration::from_secs(10);
@@ -196,7 +195,7 @@ impl Guard {
         let Some(local) = &self.local else { return Ok(MirrorTable::Volume) };
         local.record(&self.devices.layout, settled.identity.clone())?;
         label::zero(&local.system.node(), 0..METADATA)?;
-        // Erase both superblocks: that of a previously used disk may count as newer than the volume's.
+        // Erase both superblocks: a previously used disk's superblock may count as newer than the volume's.
         local.system.forget_mirror()?;
         volume.forget_mirror()?;
         if self.slowed.is_none() {

@@ -1,7 +1,7 @@
 //! Keeps the kernel, RAM disk and partition table on the volume up to date. This runs in its own thread, because saving may hang if the
 //! local disk or the volume does.
 //!
-//! It saves only while the mirror has the volume. Otherwise a spare would get a kernel whose modules the copy lacks.
+//! It saves only while the volume is in the mirror. Otherwise a spare could get a kernel whose modules are missing from the disk's copy.
 
 use crate::disk::device::iscsi;
 use crate::disk::device::layout::{Disk, Layout, label};
@@ -38,7 +38,7 @@ struct SaverState {
 }
 
 impl BootSaver {
-    /// `is_saved`: this kernel was started from the volume.
+    /// Set `is_saved` if the running kernel was loaded from the volume.
     pub(crate) fn new(is_saved: bool) -> BootSaver {
         BootSaver(Arc::new(Mutex::new(SaverState { saved: is_saved.then_some(0), ..SaverState::default() })))
     }
@@ -69,7 +69,7 @@ impl BootSaver {
         (since.elapsed() >= FAILURE_GRACE).then_some(reason)
     }
 
-    /// The reported failure to save, or else the reason why the files have never been saved.
+    /// Returns a lasting save error, or else the reason why the files have never been saved.
     pub(crate) fn obstacle(&self) -> Option<String> {
         self.failure()
             .or_else(|| self.state().saved.is_none().then(|| "the system has not started yet".to_owned()))

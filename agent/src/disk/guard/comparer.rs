@@ -36,7 +36,7 @@ impl Comparer {
         Some((order.id, comparison))
     }
 
-    /// The halves are no longer in sync, so an unfinished comparison starts again.
+    /// Makes an unfinished comparison start over. Call it when the halves are no longer in sync.
     pub(crate) fn interrupt(&mut self) {
         self.0.take_if(|(_, phase)| !matches!(phase, ComparisonPhase::Done { .. }));
     }
@@ -79,7 +79,6 @@ mod tests {
 
     const IDLE: Scrub = Scrub::Idle { mismatches: 128 };
 
-    /// Returns the action that the step started, if any.
     fn step(comparer: &mut Comparer, id: u64, repair: bool, scrub: Scrub) -> String {
         let (order, mut begun) = (VerifyOrder { id: LogIndex(id), repair }, String::new());
         let begin = |action: &str| {

@@ -10,9 +10,9 @@ const STARTUP: &[u8] = b"\0\0\0\x17\0\x03\0\0user\0postgres\0\0";
 const TERMINATE: &[u8] = b"X\0\0\0\x04";
 /// The SQLSTATE of a server that starts, replays its log, or shuts down.
 const CANNOT_CONNECT_NOW: &[u8] = b"57P03";
-/// The classes of system errors, such as an I/O error, and of internal ones, such as corrupted data.
+/// The SQLSTATE classes for system errors (such as I/O errors) and internal errors (such as corrupted data).
 const FAULTS: [&[u8]; 2] = [b"58", b"XX"];
-/// Far more than a server sends before it is ready for a query.
+/// Message size limit. A server sends far less before it is ready for a query.
 const MESSAGE_BYTES_MAX: usize = 16_384;
 const MESSAGES_MAX: usize = 100;
 

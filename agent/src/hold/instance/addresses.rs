@@ -43,7 +43,7 @@ impl HeldInstance {
         Ok(())
     }
 
-    /// Fails if the probe finds a duplicate: a machine that still has an address may have the volumes too.
+    /// Fails if the probe finds another machine with one of the addresses: that machine may still have the volumes too.
     pub(crate) fn check_for_duplicate(&mut self) -> Result<(), String> {
         self.finish_probe(if self.record.trouble.is_some() { Duration::MAX } else { VETO_WAIT })
     }

@@ -12,7 +12,7 @@ const RESTART_PAUSE: Millis = Millis(500);
 /// After the holder has given up restarting a service, the service must work for this long to count as running. Lower: a unit that systemd
 /// keeps restarting flaps.
 const RECOVERED_AFTER: Millis = Millis::secs(3);
-/// If a start takes longer than this, the status says why the health check fails. Lower: every start adds an entry to the log.
+/// If a start takes longer than this, the status says why the health check fails. Lower: every start adds a log entry.
 pub(crate) const SLOW_START: Millis = Millis::secs(10);
 
 pub(crate) struct UnitState {
@@ -32,7 +32,6 @@ pub(crate) struct ServiceObservation<'a> {
     pub(crate) may_start: bool,
 }
 
-/// Why a check has not passed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum CheckError {
     /// The service itself reports that it is not ready yet. A restart would only lose its progress.
@@ -136,7 +135,7 @@ impl Lifecycle {
         matches!(self.phase, ServicePhase::Starting { since, .. } if !has_lasted(since, SLOW_START, now))
     }
 
-    /// Discards the check's results, as when the check has changed.
+    /// Discards the health check's results, for example because the check has changed.
     pub(crate) fn forget_check(&mut self) {
         self.check = CheckState::Pending { error: None };
     }

@@ -22,7 +22,6 @@ const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// Interval between lookups of the mounts' owners, which an administrator may change at any time.
 const OWNERS_EVERY: Duration = Duration::from_secs(30);
 
-/// The reconciler's running background tasks.
 #[derive(Default)]
 pub(crate) struct BackgroundTasks {
     start: Option<Task<Result<(), String>>>,
@@ -151,7 +150,7 @@ impl HeldInstance {
         self.stop_units(node, &self.record.units.clone())
     }
 
-    /// Stops the units in reverse order. Without its permit a unit stays stopped, even if a start request is still in flight.
+    /// Revokes the units' start permits, then stops the units in reverse. A start request that is still in flight then has no effect.
     fn stop_units(&mut self, node: &NodeContext, names: &[UnitName]) -> Result<(), String> {
         self.watch = BackgroundTasks::default();
         names.iter().try_for_each(|name| node.run_dir.revoke(name.as_str()))?;

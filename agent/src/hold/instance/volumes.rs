@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 use vocabulary::{MountPath, ServiceMount, ServiceState, SharedVolume, VolumeSource};
 
-/// How long to wait for a mount before checking that the order is still current.
+/// How long to wait for a mount before checking that the leader's order is still current.
 const MOUNT_WAIT: Duration = Duration::from_secs(2);
 /// Timeout for probing the mounts. A file system that takes longer is waiting for its storage, and has not failed.
 const PROBE_WAIT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ impl HeldInstance {
         table.at(&wanted.mount.path, self.volume(wanted).and_then(|it| it.connection.as_ref()))
     }
 
-    /// Connects the volumes that are not mounted, and returns their mounts. One that is mounted already is adopted.
+    /// Connects the volumes that are not mounted, and returns their mounts. Adopts volumes that are already mounted.
     pub(crate) fn connect_volumes(&mut self, node: &NodeContext) -> Result<Vec<ServiceMount>, String> {
         let (table, mut missing) = (MountTable::read()?, vec![]);
         for wanted in self.record.service.mounts.clone() {
@@ -134,7 +134,7 @@ impl HeldInstance {
         let paths = Vec::from_iter(self.record.volumes.iter().map(|it| it.wanted.mount.path.clone()));
         let failure = |path: &MountPath| {
             let error = File::open(path.as_str()).and_then(|directory| directory.sync_all()).err()?;
-            // Root may have no access to an NFS share.
+            // Ignore "permission denied": root may have no access to an NFS share.
             (error.kind() != ErrorKind::PermissionDenied)
                 .then(|| format!("the file system at {path} has failed: {error}"))
         };

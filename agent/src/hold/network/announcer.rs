@@ -104,8 +104,8 @@ fn repeat(shared: &Weak<Mutex<AnnouncerState>>, mut events: &Socket) {
     }
 }
 
-/// The index of the interface that has changed and has a carrier, from `nlmsghdr` and `ifinfomsg` (rtnetlink(7)). A bond's failover
-/// counts as a change.
+/// Parses a link event (`nlmsghdr` and `ifinfomsg` in rtnetlink(7)). Returns the interface's index if it has a carrier. A bond's failover
+/// also causes such an event.
 fn running_link(message: &[u8; 32]) -> Option<u32> {
     let word = |at: usize| message.get(at..)?.first_chunk().copied().map(u32::from_ne_bytes);
     let is_link = u16::from_ne_bytes([message[4], message[5]]) == RTM_NEWLINK;

@@ -17,7 +17,7 @@ const SOLICITATION: u8 = 135;
 pub(super) const ADVERTISEMENT: u8 = 136;
 /// Receivers drop neighbour discovery with any other hop limit (RFC 4861, 7.1).
 const HOP_LIMIT: u8 = 255;
-/// Without this flag a neighbour keeps the MAC address that it has (RFC 4861, 7.2.5).
+/// Without this flag, a neighbour keeps its cached MAC address (RFC 4861, 7.2.5).
 const OVERRIDE: u8 = 0x20;
 /// Ethernet, IPv4, and the lengths of their addresses.
 const ARP_HEADER: [u8; 6] = [0, 1, 8, 0, 6, 4];
@@ -33,7 +33,7 @@ pub(super) fn links() -> io::Result<BTreeMap<String, Option<LinkAddr>>> {
     Ok(links)
 }
 
-/// A packet socket that never blocks. It receives frames of `ether_type`; with 0, none.
+/// Opens a non-blocking packet socket that receives frames of `ether_type`. Pass 0 to receive none.
 pub(super) fn socket(ether_type: u16) -> io::Result<Socket> {
     Socket::new(Domain::PACKET, Type::RAW.nonblocking(), Some(i32::from(ether_type.to_be()).into()))
 }
@@ -75,7 +75,7 @@ fn arp_request(mac: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
 fn icmpv6(mac: Mac, source: Ipv6Addr, group: Ipv6Addr, kind: u8, body: &[u8]) -> Vec<u8> {
     let [.., high, low] = (body.len() + 4).to_be_bytes();
     let addresses = [source.octets(), group.octets()].concat();
-    // RFC 8200, 8.1 has the pseudo-header, and RFC 2464, 7 the group's MAC address.
+    // See RFC 8200, 8.1 for the pseudo-header, and RFC 2464, 7 for the multicast group's MAC address.
     let sum = checksum(&[&addresses[..], &[high, low, 0, ICMPV6, kind, 0], body].concat());
     let [.., a, b, c, d] = group.octets();
     let ethernet = [&[0x33, 0x33, a, b, c, d][..], &mac, &IPV6.to_be_bytes()].concat();

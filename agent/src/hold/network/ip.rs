@@ -78,7 +78,7 @@ impl Route {
         is_direct && self.dev.is_some() && self.dst != "default"
     }
 
-    /// A route to one host is printed without its length.
+    /// The prefix length. `ip` omits it for a route to a single host.
     pub(super) fn prefix(&self) -> u8 {
         self.dst.split_once('/').and_then(|(_, length)| length.parse().ok()).unwrap_or(u8::MAX)
     }

@@ -1,4 +1,4 @@
-//! Probes whether another machine has an address. A reply blocks the take-over; no reply proves nothing.
+//! Probes whether another machine has an address. A reply blocks the take-over, but silence proves nothing.
 
 use super::frames::{self, ADVERTISEMENT, ARP, ICMPV6, IPV6, Mac};
 use super::{PlacedAddress, vlan};
@@ -10,7 +10,7 @@ use std::os::fd::AsRawFd;
 use std::time::Duration;
 use std::{io, thread};
 
-/// A kernel answers within a millisecond on a LAN. More rounds tolerate more loss, and delay each take-over.
+/// Number of probe rounds. A kernel answers within a millisecond on a LAN. More rounds tolerate more loss, but delay each take-over.
 const ROUNDS: u32 = 3;
 const ROUND: Duration = Duration::from_millis(20);
 /// Frames read from one socket in a round, so that a flood cannot hold up a take-over.
@@ -83,7 +83,7 @@ fn send_probes<'a>(
                     Err(Errno::EAGAIN) => break,
                     Err(error) => return Err(error.into()),
                 };
-                // Frames of a VLAN that has no interface here arrive as if for another host.
+                // Ignore frames marked as for another host: frames of a VLAN that has no interface here arrive that way.
                 let index = from.filter(|it| it.pkttype() != PACKET_OTHERHOST).map(|it| it.ifindex());
                 let Some((ip, mac)) = frames::claim(&frame).filter(|(_, mac)| !own.contains(mac)) else {
                     continue;

@@ -1,4 +1,4 @@
-//! VLAN interfaces. An existing one is used as it is; one that the holder creates is deleted with its last address.
+//! VLAN interfaces. An existing interface is used unchanged. An interface that the holder process created is deleted with its last address.
 
 use super::ip::{self, Interface};
 use super::{PlacedAddress, is_down, no_interface, set_sysctl};

@@ -29,7 +29,7 @@ pub(super) fn file_name(path: &Path) -> &str {
 /// Each path to the volume with this WWID.
 pub(super) fn paths(wwid: &Wwid) -> Vec<BlockDevice> {
     let all = entries("/sys/block").into_iter().map(|it| BlockDevice::named(file_name(&it)));
-    // The paths of NVMe's own multipath are hidden behind one device.
+    // NVMe's native multipath hides its paths behind one device, so skip the hidden paths.
     let found = Vec::from_iter(all.filter(|it| it.has_wwid(wwid) && !it.has_attribute("hidden", "1")));
     let link = format!("/dev/disk/by-id/wwn-0x{}", wwid.canonical());
     if found.is_empty() { Vec::from_iter(BlockDevice::at(Path::new(&link))) } else { found }
@@ -110,7 +110,6 @@ impl BlockDevice {
         self.holder("mpath-")
     }
 
-    /// The number of paths of a multipath map.
     pub(super) fn path_count(&self) -> usize {
         entries(self.sysfs.join("slaves")).len()
     }
@@ -129,11 +128,11 @@ impl BlockDevice {
         let is_it = |it: &PathBuf| text(it.join("partition")).is_ok_and(|it| it.parse() == Ok(number));
         let own = entries(&self.sysfs).into_iter().find(is_it);
         let own = own.map(|sysfs| BlockDevice { node: Path::new("/dev").join(file_name(&sysfs)), sysfs });
-        // kpartx makes the partitions of a map.
+        // A multipath map's partitions are separate devices that kpartx creates.
         own.or_else(|| self.holder(&format!("part{number}-")))
     }
 
-    /// The device to mount: this path or its multipath map, or a partition of that.
+    /// The device to mount: this path or its multipath map, or the given `partition` of either.
     pub(super) fn usable(&self, partition: Option<NonZeroU8>) -> Result<BlockDevice, String> {
         let whole = match self.map() {
             Some(map) => map,

@@ -14,7 +14,7 @@ const CHECK_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckedFileSystem {
-    /// The type to mount it with.
+    /// The file system type to pass to mount.
     pub file_system: String,
     /// Settings that work, but will slow down a failover.
     pub warnings: Vec<String>,
@@ -31,8 +31,8 @@ pub fn check(source: &MountSource, mount: &Mount) -> Result<CheckedFileSystem, S
     if block::is_claimed(Path::new(device)).map_err(cannot_open)? {
         return Err(block::in_use(Path::new(device)));
     }
-    // Drop the device's page cache (BLKFLSBUF). While anything has the device open, the cache keeps blocks from before the last writes of
-    // the instance's previous node, and e2fsck would write them back.
+    // Drop the device's page cache (BLKFLSBUF). While the device is open anywhere, the cache may keep blocks that the instance's previous
+    // node has since overwritten. e2fsck would write those stale blocks back.
     program::run("blockdev", ["--flushbufs", device], READ_MAX)?;
     let file_system = identify(device, mount)?.to_string();
     let mut warnings = Vec::new();

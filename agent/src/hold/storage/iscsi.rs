@@ -1,4 +1,4 @@
-//! iSCSI sessions, by `iscsiadm` and the system's `iscsid`.
+//! Manages iSCSI sessions through `iscsiadm` and the system's `iscsid`.
 //!
 //! A node record created by discovery belongs to the administrator, and keeps its settings. A static record belongs to the holder: it
 //! is created from `iscsid.conf` for each login, and deleted after the logout. Neither logs in at boot.

@@ -27,7 +27,7 @@ pub(super) fn expect_unused(portal: Portal, path: &str) -> Result<(), String> {
     let export = format!("{}:{path}", portal.bracketed());
     retry(LINGER_MAX, || {
         let (devices, mounts) = (devices(portal)?, mounts());
-        // Also match by name, which may now resolve to a different address than at mount time.
+        // Also match by host name, because the name may now resolve to a different address than at mount time.
         let from_server = |it: &&NfsMount| it.host == portal.bracketed() || devices.contains(&it.device);
         let mut ours = mounts.iter().filter(from_server).filter(|it| it.path.starts_with(path));
         if let Some(NfsMount { pid, .. }) = ours.next() {

@@ -1,4 +1,4 @@
-//! NVMe/TCP controllers, by `nvme`.
+//! Manages NVMe/TCP controllers through `nvme`.
 
 use super::block::{BlockDevice, file_name};
 use super::session::{LOGIN_MAX, RemoteVolume, StorageSession};

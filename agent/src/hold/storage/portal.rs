@@ -21,7 +21,7 @@ impl Portal<'_> {
         found.map_err(|error| format!("cannot resolve {}: {error}; check DNS, or use its address", self.host))
     }
 
-    /// The first of its addresses that accepts a connection.
+    /// Returns the portal's first address that accepts a connection.
     pub(super) fn reach(self) -> Result<SocketAddr, String> {
         let mut reason = "it has no address".to_owned();
         for address in self.resolve()?.into_iter().take(ADDRESSES_MAX) {

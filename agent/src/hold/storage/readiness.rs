@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::Mount;
 
-/// How long the result of a trial login is cached. Lower: more logins in the storage's log. Higher: a change there is noticed later.
+/// How long a trial login's result is cached. Lower: more logins in the storage's log. Higher: a change on the storage is noticed later.
 const PASSED_FOR: Duration = Duration::from_secs(600);
 const FAILED_FOR: Duration = Duration::from_secs(30);
 
@@ -50,7 +50,6 @@ pub fn lacks(target: &StorageTarget, mount: &Mount, may_be_refused: bool) -> Vec
     lacks
 }
 
-/// The cached trial logins that have not expired.
 fn trials() -> MutexGuard<'static, Vec<TrialLogin>> {
     static TRIALS: Mutex<Vec<TrialLogin>> = Mutex::new(Vec::new());
     let mut trials = TRIALS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -68,7 +67,7 @@ fn cached(target: &StorageTarget, trial: impl FnOnce() -> Result<(), String>) ->
     result
 }
 
-/// Logs out only of a session that it created itself. The lock keeps other threads from using that session meanwhile.
+/// Tests a login, and logs out unless the session already existed. The lock keeps other threads from using the session meanwhile.
 fn try_login(target: &StorageTarget, remote: &RemoteVolume) -> Result<(), String> {
     remote.locked(|| {
         let had_session = remote.session()?.is_some();

@@ -1,5 +1,5 @@
-//! The files that a unit's own `Assert…=` and `Condition…=` lines demand (systemd.unit(5)). Debian's `postgresql@.service` names its
-//! configuration that way, and the template loads without it.
+//! Finds the files that a unit's `Assert…=` and `Condition…=` lines require (systemd.unit(5)). For example, Debian's `postgresql@.service`
+//! requires its configuration file that way, but loads even if the file is missing.
 //!
 //! A missing file keeps a spare from being used, so a condition is reported only if it is certainly false.
 

@@ -21,7 +21,7 @@ struct MountEntry {
 pub(crate) enum MountState {
     Nothing,
     Volume,
-    /// The uppermost mount at the path is not the volume, but `source`.
+    /// The uppermost mount at the path is `source` instead of the volume.
     Other {
         source: String,
         hides_volume: bool,

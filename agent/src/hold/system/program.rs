@@ -32,7 +32,6 @@ pub fn run(
     output(program, args, limit)?.success()
 }
 
-/// The exit status and output of a finished program.
 #[derive(Debug)]
 pub struct ProcessOutput {
     program: String,
@@ -83,7 +82,7 @@ pub fn output(
     Ok(ProcessOutput { program: program.to_owned(), status, stdout, stderr })
 }
 
-/// `None` after `limit`. The child's process group is then killed, but not waited for: it may be stuck in the kernel.
+/// Waits for the child. After `limit`, kills its process group and returns `None` at once, because the child may be stuck in the kernel.
 fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     let pid = Pid::from_raw(child.id().cast_signed());
     let (ended, has_ended) = mpsc::channel();

@@ -58,12 +58,12 @@ impl Unit {
         }
     }
 
-    /// True if it does not run, and is not about to.
+    /// True if the unit is neither running nor about to start.
     pub(crate) fn is_stopped(&self) -> bool {
         ["inactive", "failed"].contains(&self.get("ActiveState")) && self.get("Job").is_empty()
     }
 
-    /// The program of its first `ExecStart=`.
+    /// The program in the unit's first `ExecStart=`.
     pub(crate) fn program(&self) -> Option<&str> {
         Some(self.get("ExecStart").strip_prefix("{ path=")?.split_once(" ;")?.0)
     }
@@ -92,7 +92,6 @@ pub(crate) fn show<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Vec<U
     Ok(units)
 }
 
-/// The unit's file and its drop-ins.
 pub(crate) fn cat(name: &str) -> Result<String, String> {
     systemctl(&["cat", "--", name], REQUEST_MAX)
 }

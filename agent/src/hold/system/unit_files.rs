@@ -55,7 +55,7 @@ pub(crate) fn of_service(run_dir: &Path, service: &Service) -> Files {
             lines += &format!("BindsTo={0}\nAfter={0}\n", mount_units.join(" "));
         }
         if !service.units.contains(unit) {
-            // A check runs every few seconds: systemd must neither limit that, nor log each run.
+            // The health check runs every few seconds, so turn off systemd's start limit and its logging of each run.
             lines += "StartLimitIntervalSec=0\n[Service]\nLogLevelMax=notice\nSyslogLevel=notice\n";
         }
         if !lines.is_empty() {
@@ -98,19 +98,19 @@ fn mount_unit(run_dir: &Path, name: &str, wanted: &ServiceMount) -> String {
     )
 }
 
-/// Makes these the holder's only files in `/run`.
+/// Writes `files`, and removes the holder's other unit files from `/run`.
 pub(crate) fn set_runtime(run_dir: &Path, files: &Files) -> Result<(), String> {
     replace(run_dir, &present(RUNTIME, BINDING)?, files)
 }
 
-/// Removes the holder's files in `/run` other than these, and writes none.
+/// Removes the holder's unit files in `/run` that are not in `files`. Writes nothing.
 pub(crate) fn keep_runtime(run_dir: &Path, files: &Files) -> Result<(), String> {
     let mut surplus = present(RUNTIME, BINDING)?;
     surplus.retain(|file| !files.contains_key(file));
     replace(run_dir, &surplus, &Files::new())
 }
 
-/// Like [`set_runtime`], but to save a reload it leaves files of other instances, unless they are for a `related` unit.
+/// Like [`set_runtime`], but avoids a reload by keeping other instances' files. Files for a `related` unit are still removed.
 pub(crate) fn ensure_runtime(run_dir: &Path, files: &Files, related: &[String]) -> Result<(), String> {
     let is_related = |file: &PathBuf| {
         related

@@ -37,14 +37,13 @@ impl Tree {
         self
     }
 
-    /// A disk; its size in sectors.
+    /// Adds a disk of `size` sectors.
     fn disk(&self, place: &str, size: &str, rotational: &str) -> &Self {
         let files =
             [("size", size), ("removable", "0\n"), ("hidden", "0\n"), ("queue/rotational", rotational)];
         self.device(&format!("devices/{place}"), "block", &files)
     }
 
-    /// A network port `name` of the card in `card`.
     fn nic(&self, card: &str, name: &str, files: &[(&str, &str)]) -> &Self {
         self.device(&format!("devices/{card}/net/{name}"), "class/net", &[("type", "1\n")])
             .link_card(card, name);
@@ -68,7 +67,6 @@ impl Tree {
     }
 }
 
-/// Where the kernel shows whether the firmware checks what it boots.
 const SECURE_BOOT: &str = "sys/firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c";
 
 /// A server with two SATA SSDs, four NVMe disks of which one is behind a multipath head, and volumes of three SANs.

@@ -1,7 +1,7 @@
 //! Unpacks compressed arm64 kernels: `Image.gz`, and EFI zboot (Linux, drivers/firmware/efi/libstub/zboot-header.S).
 //!
-//! Why it exists: arm64's kexec_file_load takes only a plain `Image` (arch/arm64/kernel/kexec_image.c).
-//! What it never does: touch another format. An x86 bzImage unpacks itself.
+//! arm64's kexec_file_load takes only a plain `Image` (arch/arm64/kernel/kexec_image.c). Other formats are left unchanged; an x86 bzImage
+//! unpacks itself.
 
 use super::file_in_memory;
 use flate2::read::GzDecoder;
@@ -13,7 +13,7 @@ pub(super) const KERNEL_MAX: u64 = 1 << 30;
 /// The zboot header up to the end of the compression's name.
 const HEADER: u64 = 0x38;
 
-/// The kernel inside, or `None` if the file is not packed.
+/// Returns the unpacked kernel, or `None` if the file is not packed.
 pub(super) fn unpack(mut kernel: &File, size_max: u64) -> io::Result<Option<File>> {
     let mut header = vec![];
     kernel.rewind()?;

@@ -30,8 +30,8 @@ impl BmcInner {
         opened
     }
 
-    /// Logs in as the next leader would have to, because an open session hides a changed password and a full session table. The open
-    /// session is kept: it may be the only remaining way to fence.
+    /// Tries a fresh login, as the next leader would have to: an open session hides a changed password and a full session table. The open
+    /// session is kept, because it may be the only remaining way to fence.
     pub(super) async fn access(&self, deadline: Instant) -> DeviceAccess {
         let session = timeout_at(deadline, self.session.lock()).await.ok();
         let request_time = session.and_then(|session| session.as_ref().map(LiveSession::response_time));
@@ -54,7 +54,7 @@ impl BmcInner {
             // The BMC has just responded to a power reading; one lost datagram is not worth reporting.
             Ok(Ok(_) | Err(SessionError::NoResponse | SessionError::Restart)) | Err(_) => None,
         };
-        // Each session is raised to Operator, which Chassis Control needs (IPMI 2.0 appendix G).
+        // The login proves the permission: it raises each session to Operator, which Chassis Control needs (IPMI 2.0 appendix G).
         DeviceAccess {
             peer,
             permission: Permission::Granted,

@@ -43,7 +43,7 @@ impl BmcInner {
         }
     }
 
-    /// Closes the session if it has been idle for that long.
+    /// Closes the session if it has been idle for `at_least`.
     pub(in super::super) fn close_idle(&self, at_least: Duration) {
         if let Some(mut slot) = self.idle(at_least) {
             *slot = None;
@@ -51,7 +51,7 @@ impl BmcInner {
     }
 }
 
-/// Keeps the idle sessions of all BMCs alive, for ever; ends when the port is dropped.
+/// Keeps the idle sessions of all BMCs alive until the port is dropped.
 pub(in super::super) async fn keep_alive(bmcs: Arc<Mutex<Vec<Weak<BmcInner>>>>, idle_max: Duration) {
     let mut ticks = tokio::time::interval((idle_max / KEEP_ALIVE_TICKS).max(Duration::from_millis(1)));
     loop {

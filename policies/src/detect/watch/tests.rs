@@ -34,7 +34,7 @@ fn tick(watch: &mut Watch, now: u64) -> Vec<(WatchSlot, WatchChange)> {
 
 #[test]
 fn a_record_with_its_share_of_the_wheel_fits_160_bytes() {
-    // The chains run through the records; the heads are 2 KiB for the whole table.
+    // The wheel's chain links are stored in the records; the chain heads add only 2 KiB for the whole table.
     assert!(size_of::<WatchRecord>() <= 96, "{}", size_of::<WatchRecord>());
 }
 
@@ -269,7 +269,7 @@ enum ModelOp {
 
 fn heartbeats() -> impl Strategy<Value = Heartbeat> {
     let reports = prop_oneof![8 => Just(None), 1 => Just(Some(DownReport::Shutdown)), 1 => Just(Some(DownReport::Panic))];
-    // No more boots than the record remembers, so that the model may remember all.
+    // Use no more boot ids than a record remembers, so that the model can simply remember all of them.
     (0..=BOOTS_REMEMBERED as u64, 0..2u64, proptest::option::of(0..3000u64), reports).prop_map(
         |(boot, epoch, age, down_report)| Heartbeat {
             boot: BootId(boot),

@@ -21,7 +21,6 @@ pub enum Rejected {
     )]
     PolicyChanged {
         name: PolicyId,
-        /// The version that the caller expected.
         expected: LogIndex,
         /// The current version.
         found: LogIndex,
@@ -62,19 +61,18 @@ pub enum Rejected {
     /// The cancellation came after the failover's point of no return (R6).
     #[error("failover {plan} is past the point of no return: it began to stop or fence the node at {fence}")]
     PointOfNoReturn { plan: PlanId, fence: LogIndex },
-    /// The fence proof that later steps need is missing (R3).
+    /// The proof that the old node is fenced is missing, and later steps need it (R3).
     #[error("failover {plan}: {missing}")]
     NotProven { plan: PlanId, missing: Waiting },
     /// The cluster is disarmed, and no operator ordered this.
     #[error("the cluster is disarmed")]
     NotArmed,
-    /// No operator's order of this kind has expired, by the proposer's clock.
+    /// By the proposer's clock, no operator's order of this kind has expired.
     #[error("the disarm or maintenance period is not set or has not expired")]
     NothingLapsed,
     /// An identical step is already recorded and has not ended.
     #[error("`{action}` is already in progress ({token}); wait for it to finish")]
     AlreadyIntended { action: String, token: LogIndex },
-    /// The value is invalid.
     #[error("{what}: {why}")]
     BadValue {
         what: String,

@@ -38,7 +38,8 @@ impl<'a> Deadlines<'a> {
         })
     }
 
-    /// Reports a spare that is too slow to power on for a policy. This is only a warning: the spare may be fast enough for other policies.
+    /// Reports a spare that powers on too slowly for a policy's deadline. This is only a warning: the spare may be fast enough for other
+    /// policies.
     fn start(&self, node: &NodeId, check: &DeviceCheck) -> Option<FenceFinding> {
         let spare = self.state.nodes.get(node).filter(|record| record.state == NodeState::Spare)?;
         let takers = self.in_use.iter().filter(|(_, policy)| {

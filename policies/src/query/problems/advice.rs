@@ -21,7 +21,7 @@ pub struct Advice {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// A step with no command to commit: it is read-only, is done at the machine, or needs values from a person.
+    /// A step that commits no command, because it is read-only, is done at the machine, or needs values from a person.
     Manual(String),
     Arm,
     Start(InstanceId),

@@ -18,7 +18,7 @@ pub struct MemberFacts {
 pub struct MemberSummary {
     pub id: MemberId,
     pub is_voter: bool,
-    /// The highest cluster level that it supports, if that is known.
+    /// The highest cluster level that the member supports, if known.
     pub level: Option<u32>,
 }
 
@@ -187,8 +187,8 @@ fn warning(code: ProblemCode, id: MemberId, text: String, next: String) -> Probl
     Problem::new(code, Severity::Warning, ProblemSubject::Member(id), text).next(Advice::manual(next))
 }
 
-/// The members that would send no notifications as leader, although others would. `has_own`: whether each member has its own
-/// webhook, where known.
+/// The members that would send no notifications as leader, although others would. `has_own` says whether each member has its own webhook,
+/// and omits members for which that is unknown.
 pub fn webhook_faults(state: &ClusterState, has_own: &BTreeMap<MemberId, bool>) -> Vec<MemberFault> {
     let (with, without): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
         has_own.keys().partition(|id| has_own.get(id) == Some(&true));

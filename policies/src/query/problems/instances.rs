@@ -200,7 +200,7 @@ impl Outage {
 }
 
 impl Problem {
-    /// The problem of an instance that has nothing configured for a spare to run.
+    /// The problem of an instance whose spare would only be powered on, without being configured to run the instance.
     pub fn power_on_only(name: &InstanceId) -> Problem {
         let text = "nothing tells the spare what to run; a failover only powers it on";
         let next = "give it units, addresses and mounts (`hactl instance set`) or a boot source; see docs/services.md";

@@ -241,8 +241,7 @@ pub fn holder_fault(record: &NodeRecord) -> Option<String> {
 }
 
 /// True if a quarantined node may still have access that an operator must revoke. Shared volumes and addresses do not count, although only
-/// the power-off protects them: they cannot be revoked, and the node's holder process does not take them again after the node leaves
-/// quarantine.
+/// the power-off protects them. They cannot be revoked, and the node's holder process does not take them again after the quarantine.
 fn needs_revoking(state: &ClusterState, record: &NodeRecord) -> bool {
     let NodeState::Quarantined { plan, proof, .. } = &record.state else { return false };
     let is_proven = |plan: &Plan| !proof.is_aborted() && !plan.intents.iter().any(Intent::is_unproven);

@@ -1,4 +1,4 @@
-//! Compares two runs of one timeline by incident: which fences only one run makes, and which it makes sooner.
+//! Compares two runs of one timeline, incident by incident: which fences occur in only one run, and which occur sooner in one run.
 
 use super::simulation::SimulationResult;
 use super::timeline::Timeline;

@@ -23,10 +23,8 @@ pub const RECORDS_MAX: usize = 16_000_000;
 /// Maximum number of members per replay.
 pub const MEMBERS_MAX: usize = 15;
 
-/// The parameters of a replay.
 #[derive(Clone, Debug)]
 pub struct ReplayParams {
-    /// The policies in force.
     pub in_force: BTreeMap<PolicyId, Policy>,
     /// The name of the policy that the candidate would replace.
     pub name: PolicyId,
@@ -89,7 +87,7 @@ pub struct BlockedFence {
 /// What one policy would have done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actions {
-    /// The fences, in order.
+    /// The fences, in time order.
     pub fences: Vec<ReplayFence>,
     /// The fences that a fencing limit blocked, in time order.
     pub braked: Vec<BlockedFence>,
@@ -128,18 +126,17 @@ pub struct ReplayDifference {
 pub struct RecordCoverage {
     pub member: MemberId,
     pub records: u64,
-    /// Time of its first record.
+    /// Time of the member's first record.
     pub from: Wall,
-    /// Time of its last record.
+    /// Time of the member's last record.
     pub until: Wall,
     /// Time between `from` and `until` for which the member has no records, because it was down or records were lost.
     pub blind: Millis,
-    /// Time in which it abstained.
+    /// Time during which the member abstained.
     #[serde(rename = "doubted")]
     pub abstained: Millis,
 }
 
-/// The result of a replay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replay {
     /// Which policy the candidate would replace.
@@ -165,13 +162,12 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// True if the candidate would have acted differently.
     pub fn differs(&self) -> bool {
         !self.differences.is_empty()
     }
 }
 
-/// Merges the records of several members by time, preserving each member's order.
+/// Merges the records of several members by time, preserving the sequence of each member's records.
 pub fn in_order<R: Iterator<Item = FlightEntry>>(
     members: impl IntoIterator<Item = (MemberId, R)>,
 ) -> impl Iterator<Item = (MemberId, FlightEntry)> {

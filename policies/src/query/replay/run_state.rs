@@ -36,7 +36,6 @@ impl Observer {
     }
 }
 
-/// One node.
 pub(super) struct ReplayNode {
     pub(super) record: NodeRecord,
     pub(super) leader_state: LeaderState,
@@ -54,7 +53,7 @@ pub(super) struct ReplayNode {
     pub(super) failing: bool,
     pub(super) power: Option<Power>,
     pub(super) troubled: u32,
-    /// The number of its current incident; the same in every run.
+    /// The number of the node's current incident; the same in every run.
     pub(super) incident: u32,
     pub(super) incident_since: Mono,
     /// Indexes of this incident's fence and blocked fence.
@@ -62,7 +61,6 @@ pub(super) struct ReplayNode {
     pub(super) braked: Option<usize>,
 }
 
-/// One member.
 #[derive(Default)]
 pub(super) struct ReplayMember {
     pub(super) is_recording: bool,

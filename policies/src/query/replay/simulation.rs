@@ -36,7 +36,6 @@ pub(super) enum Timer {
     Forget(u32),
     /// A member's abstention may have ended.
     Settle(u8),
-    /// A fence is complete.
     Fenced,
     /// The fencing limits may allow a fence again.
     Retry,
@@ -65,7 +64,7 @@ pub(super) struct Simulation<'a> {
     pub(super) timers: BinaryHeap<Reverse<(Mono, u64, Timer)>>,
     pub(super) timer_sequence: u64,
     pub(super) troubled: BTreeSet<u32>,
-    /// Failed and not yet fenced.
+    /// The nodes that have failed and are not yet fenced.
     pub(super) pending: BTreeSet<u32>,
     pub(super) pending_since: Mono,
     pub(super) retries: bool,
@@ -345,7 +344,7 @@ impl<'a> Simulation<'a> {
         self.recount_observer(node, member);
     }
 
-    /// The node is back once less than a majority sees trouble.
+    /// Marks the node as back once less than a majority of the members sees trouble with it.
     fn come_back(&mut self, node: u32) {
         let (now, majority) = (self.now, self.majority);
         let Some(replay_node) = self.nodes.get_mut(node as usize) else { return };
@@ -385,7 +384,8 @@ impl<'a> Simulation<'a> {
             (replay_member.is_recording, replay_member.mass_silence, replay_member.abstention) =
                 (is_recording, MassSilence::default(), None);
         }
-        // Recount the troubled nodes: the leader may have changed, and the fencing hold counts the nodes that are silent for the leader.
+        // Recount the troubled nodes, because the leader may have changed. The suspension of fencing depends on which nodes the leader sees
+        // as silent.
         for node in self.troubled.clone() {
             self.recount(node);
         }
@@ -487,8 +487,8 @@ impl<'a> Simulation<'a> {
         self.update_abstention(member);
     }
 
-    /// Updates a member's abstention. Call this both before the member's tally of silent nodes changes, to record how long the old tally
-    /// lasted, and after the change.
+    /// Updates a member's abstention. Call this both before and after the member's tally of silent nodes changes. The first call records how
+    /// long the old tally lasted.
     fn update_abstention(&mut self, member: u8) {
         let now = self.now;
         let Some(replay_member) =

@@ -19,19 +19,13 @@ pub(super) struct TimelineEvent {
 pub(super) enum TimelineEventKind {
     /// The member starts recording, with no observations yet.
     RecordingStarted,
-    /// The member stops recording.
     RecordingStopped,
-    /// The node is silent.
     Silent { since: Mono, never: bool },
-    /// The node is alive.
     Alive,
-    /// The node sent a down report.
     ReportedDown(DownReport),
     /// The node's disk writes stalled; `since` is the time of the last acknowledged write.
     WriteStopped { since: Mono },
-    /// The node's disk writes have resumed.
     WriteFresh,
-    /// A probe result.
     Probed(Option<bool>),
     /// A power reading from its BMC.
     Power(Option<Power>),

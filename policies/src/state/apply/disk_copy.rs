@@ -20,7 +20,7 @@ const BACKUP_RETRY: Millis = Millis(10_000);
 enum CopyChange {
     /// The new state of the copy; `None` if the copy is abandoned.
     Copy(Option<DiskCopy>),
-    /// A round of copying is due, and the volume's last state must be backed up first.
+    /// A round of copying is due, so the volume must be backed up first.
     BackUp,
 }
 

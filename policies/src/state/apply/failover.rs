@@ -7,7 +7,7 @@ use crate::rules::limits::check_concurrency;
 use vocabulary::Level;
 
 impl ClusterState {
-    /// Checks the limits that apply to every new fence, whichever leader decided it and on whatever information.
+    /// Checks the fencing limits that apply to every new fence, whichever leader decided it.
     pub(super) fn check_brakes(&self, decision: &Decision) -> Result<(), Rejected> {
         if decision.cause != Cause::Ordered && !self.armed.armed {
             return Err(Rejected::NotArmed);
@@ -175,8 +175,8 @@ impl ClusterState {
 
     pub(super) fn place(&mut self, events: &mut Events, id: PlanId, tried: Millis) -> Result<(), Rejected> {
         let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
-        // Accept any phase before the proof. Without a fence device, the only possible proof is an operator's confirmation, and no intent
-        // precedes that confirmation.
+        // Accept any phase before the fence proof. A node without a fence device can be proven off only by an operator's confirmation, which
+        // no intent precedes.
         if !plan.phase.is_before_proof() {
             return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
         }
@@ -191,8 +191,8 @@ impl ClusterState {
             if let Some(instance) = carried.filter(|_| proof.isolates_nothing()) {
                 proof.note_nothing_isolated(&instance.name);
             }
-            // Inherit the node's earlier proof, but not from an aborted failover if this failover carries the instance: it has redone
-            // whatever the aborted failover left open.
+            // Inherit the node's earlier fence proof. Skip an aborted failover's proof if this failover carries the instance, because this
+            // failover has redone what the aborted one left open.
             if let Some(earlier) = from.proof().filter(|earlier| carried.is_none() || !earlier.is_aborted()) {
                 proof.inherit(earlier);
             }
@@ -261,9 +261,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Quarantines the node. If only the power-off keeps the node from writing, its maintenance ends, so that the cluster can keep it off:
-    /// an operator who ordered the fence of a node in maintenance did not ask for two writers. A maintenance that begins afterwards stays in
-    /// force.
+    /// Quarantines the node. If only the power-off keeps the node from writing, this ends the node's maintenance, so that the cluster can
+    /// keep the node off and prevent two writers. A maintenance that begins afterwards stays in force.
     pub(crate) fn quarantine(
         &mut self,
         events: &mut Events,
@@ -292,8 +291,7 @@ impl ClusterState {
         if plan.phase != Phase::Starting && !(stays_stopped && plan.phase == Phase::Moving) {
             return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
         }
-        // Reject the finish if the spare's heartbeat raced with the start deadline: both entries were being committed, and the spare is now
-        // being powered off.
+        // Do not finish the failover if the spare's heartbeat raced with the start deadline: the spare is already being powered off.
         if plan.is_restarting() && !stays_stopped {
             return Err(Rejected::NotAStep { plan: id, action: format!("finish ({seen})") });
         }

@@ -15,7 +15,7 @@ use vocabulary::*;
 const MOVE_AGAIN: Millis = Millis(24 * 3_600_000);
 
 impl NodeRecord {
-    /// What the node's holder last reported holding.
+    /// What the node's holder process last reported as set up on the node.
     pub fn holding(&self) -> Option<&Holding> {
         self.holder.as_ref()?.status.holding.as_ref()
     }
@@ -87,8 +87,8 @@ impl ClusterState {
         }))
     }
 
-    /// Whether the move has the old node's holder process stop the service, instead of shutting the node down. Once its intent is committed,
-    /// the method does not change (R1), even if a holder reports for the first time meanwhile.
+    /// Whether the old node's holder process stops the service, instead of the node being shut down. The method is fixed once the stop's
+    /// intent is committed (R1), even if a holder reports for the first time afterwards.
     pub fn is_stopped_by_holder(&self, plan: &Plan) -> bool {
         let is_to_begin = plan.decision.shutdown.is_some() && plan.intents.is_empty();
         plan.service_stop().is_some()

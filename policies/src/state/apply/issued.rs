@@ -16,7 +16,7 @@ use vocabulary::{Level, MemberId, NodeId, Wall};
 const INVITATIONS_MAX: usize = 100;
 
 impl ClusterState {
-    /// Whether the join code with this expiry was issued, and its issuer still has its rights.
+    /// Whether a join code with this expiry was issued, and its issuer is still authorized.
     pub fn accepts_join_code(&self, node: &NodeId, expires: Wall, now: Wall) -> bool {
         let Access { join_codes, unrecorded_codes_until, users, .. } = &*self.access;
         let has_expired = |by: &str| {
@@ -77,8 +77,7 @@ impl ClusterState {
         self.withdraw_issued_by(events, by, &format!("member-{}", member.0));
     }
 
-    /// Keeps accepting unrecorded join codes until they must have expired. Earlier cluster levels record no join codes, and some of their
-    /// codes may still be valid.
+    /// Accepts unrecorded join codes until all of them must have expired. Earlier cluster levels issued join codes without recording them.
     pub(crate) fn allow_unrecorded_join_codes(&mut self, now: Wall) {
         if !self.nodes.is_empty() {
             let until = Wall(now.0.saturating_add(JOIN_CODE_TTL_MAX.0));

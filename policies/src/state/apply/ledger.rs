@@ -77,7 +77,7 @@ impl ClusterState {
         self.operation(token).is_some_and(|operation| operation.intent.end.is_none())
     }
 
-    /// Records that the action is about to be executed, unless an earlier operation of the owner blocks it.
+    /// Records that the action is about to be executed. Fails if an earlier operation of the same owner blocks it.
     pub(crate) fn begin(
         &mut self,
         events: &mut Events,
@@ -202,7 +202,7 @@ impl ClusterState {
         }
     }
 
-    /// Whether no leader will send the operation again.
+    /// True if no leader will send the operation again.
     pub(crate) fn is_never_resent(&self, Operation { intent, .. }: &Operation) -> bool {
         intent.end.is_some() || self.plans.owner_of(intent.token).is_some_and(|plan| plan.phase.is_over())
     }
@@ -292,8 +292,7 @@ fn check_no_earlier(earlier: Option<&Intent>) -> Result<(), Rejected> {
     })
 }
 
-/// Keeps the first and the newest attempts of a step. The first shows how long the step has been tried, and older attempts drain before
-/// newer ones.
+/// Drops surplus attempts of a step. Keeps the first, which shows how long the step has been tried, and the newest, which drain last.
 fn forget_tries(plan: &mut Plan, action: &Action) {
     let tries = plan.intents.iter().enumerate().filter(|(_, intent)| intent.action == *action);
     let places: Vec<usize> = tries.map(|(place, _)| place).collect();

@@ -27,7 +27,7 @@ impl Leftovers {
 }
 
 impl NodeRecord {
-    /// The leftovers that remain after a report. A report from before the holder knew of the change clears nothing.
+    /// The leftovers that remain after a holder process reports. A report clears nothing if the holder had not yet seen the change.
     pub(crate) fn leftovers_after(
         &self,
         seen: LogIndex,
@@ -45,7 +45,7 @@ impl NodeRecord {
         matches!(&self.state, NodeState::Quarantined { proof, .. } if proof.leaves_nothing_held())
     }
 
-    /// Clears the record for a node that is known to hold nothing.
+    /// Clears the leftovers and the reported holding of a node that is known to hold nothing.
     pub(crate) fn forget_holding(&mut self) {
         self.leftovers = None;
         if let Some(holder) = &mut self.holder {
@@ -61,7 +61,7 @@ impl ClusterState {
         self.add_leftovers(node, parts(old), since);
     }
 
-    /// Records volumes and addresses that the node reports but its instance does not have. A fenced node is covered by its proof.
+    /// Records volumes and addresses that the node reports but its instance does not have. Skips a fenced node: its fence proof covers them.
     pub(crate) fn note_foreign_parts(&mut self, node: &NodeId, since: LogIndex) {
         let in_service =
             |record: &&NodeRecord| matches!(record.state, NodeState::Spare | NodeState::Active { .. });

@@ -32,7 +32,7 @@ impl ClusterState {
         }
     }
 
-    /// Migrates state stored by earlier releases, so that it keeps its meaning at level 3.
+    /// Migrates state stored by earlier software releases, so that it keeps its meaning at cluster level 3.
     fn migrate_to_level_3(&mut self, events: &mut Events) {
         let until = Some(Wall(events.at.0.saturating_add(ORDER_WAIT_MAX.0)));
         self.keep_proofs_of_nodes_fenced_again();
@@ -52,8 +52,8 @@ impl ClusterState {
                 unisolated.iter().for_each(|instance| proof.note_nothing_isolated(instance));
                 earlier.iter().for_each(|earlier| proof.inherit(earlier));
             }
-            // Keep the earlier proof only if it requires the node to stay off. Any other proof may date from before the node was released
-            // from quarantine.
+            // Keep the earlier fence proof only if it requires the node to stay off. Any other proof may predate the node's release from
+            // quarantine.
             if let NodeState::Fencing { earlier, .. } = &mut record.state {
                 earlier.take_if(|proof| !proof.holds_only_while_off());
             }
@@ -73,7 +73,7 @@ impl ClusterState {
         }
     }
 
-    /// Restores the proofs of nodes that are being fenced again, which earlier software releases drop.
+    /// Restores the fence proofs of nodes that are being fenced again. Earlier software releases drop these proofs.
     fn keep_proofs_of_nodes_fenced_again(&mut self) {
         let nodes = self.running().map(|plan| plan.decision.from.clone());
         for node in Vec::from_iter(nodes.filter(|node| self.instance_on(node).is_none())) {
@@ -103,7 +103,7 @@ impl ClusterState {
             .filter(|_| proof.isolates_nothing())
     }
 
-    /// Builds the step that begins an operation, in a form that every member can read. Level 1 has a separate step for each kind.
+    /// Builds the step that begins an operation, in a form that every member can read. Cluster level 1 has one step per kind of operation.
     pub(crate) fn operation_step(&self, owner: OperationOwner, action: Action) -> Step {
         match (self.level.is_first(), owner, action) {
             (true, OperationOwner::Failover(plan), action) => Step::Intend { plan, action },

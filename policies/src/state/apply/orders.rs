@@ -76,7 +76,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Cancels a plan that has taken no action yet, and the orders that led to it.
+    /// Cancels a plan that has taken no action yet, and the operators' orders that led to it.
     pub(crate) fn cancel_plan(
         &mut self,
         events: &mut Events,
@@ -288,7 +288,7 @@ impl ClusterState {
         self.begin(events, &action, admitted)
     }
 
-    /// Cancels the node's failover if it has taken no action yet, unless an operator ordered it.
+    /// Cancels the node's failover if it has taken no action yet and no operator ordered it.
     fn cancel_for_maintenance(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
         let is_held_back = |plan: &&Plan| {
             let trigger = self.carried(plan).map(|record| Trigger::of(record, &plan.decision.cause));

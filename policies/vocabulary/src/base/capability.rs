@@ -163,7 +163,6 @@ fn is_one(count: &u32) -> bool {
 }
 
 impl Capabilities {
-    /// True if nothing is known.
     pub fn is_empty(&self) -> bool {
         *self == Capabilities::default()
     }
@@ -302,7 +301,6 @@ const BYTES: [(&str, u64); 11] = [
 ];
 const SPEEDS: [(&str, u64); 3] = [("Mbps", 1), ("Gbps", 1000), ("Tbps", 1_000_000)];
 
-/// The error from parsing a size, a speed, a PCI id or a trait.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {what}")]
 pub struct BadCapability {

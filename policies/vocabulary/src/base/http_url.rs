@@ -20,7 +20,6 @@ pub struct HttpUrl {
 
 schema_as!(HttpUrl, String);
 
-/// The error from parsing an HTTP probe URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid HTTP probe URL: {reason}; write http://HOST:PORT/PATH")]
 pub struct BadUrl {
@@ -34,7 +33,6 @@ impl HttpUrl {
         &self.host
     }
 
-    /// The TCP port.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -107,7 +105,6 @@ impl FromStr for HttpUrl {
     }
 }
 
-/// Returns the default HTTP port if none is given.
 fn default_port(port: &str) -> Option<&'static str> {
     port.is_empty().then_some("80")
 }

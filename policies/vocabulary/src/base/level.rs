@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 pub struct Level(u32);
 
 impl Level {
-    /// The initial level of every log, and the only one supported by a program that announces none.
+    /// The initial cluster level of every log. A program that announces no level supports only this one.
     pub const FIRST: Level = Level(1);
     /// Isolation may be recorded as not provable; fencing devices are checked more strictly.
     pub const PROOFS: Level = Level(2);

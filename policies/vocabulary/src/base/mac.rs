@@ -12,7 +12,6 @@ use utoipa::ToSchema;
 #[schema(value_type = String)]
 pub struct Mac([u8; 6]);
 
-/// The error from parsing a MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a MAC address: write six pairs of hexadecimal digits, as 52:54:00:0a:0b:0c")]
 pub struct BadMac {

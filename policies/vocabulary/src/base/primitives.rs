@@ -10,7 +10,6 @@ pub const TEXT_MAX: usize = 1024;
 /// Maximum number of volumes, networks, ports, fencing levels or labels per object.
 pub const LIST_MAX: usize = 64;
 
-/// The error from parsing a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a name: use 1 to 63 characters from a-z, 0-9, '-', '.' and '_', beginning with a letter or a digit"
@@ -52,7 +51,6 @@ macro_rules! name {
         pub struct $type(std::sync::Arc<str>);
 
         impl $type {
-            /// The name as text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -121,7 +119,7 @@ name!(
     ProgramName
 );
 
-/// The policy of instances that name no policy and that no policy selects.
+/// The policy of an instance that names none and matches none.
 pub const DEFAULT_POLICY: &str = "cautious";
 
 impl Default for PolicyId {
@@ -202,7 +200,6 @@ impl Millis {
     }
 }
 
-/// The error from parsing a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a duration: write a number and a unit, as in 250ms, 2s, 10m, 1h or 7d")]
 pub struct BadMillis {

@@ -40,7 +40,6 @@ impl SnapshotName {
     }
 }
 
-/// The error from parsing a snapshot name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid snapshot name: expected {PREFIX}fN (failover N) or {PREFIX}bN (backup N)")]
 pub struct BadSnapshotName {

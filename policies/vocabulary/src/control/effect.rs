@@ -13,13 +13,13 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", tag = "do")]
 pub enum Action {
-    /// Request a clean shutdown through the first fencing level (IPMI 2.0 §28.3), and wait until the node is off. Sent once, and not
-    /// part of a proof: a fence follows whatever the outcome.
+    /// Request a clean shutdown through the first fencing level (IPMI 2.0 §28.3), and wait until the node is off. Sent once, and not part of
+    /// the fence proof: a fence follows whatever the outcome.
     ShutDown {
         /// The node to shut down.
         node: NodeId,
     },
-    /// Read from the BMC at the first fencing level what may explain the node's failure. Changes nothing.
+    /// Read what may explain the node's failure from the BMC at its first fencing level. Changes nothing.
     Diagnose { node: NodeId },
     /// Power the node off through fencing level `level` (0 is the first), and prove that it is off. Never resets or power-cycles the node
     /// (R2).
@@ -38,8 +38,8 @@ pub enum Action {
         provider: ProviderId,
         port: String,
     },
-    /// Take a snapshot of the volume under this name, and delete our older snapshots of the same kind. In a failover the volume is idle
-    /// and not yet attached to the node; in a backup the node may be writing to it. Requested once, and not part of a proof: a failover
+    /// Take a snapshot of the volume under this name, and delete our older snapshots of the same kind. In a failover the volume is idle and
+    /// not yet attached to the node; in a backup the node may be writing to it. Requested once, and not part of the fence proof: a failover
     /// continues whatever the outcome.
     Snapshot {
         /// The node that receives the volume next; for a backup, the node that has it.
@@ -50,7 +50,7 @@ pub enum Action {
         /// Maximum number of our snapshots of this kind to retain, including this one.
         keep: u32,
     },
-    /// Create a volume for the copy of a local disk of this size, and attach it to the node. The read-back is its address.
+    /// Create a volume for the copy of a local disk of this size, and attach it to the node. The provider reads back the volume's address.
     MakeVolume { node: NodeId, provider: ProviderId, volume: VolumeId, size: Bytes },
     /// Restore a detached volume from one of its snapshots, before it is attached to the node.
     Restore { node: NodeId, provider: ProviderId, volume: VolumeId, name: SnapshotName },
@@ -103,13 +103,13 @@ pub enum Action {
     Claim { node: NodeId, provider: ProviderId },
     /// Have the cloud that owns the node undeploy and erase it, and wait until it is free.
     Clean { node: NodeId, provider: ProviderId },
-    /// Send a diagnostic interrupt (NMI, IPMI 2.0 §28.3), which makes the node's kernel dump and crash. Sent once, and not part of a
+    /// Send a diagnostic interrupt (NMI, IPMI 2.0 §28.3), which makes the node's kernel dump and crash. Sent once, and not part of the fence
     /// proof.
     Interrupt { node: NodeId },
     /// Have the node's holder process stop the units, remove the addresses and unmount the volumes. In the fence proof, the holder's report
     /// replaces the power-off (R3).
     StopService { node: NodeId, instance: InstanceId },
-    /// Have the node's holder mount the volumes, add the addresses and start the units.
+    /// Have the node's holder process mount the volumes, add the addresses and start the units.
     StartService { node: NodeId, instance: InstanceId, epoch: Epoch },
 }
 
@@ -144,7 +144,6 @@ macro_rules! node_of {
 }
 
 impl Action {
-    /// The node that the action touches.
     pub fn node(&self) -> &NodeId {
         node_of!(self)
     }
@@ -160,7 +159,6 @@ impl Action {
 }
 
 impl Action {
-    /// How the action affects its node's access to resources.
     pub fn access_effect(&self) -> AccessEffect {
         match self {
             Action::ShutDown { .. }
@@ -407,7 +405,7 @@ pub enum UnknownReason {
         waited: Millis,
         last: String,
     },
-    /// The leadership that was to execute the action has ended, and no later leader repeats the action.
+    /// The leadership that had to execute the action has ended. No later leader repeats the action.
     LeadershipEnded,
 }
 

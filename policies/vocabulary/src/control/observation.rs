@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use utoipa::ToSchema;
 
-/// The time between two heartbeats of an agent by default; `suspect_after` must leave room for lost ones.
+/// The default interval between an agent's heartbeats. `suspect_after` must allow for lost heartbeats.
 pub const HEARTBEAT_INTERVAL: Millis = Millis(250);
 /// Maximum number of heartbeat paths per node. A member stores one bit per path; each heartbeat goes to every member on every path.
 pub const HEARTBEAT_PATHS_MAX: u8 = 8;
@@ -253,14 +253,14 @@ impl fmt::Display for Abstention {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub boot: BootId,
-    /// Milliseconds on its own clock.
+    /// Milliseconds on that process's clock.
     pub moment: u64,
 }
 
 /// One member's summary of all nodes, sent to all members when it changes and once a second.
 ///
-/// The network may deliver a report late, and members share no clock. So the report echoes the newest timestamp that its writer had received
-/// from each other member. This proves to each of those members that the report was written after its timestamp.
+/// The network may deliver a report late, and members share no clock. So the report echoes the newest timestamp received from each other
+/// member. A member that sees its timestamp echoed knows that the report was written later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub member: MemberId,

@@ -52,7 +52,7 @@ pub enum Reachability {
     Reached,
     /// The member cannot reach the target. This report also asks the other members to try the target.
     Unreached,
-    /// The target still fails after another member reached it, so the fault is this member's.
+    /// This member still cannot reach the target although another member did, so the fault is this member's.
     CutOff,
 }
 

@@ -168,7 +168,7 @@ impl AgentSwitch {
         }
     }
 
-    /// Returns the reason, if any, why its ports cannot be opened in these VLANs.
+    /// Why the switch's ports cannot be opened in these VLANs, if they cannot.
     pub fn cannot_carry(&self, vlan: u16, tagged: &BTreeSet<u16>) -> Option<String> {
         (self.vlan != Some(vlan) || self.tagged != *tagged).then(|| {
             format!(

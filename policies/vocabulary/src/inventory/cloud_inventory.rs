@@ -15,7 +15,6 @@ pub struct CloudSurvey {
     pub notes: Vec<Remark>,
 }
 
-/// One node of a cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurveyedNode {
     /// Its inventory entry, with the cloud as its only fence device.

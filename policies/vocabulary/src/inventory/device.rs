@@ -214,7 +214,6 @@ impl fmt::Display for BootDevice {
     }
 }
 
-/// The error from parsing a boot device.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("write pxe, pxe-uefi, disk or disk-uefi")]
 pub struct BadBootDevice;

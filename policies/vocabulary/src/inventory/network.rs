@@ -65,7 +65,6 @@ struct NetworkDocument {
     vif: Option<String>,
 }
 
-/// The error from parsing a network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a network needs either `vlan` (with optional `tagged` and `mac`) or only `vif`")]
 pub struct BadNetwork;
@@ -106,7 +105,7 @@ impl Network {
         }
     }
 
-    /// The id of the Neutron port, if this network is a Neutron port.
+    /// The id of the Neutron port, if this network is one.
     pub fn vif(&self) -> Option<&str> {
         match self {
             Network::Vif(vif) => Some(vif),

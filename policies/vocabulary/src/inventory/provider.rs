@@ -88,8 +88,8 @@ pub enum ProviderKind {
     },
 }
 
-/// The kinds of isolation that the operator vouches the cloud really enforces. Cinder and Neutron report their databases, not the storage or
-/// the switch, so isolation that is not listed here is requested but proves nothing.
+/// The kinds of isolation that the cloud really enforces, according to the operator. Cinder and Neutron report their databases, not the
+/// storage or the switch. Isolation that is not listed here is still requested, but proves nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CloudTrust {
@@ -136,7 +136,7 @@ pub struct CloudAccess {
     pub keystone: String,
     /// The authority that signed the certificates of all its services, PEM; for `https`.
     pub ca: Option<String>,
-    /// Which region of its catalog; may be absent if there is only one.
+    /// The region in the cloud's catalog; optional if there is only one.
     pub region: Option<String>,
     /// Which endpoints of the catalog to use.
     pub interface: CloudInterface,
@@ -396,7 +396,7 @@ impl ProviderKind {
         matches!(self, ProviderKind::Shared { .. } | ProviderKind::Iscsi { .. })
     }
 
-    /// True if it can create volumes, and restore them from snapshots.
+    /// True if the provider can create volumes and restore them from snapshots.
     pub fn manages_volumes(&self) -> bool {
         matches!(self, ProviderKind::Iscsi { .. } | ProviderKind::Openstack { .. })
     }

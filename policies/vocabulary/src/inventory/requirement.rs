@@ -117,7 +117,6 @@ impl fmt::Display for GpusMin {
 }
 
 impl Requirements {
-    /// True if nothing is needed.
     pub fn is_empty(&self) -> bool {
         *self == Requirements::default()
     }
@@ -175,8 +174,8 @@ impl Requirements {
     }
 }
 
-/// Describes where the found hardware is less than or different from the declared hardware; `None` if there is no mismatch. More than
-/// declared is fine. Values that no agent can detect, or that this node's agent could not read, are skipped.
+/// Describes where the found hardware falls short of or differs from the declared hardware; `None` if it matches. Extra hardware is fine.
+/// Skips values that no agent can detect, or that this node's agent could not read.
 pub fn capability_mismatch(capabilities: &Capabilities, found: &Capabilities) -> Option<String> {
     let disks = capabilities.disks.iter().map(|disks| DisksMin {
         kind: Some(disks.kind),

@@ -1,7 +1,7 @@
 //! What a held instance consists of: addresses, mounts, systemd units and a check (`docs/services.md`).
 //!
-//! A holder passes these values to `ip`, `mount` and `systemctl` as root, so each is validated when it is parsed. Documents name
-//! units, never commands.
+//! The node's holder process passes these values to `ip`, `mount` and `systemctl` as root, so each is validated when it is parsed. Documents
+//! name units, never commands.
 
 use crate::base::http_url::HttpUrl;
 use crate::base::primitives::{LIST_MAX, VolumeId};
@@ -99,7 +99,7 @@ checked_text!(
 );
 
 impl MountPath {
-    /// True if it is `other`, or lies below it.
+    /// True if this path is `other` or lies below it.
     pub fn is_within(&self, other: &MountPath) -> bool {
         self.0.strip_prefix(&other.0).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
@@ -270,7 +270,7 @@ impl fmt::Display for Mount {
     }
 }
 
-/// How the holder checks that the service is responding.
+/// How the node's holder process checks that the service is responding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "CheckDocument", into = "CheckDocument")]
 pub enum ServiceCheck {

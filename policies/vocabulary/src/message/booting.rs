@@ -11,7 +11,6 @@ pub struct BootAssignment {
     pub instance: InstanceId,
     /// The epoch of the placement that this is valid for.
     pub epoch: Epoch,
-    /// The name of the image.
     pub name: String,
     /// The image with its placeholders filled in; `None` if a cloud deploys it.
     pub image: Option<Image>,

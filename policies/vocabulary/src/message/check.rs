@@ -37,7 +37,6 @@ pub struct CloudNode {
 }
 
 impl Check {
-    /// The provider that runs the check.
     pub fn provider(&self) -> &ProviderId {
         match self {
             Check::Port(port) => &port.provider,

@@ -49,8 +49,7 @@ pub enum Mirror {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
-    /// With `version`, identifies the [`DiskOrders`] that the guard had applied. A report about other orders is ignored, however late
-    /// it arrives.
+    /// `epoch` and `version` identify the [`DiskOrders`] that the disk guard had applied. A late report about other orders is ignored.
     pub epoch: Epoch,
     pub version: LogIndex,
     pub size: Bytes,
@@ -93,10 +92,10 @@ pub enum DiskComparison {
 pub struct DiskOrders {
     pub instance: InstanceId,
     pub epoch: Epoch,
-    /// The entry that set the stage; 0 without a copy.
+    /// The log entry that set the stage; 0 if there is no copy.
     pub version: LogIndex,
     pub stage: CopyStage,
-    /// False while the instance's data has only ever been on the local disk, because the copy was never whole.
+    /// True once the copy has been whole. Until then, the instance's data is only on the local disk.
     pub was_whole: bool,
     /// `None` until the volume is created.
     pub volume: Option<VolumeId>,

@@ -19,7 +19,7 @@ pub struct DeviceCheck {
     pub power_cached: bool,
     /// The system GUID that the device reports.
     pub guid: Option<String>,
-    /// The address and port that its name resolved to, if they identify one machine.
+    /// The address and port that the device's name resolved to, if they identify one machine.
     pub peer: Option<String>,
     pub permission: Permission,
     /// The deadline that a fence needs at the device's present speed, in whole seconds; 0 if the device was not read.
@@ -28,7 +28,7 @@ pub struct DeviceCheck {
     pub start_needs: Millis,
     /// The boot override that a power-on would set. Only a real power-on shows whether the device accepts the override.
     pub boot_device: Option<BootDevice>,
-    /// The device does not list its boot targets, so nothing suggests that it accepts the override.
+    /// The device does not list its boot targets, so it may not accept the boot override.
     pub boot_unlisted: bool,
     pub findings: Vec<FenceFinding>,
 }

@@ -1,4 +1,4 @@
-//! Messages between a node's holder (`ha-agent hold`) and the leader.
+//! Messages between a node's holder process (`ha-agent hold`) and the leader.
 //!
 //! The holder polls, and the response is a function of the committed state, so an order is never lost and may be repeated. Unknown
 //! fields are ignored, because agents and members are upgraded in any order.
@@ -88,7 +88,7 @@ pub struct ServiceAssignment {
 /// service on its node. It looks for traces even if it has no record of setting the service up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
-    /// The token of the failover step that waits for the holder's confirmation. The holder returns it in [`HolderStatus::released`].
+    /// The fencing token of the failover step that waits for the holder's confirmation. The holder returns it in [`HolderStatus::released`].
     pub token: LogIndex,
     pub epoch: Epoch,
     pub service: Service,
@@ -153,8 +153,8 @@ pub struct HolderReport {
     /// Grows within one boot, also across restarts of the holder.
     pub sequence: u64,
     /// The [`HolderResponse::index`] of the newest response that the holder has accepted; 0 before the first. The holder acquires only what
-    /// `status` lists or what that response orders. A leader ignores reports whose `seen` is from before its leadership, which also rejects
-    /// replayed reports.
+    /// `status` lists or what that response orders. A leader ignores a report whose `seen` predates its leadership, and so also ignores
+    /// replays.
     pub seen: LogIndex,
     pub status: HolderStatus,
 }
@@ -166,10 +166,10 @@ pub struct HolderStatus {
     /// `None` only if the node has no unit, address, mount or connection of any instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holding: Option<Holding>,
-    /// The token of the current [`Handover`], once it is complete.
+    /// The fencing token of the current [`Handover`], once the handover is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub released: Option<LogIndex>,
-    /// Each prepared instance that has been checked.
+    /// The result for each instance that this spare has been checked for.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub prepared: BTreeMap<InstanceId, SpareReadiness>,
 }

@@ -18,7 +18,7 @@ pub struct Initiators {
 }
 
 impl Initiators {
-    /// Returns a fault if any initiator other than the active node's has access or a session.
+    /// Returns a fault if an initiator other than the active node's has access to the volume, or a session with it.
     pub fn foreign_initiator<'a>(&self, users: impl IntoIterator<Item = &'a String>) -> Option<Finding> {
         let (node, configured) = self.active.as_ref()?;
         let foreign = users.into_iter().find(|user| *user != configured)?.escape_debug();

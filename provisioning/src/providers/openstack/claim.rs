@@ -1,4 +1,4 @@
-//! Claims a spare in Ironic, with an allocation of exactly that node, which Ironic makes in one transaction.
+//! Claims a spare by creating an Ironic allocation for exactly that node. Ironic allocates a node in one transaction.
 //!
 //! Why it exists: an allocation sets the node's `instance_uuid`, so Nova and other allocations cannot take it. What it never does:
 //! release a claimed node. Undeploying the node ends the claim.
@@ -139,14 +139,14 @@ impl Openstack {
                 "it could not be claimed: {reason}{advice}"
             ))));
         }
-        // The allocation was still `allocating`, and was deleted above: after a conductor crash or a database failure, it would stay in that
-        // state forever.
+        // The allocation was still `allocating`. It was deleted above, because after a conductor crash or a database failure it would stay
+        // in that state forever.
         tracing::warn!(node = %name, claim = uuid, %waited, "Ironic did not complete the allocation in time; deleted it");
         Ok(())
     }
 
-    /// The project to claim the node for, unless that is our own project. Ironic considers only nodes that the allocation's owner owns or
-    /// leases (`_candidate_nodes` in ironic/conductor/allocations.py), and naming another project requires more rights.
+    /// The project to claim the node for; `None` if that is our own project, because naming another project requires more rights. Ironic
+    /// considers only nodes that the allocation's owner owns or leases (`_candidate_nodes` in ironic/conductor/allocations.py).
     async fn claim_owner(&self, node: &Node, deadline: Instant) -> Result<Option<ProjectId>, ProviderError> {
         let ours = self.cloud.grant(deadline).await?.project;
         let is_ours = ours.is_some() && (ours == node.owner || ours == node.lessee);

@@ -1,15 +1,15 @@
 //! Returns a fenced node to its cloud: removes its resources and has Ironic erase it.
 //!
-//! Why it exists: Ironic only cleans nodes that are out of maintenance, and it would detach every volume recorded for the node, even if
-//! another node has it by then. What it never does: undeploy a node in use, or end a maintenance that somebody else started.
+//! Why it exists: Ironic only cleans nodes that are out of maintenance. It would also detach every volume recorded for the node, even a
+//! volume that another node now uses. What it never does: undeploy a node in use, or end a maintenance that somebody else started.
 
 use super::*;
 use ::openstack::{PowerState, PowerTarget};
 
 /// Ironic's fault name for the maintenance caused by a failed cleaning (`ironic/common/faults.py`).
 const CLEAN_FAILURE: &str = "clean failure";
-/// Timeout for Ironic to power a node off before cleaning. Lower: a node with a slow BMC stays quarantined. Higher: a dead BMC is
-/// reported later.
+/// Timeout for Ironic to power a node off before cleaning. With a lower value, a node with a slow BMC stays quarantined. With a higher one,
+/// a dead BMC is reported later.
 const SWITCH_OFF_MAX: Duration = Duration::from_secs(60);
 
 impl Openstack {
@@ -166,7 +166,7 @@ mod tests {
         let ours = json!("fenced by ha-supervisord, token i3");
         for entries in [
             json!({ "maintenance": true, "maintenance_reason": ours }),
-            // An earlier attempt ended our maintenance, or the fence was isolation only.
+            // An earlier cleaning attempt ended our maintenance, or the node was fenced by isolation only.
             json!({}),
             json!({ "maintenance": true, "maintenance_reason": ours, "power_state": "power on" }),
             json!({ "maintenance": true, "maintenance_reason": "x", "fault": "clean failure",

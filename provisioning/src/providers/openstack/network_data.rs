@@ -7,7 +7,6 @@
 use super::*;
 use ::openstack::{NodePort, Route};
 
-/// The three lists of the file.
 #[derive(Default)]
 struct NetworkData {
     links: Vec<Value>,

@@ -49,7 +49,7 @@ impl Openstack {
         Ok(vifs.filter_map(|vif| vif.parse().ok()).collect())
     }
 
-    /// Why the node might still be on the network with no port bound to it.
+    /// Why the node might still reach the network although no port is bound to it.
     fn unbinding_caveat(&self, node: &Node) -> Option<String> {
         match node.network_interface.as_deref() {
             Some("neutron") if self.trust.port_unbinding => None,
@@ -104,8 +104,8 @@ impl Openstack {
         Ok(())
     }
 
-    /// Unbound ports that Ironic has attached to the node but that do not name the node in [`FROM`], as on a spare whose deployment failed
-    /// or never began. They need that marker; without it they would not be detached in Ironic before the next spare gets them.
+    /// Unbound ports that Ironic has attached to the node but that lack the [`FROM`] marker for it, as on a spare whose deployment failed or
+    /// never began. Without the marker, the ports would not be detached in Ironic before the next spare gets them.
     async fn pending(&self, node: &NodeUuid, deadline: Instant) -> Result<Vec<Port>, ProviderError> {
         let mut pending = vec![];
         for vif in self.vifs(node, deadline).await? {
@@ -120,8 +120,8 @@ impl Openstack {
         Ok(pending)
     }
 
-    /// Unbinds the port if it is unchanged since it was read. Records in the port's profile the node to which Ironic still has the port
-    /// attached.
+    /// Unbinds the port if it is unchanged since it was read. Ironic still has the port attached to a node, so that node is recorded in the
+    /// port's profile.
     async fn unbind(
         &self,
         port: &Port,
@@ -174,9 +174,9 @@ impl Openstack {
         Ok(baremetal.attach_vif(node, vif, Some(&nic), permit, deadline).await?)
     }
 
-    /// Detaches the port from its previous node in Ironic. Otherwise Ironic would unbind the port when it undeploys the previous node, even
-    /// if another node has the port by then. A detach request that waits for the previous node's lock could run equally late. So the detach
-    /// must finish before another node gets the port, and nothing is sent while the previous node is locked.
+    /// Detaches the port from its previous node in Ironic. Otherwise Ironic would unbind the port when it undeploys that node, even if
+    /// another node has the port by then. The detach must finish before another node gets the port. So no request is sent while the previous
+    /// node is locked: the request would wait for the lock and could run too late.
     async fn detach_from_previous(
         &self,
         desired: &DesiredState,

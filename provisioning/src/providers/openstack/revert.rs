@@ -21,7 +21,7 @@ fn is_rescue(snapshot: &Snapshot) -> bool {
     snapshot.name == Some(format!("[revert] volume {} backup snapshot", snapshot.volume_id))
 }
 
-/// What to do about a volume whose status is `error`.
+/// Advice for the operator if the volume's status is `error`.
 fn failure(volume: &Volume, all: &[Snapshot]) -> Option<String> {
     let next = match all.iter().find(|it| is_rescue(it)) {
         Some(Snapshot { id, .. }) => {

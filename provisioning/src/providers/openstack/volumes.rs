@@ -8,10 +8,9 @@
 use super::*;
 use ::openstack::AttachmentState;
 
-/// A volume and its attachments.
 pub(super) struct VolumeAttachments {
     pub(super) volume: Volume,
-    /// Attachments that Ironic made for the node, which record no connector, and those that we made for the copy of a local disk.
+    /// Attachments that Ironic made for the node (these record no connector), and attachments that we made for the copy of a local disk.
     pub(super) by_ironic: Vec<Attachment>,
     /// Attachments that Nova made for the server on the node, which record a connector.
     by_nova: Vec<Attachment>,
@@ -27,8 +26,8 @@ impl Openstack {
     ) -> Result<ProviderReading, ProviderError> {
         let held = self.held_with_server(volume, holder, deadline).await?;
         let is_free = !held.is_own() && !held.is_taken() && held.volume.status != VolumeState::Detaching;
-        // A multi-attach volume is not revoked while Ironic has a volume target for it: Cinder lets Ironic attach it again, whoever has it
-        // by then.
+        // A multi-attach volume does not count as revoked while Ironic has a volume target for it. Cinder would let Ironic attach the volume
+        // again, even if another node has it by then.
         if !is_free
             || held.volume.multiattach && self.target(&held.volume.id, holder, deadline).await?.is_some()
         {
@@ -62,7 +61,7 @@ impl Openstack {
         Ok(caveat.map_or(Finding::Fine, Finding::Unprovable))
     }
 
-    /// Why a detached node might still reach this volume, whichever node it is.
+    /// Why any detached node might still reach this volume.
     fn volume_caveat(&self, volume: &Volume) -> Option<String> {
         // A multi-attach volume stays exported, and LIO reports success even for an initiator name that it does not know (`delete_initiator`
         // in cinder/cmd/rtstool.py).
@@ -121,7 +120,7 @@ impl Openstack {
         if !held.is_own() && held.is_taken() {
             return Err(held.by_other(desired));
         }
-        // End the connection at the storage first. The attachment is all that can be read back, so it must be removed last.
+        // End the connection at the storage first. Only the attachment can be read back, so the attachment must be removed last.
         if held.is_own()
             && let Some(peer) = self.peer(holder, deadline).await?
         {
@@ -136,8 +135,8 @@ impl Openstack {
                 false => volumes.detach(attachment, permit, deadline).await?,
             }
         }
-        // Delete attachments that survived the detach, because they would keep the spare out. But if the back end is trusted, the attachment
-        // is the evidence for the fence proof, and must stay.
+        // Delete attachments that survived the detach, because they would keep the spare out. On a trusted back end they must stay, because
+        // the proof that the node is fenced relies on them.
         if !is_shared && self.volume_caveat(&held.volume).is_some() {
             let left = volumes.attachments(&held.volume.id, deadline).await?;
             for attachment in held.by_ironic.iter().filter(|own| left.iter().any(|it| it.id == own.id)) {
@@ -280,7 +279,7 @@ impl VolumeAttachments {
         !self.volume.multiattach && !self.others.is_empty()
     }
 
-    /// The attachment by which the node, and no other, has access.
+    /// The attachment that gives this node, and no other node, access to the volume.
     pub(super) fn connected(&self) -> Option<&Attachment> {
         self.by_ironic.iter().find(|it| it.status == AttachmentState::Attached && self.others.is_empty())
     }

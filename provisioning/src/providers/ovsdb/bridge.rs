@@ -14,9 +14,8 @@ pub(super) const OPENFLOW_PORT: u16 = 6653;
 
 pub(super) struct Bridge {
     pub(super) name: String,
-    /// Absent until `ovs-vswitchd` has made the bridge.
+    /// The datapath id; absent until `ovs-vswitchd` has created the bridge.
     pub(super) datapath: Option<u64>,
-    /// The port's links.
     pub(super) links: Vec<PortInterface>,
     /// Whether `links` contains all of the port's links.
     is_whole: bool,
@@ -29,7 +28,7 @@ pub(super) struct Bridge {
 pub(super) struct PortInterface {
     pub(super) name: String,
     pub(super) state: String,
-    /// Its OpenFlow port; absent if the switch could not open the device.
+    /// The link's OpenFlow port number; absent if the switch could not open the device.
     pub(super) number: Option<u32>,
 }
 

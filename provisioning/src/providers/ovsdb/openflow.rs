@@ -69,7 +69,8 @@ impl OpenFlowChannel {
         }
     }
 
-    /// Whether, when the channel was opened, every link was blocked in both directions (if `blocked`) or in neither direction (if not).
+    /// Whether every link was fully blocked (if `blocked`) or fully unblocked (otherwise) when the channel was opened. Both directions
+    /// count.
     pub(super) fn is(&self, blocked: bool) -> bool {
         self.links.iter().all(|link| link.config & BLOCKED == flags(blocked))
     }

@@ -43,7 +43,7 @@ pub(super) fn uuid(value: &Value) -> Option<String> {
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// A connection for one reading or one change.
+/// A connection for a single read or a single change.
 pub(super) struct OvsdbConnection {
     stream: Box<dyn Stream>,
     read: Vec<u8>,

@@ -6,8 +6,8 @@ use policies::util::text::{HINT_BYTES_MAX, shortened};
 use serde::de::DeserializeOwned;
 use std::fmt;
 
-/// Maximum length of a parser message that is shown or searched for keys. Such a message quotes the input; the longest list of expected
-/// keys fits into half of this.
+/// Maximum length of a parser message that is shown or searched for keys. The limit is needed because such a message quotes the input. The
+/// longest list of expected keys takes half of it.
 pub const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// An invalid document. No part of it was used.

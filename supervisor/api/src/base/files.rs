@@ -1,7 +1,7 @@
 //! Reading and writing the small files of a member's directory.
 //!
-//! Keys must never be readable by others, not even between creation and `chmod`, and a file half written during a power cut must not
-//! stop a member. Nothing is overwritten silently or read without a size limit.
+//! Keys must never be readable by others, not even between creation and `chmod`. A file that a power cut left half written must not stop a
+//! member. No file is overwritten silently, and every read has a size limit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};

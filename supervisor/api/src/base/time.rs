@@ -5,12 +5,12 @@ use jiff::{Timestamp, Unit};
 use policies::{Millis, Wall};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// `2026-11-23T05:20:07Z`; for files.
+/// UTC date and time, for files: `2026-11-23T05:20:07Z`.
 pub fn utc(at: Wall) -> String {
     timestamp(at).map_or_else(|| "?".to_owned(), |at| at.round(Unit::Second).unwrap_or(at).to_string())
 }
 
-/// Local date and time with a relative one: `2026-11-23 06:20:07 (3m ago)`.
+/// Local date and time, followed by the relative time: `2026-11-23 06:20:07 (3m ago)`.
 pub fn at(at: Wall, now: Wall, zone: &TimeZone) -> String {
     format!("{} ({})", local(at, zone), ago(at, now))
 }

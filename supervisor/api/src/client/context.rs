@@ -21,7 +21,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// For a directory with ca.pem, `NAME.pem` and `NAME.key`.
+    /// A context for a directory that holds `ca.pem`, `NAME.pem` and `NAME.key`.
     pub fn with_certificate(name: &str, endpoints: Vec<String>) -> Context {
         let [cert, key] = ["pem", "key"].map(|kind| Some(format!("{name}.{kind}").into()));
         Context { endpoints, ca: "ca.pem".into(), cert, key, token_file: None }

@@ -22,8 +22,8 @@ impl Client {
         self.fails_fast
     }
 
-    /// Returns the reachable member that most recently had reports from a majority. Returns `None` if no member responds; the caller
-    /// then reports its own error.
+    /// Returns the reachable member that most recently received reports from a majority of members. Returns `None` if no member responds;
+    /// the caller then reports its own error.
     pub async fn freshest(&self) -> Option<(Client, ClusterStatus)> {
         let statuses =
             join_all(self.each(QUORUM_CHECK_TIME_MAX.min(self.timeout)).into_iter().map(own_status)).await;

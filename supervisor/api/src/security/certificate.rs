@@ -1,4 +1,4 @@
-//! Makes a user's key and certificate, and the parameters that the CA's certificates share with it.
+//! Makes a user's key and certificate. Also builds the certificate parameters that are shared with the CA.
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
@@ -6,8 +6,8 @@ use policies::UserId;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
 use zeroize::Zeroizing;
 
-/// Ten years, the lifetime of the hardware: a forgotten date must not stop a cluster. A member is removed by `hactl member remove`, not
-/// by expiry.
+/// Certificates last ten years, as long as the hardware, so that a forgotten renewal does not stop a cluster. A member is removed by `hactl
+/// member remove`, not by expiry.
 const VALID_YEARS: i64 = 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ pub struct IssuedCert {
     pub key: Zeroizing<String>,
 }
 
-/// Makes a user's client certificate. The cluster identifies it by its fingerprint, so it needs neither the CA nor an expiry.
+/// Makes a user's client certificate. The cluster identifies it by fingerprint, so it needs no CA signature and no expiry.
 pub fn make_user(name: &UserId) -> Result<IssuedCert, PkiError> {
     let mut params = params(&format!("user/{name}"), vec![], Timestamp::now())?;
     params.not_after = rcgen::date_time_ymd(9999, 12, 31);

@@ -68,7 +68,6 @@ pub fn read_chain(cert: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError>
         .map_err(|source| TlsError::Pem { path: cert.to_owned(), what: "certificate", source })
 }
 
-/// A certificate chain and its key.
 pub fn read_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
     CertifiedKey::from_der(read_chain(cert)?, read_key(key)?, &provider()).map_err(|source| TlsError::Pair {
         cert: cert.to_owned(),

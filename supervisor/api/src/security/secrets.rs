@@ -22,7 +22,7 @@ pub fn hex(bytes: &[u8]) -> String {
 /// The first line of every backup.
 pub const BACKUP_HEADER: &[u8] = b"ha-supervisor backup 1\n";
 
-/// Same limit as for a snapshot.
+/// Maximum size of a backup; the same as for a snapshot.
 pub const BACKUP_BYTES_MAX: usize = 1 << 30;
 
 pub const KEY_BYTES: usize = 32;

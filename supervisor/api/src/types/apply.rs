@@ -21,7 +21,7 @@ pub struct ApplyRequest {
 pub struct AmendRequest {
     /// The objects of `documents` as `/v1/export?sealed=true` returned them. An object that is omitted here must not exist yet.
     pub before: Documents,
-    /// As for `/v1/apply`.
+    /// The documents, as for `/v1/apply`.
     pub documents: Documents,
 }
 

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 /// Response to `explain`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
-    /// `node/n1`, `instance/web`, `failover/f12`.
+    /// The object that is explained, such as `node/n1`, `instance/web` or `failover/f12`.
     pub about: String,
     /// The current state, in one sentence.
     pub answer: String,

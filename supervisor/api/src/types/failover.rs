@@ -42,7 +42,7 @@ pub struct FailoverDetail {
     /// Failing steps that an operator can perform manually and then confirm.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub confirmable: Vec<FailingStep>,
-    /// True if an operator can abort it, and can edit its nodes and instance while it runs.
+    /// True if an operator can abort the failover, and can edit its nodes and instance before it ends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_abort: bool,
     /// The responding member's time, in milliseconds since 1970.

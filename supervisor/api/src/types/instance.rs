@@ -44,9 +44,9 @@ pub struct InstanceLine {
     /// Its labels.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Its service: `condition` (`starting`, `running`, `restarting`, `failed`, `stopping`, `stopped` or `unknown`), `since`, `trouble` and
-    /// `warnings`. Absent for an instance without addresses, mounts or units, unless the instance is stopped or its node's `probe.http`
-    /// fails.
+    /// The service's health: `condition` (`starting`, `running`, `restarting`, `failed`, `stopping`, `stopped` or `unknown`), `since`,
+    /// `trouble` and `warnings`. An instance without addresses, mounts or units has this field only while it is stopped or its node's
+    /// `probe.http` fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ServiceHealth>,
     /// `shut_down` while it is stopped on purpose, and `starting` until it is up again.
@@ -83,7 +83,7 @@ pub struct InstancePower {
     pub paused: Option<Order>,
     /// True if its console is captured.
     pub console: bool,
-    /// The most recent commands, newest first. A tenant sees those of its project.
+    /// The most recent power commands, newest first. A tenant sees only its project's commands.
     pub orders: Vec<InstancePowerOrder>,
 }
 
@@ -119,7 +119,7 @@ pub struct MoveRequest {
 pub struct RestoreRequest {
     /// The backup, as `b12` or `ha-b12`.
     pub backup: String,
-    /// Start it on its own node instead of a spare. This overwrites the node's local disk.
+    /// Start the instance on its current node instead of a spare. This overwrites the node's local disk.
     #[serde(default)]
     pub in_place: bool,
     /// Reason, recorded in the event log.

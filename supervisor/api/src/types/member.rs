@@ -110,11 +110,11 @@ pub struct NewInvitation {
     pub id: MemberId,
     /// `host:port` for traffic between members.
     pub member_addr: String,
-    /// Milliseconds since 1970.
+    /// When the invitation expires, in milliseconds since 1970.
     pub until: Wall,
 }
 
-/// Certificates in PEM, for the same keys as the old ones.
+/// Renewed certificates in PEM. The keys are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Renewed)]
 pub struct RenewedCertificates {

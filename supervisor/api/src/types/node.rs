@@ -119,7 +119,7 @@ pub struct SpareLine {
     pub memory: Option<Bytes>,
     /// Its declared and detected hardware, one kind per line.
     pub hardware: Vec<String>,
-    /// The recorded times at which it was fenced after a failure or a failed start.
+    /// The times at which the spare was fenced after a failure or a failed start.
     pub strikes: Vec<Wall>,
     /// Its failure domains.
     pub domains: BTreeMap<String, String>,
@@ -138,9 +138,9 @@ pub struct SpareLine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HolderState {
-    /// It is running, and needs no boot.
+    /// The spare is running and needs no boot.
     Warm,
-    /// It sends no heartbeats, and is powered on first.
+    /// The spare sends no heartbeats and would be powered on first.
     Cold,
     /// Its holder process has stopped reporting, so the spare cannot take over a service.
     Silent,
@@ -265,6 +265,6 @@ pub struct JoinCodeRequest {
 #[schema(as = JoinCode)]
 pub struct JoinCodeResponse {
     pub code: String,
-    /// Milliseconds since 1970.
+    /// When the code expires, in milliseconds since 1970.
     pub expires: Wall,
 }

@@ -53,7 +53,7 @@ pub struct OrderLine {
     pub at: Wall,
     /// Why it has not begun.
     pub waiting: Vec<String>,
-    /// When it expires unless it has begun.
+    /// When the order expires if it has not begun by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Wall>,
     /// The instance that it moves.
@@ -75,7 +75,7 @@ pub struct OrderState {
     pub steps: Vec<String>,
     /// Why it is `not_done`.
     pub trouble: Option<String>,
-    /// True while its execution has not started. Absent in older releases.
+    /// True until the order begins. Absent in older software releases.
     #[serde(default)]
     pub is_waiting: bool,
 }

@@ -85,7 +85,8 @@ pub struct EffectivePolicy {
     pub detail: PolicyDetail,
     /// The instance.
     pub instance: InstanceId,
-    /// Why this policy was selected: the instance names it (`named`), its selector matches the instance (`applies`), or it is the `default`.
+    /// Why this policy was selected: the instance names the policy (`named`), the policy's selector matches (`applies`), or it is the
+    /// `default`.
     pub because: SelectionReason,
     /// The other policies that apply to the instance, the most specific first.
     pub others: Vec<OtherPolicy>,

@@ -20,8 +20,8 @@ pub struct ProviderLine {
     pub instances: u64,
 }
 
-/// Time allowed for the cloud, in addition to the normal request timeout. Its lists are paginated, and a busy Ironic takes seconds per
-/// page.
+/// Time allowed for listing a cloud's objects, on top of the normal request timeout. The lists are paginated, and a busy Ironic takes
+/// seconds per page.
 pub const INVENTORY_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A comparison of a cloud with the inventory.

@@ -89,7 +89,7 @@ impl CoverageSummary {
 /// An entry of the list of problems.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProblemLine {
-    /// Such as `instance_down`; docs/monitoring.md lists them. A later release may add codes.
+    /// The kind of problem, such as `instance_down` (see docs/monitoring.md). Later software releases may add codes.
     pub code: String,
     /// `critical`, `warning`, or `info` for planned work.
     pub severity: Severity,
@@ -119,7 +119,7 @@ impl ProblemLine {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Attention)]
 pub struct AttentionItem {
-    /// `node/n1`, `instance/web`, `failover/f12`.
+    /// The affected object, such as `node/n1`, `instance/web` or `failover/f12`.
     pub about: String,
     /// The problem, and what blocks progress.
     pub what: String,
@@ -145,7 +145,7 @@ impl ClusterStatus {
 /// Summary of instances and recent failovers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Overview {
-    /// Instances that are down, moving, or would not fail over even if the cluster is armed. Complete only at the leader.
+    /// Instances that are down, are moving, or would not fail over even in an armed cluster. Only the leader's list is complete.
     pub unprotected: Vec<AttentionItem>,
     /// The first few instances, unprotected ones first.
     pub placements: Vec<InstancePlacement>,

@@ -12,7 +12,7 @@ pub struct UserLine {
     pub name: String,
     /// `reader`, `operator` or `admin`; `null` if the name is revoked.
     pub role: Option<Role>,
-    /// `null` for the whole cluster.
+    /// The project that the user is limited to; `null` for the whole cluster.
     pub project: Option<TenantId>,
     /// `certificate` or `token` for a user; otherwise `ca`, or `file` for the leader's tokens.toml.
     pub credential: String,
@@ -58,7 +58,7 @@ pub struct AddUserResponse {
 pub struct SetUserRequest {
     /// `reader`, `operator` or `admin`.
     pub role: Role,
-    /// In milliseconds since 1970; `null`: never.
+    /// When the user's access ends, in milliseconds since 1970; `null` means never.
     #[serde(default)]
     pub until: Option<Wall>,
 }

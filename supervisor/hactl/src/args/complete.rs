@@ -23,7 +23,6 @@ pub(crate) fn complete_if_requested() {
     CompleteEnv::with_factory(command).var(VARIABLE).complete();
 }
 
-/// `hactl completion`.
 pub(crate) fn script(shell: Shell) -> CliResult {
     let (shells, mut script) = (Shells::builtins(), vec![]);
     let unknown = || CliError::Usage(format!("{shell} is not supported; use bash, zsh or fish"));

@@ -21,10 +21,9 @@ pub(crate) use OutputSchema::{Api, Own, Text};
 pub(crate) const COMMITTED: OutputSchema = Api("post", "/v1/arm");
 pub(crate) const DESCRIBED: OutputSchema = Own("`Described`; with `--dry-run`, `DryRun`");
 
-/// Verbs with their outputs.
 pub(crate) type Outputs = &'static [(&'static str, OutputSchema)];
 
-/// The verbs without a noun. Those of a noun are listed beside its code.
+/// The outputs of top-level commands. Those of subcommands are listed next to their code.
 const TOP_LEVEL: Outputs = &[
     ("apply", DESCRIBED),
     ("arm", COMMITTED),

@@ -1,8 +1,8 @@
 //! Reads cloud credentials from `clouds.yaml`, the configuration file of the OpenStack clients.
 //!
-//! Users of `openstack --os-cloud NAME` can pass the same option to `hactl` and need no second account. An unsupported key that affects
-//! the identity is an error, and certificate verification cannot be turned off. The file's contents are never shown, nor are parser
-//! messages, which quote them.
+//! Users of `openstack --os-cloud NAME` can pass the same option to `hactl` and need no second account. An unsupported key that affects the
+//! identity is an error, and certificate verification cannot be turned off. Errors never show the file's contents or parser messages, which
+//! may quote the file.
 //!
 //! Keys and their meaning: openstacksdk, "Configuring OpenStack SDK Applications", and keystoneauth1's plugins.
 
@@ -521,7 +521,7 @@ clouds:
         }
     }
 
-    /// Returns the part of the search path that is under `dir`, with every variable set.
+    /// Returns a locator that searches only under `dir`, with every environment variable set.
     fn locator(dir: &Path) -> CloudsLocator {
         let mut places = CloudsLocator::of(|name| {
             let path = match name {
@@ -576,7 +576,7 @@ clouds:
         assert!(unknown.ends_with("there is no cloud \"d\"; did you mean `c`?"), "{unknown}");
     }
 
-    /// The keys are those of Horizon's api_access/clouds.yaml.template.
+    /// The test file has the keys of Horizon's api_access/clouds.yaml.template.
     #[test]
     fn the_file_that_horizon_offers_works_unchanged() {
         let dir = tempfile::tempdir().unwrap();

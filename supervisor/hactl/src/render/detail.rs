@@ -88,7 +88,6 @@ fn size(bytes: u64) -> String {
     }
 }
 
-/// `hactl node show`.
 pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     let record = &detail.record;
     let config = &record.node;
@@ -253,7 +252,6 @@ fn node_operation(done: &NodeOperation, screen: &Screen) -> String {
     format!("{}  {} - {end}; {by}: {reason}", screen.at(intent.at), intent.action)
 }
 
-/// `hactl node power status`.
 pub(crate) fn power(power: &NodePower, screen: &Screen) -> String {
     let mut view = DetailView::new();
     view.line("Node", screen.tint(Tone::Strong, &power.name.to_string()));
@@ -271,7 +269,6 @@ pub(crate) fn power(power: &NodePower, screen: &Screen) -> String {
     screen.fit(&view.text)
 }
 
-/// `hactl instance show`.
 pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     let record = &detail.record;
     let config = &record.instance;
@@ -337,7 +334,6 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     screen.fit(&view.text)
 }
 
-/// `hactl failover show`.
 pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
     let plan = &detail.plan;
     let decision = &plan.decision;
@@ -456,7 +452,6 @@ pub(crate) fn effective_policy(effective: &EffectivePolicy) -> Result<String, to
     Ok(format!("# {instance} is protected by policy {}: {because}\n{others}{}", detail.name, policy(detail)?))
 }
 
-/// `hactl policy history`.
 pub(crate) fn policy_history(versions: &[PolicyVersion], screen: &Screen) -> String {
     let mut text = String::new();
     for version in versions {
@@ -479,7 +474,6 @@ pub(crate) fn policy_history(versions: &[PolicyVersion], screen: &Screen) -> Str
     screen.fit(&text)
 }
 
-/// `hactl explain`.
 pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String {
     let mut text = format!("{}\n", screen.tint(Tone::Strong, &explanation.answer));
     match explanation.waiting.as_slice() {
@@ -528,7 +522,6 @@ pub(crate) fn events(events: &[Event], screen: &Screen) -> String {
     events.iter().map(line).collect()
 }
 
-/// Formats the response to an order.
 pub(crate) fn committed(committed: &Committed) -> String {
     match committed.events.as_slice() {
         [] => format!("committed at {}\n", committed.index),

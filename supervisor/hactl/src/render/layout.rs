@@ -7,7 +7,7 @@ use unicode_width::UnicodeWidthStr;
 
 /// All escape sequences that `Screen::tint` writes.
 const COLOURS: [&str; 5] = ["\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"];
-/// Sentences in a narrower column than this are hard to read.
+/// Minimum width of a column of sentences; a narrower one is hard to read.
 const PROSE_WIDTH_MIN: usize = 28;
 
 pub(super) fn uncoloured(text: &str) -> String {

@@ -18,7 +18,6 @@ pub(super) fn columns<T>(screen: &Screen, first: Vec<T>, wide: Vec<T>, last: Vec
     first.into_iter().chain(wide).chain(last).collect()
 }
 
-/// `hactl node list`.
 pub(crate) fn nodes(nodes: &[NodeLine], screen: &Screen) -> String {
     let row = |node: &NodeLine| {
         let mut state = node.state.name().to_owned();
@@ -62,7 +61,6 @@ fn node_wide(node: &NodeLine, screen: &Screen) -> Vec<String> {
     ]
 }
 
-/// `hactl instance list`.
 pub(crate) fn instances(instances: &[InstanceLine], screen: &Screen) -> String {
     let row = |instance: &InstanceLine| {
         let first = vec![
@@ -90,7 +88,6 @@ pub(crate) fn instances(instances: &[InstanceLine], screen: &Screen) -> String {
     screen.table(&headers, instances.iter().map(row).collect(), "No instances yet.")
 }
 
-/// `hactl failover list`.
 pub(crate) fn failovers(failovers: &[FailoverLine], screen: &Screen) -> String {
     let row = |failover: &FailoverLine| {
         let phase = match (&failover.stuck, failover.phase.is_over()) {
@@ -123,7 +120,6 @@ pub(crate) fn failovers(failovers: &[FailoverLine], screen: &Screen) -> String {
     screen.table(&headers, failovers.iter().map(row).collect(), "No failovers yet.")
 }
 
-/// `hactl operations`.
 pub(crate) fn operations(operations: &[OperationLine], screen: &Screen) -> String {
     let row = |OperationLine { owner, by, reason, intent }: &OperationLine| {
         let result = match &intent.end {
@@ -146,7 +142,6 @@ pub(crate) fn operations(operations: &[OperationLine], screen: &Screen) -> Strin
     screen.table(&headers, operations.iter().map(row).collect(), "No operations yet.")
 }
 
-/// `hactl member list`.
 pub(crate) fn members(members: &MemberList, screen: &Screen) -> String {
     let row = |member: &MemberLine| {
         let role = match (member.leader, member.voter) {
@@ -189,7 +184,6 @@ pub(crate) fn members(members: &MemberList, screen: &Screen) -> String {
     format!("{table}\n{}", screen.table(&["INVITED", "ADDRESS", "BY", "EXPIRES"], invited.collect(), ""))
 }
 
-/// `hactl policy list`.
 pub(crate) fn policies(policies: &[PolicyDetail], screen: &Screen) -> String {
     let row = |policy: &PolicyDetail| {
         let first = vec![
@@ -227,7 +221,6 @@ pub(crate) fn policies(policies: &[PolicyDetail], screen: &Screen) -> String {
     screen.table(&headers, policies.iter().map(row).collect(), "There are no policies.")
 }
 
-/// `hactl context list`.
 pub(crate) fn contexts(contexts: &[ContextDetail], screen: &Screen) -> String {
     let row = |context: &ContextDetail| {
         let first = vec![

@@ -1,7 +1,7 @@
 //! Renders `hactl`'s output, as pure functions of the API responses and the time.
 //!
-//! Operators rely on this output during incidents, so each screen is compared with a golden file in `testdata/`. This module never
-//! accesses the clock, the terminal or the cluster. A short screen stands beside its verb instead, and uses [`Screen`] from here.
+//! Operators rely on this output during incidents, so each screen is compared with a golden file in `testdata/`. This module never accesses
+//! the clock, the terminal or the cluster. Short screens are rendered next to their command instead, using [`Screen`].
 
 mod detail;
 mod diff;
@@ -41,7 +41,6 @@ use policies::{CheckResult, Finding, Wall, counted};
 pub(crate) struct Screen {
     /// The current time on the user's machine.
     pub now: Wall,
-    /// The user's time zone.
     pub zone: TimeZone,
     /// Colours are shown on terminals only.
     pub colour: bool,

@@ -9,7 +9,6 @@ use policies::{LastTakeover, StartMethod};
 /// Maximum number of instances named in a row; the rest are counted.
 const COVERS_MAX: usize = 3;
 
-/// `hactl spare list`.
 pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
     let row = |spare: &SpareLine| {
         let state = match (spare.cordoned, spare.maintenance) {
@@ -64,7 +63,6 @@ fn takeover(LastTakeover { start, took }: LastTakeover) -> String {
     }
 }
 
-/// `hactl provider list`.
 pub(crate) fn providers(providers: &[ProviderLine], screen: &Screen) -> String {
     let row = |provider: &ProviderLine| {
         let first = vec![

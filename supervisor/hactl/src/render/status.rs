@@ -16,7 +16,6 @@ const ATTENTION_MAX: usize = 8;
 /// Maximum number of objects named for one message; the rest are counted.
 const NAMED_MAX: usize = 8;
 
-/// `hactl status`.
 pub(crate) fn status(status: &ClusterStatus, screen: &Screen) -> String {
     let (overview, problems) = &contents(status);
     let (tone, headline, next) = headline(status, overview, problems);
@@ -82,7 +81,7 @@ fn contents(status: &ClusterStatus) -> (Overview, Vec<ProblemLine>) {
     (overview, problems)
 }
 
-/// Builds the overview for a member on the first software release, which only names the instances that would not fail over.
+/// Builds the overview for a member that runs the first software release. Such a member reports only which instances would not fail over.
 fn older_overview(status: &ClusterStatus) -> Overview {
     let uncovered = status.coverage.iter().flat_map(|it| &it.instances_uncovered);
     let moving = status.failovers.iter().filter_map(|it| it.instance.as_ref());
@@ -128,7 +127,7 @@ fn line(about: String, what: &str, next: &str) -> AttentionItem {
     AttentionItem { about, what: what.to_owned(), next: Some(next.to_owned()) }
 }
 
-/// Which instances are down, whether the others are protected and, if the whole cluster is at fault, what to do.
+/// Builds the headline: which instances are down, and whether the others are protected. Adds the next step for a cluster-wide fault.
 fn headline<'a>(
     status: &ClusterStatus,
     overview: &Overview,
@@ -159,7 +158,7 @@ fn headline<'a>(
     let outages = outages.iter().map(|((_, label), names)| {
         format!("{label}: {}; ", first_of(names.iter().map(ToString::to_string), NAMED_MAX).join(", "))
     });
-    // "PROTECTED" would contradict the outages before it.
+    // Omit the label "PROTECTED", which would contradict the outages listed before it.
     let prefix =
         if matches!(label, Protection::Full | Protection::WithWarnings) { "" } else { label.prefix() };
     (if is_unplanned { Tone::Bad } else { Tone::Warning }, String::from_iter(outages) + prefix + &text, next)

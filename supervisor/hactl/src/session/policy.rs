@@ -276,7 +276,7 @@ impl Session {
         self.print(&committed, render::committed)
     }
 
-    /// Restores an earlier version, unless the policy is changed concurrently.
+    /// Restores an earlier version. Fails if the policy is changed concurrently.
     async fn roll_back(&self, name: &str, to: Option<LogIndex>, reason: &str, force: bool) -> CliResult {
         let versions: Vec<PolicyVersion> = self.client.get(&history_path(name)).await?;
         let target = match to {
@@ -300,8 +300,8 @@ impl Session {
         self.change_policy(name, &request, force).await
     }
 
-    /// Opens the policy in an editor until the saved text is valid, like `kubectl edit`, and applies it unless it was changed
-    /// concurrently. Edits are never lost.
+    /// Opens the policy in an editor until the saved text is valid, like `kubectl edit`, then applies it. Fails if someone else changed the
+    /// policy meanwhile. Edits are never lost.
     async fn edit(&self, name: &str, reason: String, force: bool) -> CliResult {
         let detail = self.policy_detail(name).await?;
         let draft = PolicyDraft::new(name, &toml(&detail)?)?;

@@ -1,7 +1,7 @@
 //! Reads that fall back on one member's own state when the cluster has no quorum.
 //!
-//! Knowing where instances run matters most during an outage. Stale data always comes with its age and exit code 4, and is never
-//! printed as JSON or YAML that cannot mark it as stale.
+//! Knowing where instances run matters most during an outage. Stale data always comes with its age and exit code 4. It is printed as JSON or
+//! YAML only if the response has a field that marks it as stale.
 
 use crate::render::{self, Screen};
 use crate::session::follow::timeless::Timeless;

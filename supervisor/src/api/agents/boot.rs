@@ -1,8 +1,8 @@
 //! The boot service, which tells a booting node what to run. It uses plain HTTP, because firmware supports nothing else.
 //!
 //! A node identifies itself by its MAC address. The leader, confirmed by a quorum, responds from the committed state, so a node that was
-//! replaced while it was off finds out before it runs anything. Requests from the nodes' network are not authenticated, except those of a
-//! disk guard, which uses its node's key. Only a disk guard can change state or read a secret, and only the secret of its own volume.
+//! replaced while it was off finds out before it runs anything. Only requests from a disk guard are authenticated, with its node's key. Only
+//! a disk guard can change state or read a secret, and it can read only the secret of its own volume.
 
 use crate::api::{ApiState, limit_time, record_metrics};
 use crate::security::seal::Secret;
@@ -62,7 +62,7 @@ async fn confirm_leadership(state: &ApiState) -> Result<(), Problem> {
     })
 }
 
-/// Confirms that this member is serving boot requests.
+/// The response that shows that this member serves boot requests.
 #[derive(Serialize)]
 struct BootServiceStatus {
     member: u64,
@@ -116,7 +116,7 @@ async fn respond_with_role(state: &ApiState, headers: &HeaderMap, role: impl Fn(
             let json = (header::CONTENT_TYPE, "application/json".to_owned());
             return ([json, (header::ETAG, etag)], body).into_response();
         }
-        // Re-read the role after any event, and also if the receiver lagged.
+        // Re-read the boot role after any event, and also if events were missed.
         if tokio::time::timeout_at(until, events.recv()).await.is_err() {
             return (StatusCode::NOT_MODIFIED, [(header::ETAG, etag)]).into_response();
         }

@@ -17,7 +17,6 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-/// Delay between attempts to bind the port.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Serves until `stop`. If the port is in use, it retries instead of failing, because earlier software releases could start without this

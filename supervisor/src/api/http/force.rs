@@ -14,7 +14,6 @@ use policies::{Command, CoverageLoss, Proposal, first_of};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-/// Maximum number of coverage losses logged with a forced order.
 const LOSSES_LOGGED_MAX: usize = 10;
 /// Maximum number of coverage losses listed in a refusal.
 const LOSSES_NAMED_MAX: usize = 5;

@@ -1,4 +1,4 @@
-//! The API errors for the store's errors.
+//! Converts store errors to API errors.
 
 use ha_api::{ErrorCode, Problem};
 use raft_store::{MemberError, ProposeError};

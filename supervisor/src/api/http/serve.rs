@@ -29,8 +29,8 @@ pub struct ApiPeer {
     pub(crate) slot: Slot,
 }
 
-/// Time that a connection gets to authenticate while others wait for its slot. Lower: a slow client with a token is disconnected.
-/// Higher: an operator waits longer behind unauthenticated peers.
+/// Time that a connection gets to authenticate while others wait for its slot. A lower value disconnects slow clients that use a bearer
+/// token. A higher value makes operators wait longer behind unauthenticated peers.
 const AUTH_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time that in-flight requests get to finish at shutdown.

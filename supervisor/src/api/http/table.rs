@@ -1,6 +1,6 @@
 //! The table of routes: each one's handler, its description, who may use it and which member serves it.
 //!
-//! A route is its handler's `#[utoipa::path]` and one call of [`RouteTable::add`], so it cannot exist without a decision on access.
+//! Each route needs a `#[utoipa::path]` on its handler and a call of [`RouteTable::add`], so no route exists without an access rule.
 
 use super::tenant::not_for_tenants;
 use crate::api::ApiState;
@@ -31,7 +31,7 @@ pub(crate) enum TenantAccess {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServedBy {
-    /// Others redirect to the leader, which has the latest state and the view that decisions are based on.
+    /// Other members redirect to the leader, which has the latest state and the view that decisions are based on.
     Leader,
     AnyMember,
 }
@@ -97,7 +97,8 @@ impl Permissions {
         Err(Problem::new(ErrorCode::NotAllowed, error, hint))
     }
 
-    /// An unknown route or method is closed to tenants. Unless it only reads, its 404 or 405 needs the same role as a change there.
+    /// Returns the required role and tenant access. An unknown route or method is closed to tenants. For an unknown method other than GET or
+    /// HEAD, the caller needs the role for changes on that route to get the 404 or 405.
     fn required(&self, method: &Method, route: Option<&str>) -> (Role, TenantAccess) {
         let method = if method == Method::HEAD { Method::GET } else { method.clone() };
         let known = route.and_then(|route| self.0.get(route)).map_or(&[][..], Vec::as_slice);
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
     use crate::api::route_table;
 
-    /// The routes with a method other than GET that `is_match` accepts.
+    /// Returns the routes that have a non-GET method whose role and tenant access satisfy `is_match`.
     fn changing(is_match: impl Fn(Role, TenantAccess) -> bool) -> Vec<String> {
         let mut routes = route_table().permissions.0;
         routes.retain(|_, all| {

@@ -32,7 +32,7 @@ pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
 pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) -> Result<(), Problem> {
     let Scope::Tenant { tenant, .. } = &caller.scope else { return Ok(()) };
     match order {
-        // Below this cluster level, refuse to move an instance whose node is in maintenance: the node would stay in maintenance after the
+        // Below `Level::SERVICES`, refuse to move an instance whose node is in maintenance. The node would stay in maintenance after the
         // fence, so nothing would power it off again if it came back on (R3).
         Command::Evacuate { instance: name, .. } | Command::Restore { instance: name, .. }
             if state.level < Level::SERVICES =>
@@ -199,7 +199,7 @@ fn only_for(tenant: &TenantId, record: &PolicyRecord) -> PolicyRecord {
 
 fn part_of_plan(plan: &Plan, tenant: &TenantId) -> Plan {
     let mut plan = plan.clone();
-    // Hide the spares that were not chosen: the reason for passing one over may reveal whom it is reserved for.
+    // Hide the spares that were not chosen: the reason for skipping a spare may reveal whom it is reserved for.
     plan.decision.runners_up = vec![];
     if plan.tenant.as_ref() != Some(tenant) {
         plan.tenant = None;

@@ -37,7 +37,7 @@ pub(crate) struct EventsQuery {
     since: Option<u64>,
     /// Latest time, in milliseconds since 1970.
     until: Option<u64>,
-    /// `node/n1`, `instance/web`, `failover/f12`.
+    /// Only events about this object: `node/n1`, `instance/web`, `failover/f12`.
     about: Option<String>,
     /// Maximum number of events; the newest are returned.
     limit: Option<usize>,
@@ -89,7 +89,7 @@ fn parse_query(
 
 async fn past_events(state: &ApiState, caller: &Caller, filter: &EventsQuery) -> Result<Vec<Event>, Problem> {
     let (owned_state, by) = (state.clone(), caller.clone());
-    // Apply `after` only to the results, so that the history search reaches its limit and stops.
+    // Leave `after` out of the history search, so that the search reaches its limit and stops. Filter the results instead.
     let without_after = EventsQuery { after: None, ..filter.clone() };
     let is_visible =
         move |event: &Event| without_after.matches(event) && is_visible_to(&owned_state, &by, event);
@@ -108,7 +108,7 @@ pub(crate) fn redact_for(caller: &Caller, mut event: Event) -> Event {
     event
 }
 
-/// Whether the caller may see the event. Only tenants require a look-up in the state.
+/// Whether the caller may see the event. Reads the state only for a tenant.
 fn is_visible_to(state: &ApiState, caller: &Caller, event: &Event) -> bool {
     match caller.scope {
         Scope::Cluster => true,

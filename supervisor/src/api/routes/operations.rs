@@ -1,4 +1,4 @@
-//! Lists the ledger for operators: past and running actions on devices, with their purpose and who ordered them.
+//! Lists the ledger: past and running actions on devices, each with its purpose and who ordered it.
 
 use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;

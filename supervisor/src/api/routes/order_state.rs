@@ -25,7 +25,7 @@ pub(super) fn register(table: &mut RouteTable) {
 /// Maximum wait for the history, which is written separately from the log, usually within a millisecond.
 const HISTORY_LAG_MAX: Duration = Duration::from_secs(1);
 
-/// Derives the progress from the state alone. Returns `None` if the order's object is no longer on record.
+/// Derives the progress of an operator's order from the state alone. Returns `None` if its node or instance is gone.
 fn progress_of(facts: Facts<'_>, order: &OrderTracker, status: &OrderStatus) -> Option<OrderProgress> {
     let index = order.index();
     let (instance, node) = (|| facts.instance(order.instance()?), || facts.node(order.node()?));
@@ -138,8 +138,8 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
     }
 }
 
-/// Feeds the tracker the events that follow its order, which was given at `at`. Queries the history again after a node is renamed, because
-/// later events use the new name.
+/// Feeds the tracker all events since the operator's order, given at `at`. Queries the history again after a node is renamed, because later
+/// events use the new name.
 async fn follow(state: &ApiState, mut order: OrderTracker, at: Wall) -> Result<OrderTracker, Problem> {
     let mut seen = order.index();
     loop {

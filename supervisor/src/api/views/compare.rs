@@ -1,7 +1,7 @@
 //! Computes what applying documents would change.
 //!
-//! The response to `apply` and the proposed command come from the same comparison, so they always agree. It reads only the documents
-//! and the committed state.
+//! The response to `apply` and the proposed command both come from this comparison, so they always agree. The comparison reads only the
+//! documents and the committed state.
 
 use ha_api::types::{ChangeKind, ObjectChange};
 use policies::{ClusterState, Instance, InstanceRecord, Node};

@@ -186,8 +186,8 @@ fn judged(record: &NodeRecord, plan: Option<&Plan>) -> ExplanationSection {
     let mut lines = vec![];
     if record.judged != Wall(0) {
         lines.push(ExplanationLine::at(record.judged, record.verdict.to_string()));
-        // A finished failover sets its spare's verdict without evidence. Below cluster level 3 the record then still has the evidence of an
-        // earlier verdict, so name the failover instead of showing that evidence.
+        // A finished failover sets its spare's verdict without evidence. Below cluster level 3, the record keeps an earlier verdict's
+        // evidence, so show the failover's name instead.
         let has_judged = |plan: &&Plan| {
             plan.decision.spare.as_ref() == Some(&record.node.name)
                 && plan.entered.last() == Some(&(Phase::Done, record.judged))

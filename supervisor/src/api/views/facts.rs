@@ -64,7 +64,7 @@ impl Facts<'_> {
         self.state.nodes.iter().map(line).collect()
     }
 
-    /// Returns why action on a node is waiting. Falls back to the committed reason if the view has none, as on a follower.
+    /// Returns why the cluster has not acted on a node yet. Uses the committed reason if the view has none, as on a follower.
     fn node_waiting(&self, name: &NodeId, record: &NodeRecord) -> Vec<String> {
         let from_view = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
         self.format_reasons(

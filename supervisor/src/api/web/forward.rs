@@ -1,7 +1,7 @@
 //! Passes a browser's request to the API, and proxies it to the leader if the API would redirect.
 //!
 //! A redirect would not work, because a browser does not send its cookie to another origin. The proxy never presents this member's
-//! certificate, so the leader grants only the session's rights, and a leader whose software release has no sessions grants none. A change is
+//! certificate, so the leader grants only the session's rights (none, if its software predates sessions). A request that changes state is
 //! never sent twice.
 
 use super::session::{self, WebSession};
@@ -22,7 +22,7 @@ use std::time::Duration;
 pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 /// Timeout for connecting to the leader. Members are in one site, or a few milliseconds apart.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
-/// How long an idle connection to the leader is kept. Well below `api.header_time_max`, after which the leader closes it.
+/// How long an idle connection to the leader is kept. Well below the leader's own timeout, `api.header_time_max`.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]

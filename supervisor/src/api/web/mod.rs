@@ -1,7 +1,7 @@
 //! The web console's listener: static files, sign-in, and API access with a session.
 //!
-//! This listener is separate from the API's, which requests client certificates: a browser would also present them for cross-site requests.
-//! It serves no cluster data itself, and leaves authorization to the API.
+//! The API's listener requests client certificates, which a browser would also present for cross-site requests. The console therefore has a
+//! separate listener, which serves no cluster data itself and leaves authorization to the API.
 
 mod forward;
 mod page;

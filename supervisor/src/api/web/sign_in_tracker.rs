@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Lifetime of a sign-in code: long enough to click a link, but too short to reuse a link from a terminal's history.
 pub(super) const CODE_TTL: Duration = Duration::from_secs(60);
-/// Maximum number of unused codes per caller; a new one replaces the oldest.
+/// Maximum number of unused codes per caller; a further code replaces the oldest.
 const CODES_PER_CALLER_MAX: usize = 8;
 /// Maximum number of failed sign-ins per address or user within [`ATTEMPTS_WITHIN`].
 const ATTEMPTS_MAX: u32 = 10;

@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 /// Maximum number of join requests that wait for a reply. Further ones are dropped; agents repeat their requests.
 const QUEUED_MAX: usize = 64;
 
-/// A request with a valid join code of this cluster for this node. The code may be used or expired.
+/// A request whose join code is authentic for this cluster and node. The code may already be used up or expired.
 pub(crate) struct PendingJoin {
     pub(crate) ticket: Ticket,
     pub(crate) code: Code,
     pub(crate) request: JoinRequest,
     pub(crate) from: SocketAddr,
-    /// Sequence of the newest heartbeat, if the node is already watched with the key that this request derives.
+    /// Sequence number of the node's newest heartbeat, if the node is already watched with the agent key derived from this request.
     pub(crate) sequence: Option<u64>,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Joins {
 }
 
 impl Ingest {
-    /// Accepts codes that were made with this key.
+    /// Starts accepting join codes made with the key `cluster`.
     pub(crate) fn joins(&mut self, cluster: Key) -> Result<Joins, IngestError> {
         let socket = self.socket.sender().map_err(|source| IngestError::Open { at: self.local, source })?;
         let (queue, requests) = mpsc::channel(QUEUED_MAX);
@@ -39,7 +39,7 @@ impl Ingest {
 }
 
 impl IngestTable {
-    /// True if the datagram has the form of a join request.
+    /// Queues an authentic join request. Returns true for any datagram in that format.
     pub(super) fn divert_join(&self, datagram: &[u8], from: Option<&SockaddrStorage>) -> bool {
         let (Some(ticket), Some((cluster, queue))) = (Ticket::of_request(datagram), &self.joins) else {
             return false;

@@ -1,9 +1,8 @@
 //! Replies to heartbeats that request one.
 //!
-//! A node with a watchdog stays up only while a majority of the members receives its heartbeats, so they acknowledge them
-//! (`docs/drivers/watchdog.md`). A heartbeat gets no reply if it is not authentic, not from the current boot, older than the newest, or
-//! already acknowledged. A reply is never larger than the heartbeat, and sending never blocks. So forged or replayed datagrams get no
-//! reply, and no node can stall a member.
+//! A node with a watchdog stays up only while a majority of the members acknowledges its heartbeats (`docs/drivers/watchdog.md`). A
+//! heartbeat gets no reply if it is forged, from another boot, older than the newest, or already acknowledged, so replays get none. A reply
+//! is never larger than the heartbeat. Sending never blocks, so no node can stall a member.
 
 use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat};
 use ha_agent::protocol::key::Key;
@@ -22,7 +21,7 @@ pub struct ReplyCounters {
 }
 
 impl ReplyCounters {
-    /// Name and value of each, for the metrics.
+    /// Returns each counter's name and value.
     pub fn totals(&self) -> [(&'static str, u64); 2] {
         [("sent", &self.sent), ("dropped", &self.dropped)]
             .map(|(name, counter)| (name, counter.load(Relaxed)))

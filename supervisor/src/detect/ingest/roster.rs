@@ -61,7 +61,7 @@ mod tests {
     use policies::detect::watch::WatchLimits;
     use policies::{BootId, Epoch, Heartbeat, Millis, Mono};
 
-    /// Which of 100 heartbeats get the list, if it changes before the 50th.
+    /// Returns which of 100 heartbeats get the member list in reply, if the list changes before the 50th.
     fn beats_with_roster(paths_min: u8) -> Vec<u64> {
         let (mut table, key) = (IngestTable::new(Mono(0), Default::default()), Key::new([1; 32]));
         let limits =

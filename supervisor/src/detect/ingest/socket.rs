@@ -27,13 +27,13 @@ const BUFFER_BYTES: usize = INVENTORY_BYTES_MAX + 1;
 const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
 /// What the kernel charges to the receive buffer for one heartbeat.
 const DATAGRAM_COST: usize = 768;
-/// Maximum number of batches read before yielding. They hold twice the receive buffer, so that everything that arrived before a tick is read
-/// before the check for silence. The limit keeps a flood from stopping the ticks.
+/// Maximum number of batches read before yielding, so that a flood cannot stop the ticks. It covers twice the receive buffer, so every
+/// datagram that arrived before a tick is read before the check for silence.
 const BATCHES_AT_ONCE_MAX: usize = 2 * RECEIVE_BUFFER_BYTES / DATAGRAM_COST / BATCH;
 /// Up to this many nodes, each datagram is read as it arrives. Higher: more CPU time. Lower: heartbeats wait for the polling timer in
 /// smaller clusters too.
 const PROMPT_NODES_MAX: usize = 100;
-/// The polling interval in larger clusters. Lower: more CPU time. Higher: silence is detected later, by up to twice this.
+/// The polling interval in larger clusters. Lower: more CPU time. Higher: silence is detected later, by up to two intervals.
 const GATHER_MS: u64 = 2 * STEP_MS;
 /// Between two reads, 1/N of the receive buffer may fill. The rest is for bursts and stalls.
 const BUFFER_PARTS: usize = 4;
@@ -66,7 +66,7 @@ impl Socket {
         Ok((Socket { socket, registered: None, capacity, buffers, read_at: Instant::now() }, local))
     }
 
-    /// Another handle, for replies. It does not block.
+    /// Returns a non-blocking handle for sending replies.
     pub(super) fn sender(&self) -> io::Result<UdpSocket> {
         self.socket.try_clone()
     }
@@ -78,7 +78,7 @@ impl Socket {
         if is_large {
             self.registered = None;
         } else if self.registered.is_none() {
-            // If descriptors run out, rely on the timer until the next attempt.
+            // If file descriptors run out, poll on the timer until registering succeeds.
             let registered = self.socket.try_clone().and_then(tokio::net::UdpSocket::from_std);
             self.registered = registered.inspect_err(|error| tracing::debug!(%error, "cannot register")).ok();
         }

@@ -391,7 +391,7 @@ async fn heartbeats_and_silence_are_noticed_while_the_cluster_grows_large_and_sh
     for name in many() {
         rig.enroll(&name, 1, LONG_LIMITS).await;
     }
-    // Only a tick finds silence, and a tick also chooses how the socket is read.
+    // Wait for a silence to show that a tick has run: the tick also chooses how the socket is read.
     let brief = WatchLimits { suspect_after: Millis(20), ..LONG_LIMITS };
     for (name, forgotten) in [("large", 0), ("small", 200)] {
         for name in many().take(forgotten) {

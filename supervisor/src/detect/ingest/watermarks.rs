@@ -14,16 +14,16 @@ use tokio::sync::watch;
 /// Number of nodes that get each new watermark. Lower: all those nodes may be down when the watermark is needed. Higher: more datagrams
 /// while the log grows.
 const WITNESSES_MAX: usize = 16;
-/// How many of a node's first heartbeats get the watermark in reply. Because a datagram may be lost, this covers all heartbeats that arrive
-/// within `witnesses::WITNESS_WAIT`.
+/// How many of a node's first heartbeats get the watermark in reply. A datagram may be lost, so the number covers all heartbeats within
+/// `witnesses::WITNESS_WAIT`.
 const INITIAL_QUERIES: u64 = 4;
 /// A node whose sequence (its uptime in ns) jumps this far is queried again: this process may have resumed from a memory snapshot.
 const LEAP: u64 = 10_000_000_000;
 /// Maximum number of watermark queries that one process sends to unknown nodes. Lower: all queries may go to agents that have seen no
 /// watermark. Higher: a spoofed sender address attracts more datagrams.
 const QUERIES_MAX: usize = 256;
-/// Maximum number of incarnations (runs of this member) whose echoed watermarks wait for the store to check them; the lowest sequences are
-/// evicted first. Agents store only a few.
+/// Maximum number of incarnations (runs of this member) with echoed watermarks that the store has yet to check. The lowest sequence numbers
+/// are evicted first. Agents store only a few incarnations.
 const INCARNATIONS_MAX: usize = 256;
 
 /// The highest sequence that agents have echoed, for each incarnation of this member.
@@ -44,7 +44,7 @@ impl WatermarkExchange {
         (self.current, self.sent) = (Some(watermark), 0);
     }
 
-    /// Queries the sender of a heartbeat that cannot be authenticated: this member's data may predate that node or its key.
+    /// Asks the sender of an unauthenticated heartbeat for its watermarks: this member's data may predate that node or its key.
     pub(super) fn query_unauthenticated(&mut self) {
         if let Some(watermark) = self.current.filter(|_| self.queries < QUERIES_MAX) {
             self.queries = self.queries.saturating_add(1);

@@ -1,7 +1,7 @@
 //! One plain HTTP probe of a node's service.
 //!
-//! A health URL checks more than that the kernel is alive. The probe reads only the response head; it follows no redirects and does not
-//! support TLS.
+//! A health URL tests the service, not just the kernel. The probe reads only the response head, follows no redirects and does not support
+//! TLS.
 
 use policies::HttpUrl;
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! One ICMP echo: by a datagram socket where `net.ipv4.ping_group_range` allows it (icmp(7); by default it allows nobody), else by
-//! a raw socket, which needs CAP_NET_RAW.
+//! Sends one ICMP echo. Uses a datagram socket if `net.ipv4.ping_group_range` allows it (icmp(7); by default it allows nobody), else a raw
+//! socket, which needs CAP_NET_RAW.
 
 use super::reply::{self, PacketReply};
 use policies::ProbeFault;
@@ -32,7 +32,7 @@ pub(super) async fn echo(to: SocketAddr) -> io::Result<PacketReply> {
     };
     reply::prepare(&socket, to.ip())?;
     socket.connect(&to.into())?;
-    // A raw socket also receives the replies to other pings.
+    // The random token identifies our reply: a raw socket also receives replies to other pings.
     let token: [u8; 8] = rand::random();
     socket.send(&request(request_type, token))?;
     let socket = UdpSocket::from_std(socket.into())?;
@@ -45,7 +45,7 @@ pub(super) async fn echo(to: SocketAddr) -> io::Result<PacketReply> {
                 .is_some_and(|message| message.starts_with(&[reply_type]) && message.ends_with(&token));
             Ok(is_ours.then_some(PacketReply::Alive))
         }
-        // Any other error than "would block" announces a message in the error queue.
+        // Any error except "would block" means that the error queue has a message.
         Err(error) => match reply::queued(&socket, to.ip())? {
             None if error.kind() == ErrorKind::WouldBlock => Err(error),
             reply => Ok(reply),

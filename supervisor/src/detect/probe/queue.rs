@@ -17,7 +17,7 @@ pub(crate) struct ProbeQueue<T> {
     urgent: Lane<T>,
     routine: Lane<T>,
     running: usize,
-    /// When the current second ends, and the routine probes begun in it.
+    /// When the current second ends, and how many routine probes began in it.
     second: (Mono, usize),
 }
 

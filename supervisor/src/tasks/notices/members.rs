@@ -1,4 +1,4 @@
-//! Finds out which members have a webhook of their own, so that a member without one is noticed before it leads.
+//! Finds out which members have their own webhook, so that a missing webhook is noticed before its member leads.
 
 use crate::api::ApiState;
 use crate::base::config::Home;

@@ -15,10 +15,10 @@ const NO_LEADER: AlertRule = ("HaNoLeader", Millis::secs(15));
 const CERTIFICATE: AlertRule = ("HaCertificateExpiring", Millis(0));
 const INSTANCE_DOWN: AlertRule = ("HaInstanceDown", Millis::secs(300));
 const NOT_ACTED_ON: AlertRule = ("HaFailedNodeNotActedOn", Millis::secs(60));
-/// For the codes that have no alert of their own.
+/// The rule for problem codes without a specific alert.
 const OTHER: AlertRule = ("HaProblem", Millis::secs(600));
 
-/// Each rule with its codes and a fixed description, because a problem's own text may quote a device.
+/// Each rule with its codes and a description. The description is fixed, because a problem's text may quote a device.
 const RULES: [(AlertRule, &[ProblemCode], &str); 18] = [
     (("HaFailoverStuck", Millis::secs(60)), &[ProblemCode::FailoverStuck], "is stuck"),
     (NOT_ACTED_ON, &[ProblemCode::InstanceDown], "has failed, but its failover is blocked"),
@@ -64,12 +64,12 @@ const RULES: [(AlertRule, &[ProblemCode], &str); 18] = [
     (("HaBackupFailed", Millis(0)), &[ProblemCode::BackupFailed], "has a failed backup"),
 ];
 
-/// Problems that the leader does not alert on. Each member reports its own expiring certificates. An instance with nothing for its spare to
-/// run may be intentional, and would be reported forever.
+/// Problems that the leader does not alert on. Each member reports its own expiring certificates. `PowerOnOnly` (the spare has nothing to
+/// run) may be intentional, and would be reported forever.
 const UNREPORTED: [ProblemCode; 2] = [ProblemCode::CertificateExpiring, ProblemCode::PowerOnOnly];
 
-/// How long a new leader keeps an inherited alert firing without finding its problem. It has to check the fence devices and compute the
-/// coverage first.
+/// How long a new leader keeps an inherited alert firing without finding the problem. The leader must first check the fence devices and
+/// compute the coverage.
 const INHERITED_FOR: Millis = Millis::secs(300);
 /// How long Alertmanager wants a resolved alert repeated (its docs/alerts_api.md).
 const RESOLVED_FOR: Millis = Millis::secs(300);
@@ -170,7 +170,7 @@ fn firing(((name, _), about): AlertKey, (severity, text): (Severity, String), at
 }
 
 impl AlertTracker {
-    /// Takes over an earlier leader's alerts, except those that this release does not know.
+    /// Takes over an earlier leader's alerts, except those unknown to this software release.
     pub(super) fn inherit<'a>(alerts: impl Iterator<Item = &'a Alert>, now: Now) -> AlertTracker {
         let stage = |alert: &Alert| {
             let mut rules = RULES.iter().map(|(rule, ..)| *rule).chain([INSTANCE_DOWN, OTHER]);

@@ -1,7 +1,7 @@
 //! The certificate that the cluster's CA issues for a web console without `console.pem`.
 //!
-//! Safari refuses a member's own certificate, which lasts ten years so that `ca.key` can stay offline. The console's certificate is for the
-//! same key and lasts less than Apple's limit. Only browsers depend on it.
+//! A member's certificate lasts ten years, so that `ca.key` can stay offline, but Safari refuses that lifetime. The console's certificate
+//! uses the same key and stays within Apple's limit. Only browsers depend on it.
 
 use super::{RENEW_BEFORE, request_from_signer};
 use crate::base::config::{Config, Home};

@@ -39,8 +39,7 @@ fn bytes(sectors: u64) -> usize {
 pub(crate) fn read(device: &Path, sectors: Range<u64>) -> io::Result<Vec<u8>> {
     let mut block = vec![0; bytes(sectors.end - sectors.start)];
     let read = File::open(device).and_then(|file| {
-        // Drop the cached pages first: the device mapper bypasses the page cache of the underlying devices, and keeps that stale cache
-        // alive.
+        // Drop the device's cached pages first. They may be stale: the device mapper bypasses that cache, yet keeps it alive.
         posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
         file.read_exact_at(&mut block, sectors.start * SECTOR)
     });
@@ -108,7 +107,6 @@ impl Disk {
         Ok(disks)
     }
 
-    /// The local disks that have a label.
     pub(crate) fn labelled() -> impl Iterator<Item = (Disk, DiskLabel)> {
         Disk::local().filter_map(|disk| Some((disk.clone(), disk.label().ok()??)))
     }

@@ -43,7 +43,7 @@ impl Machine {
         symlink(self.root.path().join(to), link).unwrap();
     }
 
-    /// A device's name is also its number and its UUID.
+    /// Registers a device. Its name also serves as its number and UUID.
     fn register(&self, path: &str) {
         let name = path.rsplit('/').next().unwrap();
         self.put(&format!("dev/{name}"), "");
@@ -70,7 +70,7 @@ impl Machine {
         self.put("proc/self/mountinfo", &mounts.iter().map(line).collect::<String>());
     }
 
-    /// The disks and the warnings, or the refusal.
+    /// Returns the selected disks and the warnings, or the reason for refusing.
     fn summary(&self, is_guarded: bool) -> String {
         let config = toml::from_str(&format!("initiator = 'x'\n{}", self.settings)).unwrap();
         let run = |command: &[&str]| {

@@ -51,7 +51,7 @@ impl Simulation<'_> {
         self.domains.retain(|_, failing| *failing > 0);
     }
 
-    /// Records the current time in `held` if too many nodes have failed for a pending fence to begin.
+    /// Sets `held` to the current time if a fence is pending, but fencing is suspended because too many nodes have failed.
     pub(super) fn hold(&mut self) {
         if let Some(brakes) =
             self.pending.first().and_then(|node| self.policy(*node)).map(|policy| &policy.brakes)

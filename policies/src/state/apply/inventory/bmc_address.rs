@@ -1,4 +1,4 @@
-//! BMC addresses in `apply`: refuses forms that no driver can use, and one BMC under two spellings.
+//! Validates BMC addresses in `apply`. Rejects addresses that no driver can use, and two spellings of the same BMC.
 //!
 //! Names are never resolved here; `fence_readiness.rs` finds two names for one BMC.
 

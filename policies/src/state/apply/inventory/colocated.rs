@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use vocabulary::*;
 
 impl ClusterState {
-    /// The member on the node's own system, or inside the instance that it carries.
+    /// The member that runs on the node's own system, or inside the node's instance.
     pub fn member_on(&self, node: &NodeId) -> Option<MemberId> {
         self.nodes.get(node)?.node.member.or_else(|| self.instance_on(node)?.instance.member)
     }

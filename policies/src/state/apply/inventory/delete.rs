@@ -1,8 +1,8 @@
 //! Removes nodes, instances and providers from the inventory. Part of `apply`: total, deterministic, no clock.
 //!
 //! A deleted object must leave nothing behind that could affect the next user of its name, BMC or volumes. So only a spare node can be
-//! deleted, and a node becomes a spare only after every older command against it has drained (R5). Deleting never touches devices:
-//! whatever runs keeps running, with its volumes and ports. Only a held instance is stopped, by its holder.
+//! deleted, and a node becomes a spare only after every older command against it has drained (R5). Deleting never touches devices: whatever
+//! runs keeps its volumes and ports. Only a held instance is stopped, by the node's holder process.
 
 use crate::model::{Object, Rejected, Verdict};
 use crate::state::apply::{Events, instance_key, node_key, not_found};

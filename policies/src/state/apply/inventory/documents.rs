@@ -17,7 +17,6 @@ const KEYS_IN_TEXT_MAX: usize = 10;
 const KEYS_IN_VALUES_MAX: usize = 200;
 
 impl NodeRecord {
-    /// Creates the record of a newly configured node.
     pub(crate) fn new(node: Node) -> Self {
         NodeRecord {
             node: Arc::new(node),
@@ -343,8 +342,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Checks that no volume, switch port, BMC address, GUID or serial number is claimed twice. Otherwise, fencing one claimant would also
-    /// hit the other.
+    /// Checks that no volume, switch port, BMC address, GUID or serial number is claimed twice, so that a fence hits only its own target.
     fn check_claims(&self) -> Result<(), Rejected> {
         let mut claims: BTreeMap<String, String> = BTreeMap::new();
         let mut claim = |what: String, who: String| match claims.insert(what.clone(), who.clone()) {

@@ -1,4 +1,4 @@
-//! Size limits for every string, list and table of a document, also for keys that have no limit of their own.
+//! Size limits for every string, list and table of a document, including keys without a specific limit.
 //!
 //! The check walks the serialized form, so new keys are covered automatically. The limits apply from cluster level 3 on, and never to a
 //! value that is already stored.

@@ -103,8 +103,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Returns the state to back up, with running failovers and drills ended. If they kept running, after a restore they would act on
-    /// whatever is on their nodes by then.
+    /// Returns the state to back up, with all failovers and drills ended. Otherwise they would resume after a restore, and act on whatever
+    /// their nodes run by then.
     pub fn without_running_work(mut self, at: Wall) -> ClusterState {
         let mut events = Events::new(self.applied, at);
         for id in Vec::from_iter(self.running().map(|plan| plan.id)) {
@@ -155,8 +155,8 @@ impl ClusterState {
             record.evacuate = None;
         }
         let record = self.node_mut(&from)?;
-        // Keep an order to fence the old node if the instance has already left it: after a clean move, that order waits for a failover of
-        // its own.
+        // If the instance has already left the old node, keep the operator's order to fence that node. After a clean move, the fence needs a
+        // separate failover.
         record.fence_order.take_if(|_| !has_left);
         (record.confirmed_off, record.withheld) = (None, None);
         if let NodeState::Fencing { earlier, .. } = &record.state {

@@ -15,7 +15,7 @@ enum AdmissionRule {
     /// The order is accepted, and begins when the situation is over.
     Wait,
     Refuse,
-    /// Refused from cluster level 3 on; earlier releases accept the order.
+    /// Refused from cluster level 3 on; earlier software releases accept the order.
     RefuseFromLevel3,
     /// Refused for owners, accepted for operators.
     RefuseOwners,

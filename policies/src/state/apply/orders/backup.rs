@@ -47,7 +47,7 @@ impl ClusterState {
         (0..room).zip(due).map(|(_, record)| (record.instance.name.clone(), record.policy.clone())).collect()
     }
 
-    /// The instances with a schedule whose last finished backup lacks a volume.
+    /// The instances with scheduled backups whose last finished backup missed a volume.
     pub fn backups_failed(&self) -> impl Iterator<Item = (&InstanceId, &Backup)> {
         self.scheduled().filter_map(|(record, _)| {
             let last = record.backups.iter().rfind(|backup| backup.is_over())?;
@@ -55,7 +55,7 @@ impl ClusterState {
         })
     }
 
-    /// The instances with volumes whose policy schedules backups, and how often.
+    /// The instances that have volumes and a backup schedule, each with its backup interval.
     fn scheduled(&self) -> impl Iterator<Item = (&InstanceRecord, Millis)> {
         let is_used = self.policies.values().any(|it| it.policy.backups.every.is_some());
         let instances = is_used.then(|| self.instances.values()).into_iter().flatten();

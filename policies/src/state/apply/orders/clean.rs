@@ -1,4 +1,4 @@
-//! Returns a fenced node to service: an operator releases it, its cloud cleans it, and it becomes a spare again.
+//! Returns a fenced node to service: an operator releases it from quarantine, its cloud cleans it, and it becomes a spare again.
 //!
 //! A failed node still has the disks, firmware settings and credentials of its last user. If a cloud can erase them, it does so before
 //! anyone else uses the node. A node that cannot be cleaned returns to quarantine, with the reason. A node is never cleaned without an
@@ -11,13 +11,13 @@ use serde_json::json;
 use vocabulary::*;
 
 impl NodeRecord {
-    /// The action that cleans the node, if it is fenced and released, and belongs to a cloud.
+    /// The action that cleans the node, if it was released from quarantine and belongs to a cloud.
     pub(crate) fn clean_action(&self) -> Option<Action> {
         let NodeState::Cleaning { plan: Some(_), proof: Some(_), .. } = &self.state else { return None };
         Some(Action::Clean { node: self.node.name.clone(), provider: self.cloud()?.clone() })
     }
 
-    /// The attempts to clean the node since it was released.
+    /// The attempts to clean the node since its release from quarantine.
     pub(crate) fn cleans(&self) -> impl DoubleEndedIterator<Item = &Intent> {
         let release = match &self.state {
             NodeState::Cleaning { order, .. } => Some(order),

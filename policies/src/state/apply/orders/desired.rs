@@ -16,7 +16,7 @@ impl NodeRecord {
         self.maintenance.as_ref().filter(|order| order.pause.is_none())
     }
 
-    /// The shutdown command that this stop order has led to, unless another command has followed.
+    /// The shutdown that the order `stop` has caused, if it is still the node's latest command.
     pub(crate) fn shutdown_for(&self, stop: &Order) -> Option<&Intent> {
         let last = self.operations.last().map(|operation| &operation.intent);
         last.filter(|it| matches!(it.action, Action::ShutDown { .. }) && it.at >= stop.at)
@@ -139,8 +139,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Stops the node's instance if the order to start it expired while waiting for a failover, so that the start is not carried out later.
-    /// Returns the instance that stays stopped.
+    /// Marks the node's instance as stopped if its start order expired while waiting for a failover, so that it does not start later.
+    /// Returns that instance.
     pub(crate) fn stop_unstarted(&mut self, node: &NodeId, expired: &Order) -> Option<InstanceId> {
         let waits = self.level >= Level::SERVICES
             && expired.is_start()

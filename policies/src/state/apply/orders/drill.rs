@@ -13,19 +13,18 @@ use std::fmt;
 use vocabulary::*;
 
 impl NodeRecord {
-    /// The drill that has not ended.
+    /// The running drill.
     pub(crate) fn drilling(&self) -> Option<&Drill> {
         self.drill.as_deref().filter(|drill| drill.ended().is_none())
     }
 
-    /// Returns an error if a drill is running.
     pub(crate) fn check_no_drill(&self) -> Result<(), Rejected> {
         let Some(_) = self.drilling() else { return Ok(()) };
         let why = "a drill is running; wait for it, or stop it with `hactl node cordon`".to_owned();
         Err(Rejected::InUse { what: node_key(&self.node.name), why })
     }
 
-    /// Why the last drill failed, as long as the node is an available spare.
+    /// Why the last drill failed; `None` if the node is no longer an available spare.
     pub fn failed_drill(&self) -> Option<&str> {
         let (DrillResult::Failed(why), _) = self.drill.as_ref()?.ended()? else { return None };
         (self.state == NodeState::Spare && !self.cordoned && self.maintenance.is_none()).then_some(why)
@@ -44,7 +43,7 @@ impl NodeRecord {
                 self.state != NodeState::Spare || self.fence_order.is_some(),
                 "it is not a free spare; see `hactl spare list`",
             ),
-            // After its instance was deleted, a cordoned node may still have the volumes.
+            // A cordoned node may still have the volumes of a deleted instance.
             (self.cordoned, "it is cordoned; uncordon it first"),
             (
                 self.node.member.is_some(),

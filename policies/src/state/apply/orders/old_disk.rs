@@ -2,7 +2,7 @@
 //! of `apply`.
 //!
 //! Such a disk offer is the only reason for the cluster to power on a quarantined node. The node gets no volume and no port, and its system
-//! does not start. An offer is refused if the node is not isolated, so that only the power-off keeps it from writing (R3).
+//! does not start. The offer is refused if the node is not isolated, because then only the power-off keeps it from writing (R3).
 
 use crate::model::{Rejected, Rollback};
 use crate::policy::window::second;
@@ -14,7 +14,7 @@ use std::fmt;
 use vocabulary::*;
 
 impl OldDisk {
-    /// The local disk that the instance leaves on its node, unless that disk was never completely filled from the copy.
+    /// The local disk that the instance leaves on its node; `None` if filling that disk from the copy never finished.
     pub(crate) fn of(record: &InstanceRecord, rollback: Option<&Rollback>) -> Option<Box<OldDisk>> {
         record.copy.as_ref().filter(|copy| copy.stage != CopyStage::Whole || copy.percent.is_none())?;
         let (instance, rollback) = (record.instance.name.clone(), rollback.cloned());

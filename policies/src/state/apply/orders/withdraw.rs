@@ -94,7 +94,7 @@ impl ClusterState {
         open
     }
 
-    /// The waiting order, or why there is none.
+    /// The pending order that `request` identifies, or why there is none.
     pub fn withdrawable(&self, request: &Request) -> Result<&Order, Rejected> {
         let order = match request {
             Request::Evacuate(instance) => {
@@ -129,7 +129,7 @@ impl ClusterState {
 
     fn plan_of_request(&self, request: &Request) -> Option<&Plan> {
         self.running().find(|Plan { decision, phase, .. }| {
-            // A failover that has begun fulfils the order, whatever caused the failover.
+            // A failover that has begun fulfils the operator's order, whatever the failover's cause.
             let counts = decision.cause == Cause::Ordered || *phase != Phase::Reserved;
             counts
                 && match request {

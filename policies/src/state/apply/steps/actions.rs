@@ -101,8 +101,8 @@ pub(super) fn restart(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 }
 
 impl ClusterState {
-    /// True if a planned move stops the instance through its holder instead of shutting the node down. A holder that has not reported
-    /// this placement may not work at all.
+    /// True if a planned move stops the instance through the node's holder process instead of a shutdown. The holder must have reported this
+    /// placement; otherwise it may not work at all.
     pub fn can_release(&self, record: &InstanceRecord) -> bool {
         let home = self.nodes.get(&record.node);
         let reports = |home: &NodeRecord| {
@@ -196,7 +196,6 @@ impl ClusterState {
         requested.cloned().or_else(|| (takeover.snapshot_max > Millis(0)).then(wanted))
     }
 
-    /// Each volume's snapshot.
     pub fn snapshot_actions(&self, plan: &Plan) -> Vec<Action> {
         self.move_actions(plan).iter().filter_map(|attach| self.snapshot_before(plan, attach)).collect()
     }

@@ -29,7 +29,7 @@ enum Prerequisite {
     Done(&'static StepRule),
     /// Like `Done`, but also met once the plan has left that step's phase.
     Passed(&'static StepRule),
-    /// If the spare uses one of these start methods, it is confirmed to be powered off.
+    /// A spare that uses one of these start methods must be confirmed to be off.
     SpareOff(&'static [StartMethod]),
 }
 
@@ -211,7 +211,7 @@ impl StepRule {
         RULES.into_iter().find(|rule| (rule.matches)(plan, action))
     }
 
-    /// The step's actions, begun or not, once its prerequisites are met.
+    /// The step's actions, begun or not; empty until its prerequisites are met.
     pub(crate) fn ready(&self, state: &ClusterState, plan: &Plan) -> Vec<Action> {
         let all = |rule: &StepRule, holds: fn(&Plan, &Action) -> bool| {
             (rule.actions)(state, plan).iter().all(|action| holds(plan, action))
@@ -287,7 +287,7 @@ impl ClusterState {
         self.actions_of(plan, |rule| rule.follows(plan.phase) && rule.phase <= plan.phase.max(Phase::Fencing))
     }
 
-    /// Everything that may start the spare.
+    /// All actions that may start the spare.
     pub fn start_actions(&self, plan: &Plan) -> Vec<Action> {
         self.actions_of(plan, |rule| rule.phase == Phase::Starting)
     }

@@ -7,8 +7,8 @@ use crate::state::apply::{node_key, not_found, wrong_state};
 use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
 use vocabulary::*;
 
-/// How long one effect monitors a cleaning. Cleaning takes minutes to hours, so the next effect continues. Lower: more log entries.
-/// Higher: a hung effect is noticed later.
+/// How long one effect monitors a cleaning. Cleaning takes minutes to hours, so further effects take over. Lower: more log entries. Higher:
+/// a hung effect is noticed later.
 const CLEAN_WATCH_MAX: Millis = Millis(600_000);
 
 pub(crate) struct OperationRule {
@@ -226,7 +226,7 @@ pub(crate) fn admit_order(
     mut order: Order,
 ) -> Result<OperationPermit, Rejected> {
     let record = state.node(action.node())?;
-    // Starting an instance's node requires certainty that the instance is still placed there.
+    // Start an instance's node only if the instance is certain to be placed there still.
     let may_start =
         !state.level.is_first() && state.unverified().is_none() || is_out_of_service(state, record);
     if !allows(state, record, action) || matches!(action, Action::PowerOn { .. }) && !may_start {
@@ -261,7 +261,7 @@ pub(crate) fn admit_order(
     })
 }
 
-/// Admits a backup's snapshot, even during a failover. During a failover, the operation ends without being sent.
+/// Admits a backup's snapshot. During a failover, the snapshot is admitted too, but is never sent.
 pub(super) fn admit_snapshot(
     state: &ClusterState,
     instance: &InstanceId,

@@ -161,8 +161,8 @@ impl Session {
         done
     }
 
-    /// Adds the member as a learner, after checking its addresses. The check is skipped for a permanent learner (`stays`), which may be
-    /// added before it runs, and for an id that is already taken, where the leader decides the outcome.
+    /// Checks the member's addresses, then adds it as a learner. A permanent learner (`stays`) is not checked, because it may be added
+    /// before it runs. If the id is already taken, the check is skipped too and the leader decides.
     async fn add_learner(&self, new: &AddMemberRequest, stays: bool) -> Result<Committed, ClientError> {
         let MemberList { members, .. } = self.client.get("/v1/members").await?;
         let known = members.iter().find(|it| it.id == new.id);
@@ -203,8 +203,8 @@ fn may_have_promoted(failure: &CliError) -> bool {
     is(ErrorCode::OutcomeUnknown) || is(ErrorCode::NoQuorum)
 }
 
-/// Returns advice after a failed `member add`. Raft counts a voter as soon as its promotion is logged, so the new member may have to keep
-/// running: if the second of two voters dies then, it cannot even be removed.
+/// Returns advice after a failed `member add`. The new member may have to keep running, because Raft counts it as a voter once its promotion
+/// is logged. If one of only two voters dies, it cannot even be removed.
 fn next_step(id: MemberId, may_vote: bool) -> String {
     match may_vote {
         true => format!(

@@ -94,7 +94,7 @@ pub(crate) struct UserAdd {
 pub(crate) enum RoleName {
     /// Read everything but secrets.
     Reader,
-    /// Also change everything but users and the webhook.
+    /// Also change everything except users and the webhook.
     Operator,
     /// Also manage users and the webhook.
     Admin,

@@ -9,7 +9,7 @@ use reqwest::Method;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-/// Timeout for each further member, if the first one that responds serves no console.
+/// Timeout for asking each other member for a link, if the first member serves no web console.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Session {

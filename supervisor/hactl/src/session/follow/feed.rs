@@ -10,7 +10,6 @@ use reqwest::Response;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Delay before a broken event stream is reopened.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// Time during which further events are batched with the first. A failover writes about twenty entries within a second, and each
 /// refresh is a request to the leader. A higher value delays the screen.

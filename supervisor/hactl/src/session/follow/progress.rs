@@ -36,7 +36,6 @@ pub(crate) fn joined(id: MemberId, as_learner: bool, status: &ClusterStatus) -> 
     }
 }
 
-/// Progress of `member remove`.
 pub(crate) fn removed(id: MemberId, status: &ClusterStatus) -> OrderProgress {
     match status.members.iter().any(|line| line.id == id) {
         true => UnderWay(vec![format!("{id} is still a member")]),
@@ -44,7 +43,6 @@ pub(crate) fn removed(id: MemberId, status: &ClusterStatus) -> OrderProgress {
     }
 }
 
-/// Progress of `member transfer`.
 pub(crate) fn transferred(to: MemberId, status: &ClusterStatus) -> OrderProgress {
     if status.answered_by != to {
         return UnderWay(vec![format!("{} leads", status.answered_by)]);

@@ -122,7 +122,7 @@ impl Session {
         self.wait(limit, POLL_INTERVAL, poll).await
     }
 
-    /// The fallback for a leader that lacks the order's events or runs release f055d52.
+    /// Derives progress from the state, for a leader that lacks the order's events or runs software release f055d52.
     async fn progress_by_state(
         &self,
         order: LogIndex,

@@ -181,7 +181,7 @@ impl Session {
         self.client.order(Method::POST, &format!("/v1/nodes/{node}/{verb}"), body).await
     }
 
-    /// Marks the nodes as starting, which suspends failover until the latest time at which their group can be up.
+    /// Marks the nodes as starting, which suspends failover until their group's boot deadline.
     async fn mark_starting(
         &self,
         groups: &BTreeMap<i64, Vec<PendingStart>>,

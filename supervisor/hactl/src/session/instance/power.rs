@@ -66,7 +66,7 @@ impl Session {
 
     async fn wait_for_power(&self, limit: Option<Duration>, order: &Committed, name: &str) -> CliResult {
         let index = order.index;
-        // An NMI is a plain power command. Below cluster level 3, so are stop and start.
+        // An NMI is always a plain power command. Stop and start are plain power commands only below cluster level 3.
         let is_stop_or_start =
             order.events.iter().any(|it| it.index == index && it.code == "protection_paused");
         let poll = async || {

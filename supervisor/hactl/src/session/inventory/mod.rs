@@ -216,7 +216,7 @@ fn listed(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<Str
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Older members have no code of its own for an unknown route, so only the text distinguishes it from an unknown object.
+/// Adds an upgrade hint if the route is unknown. Older members use one error code for unknown routes and objects, so this checks the text.
 pub(crate) fn with_upgrade_hint(mut error: ClientError) -> CliError {
     if let ClientError::Refused(problem) = &mut error
         && problem.code == ErrorCode::NotThere
@@ -255,7 +255,6 @@ pub(crate) fn read_secret(prompt: &str) -> Result<String, CliError> {
     Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Writes to standard error.
 pub(crate) fn print_stderr(text: &str) -> Result<(), CliError> {
     write!(std::io::stderr(), "{}", printable(text))
         .map_err(|error| CliError::local("write to standard error", &error))

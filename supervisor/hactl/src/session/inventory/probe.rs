@@ -64,8 +64,8 @@ impl BmcHosts {
         )
     }
 
-    /// Whether the probe reaches one of these hosts or the node's own BMC. If the probe and the BMC use different unusual ports on one host,
-    /// they are assumed to be forwarded to different machines.
+    /// Whether the probe reaches a known BMC host or the node's own BMC. If the probe and the BMC use different unusual ports on one host,
+    /// the ports are assumed to be forwarded to different machines.
     pub(crate) fn is_reached(&self, node: &Node, probe: &str) -> bool {
         let probe = ProbeEndpoint::new(probe);
         let is_same = |bmc: ProbeEndpoint| {

@@ -18,8 +18,8 @@ pub(crate) struct JoinCommand {
     node: String,
     command: String,
     expires: Wall,
-    /// The `--allow-*` options that the existing services need. They are not part of `command`, because once a unit is allowed, the node no
-    /// longer starts it by itself.
+    /// The `--allow-*` options that the existing services need. They are not part of `command`, because a node no longer starts an allowed
+    /// unit by itself.
     #[serde(skip_serializing_if = "String::is_empty")]
     allow: String,
 }

@@ -29,7 +29,6 @@ pub(crate) struct ReplayArgs {
     pub(crate) name: Option<PolicyId>,
     /// How long ago to begin.
     pub(crate) since: Duration,
-    /// The failover duration, if the operator gave one.
     pub(crate) failover_takes: Option<Duration>,
 }
 

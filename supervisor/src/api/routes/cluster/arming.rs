@@ -24,13 +24,13 @@ pub(super) fn register(table: &mut RouteTable) {
 /// Maximum number of differences listed in a refusal or an event.
 const NAMED_MAX: usize = 5;
 
-/// Refuses to arm if the servers contradict the unverified state. With `force`, logs the accepted differences instead.
+/// Refuses to arm if the servers contradict the cluster's unverified records. With `force`, logs the differences instead.
 async fn before_arming(
     state: &ApiState,
     caller: &Caller,
     ForceQuery { force }: ForceQuery,
 ) -> Result<(), Problem> {
-    // Wait for a read barrier. Other changes need only the lease, but the lease does not show that this member has applied its whole log.
+    // Wait for a read barrier. Other changes need only the leader's lease, which does not show that this member has applied its whole log.
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let found =
         facts(state, caller, |facts| facts.state.unverified().map(|_| differences(facts.state, facts.view)));

@@ -83,7 +83,7 @@ pub(crate) fn not_a_member(id: MemberId) -> Problem {
 }
 
 fn may_add_itself(state: &ApiState, id: MemberId, peer: &ApiPeer) -> Result<(), Problem> {
-    // Inviting the same id again extends all its bundles, so the later of the recorded and the certificate's expiry applies.
+    // Inviting an id again extends all its invitation bundles. So use the later expiry: the recorded one or the certificate's.
     let recorded = state.store.read(|committed| committed.access.invitations.get(&id).map(|it| it.until));
     let reason = match peer.certificate.as_deref().and_then(InvitationTerms::of) {
         Some(InvitationTerms { until, .. }) if Some(clock::wall()) >= recorded.max(Some(until)) => {

@@ -156,8 +156,8 @@ async fn promote(Call(state, caller): Call, Path(id): Path<String>) -> Result<Js
     note(&state, &caller, format!("{id} is now a voter")).await
 }
 
-/// Removes a member; its ID must not be reused. Unless forced, the removal is refused if there is a node whose heartbeats have not reached a
-/// majority of the remaining voters.
+/// Removes a member; its ID must not be reused. Without `force`, every node's heartbeats must have reached a majority of the remaining
+/// voters.
 ///
 /// For an invited member that has not joined, withdraws the invitation. Withdrawing an invitation that is not listed needs `force`.
 #[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path), ForceQuery), responses((status = 200, body = Committed), (status = 409, body = Problem)))]

@@ -30,8 +30,8 @@ pub(super) fn register(table: &mut RouteTable) {
     summary::register(table);
 }
 
-/// A cached dashboard expires after this multiple of the time that it took to build, or after [`AGE_MAX`] if that is shorter. It must expire
-/// because the leader's view can change without a log entry. Between log entries, open pages then cost 5% of a core.
+/// A cached dashboard expires after this multiple of its build time, at most [`AGE_MAX`], because the leader's view can change without a log
+/// entry. Between log entries, open pages therefore cost 5% of a core.
 const TTL_PER_BUILD_TIME: u32 = 20;
 const AGE_MAX: Duration = Duration::from_secs(5);
 
@@ -75,7 +75,7 @@ impl DashboardCache {
 struct Dashboard {
     state: ClusterState,
     view: Arc<View>,
-    /// Empty for a tenant.
+    /// Empty in a tenant's dashboard.
     coverage: Coverage,
     /// Each instance's spare (hidden from tenants), or the reason why it has none. Instances that are moving have no entry.
     covers: Covers,

@@ -87,7 +87,7 @@ pub(in crate::api) struct NodeRow {
     instance: Option<InstanceId>,
     /// The spare that would take its instance.
     spare: Option<NodeId>,
-    /// The running failover that it is part of.
+    /// The running failover that involves the node.
     failover: Option<PlanId>,
     /// The last power reading from the BMC: `on`, `off`, `no answer`.
     power: Option<String>,
@@ -114,7 +114,7 @@ pub(in crate::api) struct InstanceRow {
     policy: PolicyId,
     /// Its running or last failover.
     failover: Option<FailoverRow>,
-    /// As in `/v1/instances`.
+    /// The service's health, as in `/v1/instances`.
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<ServiceHealth>,
 }
@@ -132,10 +132,10 @@ pub(in crate::api) struct FailoverRow {
     stuck: bool,
     /// The last heartbeat, if the node was silent; otherwise when the failover began.
     pub(super) down_since: Wall,
-    /// False once the node has a newer verdict than the one that caused the failover. The downtime counted from `down_since` then excludes
-    /// the time for which the failover was withheld.
+    /// False if the node has a newer verdict than the one that caused the failover. The downtime counted from `down_since` then omits any
+    /// time that the failover was withheld.
     down_since_exact: bool,
-    /// When it was done.
+    /// When the failover finished.
     back_at: Option<Wall>,
     /// True if the old node's holder process stops the service, and the node stays on.
     clean: bool,
@@ -143,7 +143,7 @@ pub(in crate::api) struct FailoverRow {
     starts_service: bool,
     /// When the service first passed its check on the spare.
     check_passed_at: Option<Wall>,
-    /// What it waits for.
+    /// What the failover waits for.
     pub(super) reasons: Vec<CodedReason>,
 }
 
@@ -162,7 +162,7 @@ fn node_condition(state: &ClusterState, record: &NodeRecord) -> RowCondition {
         (NodeState::Active { .. }, _) if state.running().any(is_target) => RowCondition::Moving,
         (NodeState::Active { .. }, verdict) => {
             let instance = state.instance_on(&record.node.name);
-            // Stopping a service leaves its node running, so a healthy node does not show the instance's pause.
+            // Stopping a service leaves its node running, so a healthy node's row ignores that the service is paused.
             let runs = *verdict == Verdict::Healthy && instance.is_some_and(|it| it.instance.is_held());
             match (state.pause_on(&record.node.name).filter(|_| !runs), verdict) {
                 (Some(Pause::ShutDown), _) => instance.map_or(RowCondition::Off, |it| stopped(state, it)),

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use utoipa::IntoParams;
 
 pub(super) fn register(table: &mut RouteTable) {
-    // The handler requires the role operator itself, to say why.
+    // The handler checks for the operator role, so that it can explain a refusal.
     table.add(routes!(read), Reader, Own, Leader);
     table.add(routes!(type_in), Operator, Own, Leader);
 }
@@ -66,7 +66,7 @@ impl InstanceConsoleReader {
         let mut more = self.console.subscribe();
         loop {
             more.mark_unchanged();
-            // Read the output before the checks below, so that only output produced while they held is sent.
+            // Read the output first, then check placement and leadership, so that no output from after a change of either is sent.
             let (bytes, offset) = self.console.since(self.from);
             let is_there = self.state.store.read(|committed| {
                 tenant::instance(committed, &self.caller, &self.name).is_ok_and(|it| it.node == self.node)

@@ -1,6 +1,6 @@
 //! Lets an owner or operator shut down an instance, start it, or send it an NMI.
 //!
-//! `policies::query::instance_power` decides which commands that takes.
+//! `policies::query::instance_power` chooses the commands for each action.
 
 use crate::api::ApiState;
 use crate::api::http::commit::commit;
@@ -91,7 +91,7 @@ async fn order(
 
 type CommitResult = Result<Json<Committed>, Problem>;
 
-/// Runs the order in its own task, so that it completes even if the caller disconnects between its two log entries.
+/// Runs the caller's order in a separate task, so that a disconnect cannot stop it between its two log entries.
 async fn execute(
     state: ApiState,
     caller: Caller,

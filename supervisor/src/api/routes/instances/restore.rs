@@ -42,8 +42,8 @@ async fn restore(
     propose(&state, &caller, Command::Restore { instance, backup, in_place, reason }).await
 }
 
-/// Checks that the volume can be restored. This must happen before the fence, which cannot be undone (R4). A provider that does not manage
-/// volumes passes here, because the state machine refuses it.
+/// Checks that the volume can be restored. Call it before fencing, because a fence is never undone (R4). A provider that does not manage
+/// volumes passes this check; the state machine refuses that restore.
 async fn can_restore(
     state: &ApiState,
     volume: &Volume,

@@ -32,7 +32,7 @@ pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(dry_run), Operator, Closed, Leader);
     table.add(routes!(progress), Reader, Closed, Leader);
     table.add(routes!(amend), Operator, Closed, Leader);
-    // The handler requires the role operator itself, to say why.
+    // The handler checks for the operator role, so that it can explain a refusal.
     table.add(routes!(export), Reader, Closed, Leader);
 }
 
@@ -172,8 +172,7 @@ async fn dry_run(
     Ok(Json(DryRunResponse { objects, refused }))
 }
 
-/// Keeps the stored agent key of each node whose document has no `agent_key`. Agents get their key by joining, so the operator's file lacks
-/// it.
+/// Keeps the stored agent key of each node whose document has no `agent_key`. Agents get keys by joining, so operators' files lack them.
 async fn keep_agent_keys(state: &ApiState, documents: &mut Documents) -> Result<(), Problem> {
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     state.store.read(|committed| {

@@ -1,4 +1,4 @@
-//! Lists the spares, the instances that each spare would cover, and why it does not fit the other instances.
+//! Lists each spare, the instances that it would cover, and why it does not fit the others.
 //!
 //! Operators manage spares as a pool and need more detail than `node list` shows. This module neither selects nor changes spares; they
 //! are added and removed like any other node.

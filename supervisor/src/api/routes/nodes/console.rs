@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use utoipa::IntoParams;
 
 pub(super) fn register(table: &mut RouteTable) {
-    // The handler requires the role operator itself, to say why.
+    // The handler checks for the operator role, so that it can explain a refusal.
     table.add(routes!(read), Reader, Closed, Leader);
     table.add(routes!(type_in), Operator, Closed, Leader);
 }
@@ -34,7 +34,6 @@ pub(super) fn register(table: &mut RouteTable) {
 /// How often an idle console stream checks that this member is still the leader. Only the leader captures consoles.
 pub(crate) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Query parameters for reading a console.
 #[derive(Clone, Copy, Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]

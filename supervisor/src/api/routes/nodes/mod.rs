@@ -1,4 +1,4 @@
-//! Lists and shows nodes, and takes the orders that need no further checks here.
+//! Lists and shows nodes, and handles operators' orders that need no extra checks in the API.
 
 pub(crate) mod console;
 pub(crate) mod enrol;

@@ -16,7 +16,7 @@ use std::path::Path;
 const DEPTH_MAX: usize = 32;
 /// Longest host pattern (RFC 1035 §2.3.4).
 const PATTERN_BYTES_MAX: usize = 253;
-/// Memory limit for all hosts' variables, which ranges and groups can expand far beyond the file size.
+/// Memory limit for all hosts' variables. Host ranges and groups can expand them far beyond the file size.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;
 const VALUE_BYTES_MAX: usize = 64 << 10;
 const VAULT: &str = "$ANSIBLE_VAULT";

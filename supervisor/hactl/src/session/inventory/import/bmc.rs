@@ -9,7 +9,7 @@ use crate::session::inventory::edit::redfish_system;
 /// Schemes of vendor protocols. Their port is unrelated to the IPMI port.
 const VENDOR_SCHEMES: [&str; 6] = ["idrac", "ilo", "ilo4", "ilo5", "ilo4-virtualmedia", "irmc"];
 
-/// The keys that the address sets: `bmc.address`, which is a URL for Redfish, and perhaps `bmc.system` or `bmc.driver`.
+/// Returns the keys that the address sets: `bmc.address` (a URL for Redfish), and optionally `bmc.system` or `bmc.driver`.
 pub(super) fn read(header: &str, text: &str) -> Result<Vec<(&'static str, String)>, &'static str> {
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     let scheme = scheme.to_lowercase();

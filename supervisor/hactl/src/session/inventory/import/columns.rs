@@ -78,8 +78,8 @@ const UNCLEAR_HEADERS: &[(&str, &str)] = &[
     ("instance.check", "check"),
 ];
 
-/// The tables and keys for which a header of the form `table.key` is used directly as the inventory key. `*` matches any key and `#` a list
-/// index. The keys are listed because other tools also have variables called `bmc` or `ports`, with different keys.
+/// Headers of the form `table.key` that are used directly as inventory keys. `*` matches any key and `#` a list index. The keys are listed
+/// because other tools also have variables called `bmc` or `ports`, with different keys.
 const TABLES: &[(&str, &str)] = &[
     ("bmc", "ca boot_device console"),
     ("identity", "guid serial"),
@@ -110,7 +110,7 @@ pub(super) enum HeaderStyle {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ColumnMapping {
     Key(String),
-    /// Possibly this key; the operator must confirm it.
+    /// The column may map to this key; the operator must confirm the mapping.
     Unclear(&'static str),
     Unused,
 }

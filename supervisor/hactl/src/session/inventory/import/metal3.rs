@@ -55,7 +55,7 @@ fn row(host: &Value, logins: &Logins<'_>) -> (ImportRow, Fields) {
     let (address, namespace) = (text(host, "/spec/bmc/address"), text(host, "/metadata/namespace"));
     row.skip_reason = address.is_empty().then(|| "it has no spec.bmc.address".to_owned());
     row.driver = (!address.contains('/')).then_some("ipmi");
-    // An object without a namespace gets the namespace that it is applied in, so a missing namespace may match any other.
+    // Kubernetes assigns a missing namespace when the object is applied, so a missing namespace may match any namespace.
     let login = logins.get(text(host, "/spec/bmc/credentialsName")).and_then(|all| {
         let only = all.values().next().filter(|_| namespace.is_empty() && all.len() == 1);
         all.get(namespace).or_else(|| all.get("")).or(only)

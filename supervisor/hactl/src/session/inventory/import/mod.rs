@@ -94,7 +94,7 @@ impl Session {
     }
 
     async fn confirm_import(&self, documents: &Documents, route: ApplyMode) -> Result<(), CliError> {
-        // Pass `force` to the dry run, so that lost coverage does not fail it; the real request prompts about that.
+        // Force the dry run, so that it does not fail on lost coverage; the real request asks the user about the loss.
         let preview = self.dry_run(documents.clone(), route, true).await?;
         print_stderr(&render::diff(
             &preview.objects,

@@ -17,7 +17,7 @@ const POWERLESS_AGENTS: [&str; 6] = ["heuristics_ping", "kdump", "mpath", "sbd",
 const ATTRIBUTES_MAX: usize = 64;
 const DEVICES_MAX: usize = 16;
 const VALUE_BYTES_MAX: usize = 256;
-/// Maximum number of fencing levels. It has one digit, so that `fencing.N` keys sort correctly as text.
+/// Maximum number of fencing levels. It is a single digit, so that `fencing.N` keys sort correctly as text.
 const LEVELS_MAX: usize = 9;
 
 #[derive(Default)]
@@ -213,7 +213,7 @@ impl<'a> PcsDevice<'a> {
         }
     }
 
-    /// The keys of a built-in driver, if one can do what this device does.
+    /// Returns the keys of a built-in driver that can replace this device's fence agent, if there is one.
     fn built_in(&self, node: &str) -> Option<Fields> {
         let needs_agent = ["target", "hexadecimal_kg"].iter().any(|name| self.attributes.contains_key(name))
             || self.get("cipher").is_some_and(|suite| !["3", "17"].contains(&suite))

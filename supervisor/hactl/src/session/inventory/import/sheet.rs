@@ -1,4 +1,4 @@
-//! Reads CSV as spreadsheets save it. The header row and the separator are those that give the most known column names.
+//! Reads CSV as spreadsheets save it. Picks the header row and separator that yield the most recognized column names.
 
 use super::columns::{ColumnMapping, ColumnOverrides, HeaderStyle, normalize_header};
 use super::{ImportRow, ImportTable, ROWS_MAX};

@@ -39,12 +39,11 @@ pub(super) struct ImportRow {
     pub(super) groups: BTreeSet<String>,
     /// The address that Ansible would connect to. It is the default probe of a new node.
     pub(super) ssh: Option<String>,
-    /// Used if no cell has a name.
+    /// The node name to use if no cell has one.
     pub(super) name: Option<String>,
     /// The BMC's protocol, if the format specifies it.
     pub(super) driver: Option<&'static str>,
     pub(super) warnings: Vec<String>,
-    /// The reason why the row cannot be imported, if any.
     pub(super) skip_reason: Option<String>,
 }
 

@@ -3,7 +3,6 @@
 use super::*;
 use proptest::prelude::*;
 
-/// The command-line options of an import.
 #[derive(Default)]
 pub(super) struct ImportOptions<'a> {
     pub(super) dir: Option<&'a Path>,
